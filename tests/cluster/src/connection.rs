@@ -68,6 +68,11 @@ impl Connection {
         Ok(Self { stream, server, accept: "application/json".to_owned(), pending: Vec::new() })
     }
 
+    /// Returns another handle to the socket, with which a second thread can end a stream.
+    pub(crate) fn socket(&self) -> std::io::Result<TcpStream> {
+        self.stream.get_ref().sock.try_clone()
+    }
+
     /// Sets the media type that later requests accept. The default is JSON.
     pub fn accept(&mut self, media: &str) {
         media.clone_into(&mut self.accept);

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use crate::Client;
 use crate::program::{Program, ProgramOutput};
+use crate::watch::{self, Collections, Watches};
+use crate::{Access, Client, eventually, wait};
 
 /// The number of output lines buffered for a long-running kubectl.
 const LINES: usize = 1024;
@@ -93,6 +94,61 @@ impl Kubectl {
     /// Fails otherwise.
     pub fn prints(&self, arguments: &str, input: &str, parts: &[&str]) -> Result<String> {
         self.run(arguments, input)?.prints(parts)
+    }
+
+    /// Waits until kubectl succeeds with all `parts` (and no `!part`) in its output, and returns that output.
+    ///
+    /// # Errors
+    /// Fails after `limit`.
+    pub fn becomes(&self, arguments: &str, parts: &[&str], limit: Duration) -> Result<String> {
+        self.until(arguments, limit, |output| output.prints(parts))
+    }
+
+    /// Waits until `check` accepts kubectl's output.
+    ///
+    /// `get` and `describe` are repeated only when a watch reports a change to an object that they read. Results that
+    /// cannot be watched, such as logs and metrics, are polled.
+    ///
+    /// # Errors
+    /// Returns the last error after `limit`.
+    pub fn until<T>(
+        &self,
+        arguments: &str,
+        limit: Duration,
+        mut check: impl FnMut(ProgramOutput) -> Result<T>,
+    ) -> Result<T> {
+        if !arguments.split(' ').any(|word| word == "get" || word == "describe") {
+            return eventually(arguments, limit, || check(self.run(arguments, "")?));
+        }
+
+        let start = Instant::now();
+        let mut watched = None;
+        loop {
+            // The watches start before the command reads, so no change falls between the two.
+            let watches = watched.as_ref().and_then(|collections| self.watch(collections).ok());
+            let output = self.run(&format!("{} {arguments}", watch::LOG_REQUESTS), "")?;
+            let read = watch::collections_read(&output.stderr);
+
+            let error = match check(output) {
+                Ok(value) => return Ok(value),
+                Err(error) => error,
+            };
+
+            // awaited: nothing; this lets one check cover a burst of changes
+            std::thread::sleep(wait::interval(start));
+
+            let remaining = limit.saturating_sub(start.elapsed());
+            let may_have_changed = watches.filter(|_| read == watched).is_none_or(|watches| watches.wait(remaining));
+            if remaining.is_zero() || !may_have_changed {
+                return Err(error).with_context(|| format!("timed out after {limit:?}"));
+            }
+
+            watched = read;
+        }
+    }
+
+    fn watch(&self, collections: &Collections) -> Result<Watches> {
+        Watches::open(&Access::new(&std::fs::read_to_string(&self.kubeconfig)?)?, collections)
     }
 
     /// Runs kubectl and expects failure, with all `parts` (and no `!part`) in its error output.

@@ -1,7 +1,7 @@
 //! The harness for end-to-end tests, which run real `mesh` processes and drive them with kubectl.
 //!
 //! [`Cluster`] runs on loopback without pods. [`Sandbox`] runs pods and needs root and containerd. A test file has few
-//! tests with many [`Steps`], because starting a cluster takes seconds and each test may run in its own process.
+//! tests with many [`step`]s, because starting a cluster takes seconds and each test may run in its own process.
 //!
 //! Every wait has a timeout, every process is stopped on drop, and a failing test prints its nodes' logs. Tests on real
 //! machines are out of scope.
@@ -30,6 +30,7 @@ mod sandbox;
 mod session;
 mod steps;
 mod wait;
+mod watch;
 mod workload;
 
 pub use access::Access;
@@ -54,7 +55,7 @@ pub use registry::{CountingRegistry, Registry, RequestCounts};
 pub use row::{KubectlCase, becomes, fails, row, since, with};
 pub use sandbox::{BUSYBOX, Sandbox};
 pub use session::Session;
-pub use steps::Steps;
+pub use steps::step;
 pub use wait::eventually;
 pub use workload::{
     Action, Api, Event, History, Load, Operation, Outcome, Record, Report, SeededRng, Token, WatchLog, Workload,

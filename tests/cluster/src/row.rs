@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::{Kubectl, eventually};
+use crate::Kubectl;
 
-/// How long a retried case may take on a busy machine.
+/// How long a `becomes` case may take on a busy machine.
 const CONVERGE_LIMIT: Duration = Duration::from_secs(60);
 
 /// One test case. `NS` in its strings is replaced with the run's namespace.
@@ -41,7 +41,7 @@ pub const fn with(arguments: &'static str, input: &'static str, parts: &'static 
     KubectlCase { input, ..row(arguments, parts) }
 }
 
-/// A command that is retried until it prints these parts.
+/// A command that must eventually print these parts.
 pub const fn becomes(arguments: &'static str, parts: &'static [&'static str]) -> KubectlCase {
     KubectlCase { expectation: Expectation::Becomes, ..row(arguments, parts) }
 }
@@ -67,9 +67,7 @@ impl KubectlCase {
         let done = match self.expectation {
             Expectation::Prints => kubectl.prints(&arguments, &input, &parts),
             Expectation::Fails => kubectl.fails_with(&arguments, &input, &parts),
-            Expectation::Becomes => {
-                eventually("the expected output", CONVERGE_LIMIT, || kubectl.prints(&arguments, &input, &parts))
-            }
+            Expectation::Becomes => kubectl.becomes(&arguments, &parts, CONVERGE_LIMIT),
         };
         done.map(drop).with_context(|| self.arguments)
     }

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use testkit::image::Image;
 
 use crate::clients::clients;
-use crate::{Client, Kubectl, Program, eventually, mesh};
+use crate::{Client, Kubectl, Program, mesh};
 
 /// The test image, with a shell and the usual utilities.
 pub const BUSYBOX: &str = "mesh.test/busybox:1";
@@ -82,10 +82,9 @@ impl Sandbox {
     /// Waits until every Node exists and has lost its initial taint. Until then a DaemonSet skips the node and still
     /// reports a complete rollout.
     fn wait_until_schedulable(&self) -> Result<()> {
-        let kubectl = self.newest("node-1");
-        eventually("every Node is schedulable", SANDBOX_LIMIT, || {
-            let columns = "custom-columns=:.metadata.name,:.spec.taints[*].key";
-            let nodes = kubectl.prints(&format!("get nodes --no-headers -o {columns}"), "", &["!not-ready"])?;
+        let get = "get nodes --no-headers -o custom-columns=:.metadata.name,:.spec.taints[*].key";
+        self.newest("node-1").until(get, SANDBOX_LIMIT, |output| {
+            let nodes = output.prints(&["!not-ready"])?;
             ensure!(nodes.lines().count() == self.nodes, "the Nodes are {nodes:?}");
             Ok(())
         })
@@ -101,7 +100,15 @@ impl Sandbox {
     /// # Errors
     /// Fails if the command fails.
     pub fn dev(&self, arguments: &str) -> Result<String> {
-        let program = Program::new(mesh(), &format!("dev {arguments} --name {}", self.name));
+        self.dev_with(mesh(), arguments)
+    }
+
+    /// Like [`Sandbox::dev`], with another binary. Nodes that the command starts run that binary.
+    ///
+    /// # Errors
+    /// Fails if the command fails.
+    pub fn dev_with(&self, binary: &Path, arguments: &str) -> Result<String> {
+        let program = Program::new(binary, &format!("dev {arguments} --name {}", self.name));
         program.limit(SANDBOX_LIMIT).run()?.prints(&[])
     }
 

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// Calls `check` until it succeeds or `limit` has passed.
+/// Calls `check` until it succeeds or `limit` has passed. For API objects, use [`crate::Kubectl::becomes`].
 ///
 /// # Errors
 /// On timeout, returns the last error with `what` as context.
@@ -22,7 +22,12 @@ pub fn eventually<T>(what: &str, limit: Duration, mut check: impl FnMut() -> Res
                 return Err(error).with_context(|| format!("{what}: timed out after {limit:?}"));
             }
             // awaited: another process, which does not notify us of changes
-            Err(_) => std::thread::sleep((start.elapsed() / 4).clamp(INTERVAL_MIN, INTERVAL_MAX)),
+            Err(_) => std::thread::sleep(interval(start)),
         }
     }
+}
+
+/// Returns the minimum time between two checks of a wait that began at `start`.
+pub(crate) fn interval(start: Instant) -> Duration {
+    (start.elapsed() / 4).clamp(INTERVAL_MIN, INTERVAL_MAX)
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{BUSYBOX, Kubectl, Program, Sandbox, Steps, eventually, pod_on};
+use cluster::{BUSYBOX, Kubectl, Program, Sandbox, eventually, pod_on, step};
 use serde_json::{Value, json};
 
 /// How long a change may take to appear on a busy machine.
@@ -90,23 +90,23 @@ fn nft(sandbox: &Sandbox, node: &str, rules: &str) -> Result<()> {
 
 fn wait_for_readiness(kubectl: &Kubectl, node: &str, expected: &str) -> Result<()> {
     let get = format!(r#"get node {node} -o jsonpath={{.status.conditions[?(@.type=="Ready")].status}}"#);
-    eventually(&format!("{node} has Ready={expected}"), LIMIT, || kubectl.prints(&get, "", &[expected]).map(drop))
+    kubectl.becomes(&get, &[expected], LIMIT).map(drop)
 }
 
 #[test]
 fn cluster_follows_address_changes() {
     let sandbox = Sandbox::start("addresses", 3).unwrap();
-    let mut steps = Steps::new();
-    steps.step("pods run on every node", || start_pods(&sandbox).and_then(|()| follows(&sandbox)));
-    steps.step("the leader's address changes", || {
+
+    step("pods run on every node", || start_pods(&sandbox).and_then(|()| follows(&sandbox)));
+    step("the leader's address changes", || {
         let leader = sandbox.leader("node-1")?;
         let before = sandbox.address(&leader)?;
         sandbox.chaos(&format!("readdress {leader}"))?;
         ensure!(sandbox.address(&leader)? != before, "{leader} is still at {before}");
         follows(&sandbox)
     });
-    steps.step("the leader gets its old address back", || sandbox.chaos("heal").and_then(|_| follows(&sandbox)));
-    steps.step("all nodes' addresses change at once", || {
+    step("the leader gets its old address back", || sandbox.chaos("heal").and_then(|_| follows(&sandbox)));
+    step("all nodes' addresses change at once", || {
         // Pause the nodes so that none learns of one change before the next. Only announcements can then reconnect
         // them.
         let nodes = sandbox.names();
@@ -115,7 +115,7 @@ fn cluster_follows_address_changes() {
         nodes.iter().try_for_each(|node| sandbox.resume(node))?;
         follows(&sandbox)
     });
-    steps.step("status names a member that is reachable but does not serve the API", || {
+    step("status names a member that is reachable but does not serve the API", || {
         let reject =
             "table inet fault { chain api { type filter hook input priority raw; tcp dport 6443 reject; }\n}\n";
         nft(&sandbox, "node-2", reject)?;
@@ -126,7 +126,7 @@ fn cluster_follows_address_changes() {
         sandbox.heal()?;
         all_serve(&sandbox)
     });
-    steps.step("a node that other voters reach, but that cannot use the API, is not Ready", || {
+    step("a node that other voters reach, but that cannot use the API, is not Ready", || {
         let leader = sandbox.leader("node-1")?;
         let node = sandbox.names().into_iter().find(|node| *node != leader).context("there is no follower")?;
         let kubectl = kubectl(&sandbox, &leader)?;
@@ -135,7 +135,7 @@ fn cluster_follows_address_changes() {
         sandbox.chaos("heal")?;
         wait_for_readiness(&self::kubectl(&sandbox, &leader)?, &node, "True")
     });
-    steps.step("pods and the API work over a high-latency, low-bandwidth link", || {
+    step("pods and the API work over a high-latency, low-bandwidth link", || {
         sandbox.chaos("delay node-3 --by 20ms")?;
         sandbox.chaos("bandwidth node-3 --rate 10mbit")?;
         nft(&sandbox, "node-3", "list table netdev mesh-chaos\n")?;
@@ -143,5 +143,4 @@ fn cluster_follows_address_changes() {
         sandbox.chaos("heal")?;
         all_serve(&sandbox)
     });
-    steps.end();
 }

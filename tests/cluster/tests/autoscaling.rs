@@ -2,7 +2,7 @@
 //! Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale-walkthrough/>.
 
 use anyhow::Result;
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, fails, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, fails, row, step, with};
 
 /// A Deployment whose pods spin while `/tmp/busy` exists, and its CPU autoscaler.
 const WEB: &str = "
@@ -92,13 +92,10 @@ fn deployment_scales_up_under_load() {
     // This node is not a voter, so it forwards requests to another.
     let kubectl = sandbox.newest("node-2");
     let all = |rows: &[KubectlCase]| rows.iter().try_for_each(|row| row.run(&kubectl, "a"));
-    let mut steps = Steps::new();
-    steps.step("start", || all(START));
-    steps.step("figures", || all(METRICS));
-    steps.step("the Deployment scales up under load", || grows(&kubectl));
-    steps.step("the Deployment scales down afterwards", || {
-        becomes("get -n NS deployment web", &["1/1"]).run(&kubectl, "a")
-    });
-    steps.step("a registered APIService overrides the built-in metrics", || all(OTHERS));
-    steps.end();
+
+    step("start", || all(START));
+    step("figures", || all(METRICS));
+    step("the Deployment scales up under load", || grows(&kubectl));
+    step("the Deployment scales down afterwards", || becomes("get -n NS deployment web", &["1/1"]).run(&kubectl, "a"));
+    step("a registered APIService overrides the built-in metrics", || all(OTHERS));
 }

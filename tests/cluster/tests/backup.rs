@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Api, Kubectl, Load, Program, Sandbox, Steps, becomes, eventually, mesh, row, with};
+use cluster::{Api, Kubectl, Load, Program, Sandbox, becomes, eventually, mesh, row, step, with};
 use serde_json::Value;
 
 /// Servers on both nodes, and a Secret.
@@ -51,30 +51,29 @@ fn restores_backup_taken_under_load() {
     let kubectl = sandbox.newest(VOTER);
     let file = sandbox.root().join("cluster.backup");
     let (mut before, mut span) = (0, (0, 0));
-    let mut steps = Steps::new();
-    steps.step("servers run and a Secret exists", || {
+
+    step("servers run and a Secret exists", || {
         with("apply -f -", OBJECTS, &["deployment.apps/web created"]).run(&kubectl, "")?;
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")
     });
-    steps.step("a backup is taken while clients write", || {
+    step("a backup is taken while clients write", || {
         let workload = sandbox.start_workload(Load::default())?;
         span = write_during(workload.api(0), || backup(&sandbox, VOTER, &file, "").prints(&[]).map(drop))?;
         before = revision(&kubectl)?;
         Ok(())
     });
-    steps.step("the backup is private to its owner, is not overwritten without --force, and needs a voter", || {
+    step("the backup is private to its owner, is not overwritten without --force, and needs a voter", || {
         file_is_protected(&sandbox, &file)
     });
-    steps
-        .step("damaged, truncated and foreign files are rejected, and no node is created", || damaged(&sandbox, &file));
-    steps.step("all disks are lost", || {
+    step("damaged, truncated and foreign files are rejected, and no node is created", || damaged(&sandbox, &file));
+    step("all disks are lost", || {
         for node in sandbox.names() {
             sandbox.dev(&format!("kill {node}"))?;
             std::fs::remove_dir_all(sandbox.node_dir(&node).join("data"))?;
         }
         Ok(())
     });
-    steps.step("one machine restores the backup, and cannot restore it again", || {
+    step("one machine restores the backup, and cannot restore it again", || {
         let data = sandbox.node_dir(VOTER).join("data");
         let restored = restore(&sandbox, &file, &data)?;
         ensure!(restored.stderr.contains("Its former members (node-"), "{restored}");
@@ -82,16 +81,16 @@ fn restores_backup_taken_under_load() {
         restore(&sandbox, &file, &data)?.fails_with(&["is not empty", "--data-dir"])?;
         Ok(())
     });
-    steps.step("the restored node starts, and another joins it", || {
+    step("the restored node starts, and another joins it", || {
         sandbox.dev("up --nodes 2").map(drop)?;
         let ready: &[&str] = &["node-1", "node-2", "!NotReady"];
-        eventually("both nodes", LIMIT, || kubectl.prints("get nodes", "", ready).map(drop))
+        kubectl.becomes("get nodes", ready, LIMIT).map(drop)
     });
-    steps.step("the old kubeconfig still works, and all writes from before the backup exist", || {
+    step("the old kubeconfig still works, and all writes from before the backup exist", || {
         row("get secret kept -o jsonpath={.data.password}", &["c3dvcmRmaXNo"]).run(&kubectl, "")?;
         is_point_in_time(&written(&kubectl)?, span)
     });
-    steps.step("revisions jump, so old watchers must relist", || {
+    step("revisions jump, so old watchers must relist", || {
         let after = revision(&kubectl)?;
         ensure!(after > before.max(JUMP), "revision {after} follows {before}");
         let path = format!("get --raw '{COLLECTION}?watch=1&timeoutSeconds=5&resourceVersion={before}'");
@@ -99,7 +98,7 @@ fn restores_backup_taken_under_load() {
         ensure!(output.contains("too old resource version"), "the watch was not terminated: {output}");
         Ok(())
     });
-    steps.step("the Deployment runs again", || {
+    step("the Deployment runs again", || {
         becomes("get deployment web", &["2/2"]).run(&kubectl, "")?;
         let running = "get pods -l app=web --field-selector=status.phase=Running -o name";
         eventually("two pods", LIMIT, || {
@@ -108,7 +107,6 @@ fn restores_backup_taken_under_load() {
             Ok(())
         })
     });
-    steps.end();
 }
 
 fn file_is_protected(sandbox: &Sandbox, file: &Path) -> Result<()> {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Launch, Node, Program, ProgramOutput, Steps, eventually, mesh};
+use cluster::{Cluster, Launch, Node, Program, ProgramOutput, eventually, mesh, step};
 
 /// Command lines that need no cluster, and the expected parts of their errors.
 const LINES: &[(&str, &[&str])] = &[
@@ -58,9 +58,9 @@ fn bad_command_line_names_value_and_fix() {
     for (name, text) in FILES {
         std::fs::write(root.path().join(name), text).unwrap();
     }
-    let mut steps = Steps::new();
+
     for (line, parts) in LINES {
-        steps.step(&format!("mesh {line}"), || {
+        step(&format!("mesh {line}"), || {
             let fill = |text: &str| text.replace("DIR", &dir).replace("TOKEN", FOREIGN);
             let parts: Vec<_> = parts.iter().map(|part| fill(part)).collect();
             let parts: Vec<_> = parts.iter().map(String::as_str).collect();
@@ -69,33 +69,32 @@ fn bad_command_line_names_value_and_fix() {
             Ok(())
         });
     }
-    steps.end();
 }
 
 #[test]
 fn failed_start_explains_and_changes_nothing() {
     let cluster = Cluster::start(1).unwrap();
     let root = tempfile::tempdir().unwrap();
-    let mut steps = Steps::new();
-    steps.step("a UDP port in use", || {
+
+    step("a UDP port in use", || {
         let node = Node::new(root.path(), "udp")?;
         let _taken = UdpSocket::bind(node.ports.control)?;
         fails_to_start(&node, Launch::Up, &[&node.ports.control.to_string(), "in use", "--listen"])
     });
-    steps.step("a TCP port in use", || {
+    step("a TCP port in use", || {
         let node = Node::new(root.path(), "tcp")?;
         let _taken = TcpListener::bind(node.ports.api)?;
         fails_to_start(&node, Launch::Up, &[&node.ports.api.to_string(), "in use", "--api-listen"])
     });
-    steps.step("a data directory in use", || in_use(&cluster));
-    steps.step("invalid join tokens", || tokens(&cluster, root.path()));
-    steps.step("a node name in use", || {
+    step("a data directory in use", || in_use(&cluster));
+    step("invalid join tokens", || tokens(&cluster, root.path()));
+    step("a node name in use", || {
         let node = Node::new(root.path(), "n1")?;
         let parts = ["\"n1\"", "--name", "--replace"];
         node.program(Launch::Join(&cluster.join_command), "").run()?.fails_with(&parts)?;
         members(&cluster, 1)
     });
-    steps.step("the data directory of another cluster", || {
+    step("the data directory of another cluster", || {
         let mut second = Cluster::start(1)?;
         let node = &mut second.nodes[0];
         let id = node.status()?["id"].clone();
@@ -106,7 +105,6 @@ fn failed_start_explains_and_changes_nothing() {
         ensure!(node.ready()?["id"] == id, "the node's identity changed");
         members(&cluster, 1)
     });
-    steps.end();
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Kubectl, Steps, clients, request};
+use cluster::{Cluster, Kubectl, clients, request, step};
 
 /// The timeout for one request.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -122,26 +122,25 @@ fn bad_request_names_value_and_changes_nothing() {
     admin.prints("create namespace bad", "", &["created"]).unwrap();
     admin.prints("create configmap there -n bad --from-literal=k=v", "", &["created"]).unwrap();
     let before = state(&admin).unwrap();
-    let mut steps = Steps::new();
+
     for client in clients() {
         let kubectl = cluster.kubectl(client, 0);
         for (name, object, parts) in OBJECTS {
-            steps.step(&format!("kubectl 1.{}: {name}", client.minor), || {
+            step(&format!("kubectl 1.{}: {name}", client.minor), || {
                 kubectl.fails_with("create -n bad --validate=strict -f -", object, parts).map(drop)
             });
         }
     }
     for (line, parts) in COMMANDS {
-        steps.step(&format!("kubectl {line}"), || admin.fails_with(line, "", parts).map(drop));
+        step(&format!("kubectl {line}"), || admin.fails_with(line, "", parts).map(drop));
     }
-    steps.step("an update of a stale object", || conflict(&admin));
-    steps.step("requests that kubectl does not send", || raw(&admin));
-    steps.step("none of the requests changed anything", || {
+    step("an update of a stale object", || conflict(&admin));
+    step("requests that kubectl does not send", || raw(&admin));
+    step("none of the requests changed anything", || {
         let after = state(&admin)?;
         ensure!(before == after, "{before} became {after}");
         Ok(())
     });
-    steps.end();
 }
 
 /// Lists the stored objects with their revisions.

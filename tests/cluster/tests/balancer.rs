@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, KubectlCase, Program, Sandbox, Steps, eventually, row, with};
+use cluster::{Kubectl, KubectlCase, Program, Sandbox, eventually, row, step, with};
 
 const WEB: &str = include_str!("balancer/web.yaml");
 
@@ -46,15 +46,15 @@ fn call(address: IpAddr) -> Result<String> {
 /// Waits for a Service's addresses and returns them.
 fn addresses(kubectl: &Kubectl, service: &str) -> Result<Vec<IpAddr>> {
     let path = "jsonpath={.status.loadBalancer.ingress[*].ip}";
-    eventually("the Service has an address", READY_LIMIT, || {
-        let output = kubectl.prints(&format!("get -n a service {service} -o {path}"), "", &["."])?;
+    kubectl.until(&format!("get -n a service {service} -o {path}"), READY_LIMIT, |output| {
+        let output = output.prints(&["."])?;
         output.split_whitespace().map(|ip| ip.parse().context("invalid IP address")).collect()
     })
 }
 
-/// Retries a command until it prints these parts.
+/// Waits until a command prints these parts.
 fn becomes(kubectl: &Kubectl, arguments: &str, parts: &[&str]) -> Result<()> {
-    eventually(arguments, READY_LIMIT, || kubectl.prints(arguments, "", parts)).map(drop)
+    kubectl.becomes(arguments, parts, READY_LIMIT).map(drop)
 }
 
 fn ip(arguments: &str) -> Result<String> {
@@ -103,9 +103,9 @@ fn kill_holder(sandbox: &Sandbox, address: IpAddr, node: &str) -> Result<()> {
 fn addresses_work_externally_and_fail_over() {
     let sandbox = Sandbox::start("balancer", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    steps.step("a server runs on every node", || START.iter().try_for_each(|row| row.run(&kubectl, "a")));
-    steps.step("without a pool, Services use the nodes' addresses, one Service per port", || {
+
+    step("a server runs on every node", || START.iter().try_for_each(|row| row.run(&kubectl, "a")));
+    step("without a pool, Services use the nodes' addresses, one Service per port", || {
         let nodes = addresses(&kubectl, "first")?;
         ensure!(nodes.len() == 3, "{nodes:?}");
         nodes.into_iter().try_for_each(|node| eventually("a node serves", READY_LIMIT, || call(node).map(drop)))?;
@@ -114,7 +114,7 @@ fn addresses_work_externally_and_fail_over() {
         row("get -n a service second", &["<pending>"]).run(&kubectl, "a")
     });
     let subnet = sandbox.address("node-1").unwrap().rsplit_once('.').unwrap().0.to_owned();
-    steps.step("with a pool, each Service has its own address, and invalid entries are reported", || {
+    step("with a pool, each Service has its own address, and invalid entries are reported", || {
         let set = format!(
             "create configmap -n kube-system mesh-load-balancer --from-literal=pools={subnet}.240-{subnet}.249,nonsense"
         );
@@ -126,27 +126,26 @@ fn addresses_work_externally_and_fail_over() {
         }
         Ok(())
     });
-    steps.step("a pod reaches the address from inside the cluster", || {
+    step("a pod reaches the address from inside the cluster", || {
         let fetch_command = format!("exec -n a daemonset/web -- wget -q -O - http://{subnet}.241/");
         kubectl.prints(&fetch_command, "", &["web-on-"]).map(drop)
     });
     let address: IpAddr = format!("{subnet}.240").parse().unwrap();
     let mut node = String::new();
-    steps.step("the address fails over each time its node dies", || {
+    step("the address fails over each time its node dies", || {
         node = holder(&sandbox, address)?;
         (0..DEATHS).try_for_each(|_| kill_holder(&sandbox, address, &node))
     });
-    steps.step("a node keeps serving after its control process is killed", || {
+    step("a node keeps serving after its control process is killed", || {
         sandbox.dev(&format!("kill {node} --only mesh"))?;
         let stays = wait_for_holder(&sandbox, address, &node);
         sandbox.dev(&format!("start {node}"))?;
         stays
     });
-    steps.step("a deleted Service and one that changes type release their addresses", || {
+    step("a deleted Service and one that changes type release their addresses", || {
         row("delete -n a service first --timeout=30s", &["deleted"]).run(&kubectl, "a")?;
         row("patch -n a service second -p '{\"spec\":{\"type\":\"ClusterIP\"}}'", &["patched"]).run(&kubectl, "a")?;
         let rest = "get -n a service second -o jsonpath={.spec.type}{.metadata.finalizers}{.status}";
         becomes(&kubectl, rest, &["ClusterIP{\"loadBalancer\":{}}"])
     });
-    steps.end();
 }

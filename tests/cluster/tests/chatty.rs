@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use cluster::{Kubectl, Sandbox, Steps, eventually, row};
+use cluster::{Kubectl, Sandbox, eventually, row, step};
 
 const CHATTY: &str = include_str!("chatty/chatty.yaml");
 
@@ -37,23 +37,23 @@ const LIMIT: Duration = Duration::from_secs(90);
 fn logging_continues_while_mesh_is_down() {
     let sandbox = Sandbox::start("chatty", 1).unwrap();
     let chatty = Chatty::new(&sandbox);
-    let mut steps = Steps::new();
+
     let mut before = None;
-    steps.step("the pod runs", || {
+    step("the pod runs", || {
         before = Some(chatty.run()?);
         Ok(())
     });
-    steps.step("mesh is killed", || sandbox.dev(&format!("kill {NODE} --only mesh")).map(drop));
+    step("mesh is killed", || sandbox.dev(&format!("kill {NODE} --only mesh")).map(drop));
     let mut rotated_files = Files::default();
-    steps.step("the container prints 60 MiB, and its logger writes and rotates all of it", || {
+    step("the container prints 60 MiB, and its logger writes and rotates all of it", || {
         (0..CHAPTERS).try_for_each(|chapter| {
             chatty.print(chapter)?;
             rotated_files.hold(&chatty.log()?)
         })?;
         chatty.without_mesh()
     });
-    steps.step("no line is missing from the log files", || rotated_files.all(&chatty.log()?));
-    steps.step("mesh starts and adopts the same container and logger", || {
+    step("no line is missing from the log files", || rotated_files.all(&chatty.log()?));
+    step("mesh starts and adopts the same container and logger", || {
         sandbox.dev(&format!("start {NODE}"))?;
         eventually("the pod is unchanged", LIMIT, || {
             let (before, now) = (before.as_ref().context("the pod ran")?, chatty.identity()?);
@@ -62,9 +62,8 @@ fn logging_continues_while_mesh_is_down() {
         })
     });
     // A restarted process would begin with the first chapter again.
-    steps.step("the same process keeps printing", || chatty.print(CHAPTERS));
-    steps.step("kubectl logs shows all retained lines without a gap", || chatty.shown());
-    steps.end();
+    step("the same process keeps printing", || chatty.print(CHAPTERS));
+    step("kubectl logs shows all retained lines without a gap", || chatty.shown());
 }
 
 /// The pod, and the directory through which it and the test signal each other.

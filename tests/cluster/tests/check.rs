@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Program, ProgramOutput, Sandbox, Steps, eventually, mesh};
+use cluster::{Program, ProgramOutput, Sandbox, eventually, mesh, step};
 use serde_json::Value;
 
 /// How long a change may take to be reported on a busy machine.
@@ -110,12 +110,12 @@ fn preflight() -> Result<()> {
 #[test]
 fn reports_faults_with_suggested_fixes() {
     let sandbox = Sandbox::start("check", 3).unwrap();
-    let mut steps = Steps::new();
-    steps.step("preflight checks run before the machine is a node", preflight);
-    steps.step("a healthy cluster passes every check", || {
+
+    step("preflight checks run before the machine is a node", preflight);
+    step("a healthy cluster passes every check", || {
         sandbox.names().iter().try_for_each(|node| healthy(&sandbox, node))
     });
-    steps.step("a hung data plane is reported by its node and by the others", || {
+    step("a hung data plane is reported by its node and by the others", || {
         sandbox.chaos("pause node-3 --only dataplane")?;
         finds(&sandbox, "node-3", &[("dataplane", "fail", "kill -CONT"), ("dns", "fail", "port 53")])?;
         finds(
@@ -126,7 +126,7 @@ fn reports_faults_with_suggested_fixes() {
         sandbox.chaos("heal")?;
         healthy(&sandbox, "node-1")
     });
-    steps.step("a killed node is reported as down, and the quorum holds", || {
+    step("a killed node is reported as down, and the quorum holds", || {
         sandbox.dev("kill node-3")?;
         let rows = [
             ("members", "fail", "unreachable: node-3"),
@@ -136,9 +136,8 @@ fn reports_faults_with_suggested_fixes() {
         finds(&sandbox, "node-1", &rows)?;
         sandbox.on("node-3", "check").run()?.fails_with(&["mesh is not running", "mesh up"]).map(drop)
     });
-    steps.step("a lost quorum is reported, with the deadline for fixing it", || {
+    step("a lost quorum is reported, with the deadline for fixing it", || {
         sandbox.dev("kill node-2")?;
         finds(&sandbox, "node-1", &[("quorum", "fail", "majority"), ("ready", "fail", "voters")])
     });
-    steps.end();
 }

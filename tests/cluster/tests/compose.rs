@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{BUSYBOX, Compose, Kubectl, KubectlCase, Steps, becomes, clients, eventually, row, with};
+use cluster::{BUSYBOX, Compose, Kubectl, KubectlCase, becomes, clients, eventually, row, step, with};
 use testkit::image::Image;
 
 const WEB: &str = include_str!("services/web.yaml");
@@ -19,6 +19,8 @@ const PODS: &[KubectlCase] = &[
     with("apply -n a -f -", WEB, &["deployment.apps/web created"]),
     row("rollout status -n a deployment/web --timeout=120s", &["successfully rolled out"]),
     row("rollout status -n a deployment/caller --timeout=120s", &["successfully rolled out"]),
+    row("run -n a privileged --privileged --restart=Never --image=mesh.test/busybox:1 -- true", &["created"]),
+    becomes("get -n a pod privileged", &["Completed"]),
 ];
 
 const BATTERIES: &[KubectlCase] = &[
@@ -37,28 +39,25 @@ const BATTERIES: &[KubectlCase] = &[
 #[test]
 fn five_containers_form_a_cluster() {
     let compose = Compose::start(PROJECT).unwrap();
-    let mut steps = Steps::new();
-    if steps.step("five containers form a cluster", || up(&compose)) {
-        let (first, second) = (kubectl(&compose, 1).unwrap(), kubectl(&compose, 2).unwrap());
-        steps.step("pods run in the node containers", || PODS.iter().try_for_each(|row| row.run(&first, "a")));
-        steps.step("pods call a Service by name", || call(&first));
-        steps.step("metrics, autoscaling, monitoring history, ingress and policies work", || {
-            batteries(&compose, &first)
-        });
-        steps.step("`mesh chaos` injects and heals faults", || broken(&compose));
-        steps.step("`mesh chaos` leaves other containers alone", || spared(&compose));
-        steps.step("a killed node becomes NotReady, and the rest keeps working", || killed(&compose, &second));
-        steps.step("the killed node comes back", || back(&compose, &first));
-    }
-    steps.end();
+
+    step("five containers form a cluster", || up(&compose));
+
+    let first = kubectl(&compose, 1).unwrap();
+    let second = kubectl(&compose, 2).unwrap();
+    step("pods run in the node containers", || PODS.iter().try_for_each(|row| row.run(&first, "a")));
+    step("pods call a Service by name", || call(&first));
+    step("metrics, autoscaling, monitoring history, ingress and policies work", || batteries(&compose, &first));
+    step("`mesh chaos` injects and heals faults", || broken(&compose));
+    step("`mesh chaos` leaves other containers alone", || spared(&compose));
+    step("a killed node becomes NotReady, and the rest keeps working", || killed(&compose, &second));
+    step("the killed node comes back", || back(&compose, &first));
 }
 
 fn up(compose: &Compose) -> Result<()> {
     compose.run("up --detach")?;
     let first = eventually("a kubeconfig", LIMIT, || kubectl(compose, 1))?;
-    let nodes = || first.prints("get nodes --no-headers", "", &["!NotReady"]);
-    eventually("five Ready nodes", LIMIT, || {
-        let output = nodes()?;
+    first.until("get nodes --no-headers", LIMIT, |output| {
+        let output = output.prints(&["!NotReady"])?;
         ensure!(output.matches(" Ready ").count() == 5, "{output}");
         Ok(())
     })?;

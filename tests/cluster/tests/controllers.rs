@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Cluster, Kubectl, Steps, eventually};
+use cluster::{Cluster, Kubectl, step};
 use serde_json::json;
 
 /// How long controllers may take on two cores shared by all nodes and clients.
@@ -16,27 +16,26 @@ const OBJECTS: usize = 800;
 #[test]
 fn controllers_work_and_survive_leader_failure() {
     let mut cluster = Cluster::start(3).unwrap();
-    let mut steps = Steps::new();
+
     let kubectl = cluster.newest(0);
-    steps.step("a new namespace gets its ServiceAccount and root CA", || creates_namespace_defaults(&kubectl, "fresh"));
-    steps.step("deleted or modified defaults are restored", || restores_namespace_defaults(&kubectl));
-    steps.step("a terminating namespace reports what blocks it, and is deleted once nothing does", || held(&kubectl));
-    steps.step("background deletion removes dependents after their owner", || cascade(&kubectl, "background", false));
-    steps.step("foreground deletion removes dependents before their owner", || cascade(&kubectl, "foreground", false));
-    steps.step("orphan deletion keeps dependents", || cascade(&kubectl, "orphan", true));
-    steps.step("objects in an ownership cycle are deleted", || ownership_cycle(&kubectl));
-    steps.step("a token Secret authenticates as its account and is deleted with it", || token(&kubectl));
-    steps.step("ClusterRoles are aggregated", || aggregated(&kubectl));
-    steps.step("a large namespace is deleted although the leader dies meanwhile", || leader_dies(&mut cluster));
-    steps.end();
+    step("a new namespace gets its ServiceAccount and root CA", || creates_namespace_defaults(&kubectl, "fresh"));
+    step("deleted or modified defaults are restored", || restores_namespace_defaults(&kubectl));
+    step("a terminating namespace reports what blocks it, and is deleted once nothing does", || held(&kubectl));
+    step("background deletion removes dependents after their owner", || cascade(&kubectl, "background", false));
+    step("foreground deletion removes dependents before their owner", || cascade(&kubectl, "foreground", false));
+    step("orphan deletion keeps dependents", || cascade(&kubectl, "orphan", true));
+    step("objects in an ownership cycle are deleted", || ownership_cycle(&kubectl));
+    step("a token Secret authenticates as its account and is deleted with it", || token(&kubectl));
+    step("ClusterRoles are aggregated", || aggregated(&kubectl));
+    step("a large namespace is deleted although the leader dies meanwhile", || leader_dies(&mut cluster));
 }
 
 fn shows(kubectl: &Kubectl, what: &str, parts: &[&str]) -> Result<()> {
-    eventually(what, LIMIT, || kubectl.prints(&format!("get {what}"), "", parts).map(drop))
+    kubectl.becomes(&format!("get {what}"), parts, LIMIT).map(drop)
 }
 
 fn gone(kubectl: &Kubectl, what: &str) -> Result<()> {
-    eventually(what, LIMIT, || kubectl.fails_with(&format!("get {what}"), "", &["NotFound"]).map(drop))
+    kubectl.until(&format!("get {what}"), LIMIT, |output| output.fails_with(&["NotFound"]).map(drop))
 }
 
 fn creates_namespace_defaults(kubectl: &Kubectl, namespace: &str) -> Result<()> {
@@ -156,8 +155,8 @@ fn leader_dies(cluster: &mut Cluster) -> Result<()> {
     // Skip client-side validation, which rereads the whole OpenAPI document for each object.
     kubectl.prints("create --validate=false -f - -o name", &objects, &["configmap/c0"])?;
     kubectl.prints("delete namespace full --wait=false", "", &["deleted"])?;
-    let left = eventually("the first objects are deleted", LIMIT, || {
-        let left = kubectl.prints("get configmaps -n full -o name", "", &[])?.lines().count();
+    let left = kubectl.until("get configmaps -n full -o name", LIMIT, |output| {
+        let left = output.prints(&[])?.lines().count();
         ensure!(left < OBJECTS, "{left} are left");
         Ok(left)
     })?;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use cluster::{Cluster, Kubectl, Steps, eventually};
+use cluster::{Cluster, Kubectl, eventually, step};
 use serde_json::{Value, json};
 
 /// How long controllers may take on a busy machine.
@@ -15,28 +15,28 @@ const DEFINITION: &str = "crontabs.stable.example.com";
 #[test]
 fn custom_resources_behave_like_built_in_kinds() {
     let mut cluster = Cluster::start(3).unwrap();
-    let mut steps = Steps::new();
+
     let (first, second) = (cluster.newest(0), cluster.newest(1));
-    steps.step("a CRD is served by every node as soon as it is established", || {
+    step("a CRD is served by every node as soon as it is established", || {
         first.prints("apply -f -", &definition().to_string(), &["created"])?;
         first.prints(&format!("wait --for=condition=Established crd/{DEFINITION} --timeout=30s"), "", &["met"])?;
         second.prints("get crontabs", "", &[]).map(drop)
     });
-    steps.step("objects are defaulted, shown, explained and scaled", || used(&second));
-    steps.step("objects that violate the schema or its rules are rejected", || refused(&first));
-    steps.step("another version serves the same objects", || {
+    step("objects are defaulted, shown, explained and scaled", || used(&second));
+    step("objects that violate the schema or its rules are rejected", || refused(&first));
+    step("another version serves the same objects", || {
         let path = "/apis/stable.example.com/v1beta1/namespaces/default/crontabs/one";
         first.prints(&format!("get --raw {path}"), "", &["stable.example.com/v1beta1", "* * * * */5"]).map(drop)
     });
-    steps.step("custom resources are deleted with their owner and with their namespace", || collected(&first));
-    steps.step("a new leader also serves them", || {
+    step("custom resources are deleted with their owner and with their namespace", || collected(&first));
+    step("a new leader also serves them", || {
         let leader = cluster.leader()?;
         cluster.nodes[leader].kill9()?;
         let left = cluster.newest((leader + 1) % 3);
-        eventually("get ct one", LIMIT, || left.prints("get ct one", "", &["* * * * */5"]).map(drop))?;
+        left.becomes("get ct one", &["* * * * */5"], LIMIT)?;
         cluster.restart(leader)
     });
-    steps.step("deleting a CRD deletes its objects", || {
+    step("deleting a CRD deletes its objects", || {
         let left = cluster.newest(1);
         eventually("delete crd", LIMIT, || {
             left.prints(&format!("delete crd {DEFINITION}"), "", &["deleted"]).map(drop)
@@ -46,7 +46,6 @@ fn custom_resources_behave_like_built_in_kinds() {
         left.prints(&format!("wait --for=condition=Established crd/{DEFINITION} --timeout=30s"), "", &["met"])?;
         left.prints("get crontabs -A -o name", "", &["!crontab"]).map(drop)
     });
-    steps.end();
 }
 
 fn definition() -> Value {
@@ -122,7 +121,7 @@ fn collected(kubectl: &Kubectl) -> Result<()> {
         json!([{ "apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": uid.trim() }]);
     kubectl.prints("create -f -", &owned.to_string(), &["created"])?;
     kubectl.prints("delete configmap owner", "", &["deleted"])?;
-    eventually("get ct owned", LIMIT, || kubectl.fails_with("get ct owned", "", &["NotFound"]).map(drop))?;
+    kubectl.until("get ct owned", LIMIT, |output| output.fails_with(&["NotFound"]).map(drop))?;
     kubectl.prints("create namespace short", "", &["created"])?;
     kubectl.prints("create -n short -f -", &crontab("inside", &spec), &["created"])?;
     kubectl.prints("delete namespace short --timeout=30s", "", &["deleted"]).map(drop)

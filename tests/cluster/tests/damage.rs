@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Launch, Steps, eventually};
+use cluster::{Cluster, Launch, eventually, step};
 
 /// The number of objects written, so that the middle of the log is well past its header.
 const OBJECTS: usize = 30;
@@ -25,8 +25,8 @@ type Damage = fn(&Path) -> Result<()>;
 #[test]
 fn damaged_data_directory_is_reported_or_repaired() {
     let mut cluster = Cluster::start(1).unwrap();
-    let mut steps = Steps::new();
-    steps.step("objects are stored", || {
+
+    step("objects are stored", || {
         let object = |number| format!("---\napiVersion: v1\nkind: ConfigMap\nmetadata: {{name: c{number}}}\n");
         let objects: String = (0..OBJECTS).map(object).collect();
         cluster.newest(0).prints("create -n default -f -", &objects, &["c29 created"])?;
@@ -60,16 +60,15 @@ fn damaged_data_directory_is_reported_or_repaired() {
         ("a foreign file is in the log directory", dir.join("raft/notes.txt"), replace, &["notes.txt"]),
     ];
     for (name, path, harm, parts) in rows {
-        steps.step(name, || start_damaged(&mut cluster, &path, harm, parts));
+        step(name, || start_damaged(&mut cluster, &path, harm, parts));
     }
-    steps.step("a torn write at the end of the log is repaired", || {
+    step("a torn write at the end of the log is repaired", || {
         OpenOptions::new().append(true).open(segments(&dir)?.pop().context("no log")?)?.write_all(&[7; 100])?;
         cluster.restart(0)?;
         all_there(&cluster)
     });
-    steps
-        .step("a node without its data or its membership file does not create a new cluster", || no_data(&mut cluster));
-    steps.step("deleting the marker file as well creates a new cluster", || {
+    step("a node without its data or its membership file does not create a new cluster", || no_data(&mut cluster));
+    step("deleting the marker file as well creates a new cluster", || {
         let node = &mut cluster.nodes[0];
         node.stop()?;
         std::fs::remove_dir_all(&node.dir)?;
@@ -77,13 +76,12 @@ fn damaged_data_directory_is_reported_or_repaired() {
         node.launch(Launch::Up, "")?;
         node.wait_for_line("mesh join").map(drop)
     });
-    steps.end();
 }
 
 #[test]
 fn voter_refills_damaged_log_and_keeps_volumes() {
     let mut cluster = Cluster::start(3).unwrap();
-    let mut steps = Steps::new();
+
     let node = (cluster.leader().unwrap() + 1) % 3;
     let dir = cluster.nodes[node].dir.clone();
     let volume = dir.join("volumes/pvc-1/rows");
@@ -93,7 +91,7 @@ fn voter_refills_damaged_log_and_keeps_volumes() {
         ensure!(std::fs::read_to_string(&volume)? == "precious");
         Ok(())
     };
-    steps.step("a voter's log is corrupted while it is stopped", || {
+    step("a voter's log is corrupted while it is stopped", || {
         // Peers persist each other's log positions every few seconds. The next record includes this node's.
         let positions = || std::fs::read(cluster.nodes[(node + 1) % 3].dir.join("standings")).ok();
         let before = positions();
@@ -107,7 +105,7 @@ fn voter_refills_damaged_log_and_keeps_volumes() {
         std::fs::write(&volume, "precious")?;
         garble(&segments(&dir)?[0])
     });
-    steps.step("the voter starts, copies the log again, and votes only after that", || {
+    step("the voter starts, copies the log again, and votes only after that", || {
         cluster.nodes[node].launch(Launch::Up, "")?;
         eventually("the voter recovers", RECOVERY, || {
             let log = cluster.nodes[node].log();
@@ -118,7 +116,7 @@ fn voter_refills_damaged_log_and_keeps_volumes() {
         ensure!(dir.join("raft.damaged").is_dir(), "the damaged log is gone");
         is_intact(&cluster)
     });
-    steps.step("without member.json the machine joins as a new node and keeps its volumes", || {
+    step("without member.json the machine joins as a new node and keeps its volumes", || {
         cluster.nodes[node].stop()?;
         std::fs::remove_file(dir.join("member.json"))?;
         let other = &cluster.nodes[(node + 1) % 3];
@@ -132,7 +130,6 @@ fn voter_refills_damaged_log_and_keeps_volumes() {
         ensure!(dir.join("former/1/raft").is_dir(), "the former node's log is gone");
         is_intact(&cluster)
     });
-    steps.end();
 }
 
 /// Damages a file, checks that the node fails to start with the right error, and restores the file.

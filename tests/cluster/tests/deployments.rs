@@ -1,7 +1,7 @@
 //! Tests a Deployment's lifecycle: create, scale, roll out, view the history, undo and delete.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/>.
 
-use cluster::{KubectlCase, Sandbox, Steps, becomes, fails, row};
+use cluster::{KubectlCase, Sandbox, becomes, fails, row, step};
 
 const LIFE: &[(&str, &[KubectlCase])] = &[
     (
@@ -69,9 +69,8 @@ const LIFE: &[(&str, &[KubectlCase])] = &[
 fn deployment_lifecycle() {
     let sandbox = Sandbox::start("deployments", 1).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
+
     for (name, rows) in LIFE {
-        steps.step(name, || rows.iter().try_for_each(|row| row.run(&kubectl, "d")));
+        step(name, || rows.iter().try_for_each(|row| row.run(&kubectl, "d")));
     }
-    steps.end();
 }

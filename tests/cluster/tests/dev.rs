@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Program, Sandbox, Steps, eventually, mesh, row};
+use cluster::{Program, Sandbox, eventually, mesh, row, step};
 
 /// The supervisor's restart delay, as in `packaging/mesh-dataplane.service`.
 const RESTART: Duration = Duration::from_secs(1);
@@ -101,28 +101,28 @@ fn supervised(sandbox: &Sandbox, node: &str) -> Result<()> {
 #[test]
 fn sandbox_survives_node_failures_and_cleans_up() {
     let sandbox = Sandbox::start("dev", 2).unwrap();
-    let mut steps = Steps::new();
-    steps.step("invalid commands are rejected with a suggested fix", || {
+
+    step("invalid commands are rejected with a suggested fix", || {
         refused("kill node-9 --name t-dev", &["no node \"node-9\"", "node-1 to node-2"])?;
         refused("start node-1 --name none-such", &["mesh dev up --name none-such"])?;
         refused("up --nodes 0 --name t-zero", &["--nodes 0: expected 1 to"])?;
         refused("up --name Bad_Name", &["Bad_Name", "lower case"])?;
         refused("up --nodes 1 --name t-dev", &["t-dev has 2 nodes"])
     });
-    steps.step("a killed node is shown as down, and is still a member after a restart", || {
+    step("a killed node is shown as down, and is still a member after a restart", || {
         sandbox.dev("kill node-2")?;
         let status = sandbox.dev("status")?;
         ensure!(status.lines().any(|line| line.starts_with("node-2") && line.ends_with("down")), "{status}");
         sandbox.dev("start node-2")?;
         row("get --raw /readyz", &["ok"]).run(&sandbox.newest("node-2"), "")
     });
-    steps.step("up starts whatever is not running", || {
+    step("up starts whatever is not running", || {
         sandbox.dev("kill node-1 --only mesh")?;
         sandbox.dev("up --nodes 2")?;
         row("get --raw /readyz", &["ok"]).run(&sandbox.newest("node-1"), "")
     });
-    steps.step("a supervised data plane is adopted, and its supervisor restarts it", || supervised(&sandbox, "node-1"));
-    steps.step("down leaves nothing behind, even of a dead node", || {
+    step("a supervised data plane is adopted, and its supervisor restarts it", || supervised(&sandbox, "node-1"));
+    step("down leaves nothing behind, even of a dead node", || {
         sandbox.dev("kill node-2")?;
         sandbox.dev("down")?;
         let left = traces(&sandbox.name)?;
@@ -130,5 +130,4 @@ fn sandbox_survives_node_failures_and_cleans_up() {
         ensure!(sandbox.dev("down")?.contains("no such cluster"), "a second down found leftovers");
         Ok(())
     });
-    steps.end();
 }

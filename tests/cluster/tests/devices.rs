@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, device_driver, eventually, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, device_driver, eventually, row, step, with};
 use testkit::image::Image;
 
 const DRIVER: &str = include_str!("devices/driver.yaml");
@@ -69,11 +69,11 @@ fn pods_get_claimed_devices() {
     let sandbox = Sandbox::start("devices", 2).unwrap();
     sandbox.import("driver", Image::program("mesh.test/dra-driver:1", &program).unwrap()).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    steps.step("a driver registers with its own manifest", || all(REGISTERED, &kubectl));
-    steps.step("pods get exclusive or shared devices", || all(CLAIMS, &kubectl));
-    steps.step("a pod waits until a device is free", || all(WAITS, &kubectl));
-    steps.step("a killed node process neither repeats nor forgets driver calls", || {
+
+    step("a driver registers with its own manifest", || all(REGISTERED, &kubectl));
+    step("pods get exclusive or shared devices", || all(CLAIMS, &kubectl));
+    step("a pod waits until a device is free", || all(WAITS, &kubectl));
+    step("a killed node process neither repeats nor forgets driver calls", || {
         eventually("the driver is called", LIMIT, || {
             ensure!(driver_calls(&sandbox, "prepare", "late") > 0, "nothing is prepared for the pod");
             Ok(())
@@ -87,5 +87,4 @@ fn pods_get_claimed_devices() {
         ensure!(counts == [[1, 1], [1, 1]], "expected exactly one call of each kind: {counts:?}");
         Ok(())
     });
-    steps.end();
 }

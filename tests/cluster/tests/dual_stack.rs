@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, eventually, fails, row, step, with};
 
 const WEB: &str = include_str!("dual_stack/web.yaml");
 
@@ -83,18 +83,18 @@ fn all_reach(kubectl: &Kubectl, targets: &[SocketAddr]) -> Result<()> {
     Ok(())
 }
 
-fn both_families(steps: &mut Steps, kubectl: &Kubectl) {
-    steps.step("pods and Services have addresses of both families", || {
+fn both_families(kubectl: &Kubectl) {
+    step("pods and Services have addresses of both families", || {
         START.iter().try_for_each(|row| row.run(kubectl, "a"))
     });
-    steps.step("every node reaches all pods and Services over both families", || {
+    step("every node reaches all pods and Services over both families", || {
         let pods = addresses(kubectl, "-n a pods -l app=web", ".items[*].status.podIPs[*].ip")?;
         let services = addresses(kubectl, "-n a services web six", ".items[*].spec.clusterIPs[*]")?;
         ensure!((pods.len(), services.len()) == (4, 3), "pods at {pods:?}, Services at {services:?}");
         let at = |ips: Vec<IpAddr>, port| ips.into_iter().map(move |ip| SocketAddr::new(ip, port));
         all_reach(kubectl, &at(pods, 8080).chain(at(services, 80)).collect::<Vec<_>>())
     });
-    steps.step("DNS returns both families", || {
+    step("DNS returns both families", || {
         for (name, parts) in [("web", ["10.43.", "fd00:43::"]), ("headless", ["10.42.1.", "fd00:42:0:1::"])] {
             kubectl.prints(&format!("exec -n a daemonset/web -- nslookup {name}.a.svc.cluster.local"), "", &parts)?;
         }
@@ -106,9 +106,9 @@ fn both_families(steps: &mut Steps, kubectl: &Kubectl) {
 fn cluster_created_as_dual_stack() {
     let sandbox = Sandbox::dual_stack("dual", 2).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    both_families(&mut steps, &kubectl);
-    steps.step("every node port responds on both addresses", || {
+
+    both_families(&kubectl);
+    step("every node port responds on both addresses", || {
         let nodes = addresses(&kubectl, "nodes", r#".items[*].status.addresses[?(@.type=="InternalIP")].address"#)?;
         ensure!(nodes.len() == 4, "nodes are at {nodes:?}");
         for node in nodes {
@@ -118,21 +118,20 @@ fn cluster_created_as_dual_stack() {
         }
         Ok(())
     });
-    steps.step("Services change IP families and use additional ranges", || {
+    step("Services change IP families and use additional ranges", || {
         CHANGES.iter().try_for_each(|row| row.run(&kubectl, "a"))?;
         all_reach(&kubectl, &["10.99.0.7:80".parse()?])?;
         row("delete -n a service elsewhere", &["deleted"]).run(&kubectl, "a")?;
         becomes("get servicecidrs", &["!more"]).run(&kubectl, "a")
     });
-    steps.end();
 }
 
 #[test]
 fn dual_stack_enabled_on_running_cluster() {
     let sandbox = Sandbox::start("dualed", 2).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    steps.step("IPv6 ranges are added", || {
+
+    step("IPv6 ranges are added", || {
         fails("create service clusterip x --tcp=80 --clusterip=fd00:43::7", "", &["IPv6 is not configured"])
             .run(&kubectl, "a")?;
         sandbox.on("node-1", "pod-range add fd00:42::/48").run()?.prints(&["added"])?;
@@ -140,6 +139,5 @@ fn dual_stack_enabled_on_running_cluster() {
             r#"patch servicecidr kubernetes --type=merge -p {"spec":{"cidrs":["10.43.0.0/16","fd00:43::/112"]}}"#;
         kubectl.prints(both, "", &["patched"]).map(drop)
     });
-    both_families(&mut steps, &kubectl);
-    steps.end();
+    both_families(&kubectl);
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Sandbox, Steps, commands, hello};
+use cluster::{Kubectl, Sandbox, commands, hello, step};
 use testkit::image::Image;
 
 /// The image of the example app.
@@ -51,15 +51,10 @@ fn examples_match_their_readmes() {
     sandbox.import_on(&first, "busybox-1.36", Image::busybox(BUSYBOX).unwrap()).unwrap();
     let kubectl = sandbox.newest("node-1");
     let names = names().unwrap();
-    let mut steps = Steps::new();
+
     thread::scope(|scope| {
-        let run = |name: &str| {
-            let mut steps = Steps::new();
-            steps.step(name, || follow(&kubectl, name));
-            steps
-        };
-        let running: Vec<_> = names.iter().map(|name| scope.spawn(move || run(name))).collect();
-        running.into_iter().for_each(|one| steps.extend(one.join().unwrap()));
+        for name in &names {
+            scope.spawn(|| step(name, || follow(&kubectl, name)));
+        }
     });
-    steps.end();
 }

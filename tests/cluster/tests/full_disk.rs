@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use cluster::{Cluster, Kubectl, SmallDisk, Steps, eventually};
+use cluster::{Cluster, Kubectl, SmallDisk, eventually, step};
 
 /// The size of the data directory. It fits an empty cluster's log and the reserved space; a few dozen large objects
 /// fill it.
@@ -29,32 +29,29 @@ fn full_disk_rejects_only_writes() {
     let disk = SmallDisk::mount(&root.path().join("n1"), SMALL).expect("this test needs root to mount a tmpfs");
     let mut cluster = Cluster::start_in(root, 1).unwrap();
     let kubectl = cluster.newest(0);
-    let mut steps = Steps::new();
+
     let mut filled = Filled::default();
-    steps.step("writes are rejected with a clear error once the disk is full", || {
+    step("writes are rejected with a clear error once the disk is full", || {
         filled = fill(&kubectl)?;
         println!("    {} objects of {VALUE} bytes fit into {SMALL}", filled.written);
         Ok(())
     });
-    steps.step("reads keep working and show the acknowledged writes", || {
-        reads(&kubectl, filled.written..=filled.written)
-    });
+    step("reads keep working and show the acknowledged writes", || reads(&kubectl, filled.written..=filled.written));
     let upto = filled.written + usize::from(filled.in_doubt);
-    steps.step("a node starts on a full disk and serves reads", || {
+    step("a node starts on a full disk and serves reads", || {
         cluster.nodes[0].stop()?;
         cluster.restart(0)?;
         reads(&kubectl, filled.written..=upto)?;
         kubectl.fails_with(LAST, "", &["storage is full", "no space is left on the disk", "free disk space"]).map(drop)
     });
-    steps.step("writes resume after space is freed", || {
+    step("writes resume after space is freed", || {
         disk.resize(LARGE)?;
         eventually("a write", Duration::from_secs(30), || kubectl.prints(LAST, "", &["created"]))?;
         Ok(())
     });
-    steps.step("acknowledged writes exist and rejected ones do not", || reads(&kubectl, filled.written..=upto));
+    step("acknowledged writes exist and rejected ones do not", || reads(&kubectl, filled.written..=upto));
     drop(cluster);
     drop(disk);
-    steps.end();
 }
 
 /// The result of filling the disk.

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Kubectl, Steps, becomes};
+use cluster::{Cluster, Kubectl, becomes, step};
 
 /// A pod with a field for each gate.
 const POD: &str = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": {
@@ -76,20 +76,19 @@ fn feature_gates_match_documentation() {
     let (works, lacks) = documented().unwrap();
     let cluster = Cluster::start(1).unwrap();
     let kubectl = cluster.newest(0);
-    let mut steps = Steps::new();
+
     // Pods are rejected until the default ServiceAccount exists.
     becomes("get serviceaccounts", &["default"]).run(&kubectl, "").unwrap();
     for (gate, command, input, part) in WORK {
-        steps.step(gate, || {
+        step(gate, || {
             ensure!(works.contains(&format!("`{gate}`")), "the API coverage page does not list the gate as working");
             kubectl.prints(command, input, &[part]).map(drop)
         });
     }
-    steps.step("StrictIPCIDRValidation", || kubectl.fails_with(CREATE, OLD_ADDRESS, &["externalIPs"]).map(drop));
-    steps.step("unsupported gates", || {
+    step("StrictIPCIDRValidation", || kubectl.fails_with(CREATE, OLD_ADDRESS, &["externalIPs"]).map(drop));
+    step("unsupported gates", || {
         let untold = MISSING.iter().find(|(gate, _)| !lacks.contains(&format!("`{gate}`")));
         ensure!(untold.is_none(), "the API coverage page does not list {untold:?} as missing");
         missing(&kubectl).context("probing the unsupported gates")
     });
-    steps.end();
 }

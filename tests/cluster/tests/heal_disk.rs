@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Load, SmallDisk, Steps, Workload, eventually};
+use cluster::{Cluster, Load, SmallDisk, Workload, eventually, step};
 
 /// The size of the small data directory. It fits a new cluster's log and the reserved space.
 const SMALL: u64 = 64 << 20;
@@ -27,14 +27,14 @@ fn disk_faults_affect_only_their_node() {
     let disk = SmallDisk::mount(&root.path().join("n2"), SMALL).expect("this test needs root to mount a tmpfs");
     let mut cluster = Cluster::start_in(root, 3).unwrap();
     let workload = cluster.start_workload(Load::default()).unwrap();
-    let mut steps = Steps::new();
-    steps.step("a follower's disk is full: writes continue, and it catches up", || {
+
+    step("a follower's disk is full: writes continue, and it catches up", || {
         make_leader(&cluster, FULL + 1)?;
         fill(&cluster.nodes[FULL].dir, || wait_for_writes(&workload))?;
         cluster.settle()
     });
-    steps.step("the follower serves the writes that it missed", || serves(&workload, FULL));
-    steps.step("the leader's disk is full: another node takes over, and writes continue", || {
+    step("the follower serves the writes that it missed", || serves(&workload, FULL));
+    step("the leader's disk is full: another node takes over, and writes continue", || {
         make_leader(&cluster, FULL)?;
         fill(&cluster.nodes[FULL].dir, || {
             eventually("another node is the leader", GAP_LIMIT, || {
@@ -45,22 +45,21 @@ fn disk_faults_affect_only_their_node() {
         })?;
         cluster.settle()
     });
-    steps.step("a torn write at the end of a log is repaired", || {
+    step("a torn write at the end of a log is repaired", || {
         let tear = |log: &Path| Ok(OpenOptions::new().append(true).open(log)?.write_all(&[7; 100])?);
         ensure!(!damaged(&mut cluster, &workload, tear)?, "the whole log was discarded");
         Ok(())
     });
-    steps.step("a log with a flipped bit is discarded and copied from the other voters", || {
+    step("a log with a flipped bit is discarded and copied from the other voters", || {
         ensure!(damaged(&mut cluster, &workload, flip)?, "the damage was not detected");
         Ok(())
     });
-    steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
+    step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
         Ok(())
     });
     drop(cluster);
     drop(disk);
-    steps.end();
 }
 
 /// Moves leadership to a node. Under write load, a voter that is behind can lose the election that follows.

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Load, Steps, Workload, eventually, percentile};
+use cluster::{Cluster, Load, Workload, eventually, percentile, step};
 
 /// How many times the leader is killed. `cargo xtask soak` does it many more times.
 const KILLS: usize = 5;
@@ -18,9 +18,9 @@ const WRITES: usize = 30;
 fn no_write_is_lost_when_nodes_die_or_pause() {
     let mut cluster = Cluster::start(3).unwrap();
     let workload = cluster.start_workload(Load::default()).unwrap();
-    let mut steps = Steps::new();
-    steps.step("the leader is killed repeatedly: writes continue", || leaders_killed(&mut cluster, &workload));
-    steps.step("the leader is paused: another node takes over and stays the leader", || {
+
+    step("the leader is killed repeatedly: writes continue", || leaders_killed(&mut cluster, &workload));
+    step("the leader is paused: another node takes over and stays the leader", || {
         let leader = cluster.leader()?;
         pause_node(&cluster, &workload, leader)?;
         eventually("another node is the leader", GAP_LIMIT, || {
@@ -29,13 +29,13 @@ fn no_write_is_lost_when_nodes_die_or_pause() {
             Ok(())
         })
     });
-    steps.step("a follower is paused: clients are unaffected", || {
+    step("a follower is paused: clients are unaffected", || {
         let follower = (cluster.leader()? + 1) % cluster.nodes.len();
         let gap = pause_node(&cluster, &workload, follower)?;
         println!("    next write after {gap:.2?}");
         Ok(())
     });
-    steps.step("all nodes are killed at once: every acknowledged write survives", || {
+    step("all nodes are killed at once: every acknowledged write survives", || {
         for node in &mut cluster.nodes {
             node.kill9()?;
         }
@@ -46,11 +46,10 @@ fn no_write_is_lost_when_nodes_die_or_pause() {
         cluster.settle()?;
         wait_for_writes(&workload, Instant::now()).map(drop)
     });
-    steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
+    step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
         Ok(())
     });
-    steps.end();
 }
 
 fn leaders_killed(cluster: &mut Cluster, workload: &Workload) -> Result<()> {

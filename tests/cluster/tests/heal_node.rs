@@ -6,7 +6,7 @@ mod clock;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Callers, Kubectl, Load, Sandbox, Steps, eventually, row, uptime};
+use cluster::{Callers, Kubectl, Load, Sandbox, eventually, row, step, uptime};
 use serde_json::Value;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
@@ -28,9 +28,9 @@ fn power_loss_removes_endpoints_and_reschedules_pods() {
     let sandbox = Sandbox::start("heal-node", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let others: Vec<String> = sandbox.names().into_iter().filter(|name| name != DEAD).collect();
-    let mut steps = Steps::new();
+
     let mut callers = None;
-    steps.step("servers run on every node, and every other node calls them", || {
+    step("servers run on every node, and every other node calls them", || {
         kubectl.prints("apply -f -", WEB, &["deployment.apps/web created"])?;
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")?;
         let url =
@@ -40,16 +40,14 @@ fn power_loss_removes_endpoints_and_reschedules_pods() {
     });
     let workload = sandbox.start_workload(Load::default()).unwrap();
     let before = pods(&kubectl).unwrap_or_default();
-    steps.step("ten minutes of clock skew is reported and has no other effect", || {
-        clock::off(&sandbox, &kubectl, &workload)
-    });
+    step("ten minutes of clock skew is reported and has no other effect", || clock::off(&sandbox, &kubectl, &workload));
     let mut died = 0.0;
-    steps.step("a machine loses power: calls succeed again within seconds, on every node", || {
+    step("a machine loses power: calls succeed again within seconds, on every node", || {
         died = uptime()?;
         sandbox.dev(&format!("kill {DEAD}"))?;
         withdrawn(&kubectl, callers.as_ref().context("the callers did not start")?, &others, died)
     });
-    steps.step("its servers are rescheduled", || {
+    step("its servers are rescheduled", || {
         eventually("three servers on live nodes", REPLACED, || {
             let ready = pods(&kubectl)?.into_iter().filter(|pod| pod.is_server() && pod.ready && pod.node != DEAD);
             let count = ready.count();
@@ -59,11 +57,9 @@ fn power_loss_removes_endpoints_and_reschedules_pods() {
         println!("    {:.1} s after the machine died", uptime()? - died);
         Ok(())
     });
-    steps.step("the machine returns: rescheduled pods keep running, and the cluster is healthy", || {
+    step("the machine returns: rescheduled pods keep running, and the cluster is healthy", || {
         sandbox.dev(&format!("start {DEAD}"))?;
-        eventually("the node is Ready again", BACK, || {
-            kubectl.prints("get nodes", "", &[DEAD, "!NotReady"]).map(drop)
-        })?;
+        kubectl.becomes("get nodes", &[DEAD, "!NotReady"], BACK)?;
         eventually("its old pods are removed", BACK, || {
             let servers = pods(&kubectl)?.into_iter().filter(Pod::is_server).count();
             ensure!(servers == 3, "{servers} servers");
@@ -71,11 +67,10 @@ fn power_loss_removes_endpoints_and_reschedules_pods() {
         })?;
         undisturbed(&before, &pods(&kubectl)?)
     });
-    steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
+    step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
         Ok(())
     });
-    steps.end();
 }
 
 /// Checks when the endpoints were removed, as shown by the last failed call.

@@ -6,7 +6,7 @@ mod distribution;
 use std::fs;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, KubectlCase, Registry, Sandbox, Steps, becomes, row, with};
+use cluster::{Kubectl, KubectlCase, Registry, Sandbox, becomes, row, step, with};
 use serde_json::json;
 use testkit::image::Image;
 
@@ -76,7 +76,7 @@ fn refused(kubectl: &Kubectl) -> Result<()> {
             "Error: ErrImagePull",
             "Back-off pulling image",
         ];
-        cluster::eventually(name, std::time::Duration::from_secs(60), || kubectl.prints(&describe, "", &parts))?;
+        kubectl.becomes(&describe, &parts, std::time::Duration::from_secs(60))?;
     }
     run(kubectl, &[becomes("get -n NS pods", &["ImagePullBackOff"])])
 }
@@ -195,13 +195,13 @@ fn private_images_need_credentials() {
     let registry = Registry::start(sandbox.root(), &sandbox.namespace("node-1")).unwrap();
     registry.put("team/app", "1", Image::busybox(PRIVATE).unwrap().file("etc/whose", b"ours", 0o644).unwrap()).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    steps.step("pull secrets of all kinds are created", || {
+
+    step("pull secrets of all kinds are created", || {
         run(&kubectl, &[row("create namespace a", &[]), row("create namespace b", &[])])?;
         secrets(&kubectl, &registry)
     });
-    steps.step("pulls fail without the right credentials", || refused(&kubectl));
-    steps.step("a second matching secret works, and a missing Secret is reported", || {
+    step("pulls fail without the right credentials", || refused(&kubectl));
+    step("a second matching secret works, and a missing Secret is reported", || {
         create_and_check(
             &kubectl,
             "a",
@@ -209,23 +209,21 @@ fn private_images_need_credentials() {
             MISSING_SECRET_REPORTED,
         )
     });
-    steps.step("a cached image is usable only by pods that could pull it", || cached_image(&kubectl));
-    steps.step("the legacy secret format also works", || {
+    step("a cached image is usable only by pods that could pull it", || cached_image(&kubectl));
+    step("the legacy secret format also works", || {
         create_and_check(&kubectl, "a", &pod("asks", "Always", &["legacy"]), READY)
     });
-    steps.step("pods inherit their ServiceAccount's pull secrets", || {
+    step("pods inherit their ServiceAccount's pull secrets", || {
         ACCOUNT.iter().try_for_each(|row| row.run(&kubectl, "b"))
     });
-    steps.step("a token-auth registry works through its token server", || by_token(&sandbox, &kubectl));
+    step("a token-auth registry works through its token server", || by_token(&sandbox, &kubectl));
     let imported = Image::busybox(IMPORTED).unwrap();
     sandbox.import_on(&["node-1".into()], "imported", imported).unwrap();
-    steps
-        .step("an image imported on one node runs on all, but private images are not shared", || run(&kubectl, SHARED));
-    steps.step("no password is leaked", || no_password_leaks(&sandbox, &kubectl, &registry));
-    steps.step("a site pulls a public layer once", || distribution::layer_is_pulled_once(&sandbox, &kubectl));
-    steps.step("RBAC decides who may push a name", || distribution::push_is_authorized(&sandbox, &kubectl));
-    steps.step("a pushed image survives its receiver", || distribution::pushed_image_survives(&sandbox, &kubectl));
-    steps.end();
+    step("an image imported on one node runs on all, but private images are not shared", || run(&kubectl, SHARED));
+    step("no password is leaked", || no_password_leaks(&sandbox, &kubectl, &registry));
+    step("a site pulls a public layer once", || distribution::layer_is_pulled_once(&sandbox, &kubectl));
+    step("RBAC decides who may push a name", || distribution::push_is_authorized(&sandbox, &kubectl));
+    step("a pushed image survives its receiver", || distribution::pushed_image_survives(&sandbox, &kubectl));
 }
 
 #[test]

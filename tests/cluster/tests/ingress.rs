@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, eventually, row, step, with};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
@@ -169,10 +169,7 @@ fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     }
     expect_on_all(sandbox, "gateway.test", "/", " 404 ")?;
     kubectl.prints("delete -n a gateway --all", "", &["deleted"])?;
-    eventually("the Gateways' Services are deleted", PROPAGATION_LIMIT, || {
-        ensure!(!kubectl.prints("get -n a services", "", &["web"])?.contains("gateway-"), "a Service remains");
-        Ok(())
-    })
+    kubectl.becomes("get -n a services", &["web", "!gateway-"], PROPAGATION_LIMIT).map(drop)
 }
 
 /// Checks that a LoadBalancer Service takes over exactly its own port on the nodes while it exists.
@@ -295,28 +292,26 @@ fn dead_node(sandbox: &Sandbox) -> Result<()> {
 fn external_requests_reach_pods_through_every_node() {
     let sandbox = Sandbox::start("ingress", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    steps.step("an Ingress without a class gets the default class", || {
+
+    step("an Ingress without a class gets the default class", || {
         START.iter().try_for_each(|row| row.run(&kubectl, "a"))
     });
-    steps.step("every node routes by host and path", || {
+    step("every node routes by host and path", || {
         expect_on_all(&sandbox, "plain.test", "/", "web-")?;
         expect_on_all(&sandbox, "plain.test", "/api/", "web-")?;
         expect_on_all(&sandbox, "plain.test", "/other", " 404 ")?;
         expect_on_all(&sandbox, "guarded.test", "/", " 503 ")
     });
-    steps.step("another namespace cannot serve a host until it is shared", || owned(&sandbox, &kubectl));
-    steps.step("a certificate is served once its Secret exists, and clients are redirected to HTTPS", || {
+    step("another namespace cannot serve a host until it is shared", || owned(&sandbox, &kubectl));
+    step("a certificate is served once its Secret exists, and clients are redirected to HTTPS", || {
         secure(&sandbox, &kubectl)
     });
-    steps.step("a LoadBalancer Service takes over its port on the nodes, and releases it", || {
-        yielded(&sandbox, &kubectl)
-    });
-    steps.step("Gateways with dedicated addresses share a port and a host", || dedicated(&sandbox, &kubectl));
-    from_k3s::steps(&mut steps, &sandbox, &kubectl);
-    steps.step("a node dies, and no request fails", || dead_node(&sandbox));
-    steps.step("an ACME server issues a certificate for an annotated Ingress", || certified(&sandbox, &kubectl));
-    steps.step("without Ingresses the proxy does not listen", || {
+    step("a LoadBalancer Service takes over its port on the nodes, and releases it", || yielded(&sandbox, &kubectl));
+    step("Gateways with dedicated addresses share a port and a host", || dedicated(&sandbox, &kubectl));
+    from_k3s::steps(&sandbox, &kubectl);
+    step("a node dies, and no request fails", || dead_node(&sandbox));
+    step("an ACME server issues a certificate for an annotated Ingress", || certified(&sandbox, &kubectl));
+    step("without Ingresses the proxy does not listen", || {
         kubectl.prints("delete -n a ingress --all", "", &["deleted"])?;
         let address = sandbox.address("node-1")?;
         eventually("the port is closed", PROPAGATION_LIMIT, || {
@@ -324,5 +319,4 @@ fn external_requests_reach_pods_through_every_node() {
             Ok(())
         })
     });
-    steps.end();
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, clients, eventually, fails, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, clients, eventually, fails, row, step, with};
 use serde_json::Value;
 
 /// How long a Job may take on a busy machine.
@@ -78,14 +78,13 @@ const LIFE: &[(&str, &[KubectlCase])] = &[
 #[test]
 fn jobs_finish_and_count_each_pod_once() {
     let sandbox = Sandbox::start("jobs", 3).unwrap();
-    let mut steps = Steps::new();
+
     let oldest = sandbox.kubectl(&clients()[0], "node-1");
     for (name, rows) in LIFE {
         let kubectl = if *name == LIFE[1].0 { &oldest } else { &sandbox.newest("node-1") };
-        steps.step(name, || rows.iter().try_for_each(|row| row.run(kubectl, "j")));
+        step(name, || rows.iter().try_for_each(|row| row.run(kubectl, "j")));
     }
-    steps.step("the leader dies during a Job: every pod is counted exactly once", || leader_dies(&sandbox));
-    steps.end();
+    step("the leader dies during a Job: every pod is counted exactly once", || leader_dies(&sandbox));
 }
 
 fn leader_dies(sandbox: &Sandbox) -> Result<()> {

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Program, ProgramOutput, Steps, mesh};
+use cluster::{Cluster, Program, ProgramOutput, mesh, step};
 use serde_json::Value;
 
 /// Commands for one of three nodes, by index, each with a field of its output. The order matters, because later ones
@@ -58,17 +58,16 @@ fn backups(cluster: &Cluster, dir: &Path) -> Result<()> {
 fn commands_support_json_output() {
     let cluster = Cluster::start(3).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let mut steps = Steps::new();
-    steps.step("backups", || backups(&cluster, dir.path()));
+
+    step("backups", || backups(&cluster, dir.path()));
     for (node, command, field) in COMMANDS {
-        steps.step(command, || {
+        step(command, || {
             let ended = cluster.nodes[*node].command(&format!("{command} -o json")).run()?;
             let found = value(&ended)?;
             ensure!(found.pointer(field).is_some(), "{field} is missing: {found}");
             Ok(())
         });
     }
-    steps.end();
 }
 
 #[test]

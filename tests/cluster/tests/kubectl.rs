@@ -4,38 +4,32 @@
 mod rows;
 
 use anyhow::Result;
-use cluster::{Cluster, Steps, clients};
+use cluster::{Cluster, clients, step};
 
 /// Runs the cases for each client and node in a separate namespace. The clients run concurrently.
 #[test]
 fn old_and_new_kubectl_work_through_every_node() {
     let cluster = Cluster::start(3).unwrap();
-    let all = std::thread::scope(|scope| {
-        let runs: Vec<_> = clients().iter().map(|client| scope.spawn(|| of_client(&cluster, client))).collect();
-        runs.into_iter().map(|run| run.join().expect("a step panicked")).collect::<Vec<_>>()
+    std::thread::scope(|scope| {
+        for client in clients() {
+            scope.spawn(|| of_client(&cluster, client));
+        }
     });
-    let mut steps = Steps::new();
-    all.into_iter().for_each(|of_client| steps.extend(of_client));
-    steps.end();
 }
 
-fn of_client(cluster: &Cluster, client: &cluster::Client) -> Steps {
-    let mut steps = Steps::new();
+fn of_client(cluster: &Cluster, client: &cluster::Client) {
     for node in 0..cluster.nodes.len() {
         let namespace = format!("c{}-n{node}", client.minor);
         let target = format!("kubectl 1.{} on {}", client.minor, cluster.nodes[node].name);
         let kubectl = cluster.kubectl(client, node);
         let other = cluster.kubectl(client, (node + 1) % cluster.nodes.len());
         for (topic, rows) in rows::TOPICS {
-            steps.step(&format!("{target}: {topic}"), || rows.iter().try_for_each(|row| row.run(&kubectl, &namespace)));
+            step(&format!("{target}: {topic}"), || rows.iter().try_for_each(|row| row.run(&kubectl, &namespace)));
         }
-        steps.step(&format!("{target}: edit"), || rows::edit(&kubectl, cluster.root(), &namespace));
-        steps.step(&format!("{target}: get -w shows what another node wrote"), || watch(&kubectl, &other, &namespace));
-        steps.step(&format!("{target}: delete"), || {
-            rows::DELETES.iter().try_for_each(|row| row.run(&kubectl, &namespace))
-        });
+        step(&format!("{target}: edit"), || rows::edit(&kubectl, cluster.root(), &namespace));
+        step(&format!("{target}: get -w shows what another node wrote"), || watch(&kubectl, &other, &namespace));
+        step(&format!("{target}: delete"), || rows::DELETES.iter().try_for_each(|row| row.run(&kubectl, &namespace)));
     }
-    steps
 }
 
 fn watch(kubectl: &cluster::Kubectl, other: &cluster::Kubectl, namespace: &str) -> Result<()> {

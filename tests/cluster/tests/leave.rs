@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Kubectl, Launch, Node, Program, Sandbox, Steps, becomes, eventually, fails, named, row};
+use cluster::{Cluster, Kubectl, Launch, Node, Program, Sandbox, becomes, eventually, fails, named, row, step};
 
 /// Servers with a disruption budget, and a pod without a controller.
 const PODS: &str = include_str!("leave/pods.yaml");
@@ -15,35 +15,34 @@ const FORGET_LIMIT: Duration = Duration::from_secs(30);
 #[test]
 fn cluster_continues_after_node_leaves() {
     let mut cluster = Cluster::start(3).unwrap();
-    let mut steps = Steps::new();
+
     let saved_dir = cluster.root().join("kept");
-    steps.step("an object is stored", || {
+    step("an object is stored", || {
         cluster.newest(2).prints("create configmap before -n default --from-literal=k=v", "", &["created"]).map(drop)
     });
-    steps.step("a copy of the node's data directory is saved", || {
+    step("a copy of the node's data directory is saved", || {
         cluster.nodes[2].stop()?;
         copy(&cluster.nodes[2].dir, &saved_dir)?;
         cluster.restart(2)
     });
-    steps.step("the third node leaves", || leave(&mut cluster, 2));
-    steps.step("the other two nodes keep working", || works(&cluster, "after"));
-    steps.step("a node that left cannot rejoin with its old data", || cannot_rejoin(&cluster, &saved_dir));
-    steps.step("the same machine joins as a new node", || join_as_new_node(&mut cluster));
-    steps.step("the leader leaves", || {
+    step("the third node leaves", || leave(&mut cluster, 2));
+    step("the other two nodes keep working", || works(&cluster, "after"));
+    step("a node that left cannot rejoin with its old data", || cannot_rejoin(&cluster, &saved_dir));
+    step("the same machine joins as a new node", || join_as_new_node(&mut cluster));
+    step("the leader leaves", || {
         let leader = cluster.leader()?;
         leave(&mut cluster, leader)
     });
-    steps.step("the other nodes keep working without the former leader", || works(&cluster, "later"));
-    steps.step("a single-use token admits one node", || once(&cluster));
-    steps.end();
+    step("the other nodes keep working without the former leader", || works(&cluster, "later"));
+    step("a single-use token admits one node", || once(&cluster));
 }
 
 #[test]
 fn leaving_node_drains_within_disruption_budget() {
     let sandbox = Sandbox::start("leave", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    steps.step("one server runs on each node under a budget that allows no disruption, plus an unmanaged pod", || {
+
+    step("one server runs on each node under a budget that allows no disruption, plus an unmanaged pod", || {
         kubectl.prints(
             "apply -f -",
             PODS,
@@ -53,17 +52,17 @@ fn leaving_node_drains_within_disruption_budget() {
         becomes("get pod fixed", &["Running"]).run(&kubectl, "")?;
         row("get pods -l app=web -o wide", &["node-1", "node-2", "node-3"]).run(&kubectl, "")
     });
-    steps.step("leave fails because of the unmanaged pod, and nothing changes", || {
+    step("leave fails because of the unmanaged pod, and nothing changes", || {
         sandbox.on("node-3", "leave").run()?.fails_with(&["default/fixed", "--force", "has not left"])?;
         row("get node node-3", &["!SchedulingDisabled"]).run(&kubectl, "")
     });
-    steps.step("the budget is respected: the node is cordoned and stays, and its server keeps running", || {
+    step("the budget is respected: the node is cordoned and stays, and its server keeps running", || {
         let output = sandbox.on("node-3", "leave --force --timeout 7s").run()?;
         output.fails_with(&["cannot evict pod", "disruption budget", "has not left", "default/web-", "uncordon"])?;
         row("get node node-3", &["SchedulingDisabled"]).run(&kubectl, "")?;
         row("get deployment web", &["3/3"]).run(&kubectl, "")
     });
-    steps.step("once the disruption budget allows it, the pod is evicted and the node leaves", || {
+    step("once the disruption budget allows it, the pod is evicted and the node leaves", || {
         kubectl.prints("patch pdb web --type=merge -p '{\"spec\":{\"minAvailable\":2}}'", "", &["patched"])?;
         let left = sandbox.on("node-3", "leave --force").run()?;
         ensure!(left.stderr.contains("evicting pod default/web-"), "{left}");
@@ -72,11 +71,10 @@ fn leaving_node_drains_within_disruption_budget() {
         fails("get pod fixed", "", &["NotFound"]).run(&kubectl, "")?;
         becomes("get deployment web", &["3/3"]).run(&kubectl, "")
     });
-    steps.step("a node leaves immediately on request, and none of its pods keep running", || {
+    step("a node leaves immediately on request, and none of its pods keep running", || {
         sandbox.on("node-2", "leave --no-drain").run()?.prints(&["node node-2 has left the cluster"])?;
         gone(&sandbox, &kubectl, "node-2")
     });
-    steps.end();
 }
 
 /// Checks that the node has no Node object, no containers and an empty data directory.
@@ -90,8 +88,8 @@ fn gone(sandbox: &Sandbox, kubectl: &Kubectl, node: &str) -> Result<()> {
     let containers = Program::new(Path::new("ctr"), &format!("-a {} -n mesh containers list -q", socket.display()));
     let containers = containers.run()?.prints(&[])?;
     ensure!(containers.trim().is_empty(), "containers are left: {containers}");
-    eventually("its Node object is deleted", FORGET_LIMIT, || {
-        let nodes = kubectl.prints("get nodes -o name", "", &["node/node-1"])?;
+    kubectl.until("get nodes -o name", FORGET_LIMIT, |output| {
+        let nodes = output.prints(&["node/node-1"])?;
         ensure!(!nodes.contains(node), "{nodes}");
         Ok(())
     })

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Access, Cluster, Connection, SeededRng, Steps, eventually};
+use cluster::{Access, Cluster, Connection, SeededRng, eventually, step};
 use serde_json::{Value, json};
 
 /// The node's memory cap.
@@ -257,13 +257,12 @@ fn the_largest_inputs_do_not_stop_a_node() {
     let node = &cluster.nodes[0];
     node.limit_memory(MEMORY_BYTES).unwrap();
     let client = Client(Access::new(&std::fs::read_to_string(cluster.kubeconfig(node)).unwrap()).unwrap());
-    let mut steps = Steps::new();
+
     for (name, send) in INPUTS {
-        steps.step(&format!("{name}, seed {seed}"), || send(&client, &mut SeededRng::new(seed)));
-        steps.step(&format!("the node accepts writes after {name}"), || {
+        step(&format!("{name}, seed {seed}"), || send(&client, &mut SeededRng::new(seed)));
+        step(&format!("the node accepts writes after {name}"), || {
             let object = json!({ "metadata": { "generateName": "alive-" } });
             client.create("/api/v1/namespaces/default/configmaps", &object, &[201], "alive-")
         });
     }
-    steps.end();
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Sandbox, Session, Steps, clients, commands, eventually, mesh};
+use cluster::{Sandbox, Session, clients, commands, mesh, step};
 
 /// How long a command may print nothing. One of them starts three nodes on a busy machine.
 const IDLE_LIMIT: Duration = Duration::from_secs(120);
@@ -137,14 +137,13 @@ fn manual_commands_succeed() {
     std::os::unix::fs::symlink(mesh(), bin.join("mesh")).unwrap();
     std::os::unix::fs::symlink(&clients()[clients().len() - 1].path, bin.join("kubectl")).unwrap();
     let kubectl = sandbox.newest("node-1");
-    eventually("the cluster is ready", IDLE_LIMIT, || kubectl.prints("get nodes", "", &["!NotReady"])).unwrap();
-    let mut steps = Steps::new();
+    kubectl.becomes("get nodes", &["!NotReady"], IDLE_LIMIT).unwrap();
+
     for (page, blocks) in pages().unwrap() {
-        steps.step(&page, || follow(&page, &blocks, &sandbox, &bin));
+        step(&page, || follow(&page, &blocks, &sandbox, &bin));
     }
     // Clean up in case a page failed midway.
     let _ = cluster::Program::new(mesh(), "dev down --name t-manual").run();
-    steps.end();
 }
 
 #[test]

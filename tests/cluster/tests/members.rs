@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Cluster, Launch, Node, Program, Steps, eventually, named};
+use cluster::{Cluster, Launch, Node, Program, eventually, named, step};
 use serde_json::Value;
 
 /// How long gossip may take to propagate on a busy machine.
@@ -34,44 +34,41 @@ fn cluster_continues_after_only_voter_leaves() {
 #[test]
 fn cluster_grows_to_three_voters_and_survives_restart() {
     let mut cluster = Cluster::start(1).unwrap();
-    let mut steps = Steps::new();
-    steps.step("one node is ready and votes", || check(&cluster, &["n1"], &[]));
-    steps.step("its data directory is copied", || copied(&mut cluster, 0, ALONE));
+
+    step("one node is ready and votes", || check(&cluster, &["n1"], &[]));
+    step("its data directory is copied", || copied(&mut cluster, 0, ALONE));
     cluster.grow().unwrap();
-    steps.step("two nodes are one voter and one standby", || {
+    step("two nodes are one voter and one standby", || {
         cluster.settle()?;
         cluster::eventually("a standby", GOSSIP_LIMIT, || check(&cluster, &["n1"], &["n2"]))
     });
-    steps.step("the standby serves the API", || api_responds(&cluster, 1));
-    steps.step("the standby refers users to the voter, and makes no unauthorized requests to it", || {
+    step("the standby serves the API", || api_responds(&cluster, 1));
+    step("the standby refers users to the voter, and makes no unauthorized requests to it", || {
         cluster.nodes[1].command("token list").run()?.fails_with(&["n2 is not a voter", "run this on n1"])?;
         let log = cluster.nodes[0].log();
         ensure!(!log.contains("call rejected"), "{log}");
         Ok(())
     });
     cluster.grow().unwrap();
-    steps.step("three nodes become three voters", || {
+    step("three nodes become three voters", || {
         cluster.settle()?;
         check(&cluster, &["n1", "n2", "n3"], &[])
     });
-    steps.step("the human-readable status agrees", || {
+    step("the human-readable status agrees", || {
         cluster::eventually("gossip from all", GOSSIP_LIMIT, || human_readable_status(&cluster.nodes[1]))
     });
-    steps.step("each node serves the API", || (0..3).try_for_each(|node| api_responds(&cluster, node)));
-    steps.step("joining again is a no-op and is reported as such", || join_again(&mut cluster));
-    steps.step("the cluster resumes after all nodes restart", || restart_all(&mut cluster));
-    steps.step("leadership moves to the requested node", || move_leader(&cluster));
-    steps.step("a node writes a snapshot on request", || {
+    step("each node serves the API", || (0..3).try_for_each(|node| api_responds(&cluster, node)));
+    step("joining again is a no-op and is reported as such", || join_again(&mut cluster));
+    step("the cluster resumes after all nodes restart", || restart_all(&mut cluster));
+    step("leadership moves to the requested node", || move_leader(&cluster));
+    step("a node writes a snapshot on request", || {
         let output = cluster.nodes[1].command("snapshot -o json").run()?.prints(&["n2"])?;
         let entry = serde_json::from_str::<Value>(&output)?["entry"].as_u64();
         ensure!(entry > Some(0), "{output}");
         Ok(())
     });
-    steps.step("a node with a rolled-back disk does not vote until it is promoted again", || {
-        rolled_back_disk(&mut cluster)
-    });
-    steps.step("a node rolled back to before others joined does not lead a separate cluster", || alone(&mut cluster));
-    steps.end();
+    step("a node with a rolled-back disk does not vote until it is promoted again", || rolled_back_disk(&mut cluster));
+    step("a node rolled back to before others joined does not lead a separate cluster", || alone(&mut cluster));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::process::Child;
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cluster::{KubectlCase, Program, Sandbox, Steps, becomes, clients, row, with};
+use cluster::{KubectlCase, Program, Sandbox, becomes, clients, row, step, with};
 
 /// The adapter's Service and APIServices.
 const SERVED: &str = "
@@ -145,13 +145,12 @@ fn deployments_scale_on_custom_and_external_metrics() {
     set_metric("requests", 25).and_then(|()| set_metric("queue", 1000)).unwrap();
     let (_adapter, served) = start(&sandbox, "node-1").unwrap();
     let all = |rows: &[KubectlCase]| rows.iter().try_for_each(|row| row.run(&kubectl, "a"));
-    let mut steps = Steps::new();
-    steps.step("the adapter responds", || kubectl.prints("apply -f -", &served, &["created"]).map(drop));
-    steps.step("start", || all(START));
-    steps.step("the Deployments scale up", || all(GROWN));
-    steps.step("the Deployments scale down", || {
+
+    step("the adapter responds", || kubectl.prints("apply -f -", &served, &["created"]).map(drop));
+    step("start", || all(START));
+    step("the Deployments scale up", || all(GROWN));
+    step("the Deployments scale down", || {
         set_metric("requests", 5)?;
         becomes("get -n NS deployment pods", &["1/1"]).run(&kubectl, "a")
     });
-    steps.end();
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
+use cluster::{KubectlCase, Sandbox, becomes, eventually, fails, row, step, with};
 
 const PODS: &str = include_str!("monitoring/pods.yaml");
 
@@ -95,12 +95,11 @@ fn any_node_serves_monitoring_history() {
     let sandbox = Sandbox::start("watching", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let rows = |rows: &[KubectlCase]| rows.iter().try_for_each(|row| row.run(&kubectl, "default"));
-    let mut steps = Steps::new();
-    steps.step("one pod has logged and is deleted, and another keeps running", || rows(GONE));
-    steps.step("the deleted pod's logs are found by label and text, from any node", || search(&sandbox));
-    steps.step("lines are followed as they are written", || follow(&sandbox));
-    steps.step("Grafana's queries work and are authorized", || rows(LOG_QUERIES));
-    steps.step("Events outlive their TTL, and objects are exposed as metrics", || rows(EVENT_QUERIES));
-    steps.step("any node reports a pod's resource usage", || metrics(&sandbox));
-    steps.end();
+
+    step("one pod has logged and is deleted, and another keeps running", || rows(GONE));
+    step("the deleted pod's logs are found by label and text, from any node", || search(&sandbox));
+    step("lines are followed as they are written", || follow(&sandbox));
+    step("Grafana's queries work and are authorized", || rows(LOG_QUERIES));
+    step("Events outlive their TTL, and objects are exposed as metrics", || rows(EVENT_QUERIES));
+    step("any node reports a pod's resource usage", || metrics(&sandbox));
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Program, Sandbox, Steps, becomes, eventually, request};
+use cluster::{Kubectl, Program, Sandbox, becomes, eventually, request, step};
 use serde_json::Value;
 use testkit::image::Image;
 
@@ -29,24 +29,23 @@ fn cluster_works_across_nats() {
     let sandbox = Sandbox::with_sites("nat", SITES).unwrap();
     let kubectl = sandbox.newest("node-1");
     let peers = deploy(&sandbox, &kubectl).unwrap();
-    let mut steps = Steps::new();
-    steps.step("pods reach each other on all pairs of nodes", || all_pairs(&kubectl, &peers));
-    steps.step("neighbors use their LAN, and a strict NAT needs the relay", || paths(&sandbox));
-    steps.step("pods reach a Service by name", || {
+
+    step("pods reach each other on all pairs of nodes", || all_pairs(&kubectl, &peers));
+    step("neighbors use their LAN, and a strict NAT needs the relay", || paths(&sandbox));
+    step("pods reach a Service by name", || {
         peers.iter().try_for_each(|peer| exec(&kubectl, peer, "timeout 5 wget -qO- http://web/", &["Hello from"]))
     });
-    steps.step("pods reach the API", || peers.iter().try_for_each(|peer| api_from_pod(&sandbox, &kubectl, peer)));
-    steps.step("logs and exec work through a node behind another NAT", || streams(&sandbox, &peers));
-    steps.step("port-forward reaches a pod behind a strict NAT", || port_forward(&kubectl, &peers[3]));
-    steps.step("pods reach a host-network pod behind a NAT", || host_network(&kubectl, &peers));
-    steps.step("the public node serves HTTPS from pods at home", || ingress(&sandbox, &kubectl));
-    steps.step("traffic resumes after the NATs forget their mappings", || {
+    step("pods reach the API", || peers.iter().try_for_each(|peer| api_from_pod(&sandbox, &kubectl, peer)));
+    step("logs and exec work through a node behind another NAT", || streams(&sandbox, &peers));
+    step("port-forward reaches a pod behind a strict NAT", || port_forward(&kubectl, &peers[3]));
+    step("pods reach a host-network pod behind a NAT", || host_network(&kubectl, &peers));
+    step("the public node serves HTTPS from pods at home", || ingress(&sandbox, &kubectl));
+    step("traffic resumes after the NATs forget their mappings", || {
         ["node-2", "node-4", "node-5"]
             .iter()
             .try_for_each(|node| sandbox.chaos(&format!("reset-nat {node}")).map(drop))?;
         all_pairs(&kubectl, &peers)
     });
-    steps.end();
 }
 
 /// Starts the walk-through's website and the test's own pods. Returns the latter in the order of their nodes.
@@ -59,10 +58,9 @@ fn deploy(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<Vec<Peer>> {
     let manifest: Vec<_> = lines.map(|line| line.strip_prefix("   ").unwrap_or(line)).collect();
     kubectl.prints("apply -f -", &manifest.join("\n"), &["ingress.networking.k8s.io/web created"])?;
     kubectl.prints("apply -f -", include_str!("nat/peers.yaml"), &["created"])?;
-    eventually("a ready pod on each node", LIMIT * 2, || {
-        let columns =
-            "custom-columns=:.spec.nodeName,:.metadata.name,:.status.podIP,:.status.containerStatuses[0].ready";
-        let list = kubectl.prints(&format!("get pods -l app=peer --sort-by=.spec.nodeName -o {columns}"), "", &[])?;
+    let columns = "custom-columns=:.spec.nodeName,:.metadata.name,:.status.podIP,:.status.containerStatuses[0].ready";
+    kubectl.until(&format!("get pods -l app=peer --sort-by=.spec.nodeName -o {columns}"), LIMIT * 2, |output| {
+        let list = output.prints(&[])?;
         let ready = list.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
             [node, pod, ip, "true"] => Some(Peer { node: node.into(), pod: pod.into(), ip: ip.into() }),
             _ => None,
@@ -146,8 +144,8 @@ fn ingress(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     std::fs::write(sandbox.root().join("tls.crt"), made.cert.pem())?;
     std::fs::write(sandbox.root().join("tls.key"), made.signing_key.serialize_pem())?;
     kubectl.prints(&format!("create secret tls web-tls --cert={dir}/tls.crt --key={dir}/tls.key"), "", &["created"])?;
-    eventually("the Ingress lists only the public address", LIMIT, || {
-        let listed = kubectl.prints("get ingress web -o jsonpath={.status.loadBalancer.ingress[*].ip}", "", &[])?;
+    kubectl.until("get ingress web -o jsonpath={.status.loadBalancer.ingress[*].ip}", LIMIT, |output| {
+        let listed = output.prints(&[])?;
         ensure!(listed == public, "it lists {listed}");
         Ok(())
     })?;

@@ -5,9 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{
-    BUSYBOX, Callers, Machine, Program, Steps, copy_with_other_build_id, eventually, mesh, packager, row, uptime,
-};
+use cluster::{BUSYBOX, Callers, Machine, Program, copy_with_other_build_id, mesh, packager, row, step, uptime};
 use testkit::image::Image;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
@@ -62,13 +60,13 @@ fn deb_installs_upgrades_and_purges_cleanly() {
     copy_with_other_build_id(&other).unwrap();
     let (first, second) = (pack(mesh(), &first).unwrap(), pack(&other, &second).unwrap());
     let traces = || Ok::<_, anyhow::Error>(machine.run(TRACES)?.run()?.stdout);
-    let mut steps = Steps::new();
+
     machine.apt("update").unwrap();
     // Install the dependencies first, so that the baseline includes them.
     machine.apt("install -y --no-install-recommends containerd runc nftables").unwrap();
     let before = traces().unwrap();
     let began = Instant::now();
-    steps.step("the package installs, and the node starts and becomes ready", || {
+    step("the package installs, and the node starts and becomes ready", || {
         let package = machine.copy(&first)?;
         machine.apt(&format!("install -y --no-install-recommends {package}"))?;
         machine.run("mesh up --service")?.limit(SOON * 2).run()?.prints(&[
@@ -77,13 +75,13 @@ fn deb_installs_upgrades_and_purges_cleanly() {
             "mesh kubeconfig",
         ])?;
         machine.run("systemctl is-enabled mesh && mesh status --wait")?.run()?.prints(&["ready"])?;
-        eventually("the node is ready", SOON, || machine.kubectl()?.prints("get nodes", "", &["Ready", "!NotReady"]))?;
+        machine.kubectl()?.becomes("get nodes", &["Ready", "!NotReady"], SOON)?;
         println!("    ready after {:.1?}", began.elapsed());
         Ok(())
     });
     let kubectl = machine.kubectl().unwrap();
     let (mut callers, node) = (None, ["m-package".to_owned()]);
-    steps.step("one pod serves another", || {
+    step("one pod serves another", || {
         let image = machine.root().join("busybox.tar");
         Image::busybox(BUSYBOX)?.write(&image)?;
         let image = machine.copy(&image)?;
@@ -96,7 +94,7 @@ fn deb_installs_upgrades_and_purges_cleanly() {
     });
     let pods = "get pods -o 'jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[0].restartCount}'";
     let (running, upgraded) = (kubectl.prints(pods, "", &[]).unwrap(), uptime().unwrap());
-    steps.step("an upgrade restarts the node but no pod, and no call fails", || {
+    step("an upgrade restarts the node but no pod, and no call fails", || {
         let process = "systemctl show -P MainPID mesh";
         let old = machine.run(process)?.run()?.prints(&[])?;
         let package = machine.copy(&second)?;
@@ -113,8 +111,8 @@ fn deb_installs_upgrades_and_purges_cleanly() {
         ensure!(kubectl.prints(pods, "", &[])? == running, "pods were replaced or restarted");
         Ok(())
     });
-    steps.step("after removal, pods keep running and the data remains", || is_removed(&machine));
-    steps.step("after a purge, nothing is left", || {
+    step("after removal, pods keep running and the data remains", || is_removed(&machine));
+    step("after a purge, nothing is left", || {
         // Run in the machine's network namespace, which holds what the purge removes.
         let purge = machine.run("DEBIAN_FRONTEND=noninteractive apt-get -qq purge -y mesh")?;
         println!("{}", purge.limit(SOON).run()?.prints(&["removed network"])?);
@@ -122,5 +120,4 @@ fn deb_installs_upgrades_and_purges_cleanly() {
         ensure!(before == after, "before: {before}\nafter: {after}");
         Ok(())
     });
-    steps.end();
 }

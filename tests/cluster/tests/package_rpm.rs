@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Program, ProgramOutput, Steps, mesh, packager};
+use cluster::{Program, ProgramOutput, mesh, packager, step};
 
 /// The dependencies, under their Fedora, Red Hat and Docker names.
 const NEEDED: &[&str] =
@@ -89,9 +89,9 @@ fn rpm_installs_upgrades_and_uninstalls() {
     let (dir, root) = (tempfile::tempdir().unwrap(), Root::make().unwrap());
     let [first, second] = ["1.0.0", "1.1.0"].map(|version| pack(dir.path(), version).unwrap());
     let settings = root.path("etc/default/mesh");
-    let mut steps = Steps::new();
-    steps.step("rpm reports missing dependencies", || root.rpm("-i", &first)?.fails_with(NEEDED).map(drop));
-    steps.step("the package installs and starts nothing", || {
+
+    step("rpm reports missing dependencies", || root.rpm("-i", &first)?.fails_with(NEEDED).map(drop));
+    step("the package installs and starts nothing", || {
         root.rpm("-i", &stand_in(dir.path())?)?.prints(&[])?;
         root.rpm("-i", &first)?.prints(&[])?;
         let systemctl_calls = root.systemctl_calls()?;
@@ -103,7 +103,7 @@ fn rpm_installs_upgrades_and_uninstalls() {
         ensure!(unit.contains("ExecStart=/usr/bin/mesh up"), "{unit}");
         Ok(())
     });
-    steps.step("an upgrade keeps settings and restarts running services", || {
+    step("an upgrade keeps settings and restarts running services", || {
         fs::write(&settings, "NODE_FLAGS=--name mine\n")?;
         root.rpm("-U", &second)?.prints(&[])?;
         let systemctl_calls = root.systemctl_calls()?;
@@ -114,7 +114,7 @@ fn rpm_installs_upgrades_and_uninstalls() {
         ensure!(fs::read_to_string(&settings)?.contains("mine"), "settings were overwritten");
         root.rpm("-q", Path::new("mesh"))?.prints(&["mesh-1.1.0-1"]).map(drop)
     });
-    steps.step("after an erase, the files are gone and the data remains", || {
+    step("after an erase, the files are gone and the data remains", || {
         fs::create_dir_all(root.path("var/lib/mesh"))?;
         root.rpm("-e", Path::new("mesh"))?.prints(&[])?;
         let systemctl_calls = root.systemctl_calls()?;
@@ -129,5 +129,4 @@ fn rpm_installs_upgrades_and_uninstalls() {
         );
         Ok(())
     });
-    steps.end();
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Connection, Direction, HttpResponse, Kubectl, Load, Program, Sandbox, Steps, Workload, eventually, row};
+use cluster::{Connection, Direction, HttpResponse, Kubectl, Load, Program, Sandbox, Workload, eventually, row, step};
 
 const PODS: &str = include_str!("partition/pods.yaml");
 
@@ -34,9 +34,9 @@ fn partitions_affect_only_minority_and_heal() {
     let minority = sandbox.leader("node-1").unwrap();
     let majority = others(&sandbox, &minority);
     let kubectl = sandbox.newest(&majority[0]);
-    let mut steps = Steps::new();
+
     let mut cut_at = 0;
-    steps.step("pods run on the node that will be partitioned", || {
+    step("pods run on the node that will be partitioned", || {
         kubectl.prints("apply -f -", &PODS.replace("MINORITY", &minority), &["pod/near created"])?;
         let wait = "wait --for=condition=Ready pods --all --timeout=120s";
         row(wait, &["caller condition met"]).run(&kubectl, "")?;
@@ -45,23 +45,21 @@ fn partitions_affect_only_minority_and_heal() {
         eventually("calls are made", LIMIT, || kubectl.prints("logs caller", "", &["near"])).map(drop)
     });
     let workload = sandbox.start_workload(Load::default()).unwrap();
-    steps.step("the node is partitioned: the majority continues", || {
+    step("the node is partitioned: the majority continues", || {
         sandbox.cut(&minority, &majority, Direction::Both)?;
         cut_at = unix_now()?;
         let since = Instant::now();
         println!("    next write after {:.2?}", workload.next_write(since, LIMIT)?);
         Ok(())
     });
-    steps.step("the minority acknowledges no write, and rejects linearizable reads with 503 and Retry-After", || {
+    step("the minority acknowledges no write, and rejects linearizable reads with 503 and Retry-After", || {
         rejects_requests(&sandbox, &minority)
     });
-    steps.step("the minority serves stale data on request, and reports its age", || {
-        serves_stale_reads(&sandbox, &minority)
-    });
-    steps.step("the minority's pods, Services and DNS keep working, and a crashed container is restarted", || {
+    step("the minority serves stale data on request, and reports its age", || serves_stale_reads(&sandbox, &minority));
+    step("the minority's pods, Services and DNS keep working, and a crashed container is restarted", || {
         alive(&sandbox, &minority)
     });
-    steps.step("the partition heals: the cluster recovers automatically", || {
+    step("the partition heals: the cluster recovers automatically", || {
         let healed_at = unix_now()?;
         sandbox.heal()?;
         recovered(&sandbox, &workload)?;
@@ -70,23 +68,19 @@ fn partitions_affect_only_minority_and_heal() {
     let directions =
         [("cannot receive", Direction::In), ("cannot send", Direction::Out), ("is isolated", Direction::Both)];
     for (name, direction) in directions {
-        steps.step(&format!("a leader that {name}: another node takes over, then the cluster recovers"), || {
+        step(&format!("a leader that {name}: another node takes over, then the cluster recovers"), || {
             let leader = sandbox.leader("node-1")?;
             cut_and_heal(&sandbox, &workload, &leader, &others(&sandbox, &leader), direction)
         });
     }
-    steps.step(
-        "the link between the leader and one follower is cut, and both reach the third node: writes continue",
-        || {
-            let leader = sandbox.leader("node-1")?;
-            cut_and_heal(&sandbox, &workload, &leader, &others(&sandbox, &leader)[..1], Direction::Both)
-        },
-    );
-    steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
+    step("the link between the leader and one follower is cut, and both reach the third node: writes continue", || {
+        let leader = sandbox.leader("node-1")?;
+        cut_and_heal(&sandbox, &workload, &leader, &others(&sandbox, &leader)[..1], Direction::Both)
+    });
+    step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
         Ok(())
     });
-    steps.end();
 }
 
 fn others(sandbox: &Sandbox, node: &str) -> Vec<String> {
@@ -113,9 +107,7 @@ fn recovered(sandbox: &Sandbox, workload: &Workload) -> Result<()> {
     let began = Instant::now();
     workload.next_write(began, LIMIT)?;
     for node in sandbox.names() {
-        eventually(&format!("{node} serves the API and all nodes are ready"), LIMIT * 2, || {
-            sandbox.newest(&node).prints("get nodes", "", &["node-3", "!NotReady"]).map(drop)
-        })?;
+        sandbox.newest(&node).becomes("get nodes", &["node-3", "!NotReady"], LIMIT * 2).with_context(|| node)?;
     }
     println!("    recovered after {:.1?}", began.elapsed());
     Ok(())

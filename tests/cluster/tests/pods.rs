@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
+use cluster::{KubectlCase, Sandbox, becomes, eventually, fails, row, step, with};
 
 const WHOLE: &str = include_str!("pods/whole.yaml");
 const CONFINED: &str = include_str!("pods/confined.yaml");
@@ -172,32 +172,31 @@ fn run(rows: &[KubectlCase], kubectl: &cluster::Kubectl, namespace: &str) -> Res
 fn pods_match_their_manifests_through_every_node() {
     let sandbox = Sandbox::start("pods", 2).unwrap();
     let (one, two) = (sandbox.newest("node-1"), sandbox.newest("node-2"));
-    let mut steps = Steps::new();
-    steps.step("namespaces", || run(&[row("create namespace a", &[]), row("create namespace b", &[])], &one, ""));
-    steps.step("both nodes are ready", || {
+
+    step("namespaces", || run(&[row("create namespace a", &[]), row("create namespace b", &[])], &one, ""));
+    step("both nodes are ready", || {
         run(&[becomes("get nodes", &["node-1", "node-2", "Ready", "!NotReady"])], &one, "")
     });
-    steps.step("cluster-wide kubelet settings are applied", || run(node_limits::SETTINGS, &one, ""));
-    steps.step("a pod sees its environment and volumes", || run(ENVIRONMENT, &one, "a"));
+    step("cluster-wide kubelet settings are applied", || run(node_limits::SETTINGS, &one, ""));
+    step("a pod sees its environment and volumes", || run(ENVIRONMENT, &one, "a"));
     for (kubectl, node) in [(&one, "node-1"), (&two, "node-2")] {
-        steps.step(&format!("logs and exec through {node}"), || run(STREAMS, kubectl, "a"));
+        step(&format!("logs and exec through {node}"), || run(STREAMS, kubectl, "a"));
     }
-    steps.step("an attach ends with its input, and the container keeps running", || run(LEFT_OPEN, &one, "b"));
-    steps.step("all containers restart together", || run(RESTART_ALL, &two, "b"));
-    steps.step("security profiles are enforced, or the pod does not run", || confined(&sandbox, &two));
-    steps.step("a pod has a user namespace", || users::own(&one));
-    steps.step("a node enforces sysctl, subPath and disk limits", || run(node_limits::GUARDED, &one, "b"));
-    steps.step("pods use host ports, devices and CPU", || run(machine::TAKEN, &one, "b"));
-    steps.step("logs are collected", || machine::collected(&sandbox));
-    steps.step("the kubelet API serves authenticated clients", || kubelet_api::kubelet_api(&sandbox, &one));
-    steps.step("metrics ports open on demand", || kubelet_api::metrics_ports(&sandbox, &one));
-    steps.step("a node runs static pods", || kubelet_api::static_pods(&sandbox, &one));
-    steps.step("failures are reported as Kubernetes reports them", || run(FAILURES, &two, "b"));
-    steps.step("mesh is killed: no container is affected", || survives(&sandbox, &one));
-    steps.step("a pod is deleted gracefully", || deleted(&one));
-    steps.step("deleted pods are cleaned up completely", || cleaned(&sandbox, &one));
-    steps.step("a node under memory pressure evicts pods", || run(machine::PRESSED, &one, "a"));
-    steps.end();
+    step("an attach ends with its input, and the container keeps running", || run(LEFT_OPEN, &one, "b"));
+    step("all containers restart together", || run(RESTART_ALL, &two, "b"));
+    step("security profiles are enforced, or the pod does not run", || confined(&sandbox, &two));
+    step("a pod has a user namespace", || users::own(&one));
+    step("a node enforces sysctl, subPath and disk limits", || run(node_limits::GUARDED, &one, "b"));
+    step("pods use host ports, devices and CPU", || run(machine::TAKEN, &one, "b"));
+    step("logs are collected", || machine::collected(&sandbox));
+    step("the kubelet API serves authenticated clients", || kubelet_api::kubelet_api(&sandbox, &one));
+    step("metrics ports open on demand", || kubelet_api::metrics_ports(&sandbox, &one));
+    step("a node runs static pods", || kubelet_api::static_pods(&sandbox, &one));
+    step("failures are reported as Kubernetes reports them", || run(FAILURES, &two, "b"));
+    step("mesh is killed: no container is affected", || survives(&sandbox, &one));
+    step("a pod is deleted gracefully", || deleted(&one));
+    step("deleted pods are cleaned up completely", || cleaned(&sandbox, &one));
+    step("a node under memory pressure evicts pods", || run(machine::PRESSED, &one, "a"));
 }
 
 fn confined(sandbox: &Sandbox, kubectl: &cluster::Kubectl) -> Result<()> {

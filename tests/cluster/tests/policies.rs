@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Sandbox, Steps, eventually};
+use cluster::{Kubectl, Sandbox, eventually, step};
 use rows::{PolicyCase, ROWS};
 
 /// The namespaces and the pod names in each. Pods have the label `pod` and namespaces the label `ns`. An unquoted `y`
@@ -232,25 +232,22 @@ fn administrators(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
 fn network_policies_are_enforced() {
     let sandbox = Sandbox::start("policies", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
+
     let mut addresses = Addresses::new();
-    steps.step("nine pods run on three nodes", || {
+    step("nine pods run on three nodes", || {
         addresses = start(&kubectl)?;
         ensure!(addresses.len() == 9, "{addresses:?}");
         Ok(())
     });
     for row in ROWS {
-        steps.step(row.name, || check(&kubectl, &addresses, row));
+        step(row.name, || check(&kubectl, &addresses, row));
     }
-    steps.step("a pod is isolated from the moment it starts", || starts_isolated(&kubectl, &addresses));
-    steps.step("only pods that may reach kube-dns can resolve names", || names(&kubectl));
-    steps.step("Admin and Baseline policies apply before and after NetworkPolicies", || {
-        administrators(&kubectl, &addresses)
-    });
-    steps.step("isolated pods stay ready, because their node can reach them", || {
+    step("a pod is isolated from the moment it starts", || starts_isolated(&kubectl, &addresses));
+    step("only pods that may reach kube-dns can resolve names", || names(&kubectl));
+    step("Admin and Baseline policies apply before and after NetworkPolicies", || administrators(&kubectl, &addresses));
+    step("isolated pods stay ready, because their node can reach them", || {
         let restarted = kubectl.prints("get pods -A -l pod", "", &["1/1"])?;
         ensure!(!restarted.contains("0/1"), "{restarted}");
         Ok(())
     });
-    steps.end();
 }

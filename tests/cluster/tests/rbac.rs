@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use cluster::{Cluster, Kubectl, Steps, anonymous, clients, eventually};
+use cluster::{Cluster, Kubectl, anonymous, clients, eventually, step};
 
 /// How long a permission may take to reach every voter.
 const SPREAD: std::time::Duration = std::time::Duration::from_secs(10);
@@ -13,20 +13,17 @@ const SPREAD: std::time::Duration = std::time::Duration::from_secs(10);
 fn denies_what_no_role_allows() {
     let cluster = Cluster::start(3).unwrap();
     let admin = cluster.newest(0);
-    let mut steps = Steps::new();
-    steps.step("anonymous clients can read only health and version", || anonymous_access(&cluster));
-    steps.step("an unsigned token is rejected", || {
+
+    step("anonymous clients can read only health and version", || anonymous_access(&cluster));
+    step("an unsigned token is rejected", || {
         let forged = user(&cluster, 0, "forged", "eyJhbGciOiJub25lIn0.eyJzdWIiOiJzeXN0ZW06YWRtaW4ifQ.")?;
         forged.fails_with("get namespaces", "", &["You must be logged in"]).map(drop)
     });
-    steps.step("a ServiceAccount has no permissions until a RoleBinding grants them", || {
-        service_account(&cluster, &admin)
-    });
-    steps.step("a Role does not apply in other namespaces", || other_namespace(&cluster));
-    steps.step("users cannot grant permissions that they do not hold", || no_escalation(&cluster, &admin));
-    steps.step("a token is invalidated with its ServiceAccount", || token_is_invalidated(&cluster, &admin));
-    steps.step("a node cannot read objects unrelated to its pods", || impersonation(&admin));
-    steps.end();
+    step("a ServiceAccount has no permissions until a RoleBinding grants them", || service_account(&cluster, &admin));
+    step("a Role does not apply in other namespaces", || other_namespace(&cluster));
+    step("users cannot grant permissions that they do not hold", || no_escalation(&cluster, &admin));
+    step("a token is invalidated with its ServiceAccount", || token_is_invalidated(&cluster, &admin));
+    step("a node cannot read objects unrelated to its pods", || impersonation(&admin));
 }
 
 /// Requests that anonymous clients must not be able to make.

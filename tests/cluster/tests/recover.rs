@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Launch, Steps, eventually, named};
+use cluster::{Cluster, Launch, eventually, named, step};
 
 /// The general timeout, for a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
@@ -24,25 +24,25 @@ fn survivor_recovers_and_old_members_cannot_interfere() {
     // With three voters, the new node becomes a standby.
     cluster.grow().unwrap();
     cluster.settle().unwrap();
-    let mut steps = Steps::new();
+
     let mut before = 0;
-    steps.step("a write is acknowledged by three voters", || {
+    step("a write is acknowledged by three voters", || {
         cluster.newest(SURVIVOR).prints("create configmap kept -n default --from-literal=k=v", "", &["created"])?;
         before = revision(&cluster, SURVIVOR)?;
         Ok(())
     });
-    steps.step("a running node cannot be recovered", || {
+    step("a running node cannot be recovered", || {
         cluster.nodes[SURVIVOR].command("recover --yes-lose-data").run()?.fails_with(&["in use by another process"])?;
         Ok(())
     });
-    steps.step("two disks are lost: recover explains the risk and does nothing without confirmation", || {
+    step("two disks are lost: recover explains the risk and does nothing without confirmation", || {
         [SURVIVOR, LOST, FOUND].into_iter().try_for_each(|node| cluster.nodes[node].kill9())?;
         std::fs::remove_dir_all(&cluster.nodes[LOST].dir)?;
         let parts = ["WARNING", "LOST", "Node n2", "Node n3", "removed permanently", "410 Gone", "--yes-lose-data"];
         cluster.nodes[SURVIVOR].command("recover").run()?.fails_with(&parts)?;
         Ok(())
     });
-    steps.step("the survivor is the only voter and has the acknowledged write", || {
+    step("the survivor is the only voter and has the acknowledged write", || {
         cluster.nodes[SURVIVOR]
             .command("recover --yes-lose-data")
             .run()?
@@ -53,7 +53,7 @@ fn survivor_recovers_and_old_members_cannot_interfere() {
         cluster.newest(SURVIVOR).prints("create configmap later -n default", "", &["created"])?;
         Ok(())
     });
-    steps.step("revisions jump, so old watchers must relist", || {
+    step("revisions jump, so old watchers must relist", || {
         let after = revision(&cluster, SURVIVOR)?;
         ensure!(after > before + JUMP, "revision {after} follows {before}");
         let path = format!("get --raw '/api/v1/configmaps?watch=1&timeoutSeconds=5&resourceVersion={before}'");
@@ -62,27 +62,26 @@ fn survivor_recovers_and_old_members_cannot_interfere() {
         ensure!(output.contains("too old resource version"), "the watch was not terminated: {output}");
         Ok(())
     });
-    steps.step("the standby follows automatically", || {
+    step("the standby follows automatically", || {
         eventually("the standby follows", LIMIT, || {
             let status = cluster.nodes[STANDBY].status()?;
             ensure!(status["members"].as_array().map_or(0, Vec::len) == 2, "{status:#}");
             cluster.newest(STANDBY).prints("get configmap later -n default -o name", "", &["configmap/later"]).map(drop)
         })
     });
-    steps.step("a voter whose disk is found learns that it was removed, and exits", || {
+    step("a voter whose disk is found learns that it was removed, and exits", || {
         cluster.nodes[FOUND].launch(Launch::Up, "")?;
         let status = cluster.nodes[FOUND].wait_for_exit()?;
         let log = cluster.nodes[FOUND].log();
         ensure!(!status.success() && log.contains("was removed from this cluster permanently"), "{status}: {log}");
         Ok(())
     });
-    steps.step("with one more machine, there are three voters again", || {
+    step("with one more machine, there are three voters again", || {
         cluster.grow()?;
         cluster.settle()?;
         cluster.newest(STANDBY).prints("get configmap kept -n default -o jsonpath={.data.k}", "", &["v"])?;
         Ok(())
     });
-    steps.end();
 }
 
 /// Returns the current list revision.

@@ -6,7 +6,7 @@ use std::process::Child;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Program, Sandbox, Steps, becomes, eventually, mesh, named};
+use cluster::{Program, Sandbox, becomes, eventually, mesh, named, step};
 use serde_json::Value;
 
 /// A pod on the machine that is wiped.
@@ -31,13 +31,13 @@ fn wiped_machine_replaces_its_dead_member() {
     let sandbox = Sandbox::start("rejoin", 3).unwrap();
     let kubectl = sandbox.newest(OBSERVER);
     let line = sandbox.on(OBSERVER, "token create").run().unwrap().prints(&["mesh join"]).unwrap();
-    let mut steps = Steps::new();
+
     let before = id(&sandbox).unwrap();
-    steps.step("a pod runs on the machine", || {
+    step("a pod runs on the machine", || {
         kubectl.prints("apply -f -", POD, &["pod/fixed created"])?;
         becomes("get pod fixed", &["Running"]).run(&kubectl, "")
     });
-    steps.step("the name of a live member cannot be taken", || {
+    step("the name of a live member cannot be taken", || {
         let elsewhere = sandbox.root().join("elsewhere");
         let join = |more: &str| join(&sandbox, &line, &elsewhere, &format!("{BESIDE} {more}")).run();
         join("")?.fails_with(&["node-3", "--replace"])?;
@@ -46,7 +46,7 @@ fn wiped_machine_replaces_its_dead_member() {
         Ok(())
     });
     let mut joined = None;
-    steps.step("the machine's disk is wiped, and it joins as a new member with the same name", || {
+    step("the machine's disk is wiped, and it joins as a new member with the same name", || {
         sandbox.dev(&format!("kill {WIPED} --only mesh"))?;
         joined = Some(Running(start(&sandbox, &line, &sandbox.node_dir(WIPED).join("wiped"))?));
         eventually("a new id", LIMIT, || {
@@ -54,17 +54,17 @@ fn wiped_machine_replaces_its_dead_member() {
             Ok(())
         })
     });
-    steps.step("there are three voters again", || {
+    step("there are three voters again", || {
         eventually("three voters", LIMIT, || {
             let voters = named(&cluster_status(&sandbox)?, "voter");
             ensure!(voters == sandbox.names(), "voters are {voters:?}");
             Ok(())
         })
     });
-    steps.step("the Node object belongs to the new member and is ready", || {
+    step("the Node object belongs to the new member and is ready", || {
         let new = id(&sandbox)?;
-        eventually("the Node", LIMIT, || {
-            let node: Value = serde_json::from_str(&kubectl.prints(&format!("get node {WIPED} -o json"), "", &[])?)?;
+        kubectl.until(&format!("get node {WIPED} -o json"), LIMIT, |output| {
+            let node: Value = serde_json::from_str(&output.prints(&[])?)?;
             ensure!(
                 node["metadata"]["annotations"]["mesh.dev/node-id"] == new.as_str(),
                 "the Node belongs to another member"
@@ -72,9 +72,8 @@ fn wiped_machine_replaces_its_dead_member() {
             kubectl.prints(&format!("get node {WIPED}"), "", &[" Ready"]).map(drop)
         })
     });
-    steps.step("the node's pod runs again", || becomes("get pod fixed", &["1/1", "Running"]).run(&kubectl, ""));
+    step("the node's pod runs again", || becomes("get pod fixed", &["1/1", "Running"]).run(&kubectl, ""));
     drop(joined);
-    steps.end();
 }
 
 /// The process of the rejoined node. The sandbox stops the processes that it starts.

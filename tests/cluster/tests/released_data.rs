@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Launch, Node, Steps, clients, eventually};
+use cluster::{Kubectl, Launch, Node, clients, eventually, step};
 use serde_json::Value;
 
 /// How long the API may take to serve after a start on a busy machine.
@@ -18,16 +18,14 @@ const CONTENTS: [&str; 3] = ["spec", "data", "rules"];
 
 #[test]
 fn reads_data_of_released_versions() {
-    let mut steps = Steps::new();
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
     let dirs = std::fs::read_dir(released).unwrap().map(|entry| entry.unwrap().path());
     for dir in dirs.filter(|path| path.is_dir()) {
         let root = tempfile::tempdir().unwrap();
         let release = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        steps.step(&format!("the data directory of {release}"), || data_directory(&dir, root.path()));
-        steps.step(&format!("the backup of {release}"), || backup(&dir, root.path()));
+        step(&format!("the data directory of {release}"), || data_directory(&dir, root.path()));
+        step(&format!("the backup of {release}"), || backup(&dir, root.path()));
     }
-    steps.end();
 }
 
 fn data_directory(dir: &Path, root: &Path) -> Result<()> {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, Load, Program, Sandbox, Steps, becomes, eventually, mesh, named, row};
+use cluster::{Kubectl, Load, Program, Sandbox, becomes, eventually, mesh, named, row, step};
 use serde_json::Value;
 
 const PODS: &str = include_str!("remove/pods.yaml");
@@ -24,14 +24,14 @@ fn removed_machine_cannot_disrupt_after_reboot() {
     let kubectl = sandbox.newest(OBSERVER);
     let others: Vec<String> = sandbox.names().into_iter().filter(|name| name != DEAD).collect();
     let workload = sandbox.start_workload_on(&others, Load::default()).unwrap();
-    let mut steps = Steps::new();
-    steps.step("pods run, including on the machine that will die", || {
+
+    step("pods run, including on the machine that will die", || {
         kubectl.prints("apply -f -", PODS, &["deployment.apps/web created", "pod/fixed created"])?;
         becomes("get pod fixed", &["Running"]).run(&kubectl, "")?;
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")
     });
-    steps.step("removing an unknown, live or local member fails with the reason", || rejected_removals(&sandbox));
-    steps.step("the machine loses power and is removed: two members remain, one of them a voter", || {
+    step("removing an unknown, live or local member fails with the reason", || rejected_removals(&sandbox));
+    step("the machine loses power and is removed: two members remain, one of them a voter", || {
         sandbox.dev(&format!("kill {DEAD}"))?;
         eventually("the removal", LIMIT, || {
             sandbox.on(OBSERVER, &format!("remove {DEAD}")).run()?.prints(&["node node-3", "is removed"])
@@ -39,10 +39,10 @@ fn removed_machine_cannot_disrupt_after_reboot() {
         others.iter().try_for_each(|node| forgotten(&sandbox, node))
     });
     let before = cluster_status(&sandbox, OBSERVER).unwrap_or_default();
-    steps.step("the removed node's Node object is deleted", || {
+    step("the removed node's Node object is deleted", || {
         becomes("get nodes", &["node-1", "node-2", "!node-3"]).run(&kubectl, "")
     });
-    steps.step("when the machine boots again, it learns of its removal and exits", || {
+    step("when the machine boots again, it learns of its removal and exits", || {
         // Spawn it, because the command waits for readiness, which this node never reaches.
         let mut start = Program::new(mesh(), &format!("dev start {DEAD} --name {}", sandbox.name)).spawn()?;
         let cluster_status = eventually("the node logs its removal", LIMIT, || {
@@ -54,17 +54,16 @@ fn removed_machine_cannot_disrupt_after_reboot() {
         start.wait()?;
         cluster_status
     });
-    steps.step("restarting the removed node does not change the cluster", || undisturbed(&sandbox, &kubectl, &before));
-    steps.step("its pods are deleted, and replaced elsewhere where possible", || {
+    step("restarting the removed node does not change the cluster", || undisturbed(&sandbox, &kubectl, &before));
+    step("its pods are deleted, and replaced elsewhere where possible", || {
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")?;
-        eventually("its pods are gone", LIMIT, || kubectl.prints("get pods -o wide", "", &["web-", "!node-3"]))?;
+        kubectl.becomes("get pods -o wide", &["web-", "!node-3"], LIMIT)?;
         Ok(())
     });
-    steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
+    step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
         Ok(())
     });
-    steps.end();
 }
 
 fn rejected_removals(sandbox: &Sandbox) -> Result<()> {

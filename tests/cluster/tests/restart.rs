@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, NoRetryClients, Sandbox, Steps, eventually, named, row};
+use cluster::{Kubectl, NoRetryClients, Sandbox, eventually, named, row, step};
 use serde_json::Value;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
@@ -34,30 +34,30 @@ const LIMIT: Duration = Duration::from_secs(90);
 fn cluster_recovers_from_power_loss_and_lost_disk() {
     let sandbox = Sandbox::start("restart", 3).unwrap();
     let kubectl = sandbox.newest(OBSERVER);
-    let mut steps = Steps::new();
+
     let mut made = String::new();
-    steps.step("servers run behind a Service, and a pod calls them", || {
+    step("servers run behind a Service, and a pod calls them", || {
         kubectl.prints("apply -f -", WEB, &["deployment.apps/web created"])?;
         kubectl.prints("apply -f -", CLIENT_POD, &["pod/asker created"])?;
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")?;
         made = kubectl.prints("create configmap acknowledged -o jsonpath={.metadata.uid}", "", &["-"])?;
         serves(&kubectl)
     });
-    steps.step("all machines lose power and start in a different order", || {
+    step("all machines lose power and start in a different order", || {
         off(&sandbox)?;
         ["node-3", "node-2", "node-1"].iter().try_for_each(|node| sandbox.dev(&format!("start {node}")).map(drop))
     });
-    steps.step("acknowledged writes survive; pods, the Service and DNS work again", || {
+    step("acknowledged writes survive; pods, the Service and DNS work again", || {
         back(&sandbox, &kubectl, &["node-1", "node-2", "node-3"], &made)?;
-        eventually("the Deployment", LIMIT, || kubectl.prints("get deployment web", "", &["3/3"]).map(drop))
+        kubectl.becomes("get deployment web", &["3/3"], LIMIT).map(drop)
     });
-    steps.step("all machines lose power again and one loses its disk; the other two continue", || {
+    step("all machines lose power again and one loses its disk; the other two continue", || {
         off(&sandbox)?;
         std::fs::remove_dir_all(sandbox.node_dir(WIPED).join("data"))?;
         ["node-1", "node-3"].iter().try_for_each(|node| sandbox.dev(&format!("start {node}")).map(drop))?;
         back(&sandbox, &kubectl, &["node-1", "node-3"], &made)
     });
-    steps.step("after its old member is removed, the third rejoins with an empty disk and votes", || {
+    step("after its old member is removed, the third rejoins with an empty disk and votes", || {
         sandbox.on(OBSERVER, &format!("remove {WIPED}")).run()?.prints(&[WIPED])?;
         sandbox.dev("up --nodes 3")?;
         eventually("three voters", LIMIT, || {
@@ -66,7 +66,6 @@ fn cluster_recovers_from_power_loss_and_lost_disk() {
             kubectl.prints("get nodes", "", &[WIPED, "!NotReady"]).map(drop)
         })
     });
-    steps.end();
 }
 
 /// Powers off all machines.
@@ -77,9 +76,7 @@ fn off(sandbox: &Sandbox) -> Result<()> {
 /// Waits until these nodes are ready and the data and Service are back.
 fn back(sandbox: &Sandbox, kubectl: &Kubectl, nodes: &[&str], made: &str) -> Result<()> {
     for node in nodes {
-        eventually(&format!("{node} is ready"), LIMIT, || {
-            kubectl.prints(&format!("get node {node}"), "", &[" Ready"]).map(drop)
-        })?;
+        kubectl.becomes(&format!("get node {node}"), &[" Ready"], LIMIT)?;
         sandbox.on(node, "status --wait 60").run()?.prints(&[])?;
     }
     kubectl.prints("get configmap acknowledged -o jsonpath={.metadata.uid}", "", &[made])?;
@@ -98,19 +95,18 @@ fn cluster_status(sandbox: &Sandbox) -> Result<Value> {
 #[test]
 fn clients_wait_while_single_node_restarts() {
     let sandbox = Sandbox::start("alone", 1).unwrap();
-    let mut steps = Steps::new();
-    steps.step("no request fails", || {
+
+    step("no request fails", || {
         let clients = NoRetryClients::start(&sandbox.newest(OBSERVER), &sandbox.access(OBSERVER)?)?;
         let restarted = sandbox.stop(OBSERVER, LIMIT).and_then(|()| sandbox.dev(&format!("start {OBSERVER}")));
         let clients_result = clients.finish();
         restarted.and(clients_result)
     });
-    steps.step("after a permanent stop, the port is closed", || {
+    step("after a permanent stop, the port is closed", || {
         let server = sandbox.access(OBSERVER)?.server;
         ensure!(TcpStream::connect(server).is_ok(), "the node is still up");
         sandbox.on(OBSERVER, "down").run()?.prints(&["down"])?;
         ensure!(TcpStream::connect(server).is_err(), "the node is down but its port is open");
         Ok(())
     });
-    steps.end();
 }

@@ -10,7 +10,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, mesh, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, mesh, row, step, with};
 
 const PODS: &str = include_str!("runtimes/boxed.yaml");
 
@@ -94,11 +94,9 @@ fn supports_other_runtimes_and_cloud_controllers() {
     let program = with_shim(dir.path()).unwrap();
     let sandbox = Sandbox::start_with(&program, "runtimes", 1).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    steps.step("a pod runs with an installed shim, and one without its shim reports what to install", || {
-        all(&kubectl, RUNS)
-    });
-    steps.step("the pod keeps running while its node restarts with a cloud provider", || {
+
+    step("a pod runs with an installed shim, and one without its shim reports what to install", || all(&kubectl, RUNS));
+    step("the pod keeps running while its node restarts with a cloud provider", || {
         let config = sandbox.node_dir("node-1").with_file_name("config.yaml");
         let address = sandbox.address("node-1")?;
         fs::write(config, format!("cloudProvider: external\nproviderId: test://1\nadvertise: [{address}]\n"))?;
@@ -106,9 +104,8 @@ fn supports_other_runtimes_and_cloud_controllers() {
         sandbox.dev("start node-1")?;
         all(&kubectl, AFTER_RESTART)
     });
-    steps.step("a new node and load balancers are left to the cloud controller", || {
+    step("a new node and load balancers are left to the cloud controller", || {
         kubectl.prints("delete node node-1", "", &["deleted"])?;
         all(&kubectl, CLOUD)
     });
-    steps.end();
 }

@@ -1,7 +1,7 @@
 //! Tests that the scheduler retries a pod as soon as a change makes it schedulable. The Nodes are only objects.
 
 use anyhow::Result;
-use cluster::{Cluster, Kubectl, KubectlCase, Steps, becomes, row, with};
+use cluster::{Cluster, Kubectl, KubectlCase, becomes, row, step, with};
 
 const AFFINITY: &[KubectlCase] = &[
     with("create -f -", include_str!("scheduling/affinity.yaml"), &["pod/follower created"]),
@@ -33,8 +33,7 @@ fn unschedulable_pods_are_retried_after_relevant_changes() {
     let cluster = Cluster::start(1).unwrap();
     let kubectl = cluster.newest(0);
     all(SETUP, &kubectl).unwrap();
-    let mut steps = Steps::new();
-    steps.step("a namespace gets the label that an affinity term selects", || all(AFFINITY, &kubectl));
-    steps.step("the only Node of an empty topology domain is deleted", || all(SPREADING, &kubectl));
-    steps.end();
+
+    step("a namespace gets the label that an affinity term selects", || all(AFFINITY, &kubectl));
+    step("the only Node of an empty topology domain is deleted", || all(SPREADING, &kubectl));
 }

@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, eventually, row, step, with};
 
 const WEB: &str = include_str!("services/web.yaml");
 
@@ -127,11 +127,11 @@ fn proxied(kubectl: &Kubectl) -> Result<()> {
 fn services_work_from_every_node_and_survive_node_failure() {
     let sandbox = Sandbox::start("services", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    steps.step("three servers and three callers run, one per node", || {
+
+    step("three servers and three callers run, one per node", || {
         START.iter().try_for_each(|row| row.run(&kubectl, "a"))
     });
-    steps.step("every node reaches all servers by address and by name", || {
+    step("every node reaches all servers by address and by name", || {
         let address = kubectl.prints("get -n a service web -o jsonpath={.spec.clusterIP}", "", &["10.43."])?;
         for (_, pod) in callers(&kubectl)? {
             for host in [address.as_str(), "web", "web.a.svc.cluster.local", "elsewhere", "headless:8080"] {
@@ -140,23 +140,22 @@ fn services_work_from_every_node_and_survive_node_failure() {
         }
         Ok(())
     });
-    steps.step("DNS follows the specification", || names(&kubectl, &callers(&kubectl)?[0].1));
-    steps.step("a pod reaches itself through its Service", || {
+    step("DNS follows the specification", || names(&kubectl, &callers(&kubectl)?[0].1));
+    step("a pod reaches itself through its Service", || {
         let pod = kubectl.prints("get -n a pods -l app=web -o jsonpath={.items[0].metadata.name}", "", &[])?;
         all_respond(&kubectl, &pod, "http://web/")
     });
-    steps.step("a Service without pods refuses connections immediately", || {
+    step("a Service without pods refuses connections immediately", || {
         let pod = &callers(&kubectl)?[0].1;
         let began = Instant::now();
         kubectl.fails_with(&format!("exec -n a {pod} -- wget -q -O - http://nobody/"), "", &["refused"])?;
         ensure!(began.elapsed() < CALL_LIMIT, "after {:?}", began.elapsed());
         Ok(())
     });
-    steps.step("the API server proxies to pods and Services", || proxied(&kubectl));
-    steps.step("every node port reaches a server", || node_ports(&sandbox));
-    steps.step("mesh is killed on all nodes: Services and DNS keep working", || without_control(&sandbox, &kubectl));
-    steps.step("a node dies: the others' calls succeed again within seconds", || dead_node(&sandbox, &kubectl));
-    steps.end();
+    step("the API server proxies to pods and Services", || proxied(&kubectl));
+    step("every node port reaches a server", || node_ports(&sandbox));
+    step("mesh is killed on all nodes: Services and DNS keep working", || without_control(&sandbox, &kubectl));
+    step("a node dies: the others' calls succeed again within seconds", || dead_node(&sandbox, &kubectl));
 }
 
 /// Checks that a pod's calls keep succeeding while all control processes are down.

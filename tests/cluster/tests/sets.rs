@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, eventually, fails, row, step, with};
 use serde_json::Value;
 use testkit::image::Image;
 
@@ -106,17 +106,16 @@ fn all(rows: &[KubectlCase], kubectl: &Kubectl) -> Result<()> {
 fn stateful_sets_and_daemon_sets_follow_nodes() {
     let sandbox = Sandbox::start("sets", 2).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    steps.step("StatefulSet pods start in order, and each node has a daemon pod", || all(MADE, &kubectl));
-    steps.step("scaling removes the highest ordinals and adds the lowest", || all(SCALED, &kubectl));
-    steps.step("partitioned rollout, full rollout and undo", || all(ROLLED, &kubectl));
-    steps.step("a drain leaves daemon pods running", || all(DRAINED, &kubectl));
-    steps.step("a new node gets a daemon pod", || joins(&sandbox, &kubectl));
-    steps.step("a machine dies: its pod is not duplicated, and is replaced once the machine is back", || {
+
+    step("StatefulSet pods start in order, and each node has a daemon pod", || all(MADE, &kubectl));
+    step("scaling removes the highest ordinals and adds the lowest", || all(SCALED, &kubectl));
+    step("partitioned rollout, full rollout and undo", || all(ROLLED, &kubectl));
+    step("a drain leaves daemon pods running", || all(DRAINED, &kubectl));
+    step("a new node gets a daemon pod", || joins(&sandbox, &kubectl));
+    step("a machine dies: its pod is not duplicated, and is replaced once the machine is back", || {
         dies(&sandbox, &kubectl)
     });
-    steps.step("orphans are adopted, and deletion cascades", || all(ORPHANED, &kubectl));
-    steps.end();
+    step("orphans are adopted, and deletion cascades", || all(ORPHANED, &kubectl));
 }
 
 fn joins(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, eventually, row, step, with};
 
 const CLAIMS: &str = include_str!("storage/claims.yaml");
 
@@ -114,39 +114,36 @@ fn has_dirs(sandbox: &Sandbox, count: usize) -> Result<()> {
 fn claims_get_volumes_and_follow_reclaim_policy() {
     let sandbox = Sandbox::start("storage", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    steps.step("a static volume is bound; a claim of class local waits for its first pod", || all(BOUND, &kubectl));
-    steps.step("a pod gets its volumes, protects them while it exists, and leaves nothing behind", || {
+
+    step("a static volume is bound; a claim of class local waits for its first pod", || all(BOUND, &kubectl));
+    step("a pod gets its volumes, protects them while it exists, and leaves nothing behind", || {
         all(USED, &kubectl)?;
         has_dirs(&sandbox, 0)
     });
-    steps.step("pods that share a new claim are scheduled to one node", || {
+    step("pods that share a new claim are scheduled to one node", || {
         all(SHARED, &kubectl)?;
         has_dirs(&sandbox, 0)
     });
-    steps.step("a recreated StatefulSet pod keeps its data", || {
+    step("a recreated StatefulSet pod keeps its data", || {
         all(PERSISTED, &kubectl)?;
         has_dirs(&sandbox, 2)
     });
-    steps.step("a missing directory fails the mount until it is restored", || lost(&sandbox, &kubectl));
-    steps.step("a deleted claim is recreated with its pod", || {
+    step("a missing directory fails the mount until it is restored", || lost(&sandbox, &kubectl));
+    step("a deleted claim is recreated with its pod", || {
         all(REPLACED, &kubectl)?;
         has_dirs(&sandbox, 2)
     });
-    steps.step("on scale-down, the claim and directory are deleted according to the policy", || {
+    step("on scale-down, the claim and directory are deleted according to the policy", || {
         all(SCALED, &kubectl)?;
         has_dirs(&sandbox, 1)
     });
-    steps.step("a retained volume is released, and its directory stays", || retains(&sandbox, &kubectl));
-    steps.end();
+    step("a retained volume is released, and its directory stays", || retains(&sandbox, &kubectl));
 }
 
 fn lost(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let volume = kubectl.prints("get pvc data-db-0 -o jsonpath={.spec.volumeName}", "", &["pvc-"])?;
     let node = kubectl.prints("get pod db-0 -o jsonpath={.spec.nodeName}", "", &["node-"])?;
-    eventually("the volume is marked as used", GONE, || {
-        kubectl.prints(&format!("get pv {volume} -o yaml"), "", &["local.mesh.dev/initialized"])
-    })?;
+    kubectl.becomes(&format!("get pv {volume} -o yaml"), &["local.mesh.dev/initialized"], GONE)?;
     let node_dir = sandbox.node_dir(node.trim());
     let (directory, moved) = (node_dir.join("data/volumes").join(volume.trim()), node_dir.join("data/moved"));
     std::fs::rename(&directory, &moved)?;

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, row, volume_driver, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, eventually, row, step, volume_driver, with};
 use serde_json::{Value, json};
 use testkit::image::Image;
 
@@ -228,19 +228,19 @@ fn csi_volumes_follow_their_pods() {
     sandbox.import("driver", Image::program("mesh.test/csi-driver:1", &program).unwrap()).unwrap();
     let kubectl = sandbox.newest("node-1");
     let sidecars = Sidecars::start(sandbox.newest("node-2"));
-    let mut steps = Steps::new();
-    steps.step("a driver registers with its own manifest", || all(REGISTERED, &kubectl));
-    steps.step("a pod has a persistent and an inline volume, and the persistent one is expanded", || {
+
+    step("a driver registers with its own manifest", || all(REGISTERED, &kubectl));
+    step("a pod has a persistent and an inline volume, and the persistent one is expanded", || {
         all(WRITES, &kubectl)?;
         let own = ["pod.name=writer", "ephemeral=true", "serviceAccount.tokens={\\\"mesh.test\\\"", "grow pvc-"];
         wait_for_calls(&sandbox, "node-1", &own)?;
         wait_for_calls(&sandbox, "node-1", &["unpublish pvc-", "unstage pvc-", "unpublish csi-"])
     });
-    steps.step("another node gets the data, although its process was killed during the mount", || {
+    step("another node gets the data, although its process was killed during the mount", || {
         killed_in_between(&sandbox, &kubectl)
     });
-    steps.step("pods can be deleted while the driver rejects calls", || driver_rejects_calls(&sandbox, &kubectl));
-    steps.step("everything is cleaned up", || {
+    step("pods can be deleted while the driver rejects calls", || driver_rejects_calls(&sandbox, &kubectl));
+    step("everything is cleaned up", || {
         all(GONE, &kubectl)?;
         let left = [mounted(&sandbox, "node-1"), mounted(&sandbox, "node-2")].concat();
         ensure!(left.is_empty(), "{left:#?}");
@@ -250,5 +250,4 @@ fn csi_volumes_follow_their_pods() {
     drop(sandbox);
     // The driver's data is outside the sandbox, as a storage server's would be.
     let _ = Command::new("rm").args(["-rf", DATA]).status();
-    steps.end();
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Kubectl, Launch, Node, Steps, clients, eventually};
+use cluster::{Cluster, Kubectl, Launch, Node, clients, eventually, step};
 
 /// How long a change may take to propagate on a busy machine.
 const PROPAGATION_LIMIT: Duration = Duration::from_secs(60);
@@ -13,17 +13,14 @@ const PROPAGATION_LIMIT: Duration = Duration::from_secs(60);
 #[test]
 fn cluster_controls_roles_and_credentials() {
     let mut cluster = Cluster::start(3).unwrap();
-    let mut steps = Steps::new();
-    steps.step("a worker token admits a member that never votes, whatever its preference", || worker(&mut cluster));
-    steps.step("a restricted kubeconfig sets the user and groups, and grants nothing", || {
-        restricted_kubeconfig(&cluster)
-    });
-    steps.step("revoked certificates are rejected, and the user's others keep working", || revoked(&cluster));
-    steps.step("new CAs are trusted alongside the old while a voter is down", || begin_rotation(&mut cluster));
-    steps.step("the old CAs are removed", || finish_rotation(&cluster));
-    steps.step("the voter that was down uses the new CAs", || back(&mut cluster));
-    steps.step("a node joins with the new CA, and all nodes restart with it", || joined(&mut cluster));
-    steps.end();
+
+    step("a worker token admits a member that never votes, whatever its preference", || worker(&mut cluster));
+    step("a restricted kubeconfig sets the user and groups, and grants nothing", || restricted_kubeconfig(&cluster));
+    step("revoked certificates are rejected, and the user's others keep working", || revoked(&cluster));
+    step("new CAs are trusted alongside the old while a voter is down", || begin_rotation(&mut cluster));
+    step("the old CAs are removed", || finish_rotation(&cluster));
+    step("the voter that was down uses the new CAs", || back(&mut cluster));
+    step("a node joins with the new CA, and all nodes restart with it", || joined(&mut cluster));
 }
 
 fn worker(cluster: &mut Cluster) -> Result<()> {
@@ -85,9 +82,7 @@ fn restricted_kubeconfig(cluster: &Cluster) -> Result<()> {
     ann.fails_with("get secrets", "", &["Forbidden", "\"ann\""])?;
     let admin = cluster.newest(0);
     admin.prints("create rolebinding dev -n default --clusterrole=view --group=dev", "", &["created"])?;
-    eventually("the permission takes effect", PROPAGATION_LIMIT, || {
-        ann.prints("get configmaps -n default", "", &["kube-root-ca.crt"]).map(drop)
-    })
+    ann.becomes("get configmaps -n default", &["kube-root-ca.crt"], PROPAGATION_LIMIT).map(drop)
 }
 
 fn revoked(cluster: &Cluster) -> Result<()> {
@@ -118,8 +113,8 @@ fn begin_rotation(cluster: &mut Cluster) -> Result<()> {
     first.command("rotate finish").run()?.fails_with(&["mesh rotate begin"])?;
     first.command("rotate begin").run()?.prints(&["trusted alongside the old"])?;
     first.command("rotate begin").run()?.fails_with(&["already"])?;
-    eventually("both CAs are published to pods", PROPAGATION_LIMIT, || {
-        let bundle = cluster.newest(0).prints("get configmap kube-root-ca.crt -n default -o yaml", "", &[])?;
+    cluster.newest(0).until("get configmap kube-root-ca.crt -n default -o yaml", PROPAGATION_LIMIT, |output| {
+        let bundle = output.prints(&[])?;
         ensure!(bundle.matches("BEGIN CERTIFICATE").count() == 2, "{bundle}");
         Ok(())
     })?;
@@ -135,7 +130,7 @@ fn finish_rotation(cluster: &Cluster) -> Result<()> {
         first.command("rotate finish --force").run()?.prints(&["removed"])
     })?;
     let new = saved_user(cluster, "new");
-    eventually("the new CA is accepted", PROPAGATION_LIMIT, || new.prints("get namespaces", "", &["default"]))?;
+    new.becomes("get namespaces", &["default"], PROPAGATION_LIMIT)?;
     eventually("the old CA is rejected", PROPAGATION_LIMIT, || {
         cluster.newest(0).fails_with("get namespaces", "", &["certificate"]).map(drop)
     })?;
@@ -150,9 +145,7 @@ fn back(cluster: &mut Cluster) -> Result<()> {
         node.command(&format!("kubeconfig --server https://{}", node.ports.api)).run()?.prints(&["kind: Config"])?;
     std::fs::write(file(cluster, "back"), config)?;
     let back = saved_user(cluster, "back");
-    eventually("the node has a new certificate", PROPAGATION_LIMIT, || {
-        back.prints("get namespaces", "", &["default"]).map(drop)
-    })
+    back.becomes("get namespaces", &["default"], PROPAGATION_LIMIT).map(drop)
 }
 
 fn joined(cluster: &mut Cluster) -> Result<()> {

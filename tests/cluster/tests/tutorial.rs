@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Sandbox, Steps, clients};
+use cluster::{Kubectl, Sandbox, clients, step};
 
 /// The number of topics after which a web server and a client exist.
 const SERVED: usize = 2;
@@ -22,22 +22,20 @@ const LIMIT: Duration = Duration::from_secs(20);
 #[test]
 fn guides_work_as_written() {
     let sandbox = Sandbox::start("tutorial", 2).unwrap();
-    let mut steps = Steps::new();
+
     for client in clients() {
         let (kubectl, namespace) = (sandbox.kubectl(client, "node-2"), &*format!("t{}", client.minor));
         for (at, (name, rows)) in rows::TOPICS.iter().enumerate() {
             if at == SERVED {
-                steps.step("port-forward to a pod, a deployment, a Service", || forward(&kubectl, namespace));
-                steps.step("proxy", || proxy(&kubectl, namespace));
-                steps.step("cp in both directions", || copy(&kubectl, namespace, sandbox.root()));
-                steps
-                    .step("diff, kustomize, a context with a namespace", || files(&kubectl, namespace, sandbox.root()));
+                step("port-forward to a pod, a deployment, a Service", || forward(&kubectl, namespace));
+                step("proxy", || proxy(&kubectl, namespace));
+                step("cp in both directions", || copy(&kubectl, namespace, sandbox.root()));
+                step("diff, kustomize, a context with a namespace", || files(&kubectl, namespace, sandbox.root()));
             }
-            steps.step(name, || rows.iter().try_for_each(|row| row.run(&kubectl, namespace)));
+            step(name, || rows.iter().try_for_each(|row| row.run(&kubectl, namespace)));
         }
     }
-    steps.step("kubectl explain covers every field of every kind", || explain(&sandbox.newest("node-1")));
-    steps.end();
+    step("kubectl explain covers every field of every kind", || explain(&sandbox.newest("node-1")));
 }
 
 fn forward(kubectl: &Kubectl, namespace: &str) -> Result<()> {

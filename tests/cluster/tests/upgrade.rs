@@ -1,17 +1,16 @@
 //! Upgrades nodes one at a time under load. No pod may be replaced, no call from a pod or API client may fail, and the
 //! feature level rises after the last node.
-//!
-//! `MESH_PREVIOUS_BIN` names the binary to upgrade from. Without it, the nodes start with a copy of the binary under
-//! test that has another data plane build ID, so both processes of each node are replaced.
+
+mod previous_release;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use cluster::{
-    Api, Callers, Kubectl, Load, NoRetryClients, Sandbox, Steps, copy_with_other_build_id, eventually, row, uptime,
+    Api, Callers, Kubectl, Load, NoRetryClients, Sandbox, copy_with_other_build_id, eventually, mesh, row, step, uptime,
 };
 use serde_json::Value;
 
@@ -27,74 +26,83 @@ const CALL_SECONDS: u32 = 3;
 /// How many nodes a client tries when its connection fails.
 const TRIES: usize = 6;
 
+/// Starts with a copy of the binary under test that has another data plane build ID, so that both processes of each node
+/// are replaced.
 #[test]
 fn rolling_upgrade_drops_no_calls_and_keeps_pods() {
     let dir = tempfile::tempdir().unwrap();
-    let named = std::env::var_os("MESH_PREVIOUS_BIN").map(PathBuf::from);
-    let previous = named.clone().unwrap_or_else(|| dir.path().join("mesh"));
-    if named.is_none() {
-        copy_with_other_build_id(&previous).unwrap();
-    }
-    let sandbox = Sandbox::start_with(&previous, "upgrade", 3).unwrap();
+    let other_build = dir.path().join("mesh");
+    copy_with_other_build_id(&other_build).unwrap();
+
+    let sandbox = Sandbox::start_with(&other_build, "upgrade", 3).unwrap();
+    let callers = step("servers and callers run on every node", || start_callers(&sandbox));
+    roll_under_load(&sandbox, &callers, mesh());
+}
+
+fn start_callers(sandbox: &Sandbox) -> Result<Callers> {
     let kubectl = sandbox.newest("node-1");
-    let mut steps = Steps::new();
-    let (mut callers, mut before) = (None, BTreeMap::new());
-    let level = levels(&sandbox, "node-1").unwrap().0;
-    steps.step("servers and callers run on every node", || {
-        kubectl.prints("apply -f -", WEB, &["deployment.apps/web created"])?;
-        row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")?;
-        callers = Some(Callers::start_with(
-            &kubectl,
-            &sandbox.names(),
-            "http://web.default.svc.cluster.local/",
-            CALL_SECONDS,
-        )?);
-        before = pods(&kubectl)?;
-        Ok(())
-    });
-    let workload = sandbox.start_workload(Load::default()).unwrap();
-    let (stop, began) = (AtomicBool::new(false), uptime().unwrap_or_default());
+    kubectl.prints("apply -f -", WEB, &["deployment.apps/web created"])?;
+    row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")?;
+
+    Callers::start_with(&kubectl, &sandbox.names(), "http://web.default.svc.cluster.local/", CALL_SECONDS)
+}
+
+/// Restarts each node with `binary`, and checks that no pod or client noticed.
+fn roll_under_load(sandbox: &Sandbox, callers: &Callers, binary: &Path) {
+    let kubectl = sandbox.newest("node-1");
+    let before = step("the pods are listed", || pods(&kubectl));
+    let workload = step("API clients start", || sandbox.start_workload(Load::default()));
+    let began = uptime().unwrap_or_default();
+
+    let stop = AtomicBool::new(false);
     let mut api = workload.api(0);
-    let reads = std::thread::scope(|scope| {
-        let client = scope.spawn(|| read_until(&mut api, &stop));
-        for node in sandbox.names() {
-            steps.step(&format!("{node} is upgraded"), || {
-                ensure!(levels(&sandbox, &node)?.0 == level, "the feature level changed before this node supported it");
-                // Earlier releases closed the API port while they restarted.
-                let own =
-                    named.is_none().then(|| NoRetryClients::start(&sandbox.newest(&node), &sandbox.access(&node)?));
-                let own = own.transpose()?;
-                let upgraded = upgrade(&sandbox, &node);
-                let clients_result = own.map_or(Ok(()), NoRetryClients::finish);
-                upgraded.and(clients_result)
-            });
-        }
-        stop.store(true, Ordering::Relaxed);
-        client.join().expect("the client panicked")
+    let reads = step("the nodes are restarted one at a time", || {
+        std::thread::scope(|scope| {
+            let client = scope.spawn(|| read_until(&mut api, &stop));
+            let rolled = roll(sandbox, binary);
+            stop.store(true, Ordering::Relaxed);
+
+            rolled.map(|()| client.join().expect("the client panicked"))
+        })
     });
-    steps.step("the feature level is the newest, because all nodes support it", || {
-        sandbox.names().iter().try_for_each(|node| is_newest(&sandbox, node))
+
+    step("the feature level is the newest, because all nodes support it", || {
+        sandbox.names().iter().try_for_each(|node| is_newest(sandbox, node))
     });
-    steps.step("each data plane of another build was replaced", || {
-        sandbox.names().iter().filter(|_| named.is_none()).try_for_each(|node| followed(&sandbox, node))
-    });
-    steps.step("no request of an API client failed", || {
+    step("no request of an API client failed", || {
         println!("    {} requests", reads?);
         Ok(())
     });
-    steps.step("no call between pods failed", || {
-        none_failed(&callers.context("the callers did not start")?, &kubectl, &sandbox.names(), began)
-    });
-    steps.step("no pod was replaced or restarted", || {
+    step("no call between pods failed", || none_failed(callers, &kubectl, &sandbox.names(), began));
+    step("no pod was replaced or restarted", || {
         let after = pods(&kubectl)?;
         ensure!(before == after, "before {before:?}, after {after:?}");
         Ok(())
     });
-    steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
+    step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
         Ok(())
     });
-    steps.end();
+}
+
+fn roll(sandbox: &Sandbox, binary: &Path) -> Result<()> {
+    let level = levels(sandbox, "node-1")?.0;
+
+    for node in sandbox.names() {
+        ensure!(levels(sandbox, &node)?.0 == level, "the feature level changed before {node} supported it");
+        let earlier_takeovers = takeovers(sandbox, &node)?;
+
+        let clients = NoRetryClients::start(&sandbox.newest(&node), &sandbox.access(&node)?)?;
+        let upgraded = upgrade(sandbox, &node, binary);
+        upgraded.and(clients.finish()).with_context(|| node.clone())?;
+
+        eventually("the data plane is replaced", NODE_LIMIT, || {
+            ensure!(takeovers(sandbox, &node)? > earlier_takeovers, "{node} still has the old one");
+            Ok(())
+        })?;
+    }
+
+    Ok(())
 }
 
 fn is_newest(sandbox: &Sandbox, node: &str) -> Result<()> {
@@ -105,11 +113,10 @@ fn is_newest(sandbox: &Sandbox, node: &str) -> Result<()> {
     })
 }
 
-/// Checks that the node's data plane took over from another build.
-fn followed(sandbox: &Sandbox, node: &str) -> Result<()> {
+/// Returns how often a data plane of the node has taken over from another build.
+fn takeovers(sandbox: &Sandbox, node: &str) -> Result<usize> {
     let log = std::fs::read_to_string(sandbox.node_dir(node).join("data/dataplane.log"))?;
-    ensure!(log.contains("taking over from a data plane"), "{node}: {log}");
-    Ok(())
+    Ok(log.matches("taking over from a data plane").count())
 }
 
 fn none_failed(callers: &Callers, kubectl: &Kubectl, nodes: &[String], began: f64) -> Result<()> {
@@ -128,15 +135,13 @@ fn levels(sandbox: &Sandbox, node: &str) -> Result<(u64, u64)> {
     Ok((level("featureLevel"), level("newestFeatureLevel")))
 }
 
-/// Stops the node with SIGTERM, as systemd does, and starts the new binary on the same data.
-fn upgrade(sandbox: &Sandbox, node: &str) -> Result<()> {
+/// Stops the node with SIGTERM, as systemd does, and starts `binary` on the same data.
+fn upgrade(sandbox: &Sandbox, node: &str, binary: &Path) -> Result<()> {
     let began = Instant::now();
     sandbox.stop(node, NODE_LIMIT)?;
-    sandbox.dev(&format!("start {node}"))?;
+    sandbox.dev_with(binary, &format!("start {node}"))?;
     println!("    {node} is back after {:.1?}", began.elapsed());
-    eventually("the node is Ready again", NODE_LIMIT, || {
-        sandbox.newest(node).prints("get nodes", "", &[node, "!NotReady"]).map(drop)
-    })
+    sandbox.newest(node).becomes("get nodes", &[node, "!NotReady"], NODE_LIMIT).map(drop)
 }
 
 /// Reads repeatedly, failing over to another node on connection errors. Returns the number of reads if all eventually

@@ -47,7 +47,7 @@ impl Site {
     }
 
     fn becomes(&self, arguments: &str, parts: &[&str]) -> Result<String> {
-        eventually(arguments, LIMIT, || self.kubectl().prints(arguments, "", parts))
+        self.kubectl().becomes(arguments, parts, LIMIT)
     }
 
     /// Starts a counter whose claim has these annotations, and returns its node.

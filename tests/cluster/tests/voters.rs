@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use cluster::{Cluster, Launch, Load, Node, Steps, Workload, eventually, named};
+use cluster::{Cluster, Launch, Load, Node, Workload, eventually, named, step};
 
 /// How many seconds a voter must be unreachable to count as dead. The default of 30 would slow the test down.
 const DEAD_SECONDS: u64 = 6;
@@ -18,35 +18,34 @@ const REPLACED: Duration = Duration::from_secs(60);
 fn standby_replaces_dead_voter() {
     let mut group = Group::start().unwrap();
     let workload = group.cluster.start_workload(Load::default()).unwrap();
-    let mut steps = Steps::new();
-    steps.step("of five members, one with --voter never, three are voters and one is a standby", || {
+
+    step("of five members, one with --voter never, three are voters and one is a standby", || {
         group.shows(&["n1", "n2", "n3"], &["n4"])
     });
-    steps.step("a follower dies: the standby replaces it", || {
+    step("a follower dies: the standby replaces it", || {
         let leader = group.cluster.leader()?;
         let dead = (0..3).find(|node| *node != leader).unwrap_or_default();
         group.replaced(dead, 3)?;
         wait_for_write(&workload)?;
         group.returns(dead)
     });
-    steps.step("the leader dies: another node takes over, and the returned standby becomes a voter", || {
+    step("the leader dies: another node takes over, and the returned standby becomes a voter", || {
         let leader = group.cluster.leader()?;
         let standby = group.standby()?;
         group.replaced(leader, standby)?;
         wait_for_write(&workload)?;
         group.returns(leader)
     });
-    steps.step("a voter that is replaced while it is down returns as a worker, and serves the newest state", || {
+    step("a voter that is replaced while it is down returns as a worker, and serves the newest state", || {
         let dead = group.follower()?;
         let standby = group.standby()?;
         group.replaced(dead, standby)?;
         group.returns_as_worker(dead)
     });
-    steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
+    step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
         Ok(())
     });
-    steps.end();
 }
 
 /// Five nodes with custom settings.
@@ -111,9 +110,7 @@ impl Group {
         self.cluster.nodes[node].launch(Launch::Up, &format!("{} --voter never", self.settings))?;
         self.shows(&voters.iter().map(String::as_str).collect::<Vec<_>>(), &[])?;
         let kubectl = self.cluster.newest(node);
-        eventually("a read through the node", REPLACED, || {
-            kubectl.prints("get configmap later -n default", "", &["later"])
-        })?;
+        kubectl.becomes("get configmap later -n default", &["later"], REPLACED)?;
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use cluster::{Sandbox, Steps};
+use cluster::{Sandbox, step};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use tokio::time::timeout;
@@ -38,21 +38,18 @@ fn kube_rs_works() {
     let sandbox = Sandbox::start("kube-rs", 1).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let client = runtime.block_on(client(&sandbox)).unwrap();
-    let mut steps = Steps::new();
-    steps.step("a watcher yields all objects, paged or streamed, and then each change", || {
+
+    step("a watcher yields all objects, paged or streamed, and then each change", || {
         run(&runtime, watching::watched(&client))
     });
-    steps.step("a metadata watcher sees only metadata", || run(&runtime, watching::metadata(&client)));
-    steps.step("a reflector's store matches the API", || run(&runtime, watching::reflected(&client)));
-    steps.step("a controller creates and repairs an owned object, and cleans up with its finalizer", || {
+    step("a metadata watcher sees only metadata", || run(&runtime, watching::metadata(&client)));
+    step("a reflector's store matches the API", || run(&runtime, watching::reflected(&client)));
+    step("a controller creates and repairs an owned object, and cleans up with its finalizer", || {
         run(&runtime, controller::reconciles(&client))
     });
-    steps.step("an operator installs its CRD, wins the election, and cleans up", || {
-        run(&runtime, operator::works(&client))
-    });
-    steps.step("a recorder's Events become a series", || run(&runtime, controller::events(&client)));
-    steps.step("exec, logs, port-forward and eviction of a pod", || run(&runtime, pods::streams(&client)));
-    steps.step("a deployment is scaled through its subresource", || run(&runtime, pods::scale(&client)));
-    steps.step("API errors are typed", || run(&runtime, watching::api_errors(&client)));
-    steps.end();
+    step("an operator installs its CRD, wins the election, and cleans up", || run(&runtime, operator::works(&client)));
+    step("a recorder's Events become a series", || run(&runtime, controller::events(&client)));
+    step("exec, logs, port-forward and eviction of a pod", || run(&runtime, pods::streams(&client)));
+    step("a deployment is scaled through its subresource", || run(&runtime, pods::scale(&client)));
+    step("API errors are typed", || run(&runtime, watching::api_errors(&client)));
 }

@@ -1,7 +1,7 @@
 //! What manifests that were written for k3s and ingress-nginx rely on.
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, eventually, fails, row, step, with};
 
 use super::{PROPAGATION_LIMIT, expect_on_all};
 
@@ -45,8 +45,8 @@ const REJECTED: &[KubectlCase] = &[
     becomes("exec -n a deployment/web -- nslookup -type=a nas.home.test.", &["192.0.2.7"]),
 ];
 
-pub(super) fn steps(steps: &mut Steps, sandbox: &Sandbox, kubectl: &Kubectl) {
-    steps.step("a voter applies its directory of manifests", || {
+pub(super) fn steps(sandbox: &Sandbox, kubectl: &Kubectl) {
+    step("a voter applies its directory of manifests", || {
         let directory = sandbox.node_dir("node-2").join("manifests");
         std::fs::create_dir_all(&directory)?;
         std::fs::write(directory.join("home.yaml"), MANIFESTS)?;
@@ -54,24 +54,24 @@ pub(super) fn steps(steps: &mut Steps, sandbox: &Sandbox, kubectl: &Kubectl) {
         std::fs::write(directory.join("helm-controller.yaml"), CHART_CRD)?;
         becomes("get events", &["AppliedManifest", "home.yaml", "install its CRD"]).run(kubectl, "a")
     });
-    steps.step("other controllers' classes are served, and follow their Secrets and ExternalName Services", || {
+    step("other controllers' classes are served, and follow their Secrets and ExternalName Services", || {
         expect_on_all(sandbox, "alias.test", "/", "web-")?;
         expect_on_all(sandbox, "private.test", "/", " 503 ")?;
         row("create secret generic users -n a --from-literal=auth=ann:{SHA}x", &["created"]).run(kubectl, "a")?;
         expect_on_all(sandbox, "private.test", "/", " 401 ")
     });
-    steps.step("invalid settings are rejected, and the valid ones stay", || {
+    step("invalid settings are rejected, and the valid ones stay", || {
         REJECTED.iter().try_for_each(|row| row.run(kubectl, "a"))
     });
-    steps.step("a network policy treats the proxy alike on every node", || {
+    step("a network policy treats the proxy alike on every node", || {
         with("apply -n a -f -", DENY_ALL, &["created"]).run(kubectl, "a")?;
         expect_on_all(sandbox, "alias.test", "/", " 504 ")?;
         row(ALLOW_PROXY, &["patched"]).run(kubectl, "a")?;
         expect_on_all(sandbox, "alias.test", "/", "web-")?;
         row("delete -n a networkpolicy web", &["deleted"]).run(kubectl, "a")
     });
-    steps.step("requests are logged and counted", || observed(sandbox, kubectl));
-    steps.step("a manifest is retried once a later one has installed its CRD", || {
+    step("requests are logged and counted", || observed(sandbox, kubectl));
+    step("a manifest is retried once a later one has installed its CRD", || {
         becomes("get --raw /apis/helm.cattle.io/v1/helmcharts", &[r#""version":"first""#]).run(kubectl, "a")
     });
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, ensure};
-use cluster::{Program, Sandbox, Steps, eventually, mesh};
+use cluster::{Program, Sandbox, eventually, mesh, step};
 
 use super::faults::{add_ballast, is_intact};
 use super::{LIMIT, Site};
@@ -14,7 +14,7 @@ const FILES: usize = 1000;
 #[test]
 fn volumes_and_the_state_come_back_from_another_site() {
     let site = Site::new(Sandbox::with_sites("distant", "public:2,home:1 --site-delay 100ms").unwrap());
-    let (mut steps, far) = (Steps::new(), "node-3");
+    let far = "node-3";
     site.run(&format!("cordon {far}")).unwrap();
     let home = site.counter("a", "").unwrap();
     site.run(&format!("uncordon {far}")).unwrap();
@@ -31,21 +31,21 @@ fn volumes_and_the_state_come_back_from_another_site() {
             Ok(())
         })
     };
-    steps.step("backups go to the other site", || {
+    step("backups go to the other site", || {
         site.sandbox.chaos(&format!("slow-disk {far} --delay 150ms"))?;
         site.run("annotate pvc data-a-0 local.mesh.dev/backup=peer local.mesh.dev/max-pause=1m")?;
         site.mesh("volume backup data-a-0").run()?.prints(&[&format!("on node {far}")]).map(drop)
     });
-    steps.step("a restore reads from it", || {
+    step("a restore reads from it", || {
         site.mesh(&format!("volume restore data-a-0 --force --to {home}")).run()?.prints(&["Restored the volume"])?;
         is_intact(&site, 0).and_then(|()| has_all_files())
     });
-    steps.step("the volume moves there", || {
+    step("the volume moves there", || {
         let before = site.count("a")?;
         site.mesh(&format!("volume move data-a-0 --to {far}")).run()?.prints(&["Moved the volume"])?;
         is_intact(&site, before).and_then(|()| has_all_files())
     });
-    steps.step("the recovery key from before a CA rotation restores the state from a member", || {
+    step("the recovery key from before a CA rotation restores the state from a member", || {
         let (key, restored) = (site.sandbox.root().join("key"), site.sandbox.root().join("restored"));
         fs::write(&key, site.mesh("backup key").run()?.stdout)?;
         site.sandbox.chaos("heal")?;
@@ -57,5 +57,4 @@ fn volumes_and_the_state_come_back_from_another_site() {
         let restore = restore.arg(restored).arg("--recovery-key-file").arg(key).arg(cluster.join("cluster"));
         restore.run()?.prints(&["only member"]).map(drop)
     });
-    steps.end();
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Program, SmallDisk, Steps, eventually};
+use cluster::{Program, SmallDisk, eventually, step};
 use serde_json::Value;
 
 use super::{LIMIT, Site};
@@ -64,10 +64,10 @@ pub(super) fn add_ballast(site: &Site) -> Result<()> {
 
 #[test]
 fn moves_lose_nothing_when_nodes_die() {
-    let (site, mut steps) = (Site::start("moves", 3).unwrap(), Steps::new());
+    let site = Site::start("moves", 3).unwrap();
     site.counter("a", "").unwrap();
     add_ballast(&site).unwrap();
-    steps.step("a move carries the pod's last write", || {
+    step("a move carries the pod's last write", || {
         let (from, before) = (site.node_of("a")?, site.count("a")?);
         site.mesh(&format!("volume move data-a-0 --to {from}")).run()?.fails_with(&["already on node"])?;
         site.mesh("volume move data-a-0 --to nowhere").run()?.fails_with(&["nowhere is not a member"])?;
@@ -76,7 +76,7 @@ fn moves_lose_nothing_when_nodes_die() {
         is_intact(&site, before.max(stopped))
     });
     for (phase, victim) in [("Copying", "source"), ("Copying", "leader"), ("Stopping", "target")] {
-        steps.step(&format!("the {victim} dies while {phase}"), || {
+        step(&format!("the {victim} dies while {phase}"), || {
             let (from, before) = (site.node_of("a")?, site.count("a")?);
             let [to, third] = <[String; 2]>::try_from(site.others(&[&from])).ok().context("not three nodes")?;
             site.mesh(&format!("leader move {third}")).run()?.prints(&[])?;
@@ -107,7 +107,7 @@ fn moves_lose_nothing_when_nodes_die() {
             is_intact(&site, before)
         });
     }
-    steps.step("mesh leave takes the volume along, or refuses", || {
+    step("mesh leave takes the volume along, or refuses", || {
         let (from, before) = (site.node_of("a")?, site.count("a")?);
         site.via.replace(site.others(&[&from]).remove(0));
         site.sandbox.on(&from, "leave --no-drain").run()?.fails_with(&["only copy", "default/data-a-0"])?;
@@ -116,7 +116,6 @@ fn moves_lose_nothing_when_nodes_die() {
         ensure!(site.count("a")? > before);
         Ok(())
     });
-    steps.end();
 }
 
 /// Restores a counter's newest backup from its peer with restic, and returns its `log` and `last` numbers.
@@ -170,10 +169,10 @@ fn pod_is_thawed_without_mesh(site: &Site) -> Result<()> {
 
 #[test]
 fn backups_survive_faults_and_restore_automatically() {
-    let (site, mut steps) = (Site::start("backups", 3).unwrap(), Steps::new());
+    let site = Site::start("backups", 3).unwrap();
     site.counter("a", PEER).unwrap();
     add_ballast(&site).unwrap();
-    steps.step("restic restores one instant from a peer", || {
+    step("restic restores one instant from a peer", || {
         site.mesh("volume backup data-a-0").run()?.prints(&["saved backup", "with a pause of"])?;
         let (logged, last) = restore_with_restic(&site)?;
         ensure!(
@@ -182,7 +181,7 @@ fn backups_survive_faults_and_restore_automatically() {
         );
         Ok(())
     });
-    steps.step("a failing hook is a visible problem, and a dump replaces the pause", || {
+    step("a failing hook is a visible problem, and a dump replaces the pause", || {
         site.run("annotate pod a-0 'local.mesh.dev/pre-backup-hook=echo no space; exit 3'")?;
         site.mesh("volume backup data-a-0").run()?.fails_with(&["pre-backup-hook of pod a-0 failed", "no space"])?;
         site.mesh("status").run()?.prints(&["default/data-a-0: the last backup to node"])?;
@@ -195,8 +194,8 @@ fn backups_survive_faults_and_restore_automatically() {
         site.run("annotate pod a-0 local.mesh.dev/pre-backup-hook- local.mesh.dev/post-backup-hook-")?;
         site.run("annotate pvc data-a-0 local.mesh.dev/backup-path-").map(drop)
     });
-    steps.step("the pod resumes if Mesh dies during a pause", || pod_is_thawed_without_mesh(&site));
-    steps.step("a dead node's volume is restored automatically", || {
+    step("the pod resumes if Mesh dies during a pause", || pod_is_thawed_without_mesh(&site));
+    step("a dead node's volume is restored automatically", || {
         eventually("a backup", LIMIT, || site.mesh("volume backup data-a-0").run()?.prints(&["saved backup"]))?;
         let (from, saved) = (site.node_of("a")?, restore_with_restic(&site)?.0);
         site.mesh(&format!("volume restore --node {from}")).run()?.fails_with(&["still has the volume"])?;
@@ -208,7 +207,6 @@ fn backups_survive_faults_and_restore_automatically() {
         ensure!(fs::read_dir(site.volumes_dir(&from).join(".set-aside"))?.count() == 1);
         Ok(())
     });
-    steps.end();
 }
 
 /// Starts a command that the rate limit holds up, and kills a node once `is_under_way` is true. Then lets the work finish.
@@ -227,13 +225,13 @@ fn interrupt(site: &Site, command: &str, is_under_way: impl Fn(&Value) -> bool, 
 
 #[test]
 fn backups_and_restores_recover_from_dead_nodes_and_full_disks() {
-    let (site, mut steps) = (Site::start("resume", 3).unwrap(), Steps::new());
+    let site = Site::start("resume", 3).unwrap();
     let home = site.counter("a", "").unwrap();
     let [peer, third] = <[String; 2]>::try_from(site.others(&[&home])).unwrap();
     let repositories = site.sandbox.node_dir(&peer).join("data/backups");
     site.run(&format!("label node {peer} local.mesh.dev/backup-target=true")).unwrap();
     add_ballast(&site).unwrap();
-    steps.step("a full peer is a clear error", || {
+    step("a full peer is a clear error", || {
         fs::create_dir(&repositories)?;
         let disk = SmallDisk::mount(&repositories, 4 << 20)?;
         site.run("annotate pvc data-a-0 local.mesh.dev/backup=peer")?;
@@ -244,7 +242,7 @@ fn backups_and_restores_recover_from_dead_nodes_and_full_disks() {
         Ok(())
     });
     for (role, victim) in [("peer", &peer), ("source", &home), ("leader", &third)] {
-        steps.step(&format!("the {role} dies during a backup"), || {
+        step(&format!("the {role} dies during a backup"), || {
             add_ballast(&site)?;
             site.mesh(&format!("leader move {third}")).run()?.prints(&[])?;
             let has_started = site.watch_work("a")?;
@@ -253,12 +251,11 @@ fn backups_and_restores_recover_from_dead_nodes_and_full_disks() {
             site.mesh("volume verify data-a-0").run()?.prints(&["are intact"]).map(drop)
         });
     }
-    steps.step("the new node dies during a restore", || {
+    step("the new node dies during a restore", || {
         let (restore, saved) = (format!("volume restore data-a-0 --force --to {third}"), restore_with_restic(&site)?.0);
         interrupt(&site, &restore, |volume| volume["operation"]["phase"] == "Copying", &third)?;
         is_intact(&site, saved)?;
         ensure!(site.node_of("a")? == third);
         Ok(())
     });
-    steps.end();
 }

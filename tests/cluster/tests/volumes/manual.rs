@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Session, Steps, clients, commands, mesh};
+use cluster::{Session, clients, commands, mesh, step};
 
 use super::{LIMIT, Site};
 
@@ -39,10 +39,9 @@ fn database_survives_its_node_and_the_procedures_work() {
     let mut session =
         Session::start(sandbox.root(), &bin, false, &variables.map(|(name, path)| (name, path.display().to_string())))
             .unwrap();
-    let (read, mut steps) = (|path: &str| fs::read_to_string(root.join(path)).unwrap(), Steps::new());
-    let is_restored =
-        steps.step("examples/database", || follow(&site, &mut session, &read("examples/database/README.md")));
-    steps.step("the machine returns, and its copy is set aside", || {
+    let read = |path: &str| fs::read_to_string(root.join(path)).unwrap();
+    step("examples/database", || follow(&site, &mut session, &read("examples/database/README.md")));
+    step("the machine returns, and its copy is set aside", || {
         let node = session.run("echo $NODE", LIMIT)?.1.trim().to_owned();
         site.revive(&node)?;
         site.becomes("-n database get events --field-selector reason=VolumeCopySetAside", &[&node, ".set-aside/pvc-"])?;
@@ -55,11 +54,10 @@ fn database_survives_its_node_and_the_procedures_work() {
             .fails_with(&["is a copy that was set aside", "--delete-volume-data"])
             .map(drop)
     });
-    for page in ["backups", "moving", "recovery"].iter().filter(|_| is_restored) {
+    for page in ["backups", "moving", "recovery"] {
         let text = read(&format!("docs/storage/{page}.md"));
         let blocks =
             text.split(MARKER).skip(1).filter_map(|rest| Some(format!("```{}```\n", rest.split("```").nth(1)?)));
-        steps.step(page, || follow(&site, &mut session, &blocks.collect::<String>()));
+        step(page, || follow(&site, &mut session, &blocks.collect::<String>()));
     }
-    steps.end();
 }

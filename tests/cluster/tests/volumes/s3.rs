@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Program, Steps, eventually};
+use cluster::{Program, eventually, step};
 use testkit::s3::{ACCESS_KEY_ID, S3Server, SECRET_ACCESS_KEY};
 
 use super::faults::{add_ballast, is_intact};
@@ -94,7 +94,7 @@ fn total_loss(site: &Site, url: &str) -> Result<()> {
 
 #[test]
 fn cluster_and_volumes_come_back_from_s3() {
-    let (site, mut steps) = (Site::start("s3", 2).unwrap(), Steps::new());
+    let site = Site::start("s3", 2).unwrap();
     let host = format!("{}.1", site.sandbox.address("node-1").unwrap().rsplit_once('.').unwrap().0).parse().unwrap();
     let start = || S3Server::start(&site.sandbox.root().join("s3"), host);
     let mut server = Some(start().unwrap());
@@ -105,7 +105,7 @@ fn cluster_and_volumes_come_back_from_s3() {
         site.run(&format!("uncordon {away}")).unwrap();
     }
     let back_up = || site.mesh("volume backup data-a-0").run();
-    steps.step("each mistake in the settings has a clear error", || {
+    step("each mistake in the settings has a clear error", || {
         back_up()?.fails_with(&["S3 is not configured"])?;
         ensure!(configure(&site, "s3://bucket", "x").is_err_and(|error| error.to_string().contains("data[s3-url]")));
         site.kubectl().fails_with(
@@ -117,7 +117,7 @@ fn cluster_and_volumes_come_back_from_s3() {
         back_up()?.fails_with(&["403", "check the access key, the secret key"])?;
         site.mesh("status").run()?.prints(&["default/data-a-0: the last backup to S3 failed"]).map(drop)
     });
-    steps.step("nothing is lost if the server dies during a backup or a restore", || {
+    step("nothing is lost if the server dies during a backup or a restore", || {
         configure(&site, &url, SECRET_ACCESS_KEY)?;
         add_ballast(&site)?;
         back_up()?.prints(&["saved backup", "on S3"])?;
@@ -129,7 +129,7 @@ fn cluster_and_volumes_come_back_from_s3() {
         }
         site.mesh("volume verify data-b-0").run()?.prints(&["are intact"]).map(drop)
     });
-    steps.step("restic reads the repository with the recovery key alone", || {
+    step("restic reads the repository with the recovery key alone", || {
         eventually("a reminder", LIMIT, || {
             site.mesh("status").run()?.prints(&["save the output of `mesh backup key`"])
         })?;
@@ -145,6 +145,5 @@ fn cluster_and_volumes_come_back_from_s3() {
             .prints(&["1\n2\n"])
             .map(drop)
     });
-    steps.step("one command restores the cluster and its volumes", || total_loss(&site, &url));
-    steps.end();
+    step("one command restores the cluster and its volumes", || total_loss(&site, &url));
 }

@@ -1,7 +1,7 @@
 //! Tests VolumeSnapshots, the backups of deleted volumes, and sizes.
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Steps, eventually};
+use cluster::{eventually, step};
 use serde_json::{Value, json};
 
 use super::{COUNTER, LIMIT, Site};
@@ -48,10 +48,10 @@ fn delete(site: &Site, name: &str) -> Result<()> {
 
 #[test]
 fn snapshots_and_backups_outlive_their_volumes() {
-    let (site, mut steps) = (Site::start("snapshots", 2).unwrap(), Steps::new());
+    let site = Site::start("snapshots", 2).unwrap();
     install_crds(&site).unwrap();
     site.counter("a", "").unwrap();
-    steps.step("a claim is filled from the snapshot of a deleted volume", || {
+    step("a claim is filled from the snapshot of a deleted volume", || {
         site.run("exec a-0 -- sh -c 'echo before > /data/note'")?;
         create_snapshot(&site, "default", json!({ "persistentVolumeClaimName": "data-a-0" }))?;
         site.becomes(
@@ -63,7 +63,7 @@ fn snapshots_and_backups_outlive_their_volumes() {
         clone(&site, "default")?;
         site.becomes("exec clone-0 -- cat /data/note", &["before"]).map(drop)
     });
-    steps.step("another namespace cannot use the snapshot", || {
+    step("another namespace cannot use the snapshot", || {
         let content = site.run("get volumesnapshot s -o jsonpath={.status.boundVolumeSnapshotContentName}")?;
         site.run("create namespace other")?;
         create_snapshot(&site, "other", json!({ "volumeSnapshotContentName": content }))?;
@@ -79,7 +79,7 @@ fn snapshots_and_backups_outlive_their_volumes() {
         site.kubectl().prints("-n other get pod clone-0", "", &["0/1"])?;
         site.run("delete namespace other").map(drop)
     });
-    steps.step("deleting the snapshot deletes its data", || {
+    step("deleting the snapshot deletes its data", || {
         site.run("delete volumesnapshot s")?;
         site.becomes("get volumesnapshotcontents -o name", &["!snapcontent"])?;
         eventually("only the clone is left", LIMIT, || {
@@ -87,7 +87,7 @@ fn snapshots_and_backups_outlive_their_volumes() {
             Ok(())
         })
     });
-    steps.step("a deleted volume is restored into a new claim", || {
+    step("a deleted volume is restored into a new claim", || {
         site.run("annotate pvc data-clone-0 local.mesh.dev/backup=peer")?;
         site.mesh("volume backup data-clone-0").run()?.prints(&["saved backup"])?;
         let old = site.volume("clone")?["name"].as_str().context("no name")?.to_owned();
@@ -96,11 +96,10 @@ fn snapshots_and_backups_outlive_their_volumes() {
         site.mesh(&format!("volume restore data-b-0 --force --from {old}")).run()?.prints(&["Restored the volume"])?;
         site.becomes("exec b-0 -- cat /data/note", &["before"]).map(drop)
     });
-    steps.step("a claim grows, and exceeding its size raises an event", || {
+    step("a claim grows, and exceeding its size raises an event", || {
         site.run("exec b-0 -- dd if=/dev/zero of=/data/large bs=1M count=102")?;
         site.run(r#"patch pvc data-b-0 -p '{"spec":{"resources":{"requests":{"storage":"101Mi"}}}}'"#)?;
         site.becomes("get pvc data-b-0 -o jsonpath={.status.capacity.storage}", &["101Mi"])?;
         site.becomes("get events --field-selector reason=VolumeSizeExceeded", &["but its size is 101 MiB"]).map(drop)
     });
-    steps.end();
 }
