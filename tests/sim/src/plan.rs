@@ -11,8 +11,8 @@ use crate::fault::{Fault, FaultAction};
 use crate::flaw::Flaw;
 use crate::liveness::Condition;
 
-/// Default number of seeds: half a minute of CPU time, and nearly three hours of cluster time.
-const SEEDS: u64 = 150;
+/// With `SIM_QUICK`, a test runs one in this many of its seeds.
+const QUICK_DIVISOR: u64 = 8;
 
 /// Minimum and maximum pause between faults.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(2500));
@@ -45,15 +45,19 @@ const REBOOT: Duration = Duration::from_secs(2);
 /// Maximum delay of opening a call for reordering. It is below the open timeout.
 const REORDER_DELAY: Duration = Duration::from_millis(250);
 
-/// Returns the seeds of a test: only `SIM_SEED` if it is set, or a fixed range.
+/// Returns the seeds of a test: 1 to `count`, fewer if `SIM_QUICK` is set, or only `SIM_SEED` if that is set.
 ///
 /// # Panics
 /// Panics if `SIM_SEED` is not a number.
-pub fn seeds() -> Vec<u64> {
-    match std::env::var("SIM_SEED") {
-        Ok(seed) => vec![seed.parse().expect("SIM_SEED is a number")],
-        Err(_) => (1..=SEEDS).collect(),
+pub fn seeds(count: u64) -> Vec<u64> {
+    if let Ok(seed) = std::env::var("SIM_SEED") {
+        return vec![seed.parse().expect("SIM_SEED is a number")];
     }
+
+    // Some scenarios differ between odd and even seeds.
+    let is_quick = std::env::var_os("SIM_QUICK").is_some();
+    let last = if is_quick { (count / QUICK_DIVISOR).max(2) } else { count };
+    (1..=last).collect()
 }
 
 /// The scenario of a run.

@@ -5,8 +5,11 @@ use std::path::Path;
 use sim::child;
 use sim::plan::Scenario;
 
+/// Seeds for the standard scenario: nearly three hours of cluster time.
+const STANDARD_SEEDS: u64 = 150;
+
 /// Seeds for each of the other scenarios, which have fewer faults or states.
-const SEEDS: usize = 20;
+const SEEDS: u64 = 20;
 
 fn check(scenario: Scenario, seeds: &[u64]) {
     let all = child::run_all(Path::new(env!("CARGO_BIN_EXE_sim")), seeds, scenario);
@@ -16,13 +19,13 @@ fn check(scenario: Scenario, seeds: &[u64]) {
 }
 
 fn check_some(scenario: Scenario) {
-    let seeds = sim::seeds();
-    check(scenario, &seeds[..seeds.len().min(SEEDS)]);
+    let seeds = sim::seeds(SEEDS);
+    check(scenario, &seeds);
 }
 
 #[test]
 fn invariants_hold_under_all_faults() {
-    check(Scenario::Standard, &sim::seeds());
+    check(Scenario::Standard, &sim::seeds(STANDARD_SEEDS));
 }
 
 #[test]

@@ -8,15 +8,15 @@ use sim::plan::Scenario;
 
 /// Odd seeds create the cluster under the condition, and even ones impose it on a running cluster. Six seeds make each
 /// of three nodes the odd one out in both ways.
-const SEEDS: usize = 6;
+const SEEDS: u64 = 6;
 
 #[test]
 fn makes_progress_under_every_lasting_condition() {
-    let seeds = sim::seeds();
+    let seeds = sim::seeds(SEEDS);
     let mut violations = Vec::new();
     for condition in Condition::ALL {
         let binary = Path::new(env!("CARGO_BIN_EXE_sim"));
-        let runs = child::run_all(binary, &seeds[..seeds.len().min(SEEDS)], Scenario::Lasting(condition));
+        let runs = child::run_all(binary, &seeds, Scenario::Lasting(condition));
         let failed = runs.into_iter().filter(|(_, findings)| !findings.violated.is_empty());
         violations.extend(failed.map(|(seed, findings)| (condition, seed, findings.violated)));
     }

@@ -10,8 +10,10 @@ const WORLDS: u64 = 100;
 #[test]
 fn keeps_enough_voters_and_replaces_dead_ones() {
     let size = Size { nodes: 1, duration: Duration::from_secs(4 * 3600) };
-    let decisions: u64 = (1..=WORLDS).map(|seed| decisions(seed, size)).sum();
-    assert!(decisions > WORLDS, "too few decisions to be meaningful: {decisions}");
+    let seeds = sim::seeds(WORLDS);
+
+    let decisions: u64 = seeds.iter().map(|&seed| decisions(seed, size)).sum();
+    assert!(decisions > seeds.len() as u64, "too few decisions to be meaningful: {decisions}");
 }
 
 #[test]

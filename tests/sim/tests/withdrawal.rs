@@ -10,8 +10,10 @@ const WORLDS: u64 = 50;
 #[test]
 fn withdraws_only_dead_peers_and_freezes_when_isolated() {
     let size = |seed| Size { nodes: 2 + seed % 8, duration: Duration::from_secs(3600) };
-    let decisions: u64 = (1..=WORLDS).map(|seed| decisions(seed, size(seed))).sum();
-    assert!(decisions > WORLDS, "too few decisions to be meaningful: {decisions}");
+    let seeds = sim::seeds(WORLDS);
+
+    let decisions: u64 = seeds.iter().map(|&seed| decisions(seed, size(seed))).sum();
+    assert!(decisions > seeds.len() as u64, "too few decisions to be meaningful: {decisions}");
 }
 
 #[test]
