@@ -11,8 +11,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::build::build;
-use crate::system;
-use crate::test::PACKAGES;
+use crate::host::packages::{self, PACKAGES};
 use crate::workspace::{Features, Workspace};
 
 mod concurrency;
@@ -109,7 +108,7 @@ pub(crate) struct Options {
 /// Fails if a build, a node or a request fails. The remaining benchmarks still run.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let chosen = chosen(&options.only)?;
-    system::install(PACKAGES)?;
+    packages::install(PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
     let profile = if options.release { "release" } else { "fast" };
     let binary: &[&str] = if options.mesh.is_some() { &[] } else { &["-p", "mesh", "--bin", "mesh"] };

@@ -8,13 +8,17 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
-use crate::test::cargo;
-
 /// The fields used from a `cargo build --message-format json` message.
 #[derive(Deserialize)]
 struct Message {
     target: Option<Target>,
+    profile: Option<Profile>,
     executable: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+struct Profile {
+    test: bool,
 }
 
 #[derive(Deserialize)]
@@ -55,26 +59,44 @@ pub(crate) fn processor(target: &str) -> &str {
     target.split_once('-').map_or(target, |(processor, _)| processor)
 }
 
-/// Builds a statically linked binary, which runs in an otherwise empty image.
+/// Builds a command for the cargo that runs this binary.
+pub(crate) fn cargo(arguments: &[&str]) -> Command {
+    let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let mut command = without_package_variables(Command::new(program));
+    command.args(arguments);
+    command
+}
+
+/// Removes the variables that `cargo run` sets for this binary. Otherwise ring and its dependents are rebuilt whenever
+/// the caller changes.
+pub(crate) fn without_package_variables(mut command: Command) -> Command {
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+
+    command
+}
+
+/// Runs a `cargo build` command, and returns each executable except the tests by name.
 ///
 /// # Errors
 /// See [`build`].
-pub(crate) fn build_static(root: &Path, package: &str) -> Result<PathBuf> {
-    // With an explicit target, the flag does not apply to build scripts, which cannot be static.
-    let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let mut command = cargo(&["build", "--profile", "fast", "--target-dir", "target/static", "--target", &target]);
-    command.env("RUSTFLAGS", "-C target-feature=+crt-static").current_dir(root);
-    let mut built = run(command.args(["-p", package]))?;
-    built.remove(package).with_context(|| format!("cargo did not build {package}"))
-}
-
-fn run(command: &mut Command) -> Result<BTreeMap<String, PathBuf>> {
+pub(crate) fn run(command: &mut Command) -> Result<BTreeMap<String, PathBuf>> {
     command.args(["--locked", "--message-format", "json-render-diagnostics"]);
     let mut child = command.stdout(Stdio::piped()).spawn().context("cannot run cargo")?;
     let output = child.stdout.take().context("cargo has no output")?;
     let mut built = BTreeMap::new();
     for line in BufReader::new(output).lines() {
         let Ok(message) = serde_json::from_str::<Message>(&line?) else { continue };
+
+        // The unit tests of a binary have its name.
+        if message.profile.is_some_and(|profile| profile.test) {
+            continue;
+        }
+
         if let (Some(target), Some(executable)) = (message.target, message.executable) {
             built.insert(target.name, executable);
         }

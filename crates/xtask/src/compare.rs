@@ -9,8 +9,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::build::build;
-use crate::system;
-use crate::test::PACKAGES;
+use crate::host::packages::{self, PACKAGES};
 use crate::workspace::{Features, Workspace};
 
 /// Builds the comparison tool and replaces this process with it, so that its exit code is kept.
@@ -18,7 +17,7 @@ use crate::workspace::{Features, Workspace};
 /// # Errors
 /// Fails if the build fails or the tool cannot be started.
 pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
-    system::install(PACKAGES)?;
+    packages::install(PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
     let built = build(&workspace.root, "fast", &["-p", "mesh", "-p", "compare", "--bins"])?;
     let program = |name: &str| built.get(name).with_context(|| format!("cargo did not build {name}"));

@@ -10,8 +10,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::system::{self, RequiredTool};
-use crate::test::{self, cargo};
+use crate::build::cargo;
+use crate::host::packages::{self, RequiredTool};
+use crate::system;
 use crate::workspace::{Features, Workspace};
 
 /// The packages needed to build libFuzzer.
@@ -46,8 +47,8 @@ pub(crate) struct Options {
 /// # Errors
 /// Fails if the build fails, a target does not exist, or an input causes a failure.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    system::install(test::PACKAGES)?;
-    system::install(PACKAGES)?;
+    packages::install(packages::PACKAGES)?;
+    packages::install(PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
     let work_dir = workspace.root.join("target/fuzz");
     let program = build(&workspace.root, &work_dir)?;

@@ -8,9 +8,10 @@ mod codegen;
 mod compare;
 mod demo;
 mod fuzz;
-mod kubectl;
+mod host;
 mod package;
 mod prerequisites;
+mod previous_release;
 mod soak;
 mod system;
 mod test;
@@ -28,15 +29,18 @@ use workspace::{Features, Workspace};
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", about = "Builds, checks and tests the workspace")]
 enum Xtask {
-    /// Run all CI checks without modifying files: tidy, codegen, format, clippy, docs and licences
-    Verify,
+    /// Run all CI checks without modifying files: tidy, codegen, format, clippy and licences
+    Verify {
+        /// Also check the API documentation with rustdoc
+        #[arg(long)]
+        all: bool,
+    },
     /// Apply the automatic fixes for `verify`: codegen, format and clippy's safe fixes
     Fix,
-    /// Install the required system packages and run the tests
-    Test {
-        /// Run only the tests whose name contains one of these strings
-        filters: Vec<String>,
-    },
+    /// Install the required system packages and run the tests, except the slow ones
+    Test(test::Options),
+    /// Upgrade a running cluster from the previous release and roll it back. Builds that release from git once
+    UpgradeTest,
     /// Start three local nodes, run a Deployment behind a Service, kill the leader and show that the cluster survives.
     /// Leaves the nodes running
     Demo {
@@ -63,7 +67,7 @@ enum Xtask {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },
-    /// Check the repository's rules: layering, file headers and sizes, and no sleeps in tests (takes under two seconds)
+    /// Check the repository's rules: layering, file headers and no sleeps in tests (takes under two seconds)
     Tidy,
     /// Check the licences, sources and advisories of dependencies with cargo-deny. Also part of `verify`
     Deny,
@@ -87,9 +91,10 @@ fn main() -> ExitCode {
 
 fn run(command: Xtask) -> Result<()> {
     match command {
-        Xtask::Verify => verify::verify(),
+        Xtask::Verify { all } => verify::verify(all),
         Xtask::Fix => verify::fix(),
-        Xtask::Test { filters } => test::run(&filters),
+        Xtask::Test(options) => test::run(&options),
+        Xtask::UpgradeTest => test::upgrade(),
         Xtask::Demo { down } => demo::run(down),
         Xtask::Package(options) => package::run(options),
         Xtask::Bench(options) => bench::run(&options),

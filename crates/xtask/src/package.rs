@@ -6,9 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::build::{build, build_for, processor};
+use crate::build::{build, build_for, cargo, processor};
 use crate::system;
-use crate::test::cargo;
 use crate::workspace::{Features, Workspace};
 
 /// Flags of `cargo xtask package`.

@@ -1,4 +1,4 @@
-//! Test prerequisites other than Debian packages.
+//! Test prerequisites that xtask cannot provide on every machine.
 //!
 //! A test always fails if its prerequisite is missing. On a developer's machine, `cargo xtask test` filters such tests
 //! out, so that nextest reports them as skipped. In CI a missing prerequisite is an error.
@@ -9,49 +9,62 @@ use anyhow::{Result, ensure};
 
 use crate::system;
 
+/// How to run cargo as root if Rust is installed in the user's home directory.
+pub(crate) const ROOT_ADVICE: &str = r#"put `sudo env "PATH=$PATH" "HOME=$HOME"` before the command"#;
+
 /// Something that a group of tests cannot run without.
 pub(crate) struct Prerequisite {
-    name: &'static str,
-    /// Checks the prerequisite, given the workspace root.
-    is_met: fn(&Path) -> bool,
+    pub(crate) name: &'static str,
+    /// How to provide it.
+    pub(crate) advice: &'static str,
     /// The tests that need it, as a nextest filterset.
-    tests: &'static str,
+    pub(crate) tests: &'static str,
+    is_met: fn() -> bool,
 }
 
 const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         name: "root",
-        is_met: |_| system::is_root(),
-        tests: "test(/_as_root$/) | binary(contract) | package(cluster) \
+        advice: ROOT_ADVICE,
+        tests: "test(/_as_root$/) | binary(contract) | binary(nodes) | package(kube-rs) \
                 | (package(net-pod) & test(/^(announce|overlay|pod|policies|services)::tests::/))",
+        is_met: system::is_root,
     },
     Prerequisite {
         name: "/dev/net/tun",
-        is_met: |_| Path::new("/dev/net/tun").exists(),
-        tests: "package(net-pod) & test(/^overlay::tests::/)",
+        advice: "run `modprobe tun`",
+        tests: "binary(nodes) | package(kube-rs) | (package(net-pod) & test(/^overlay::tests::/))",
+        is_met: || Path::new("/dev/net/tun").exists(),
+    },
+    Prerequisite {
+        name: "docker-registry",
+        advice: "put CNCF Distribution's `registry` on the PATH under that name",
+        tests: "(binary(nodes) & test(/^images::/)) | (binary(contract) & test(/^pulls::/))",
+        is_met: || system::find("docker-registry").is_some(),
+    },
+    Prerequisite {
+        name: "Pebble",
+        advice: "put the ACME test server `pebble` on the PATH",
+        tests: "binary(nodes) & test(/^ingress::/)",
+        is_met: || system::find("pebble").is_some(),
     },
     Prerequisite {
         name: "Helm",
-        is_met: |root| system::find("helm").is_some() || root.join("target/tools/helm/bin/helm").is_file(),
-        tests: "package(cluster) & test(/^helm::/)",
+        advice: "put `helm` on the PATH",
+        tests: "binary(nodes) & test(/^helm::/)",
+        is_met: || system::find("helm").is_some(),
     },
     Prerequisite {
-        name: "SeaweedFS (weed)",
-        is_met: |_| system::find("weed").is_some(),
-        tests: "package(cluster) & test(/^volumes::s3::/)",
+        name: "SeaweedFS",
+        advice: "put `weed` on the PATH",
+        tests: "binary(nodes) & test(/^volumes::s3::/)",
+        is_met: || system::find("weed").is_some(),
     },
 ];
 
-/// Returns the prerequisites that this machine lacks, and prints them.
-///
-/// # Errors
-/// Fails in CI if one is missing.
-pub(crate) fn check(root: &Path) -> Result<Vec<&'static Prerequisite>> {
-    let missing: Vec<_> = PREREQUISITES.iter().filter(|prerequisite| !(prerequisite.is_met)(root)).collect();
-    for prerequisite in &missing {
-        skip(&format!("some tests need {}", prerequisite.name))?;
-    }
-    Ok(missing)
+/// Returns the prerequisites that this machine lacks.
+pub(crate) fn missing() -> impl Iterator<Item = &'static Prerequisite> {
+    PREREQUISITES.iter().filter(|prerequisite| !(prerequisite.is_met)())
 }
 
 /// Reports that a check is skipped.
@@ -68,12 +81,6 @@ fn skip_unless(is_ci: bool, reason: &str) -> Result<()> {
     Ok(())
 }
 
-/// Returns a filterset that excludes the tests with these prerequisites, or `None` to run everything.
-pub(crate) fn nextest_filter(missing: &[&Prerequisite]) -> Option<String> {
-    let excluded: Vec<String> = missing.iter().map(|prerequisite| format!("not ({})", prerequisite.tests)).collect();
-    (!excluded.is_empty()).then(|| excluded.join(" & "))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -83,12 +90,5 @@ mod tests {
         assert!(skip_unless(false, "some tests need Helm").is_ok());
         let error = skip_unless(true, "some tests need Helm").unwrap_err();
         assert!(error.to_string().starts_with("some tests need Helm"), "{error}");
-    }
-
-    #[test]
-    fn filter_excludes_the_tests_of_each_missing_prerequisite() {
-        let needs = |tests| Prerequisite { name: "", is_met: |_| false, tests };
-        assert_eq!(nextest_filter(&[]), None);
-        assert_eq!(nextest_filter(&[&needs("a | b"), &needs("c")]).as_deref(), Some("not (a | b) & not (c)"));
     }
 }

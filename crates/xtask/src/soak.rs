@@ -8,8 +8,8 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::build::build;
+use crate::host::packages::{self, PACKAGES};
 use crate::system;
-use crate::test::PACKAGES;
 use crate::workspace::{Features, Workspace};
 
 /// Options of `cargo xtask soak`.
@@ -38,7 +38,7 @@ pub(crate) struct Options {
 /// # Errors
 /// Fails if the build fails, or if a write was lost, applied twice, read stale or missing from a watch.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    system::install(PACKAGES)?;
+    packages::install(PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
     let built = build(&workspace.root, "fast", &["-p", "mesh", "-p", "cluster", "--bin", "mesh", "--example", "soak"])?;
     let program = |name: &str| built.get(name).with_context(|| format!("cargo did not build {name}"));

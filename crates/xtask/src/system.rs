@@ -1,80 +1,21 @@
-//! Finds, installs and runs tools outside the Rust toolchain.
-//!
-//! As root on Debian, missing packages are installed with `apt-get`. Otherwise the user is shown the command to run.
+//! Finds and runs programs outside the Rust toolchain.
 
 use std::env;
 use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
-/// A required tool and the Debian package that provides it.
-#[derive(Debug)]
-pub(crate) struct RequiredTool {
-    /// The binary to find on the `PATH`.
-    pub(crate) program: &'static str,
-    /// The Debian package.
-    pub(crate) package: &'static str,
-    /// Why it is needed.
-    pub(crate) reason: &'static str,
+/// Returns the directories of the `PATH`, and those that only root's `PATH` has on Debian.
+pub(crate) fn search_path() -> Vec<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]).collect()
 }
 
-/// Installs the missing tools.
-///
-/// # Errors
-/// Fails with the command to run if apt is unavailable or this is not root.
-pub(crate) fn install(tools: &[RequiredTool]) -> Result<()> {
-    let missing: Vec<&RequiredTool> = tools.iter().filter(|tool| find(tool.program).is_none()).collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    for tool in &missing {
-        println!("missing: {} ({}), from the package {}", tool.program, tool.reason, tool.package);
-    }
-    let packages: Vec<&str> = missing.iter().map(|tool| tool.package).collect();
-    let line = format!("sudo apt-get install --no-install-recommends -y {}", packages.join(" "));
-    if find("apt-get").is_none() || !is_root() {
-        bail!("system packages are missing; install them and run this again:\n  {line}");
-    }
-    apt_get(&["update", "-qq"])?;
-    let mut arguments = vec!["install", "--no-install-recommends", "-y", "-qq"];
-    arguments.extend(packages);
-    apt_get(&arguments)
-}
-
-/// Unpacks a tool's Debian package into a directory without installing it. `apt` holds options that select writable
-/// package lists.
-///
-/// # Errors
-/// Fails if apt is missing or cannot find the package.
-pub(crate) fn unpack(tool: &RequiredTool, dir: &Path, apt: &[String]) -> Result<()> {
-    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    let update: Vec<&str> = apt.iter().map(String::as_str).chain(["update", "-qq"]).collect();
-    apt_get(&update)?;
-    let mut download = Command::new("apt-get");
-    download.args(apt).args(["download", "-qq", tool.package]).current_dir(dir);
-    run(&mut download)?;
-    let archive = archive(dir, tool.package)?;
-    run(Command::new("dpkg-deb").arg("-x").arg(&archive).arg(dir))?;
-    ensure!(dir.join("usr/bin").join(tool.program).is_file(), "{} has no {}", tool.package, tool.program);
-    Ok(())
-}
-
-fn archive(dir: &Path, package: &str) -> Result<PathBuf> {
-    let entries = std::fs::read_dir(dir)?.filter_map(|entry| Some(entry.ok()?.path()));
-    let is_archive = |path: &PathBuf| {
-        let name = path.file_name().map(OsStr::to_string_lossy).unwrap_or_default();
-        name.starts_with(&format!("{package}_")) && name.ends_with(".deb")
-    };
-    let mut found: Vec<PathBuf> = entries.filter(is_archive).collect();
-    found.sort();
-    found.pop().context("apt-get downloaded nothing")
-}
-
-/// Finds a binary on the `PATH`.
+/// Finds a binary in the [`search_path`].
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
-    env::split_paths(&env::var_os("PATH")?).map(|dir| dir.join(program)).find(|path| path.is_file())
+    search_path().into_iter().map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
 /// Runs a command with its output visible to the user.
@@ -89,8 +30,35 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-fn apt_get(arguments: &[&str]) -> Result<()> {
-    run(Command::new("apt-get").args(arguments).env("DEBIAN_FRONTEND", "noninteractive"))
+/// Runs a command and returns its standard output.
+///
+/// # Errors
+/// Fails with its error output if it cannot start or exits with an error.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
+    let name = command.get_program().to_string_lossy().into_owned();
+    let output = command.output().with_context(|| format!("cannot run {name}"))?;
+    ensure!(output.status.success(), "{name} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Returns a command that runs as root, through sudo if necessary.
+pub(crate) fn as_root(program: impl AsRef<OsStr>) -> Command {
+    if !is_root() {
+        let mut sudo = Command::new("sudo");
+        sudo.arg(program);
+        return sudo;
+    }
+
+    // A plain `su` keeps the user's PATH.
+    let mut command = Command::new(program);
+    command.envs(env::join_paths(search_path()).map(|path| ("PATH", path)));
+    command
+}
+
+/// Returns whether [`as_root`] can work.
+pub(crate) fn can_become_root() -> bool {
+    is_root() || find("sudo").is_some()
 }
 
 /// Returns whether this process runs as root.

@@ -1,126 +1,227 @@
-//! `cargo xtask test`: installs the required tools and runs all tests, or those that match a filter.
+//! `cargo xtask test` and `cargo xtask upgrade-test`: provide the tools that the tests need, and run them.
+//!
+//! `.config/nextest.toml` defines which tests are slow, and which may run at the same time.
 
 use std::env;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
-use crate::system::{self, RequiredTool};
-use crate::workspace::{Features, Workspace};
-use crate::{kubectl, prerequisites};
+use crate::host::packages::{self, PACKAGES, RequiredTool};
+use crate::host::{kubectl, nextest, python_client};
+use crate::{build, prerequisites, previous_release, system, workspace};
 
-/// Tools that the demo and the tests need. Installed if missing.
-pub(crate) const PACKAGES: &[RequiredTool] = &[
-    RequiredTool { program: "cc", package: "gcc", reason: "builds ring and links" },
-    RequiredTool { program: "protoc", package: "protobuf-compiler", reason: "builds containerd's client" },
-    RequiredTool { program: "containerd", package: "containerd", reason: "runs containers" },
-    RequiredTool { program: "runc", package: "runc", reason: "runs containers" },
-    RequiredTool { program: "nft", package: "nftables", reason: "forwards Service traffic to pods" },
-    RequiredTool { program: "ip", package: "iproute2", reason: "connects the nodes on one machine" },
-    RequiredTool { program: "busybox", package: "busybox-static", reason: "is in the image that tests run" },
+/// The programs that the default tests need.
+const TEST_PACKAGES: &[RequiredTool] = &[
+    RequiredTool { program: "curl", package: "curl", reason: "calls a cluster from outside" },
+    RequiredTool { program: "docker-registry", package: "docker-registry", reason: "serves images to pull" },
+    RequiredTool { program: "pebble", package: "pebble", reason: "is the ACME server for the tests" },
+    RequiredTool { program: "jq", package: "jq", reason: "is used by the manual's commands" },
+    RequiredTool { program: "ping", package: "iputils-ping", reason: "tests load balancer addresses" },
+    RequiredTool { program: "python3", package: "python3", reason: "runs test clients and servers" },
+    RequiredTool { program: "restic", package: "restic", reason: "restores backups without Mesh" },
+    RequiredTool { program: "xz", package: "xz-utils", reason: "unpacks the data of earlier releases" },
 ];
 
-/// Tools that only the tests need.
-const TEST_PACKAGES: &[RequiredTool] = &[
+/// The programs that only the slow tests need.
+const SLOW_PACKAGES: &[RequiredTool] = &[
     RequiredTool { program: "dockerd", package: "docker.io", reason: "runs nodes as containers" },
     RequiredTool { program: "iptables", package: "iptables", reason: "sets up dockerd's container network" },
     RequiredTool { program: "docker-compose", package: "docker-compose", reason: "reads docker-compose.yml" },
     RequiredTool { program: "rpmbuild", package: "rpm", reason: "installs the RPM package" },
     RequiredTool { program: "debootstrap", package: "debootstrap", reason: "builds the base image without a registry" },
-    RequiredTool { program: "python3", package: "python3", reason: "runs the Python client" },
     RequiredTool { program: "pip3", package: "python3-pip", reason: "fetches the Python client" },
     RequiredTool { program: "chromium", package: "chromium", reason: "opens the dashboard" },
-    RequiredTool { program: "jq", package: "jq", reason: "reads what `mesh logs` prints, as the manual shows" },
-    RequiredTool { program: "curl", package: "curl", reason: "calls an example from outside of its cluster" },
-    RequiredTool { program: "restic", package: "restic", reason: "restores backups without Mesh" },
     RequiredTool { program: "pg_ctlcluster", package: "postgresql", reason: "is the database in the backup tests" },
     RequiredTool { program: "sqlite3", package: "sqlite3", reason: "is the other database in the backup tests" },
-    RequiredTool { program: "pebble", package: "pebble", reason: "is the ACME server for the tests" },
-    RequiredTool {
-        program: "docker-registry",
-        package: "docker-registry",
-        reason: "serves the images that tests pull",
-    },
 ];
 
-/// The Python client version for the tests. Version 36 returns logs as the text of a Python literal
-/// (kubernetes-client/python#2596).
-const PYTHON_CLIENT: &str = "kubernetes==35.0.0";
+/// The prefix of the tests that need the previous release.
+const UPGRADE_TESTS: &str = "upgrade::previous_release::";
 
-/// Runs the tests with the `fast` profile.
+/// Flags of `cargo xtask test`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Run only the tests whose name contains one of these strings
+    filters: Vec<String>,
+    /// Include the slow tests, such as those of packages, Compose, S3 and upgrades
+    #[arg(long)]
+    all: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tier {
+    Default,
+    All,
+}
+
+/// Runs the selected tests, and reports how many were left out.
 ///
 /// # Errors
-/// Fails if a required tool cannot be installed or a test fails.
-pub(crate) fn run(filters: &[String]) -> Result<()> {
-    system::install(PACKAGES)?;
-    system::install(TEST_PACKAGES)?;
-    let workspace = Workspace::load(Features::Default)?;
-    let tools = kubectl::dir(&workspace.root.join("target/tools"))?;
-    python_client(&workspace.root.join("target/tools/python"))?;
-    let skipped = prerequisites::check(&workspace.root)?;
-    // Tests with real nodes share one build of the binary. Build it together with the tests. Built alone it would have
-    // different features, and all dependencies would be compiled twice.
-    let all = ["build", "--locked", "--profile", "fast", "--workspace", "--bins", "--tests"];
-    system::run(cargo(&all).current_dir(&workspace.root))?;
-    let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace.root.join("target"), PathBuf::from);
-    let mut command = match system::find("cargo-nextest") {
-        Some(_) => {
-            // Select exactly what was just built, without examples.
-            let what = ["nextest", "run", "--workspace", "--bins", "--tests", "--locked", "--cargo-profile", "fast"];
-            let mut command = cargo(&what);
-            command.args(["--test-threads", &threads().to_string()]);
-            if let Some(filter) = prerequisites::nextest_filter(&skipped) {
-                command.args(["--filterset", &filter]);
+/// Fails if a required tool cannot be installed, a test fails or none is selected.
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let root = workspace::root()?;
+
+    if options.all {
+        packages::install(&[PACKAGES, TEST_PACKAGES, SLOW_PACKAGES].concat())?;
+        python_client::install(&root.join("target/tools"))?;
+        Suite::build(&root)?.run(Tier::All, &options.filters)
+    } else {
+        packages::install(&[PACKAGES, TEST_PACKAGES].concat())?;
+        Suite::build(&root)?.run(Tier::Default, &options.filters)
+    }
+}
+
+/// Upgrades a cluster from the previous release, and rolls it back.
+///
+/// # Errors
+/// Fails if that release cannot be built or the test fails.
+pub(crate) fn upgrade() -> Result<()> {
+    ensure!(system::is_root(), "upgrade-test needs root: {}", prerequisites::ROOT_ADVICE);
+    packages::install(PACKAGES)?;
+
+    Suite::build(&workspace::root()?)?.run(Tier::All, &[UPGRADE_TESTS.to_owned()])
+}
+
+/// The compiled tests and their tools.
+struct Suite {
+    root: PathBuf,
+    nextest: PathBuf,
+    /// The `PATH` for the tests.
+    path: OsString,
+    mesh: PathBuf,
+}
+
+impl Suite {
+    const TARGETS: [&str; 3] = ["--workspace", "--bins", "--tests"];
+
+    fn build(root: &Path) -> Result<Self> {
+        let tools = root.join("target/tools");
+        let path = env::join_paths(kubectl::dir(&tools)?.into_iter().chain(system::search_path()))?;
+        let nextest = nextest::program(&tools)?;
+
+        // Built without the tests, the binary would have other features, and its dependencies would be compiled twice.
+        let mesh = build::build(root, "fast", &Self::TARGETS)?.remove("mesh").context("cargo did not build mesh")?;
+
+        Ok(Self { root: root.to_owned(), nextest, path, mesh })
+    }
+
+    fn run(&self, tier: Tier, filters: &[String]) -> Result<()> {
+        let selection = self.list(tier, filters, "all()")?;
+        ensure!(
+            !selection.names.is_empty() || selection.slow == 0,
+            "only slow tests match: run `cargo xtask test --all {}`",
+            filters.join(" ")
+        );
+        ensure!(!selection.names.is_empty(), "no test matches {filters:?}");
+
+        let mut filterset = "all()".to_owned();
+        let mut omissions = Vec::new();
+        for missing in prerequisites::missing() {
+            let count = self.list(tier, filters, missing.tests)?.names.len();
+            if count > 0 {
+                let reason = format!("{count} tests need {}: {}", missing.name, missing.advice);
+                prerequisites::skip(&reason)?;
+                omissions.push(reason);
+                filterset += &format!(" & not ({})", missing.tests);
             }
-            command
         }
-        None => {
-            println!("cargo-nextest is not installed, using cargo test (slower: test binaries run one at a time)");
-            // The test harness accepts several filters, but cargo accepts only one.
-            cargo(&["test", "--workspace", "--locked", "--profile", "fast", "--no-fail-fast", "--"])
+        if selection.slow > 0 {
+            omissions.push(format!(
+                "{} slow tests: `cargo xtask test --all` runs them, and more simulation seeds",
+                selection.slow
+            ));
         }
-    };
-    command.args(filters).current_dir(&workspace.root).env("MESH_BIN", target.join("fast/mesh"));
-    if let Some(tools) = tools {
-        let old = env::var_os("PATH").unwrap_or_default();
-        command.env("PATH", env::join_paths(std::iter::once(tools).chain(env::split_paths(&old)))?);
+
+        let mut command = self.nextest("run", tier, filters, &filterset);
+        command.args(["--test-threads", &slots().to_string()]);
+        if tier == Tier::Default {
+            command.env("SIM_QUICK", "1");
+        }
+
+        let upgrades = system::is_root() && selection.names.iter().any(|name| name.starts_with(UPGRADE_TESTS));
+        if upgrades && env::var_os("MESH_PREVIOUS_BIN").is_none() {
+            command.env("MESH_PREVIOUS_BIN", previous_release::binary(&self.root)?);
+        }
+
+        let status = command.status().context("cannot run cargo-nextest")?;
+        for omission in omissions {
+            println!("left out: {omission}");
+        }
+
+        ensure!(status.success(), "the tests failed");
+        Ok(())
     }
-    system::run(&mut command)
-}
 
-/// Returns the number of concurrent tests: 1.5 per core, because tests with real nodes mostly wait.
-fn threads() -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    cores + cores.div_ceil(2)
-}
+    fn list(&self, tier: Tier, filters: &[String], filterset: &str) -> Result<Selection> {
+        let mut command = self.nextest("list", tier, filters, filterset);
+        let listing = system::output(command.args(["--message-format", "json"]))?;
 
-/// Installs the Python client into its own directory if it is missing, without changing the machine's Python.
-fn python_client(dir: &Path) -> Result<()> {
-    if dir.join("kubernetes").is_dir() {
-        return Ok(());
+        Ok(Selection::of(&serde_json::from_str(&listing).context("cannot parse nextest's list of tests")?))
     }
-    println!("missing: {PYTHON_CLIENT} (used by the client tests), downloading it into {}", dir.display());
-    // Install into a temporary directory and rename it, so that the result is atomic.
-    let partial = dir.with_extension("begun");
-    let mut command = Command::new("python3");
-    command.args(["-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check", "--target"]);
-    command.arg(&partial).arg(PYTHON_CLIENT);
-    system::run(&mut command)
-        .with_context(|| format!("cannot download {PYTHON_CLIENT} from the Python package index"))?;
-    std::fs::rename(&partial, dir).with_context(|| format!("cannot move {} to {}", partial.display(), dir.display()))
+
+    fn nextest(&self, subcommand: &str, tier: Tier, filters: &[String], filterset: &str) -> Command {
+        let mut command = build::without_package_variables(Command::new(&self.nextest));
+        command.args(["nextest", subcommand, "--locked", "--cargo-profile", "fast"]).args(Self::TARGETS);
+        command.args(["--filterset", filterset]).args(filters);
+        if tier == Tier::All {
+            command.arg("--ignore-default-filter");
+        }
+
+        command.current_dir(&self.root).env("PATH", &self.path).env("MESH_BIN", &self.mesh);
+        command
+    }
 }
 
-/// Builds a command for the cargo that runs this binary.
-pub(crate) fn cargo(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // Remove the variables that `cargo run` sets for this binary. Otherwise ring and its dependents are rebuilt
-    // whenever the caller changes.
-    let own = env::vars_os().map(|(name, _)| name).filter(|name| {
-        let name = name.to_string_lossy();
-        name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")
-    });
-    own.for_each(|name| _ = command.env_remove(name));
-    command.args(arguments);
-    command
+/// The tests that match the filters.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Selection {
+    names: Vec<String>,
+    /// The number of further tests that only `--all` would run.
+    slow: usize,
+}
+
+impl Selection {
+    fn of(listing: &Value) -> Self {
+        let suites = listing["rust-suites"].as_object().into_iter().flat_map(|suites| suites.values());
+        let tests = suites.filter_map(|suite| suite["testcases"].as_object()).flatten();
+
+        let mut selection = Self::default();
+        for (name, test) in tests {
+            let outcome = &test["filter-match"];
+            if outcome["status"] == "matches" {
+                selection.names.push(name.clone());
+            } else if outcome["reason"] == "default-filter" {
+                selection.slow += 1;
+            }
+        }
+
+        selection
+    }
+}
+
+/// Returns the capacity that the weights in `.config/nextest.toml` are charged against: two slots per core.
+fn slots() -> usize {
+    2 * std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_tests_outside_the_default_tier_count_as_slow() {
+        let listing = json!({ "rust-suites": { "cluster::nodes": { "testcases": {
+            "quick": { "filter-match": { "status": "matches" } },
+            "slow": { "filter-match": { "status": "mismatch", "reason": "default-filter" } },
+            "other": { "filter-match": { "status": "mismatch", "reason": "string" } },
+        } } } });
+
+        assert_eq!(Selection::of(&listing), Selection { names: vec!["quick".to_owned()], slow: 1 });
+    }
 }

@@ -6,12 +6,13 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 
+use crate::build::cargo;
 use crate::system::{find, run};
-use crate::test::cargo;
 use crate::workspace::{Features, Workspace};
 use crate::{codegen, prerequisites, tidy};
 
 /// A named check or fix.
+#[derive(Clone, Copy)]
 struct Step {
     name: &'static str,
     run: fn() -> Result<()>,
@@ -25,9 +26,11 @@ const CHECKS: &[Step] = &[
     Step { name: "shell", run: shellcheck },
     Step { name: "javascript", run: javascript },
     Step { name: "clippy", run: || run(cargo(CLIPPY).args(["--", "-D", "warnings"])) },
-    Step { name: "docs", run: docs },
     Step { name: "licences and advisories", run: deny },
 ];
+
+/// Checks that take minutes and cannot find a fault that users would see.
+const SLOW_CHECKS: &[Step] = &[Step { name: "docs", run: docs }];
 
 const FIXES: &[Step] = &[
     Step { name: "codegen", run: || codegen::run(&Workspace::load(Features::All)?, false) },
@@ -42,17 +45,23 @@ const CLIPPY: &[&str] = &["clippy", "--workspace", "--all-targets", "--locked", 
 const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
 /// The shell scripts that are linted.
-const SCRIPTS: &[&str] = &["crates/xtask/src/vm/install.sh", "crates/xtask/src/vm/configure.sh"];
+const SCRIPTS: &[&str] =
+    &["crates/xtask/src/vm/install.sh", "crates/xtask/src/vm/configure.sh", "packaging/docker/node.sh"];
 
 /// The dashboard's modules. Those that contain [`CHECKED`] are linted and type-checked.
 const DASHBOARD: &str = "crates/apiserver/ui";
 const CHECKED: &str = "// @ts-check";
 
-/// Runs all checks, even after a failure, and prints a summary.
+/// Runs the checks, even after a failure, and prints a summary.
 ///
 /// # Errors
 /// Fails if any check fails.
-pub(crate) fn verify() -> Result<()> {
+pub(crate) fn verify(include_slow: bool) -> Result<()> {
+    if include_slow {
+        return all(&[CHECKS, SLOW_CHECKS].concat());
+    }
+
+    println!("left out: rustdoc's checks; `cargo xtask verify --all` runs them");
     all(CHECKS)
 }
 

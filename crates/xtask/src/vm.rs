@@ -1,8 +1,9 @@
 //! `cargo xtask vm-test`: tests the Debian package on a stock Debian 13 machine under QEMU's software emulation.
 //!
 //! The machine has what most users have and the other tests' host may lack: systemd, cgroup v2, AppArmor and loadable
-//! modules. All scenarios share one machine with one node. Its files are in `target/vm`.
+//! modules. Most scenarios share one machine with one node. Its files are in `target/vm`.
 
+mod clusters;
 mod containers;
 mod guest;
 mod host_services;
@@ -15,13 +16,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use guest::Guest;
 use node::Node;
 
-use crate::system::{self, RequiredTool};
+use crate::host::kubectl;
+use crate::host::packages::{self, RequiredTool};
 use crate::workspace::{Features, Workspace};
-use crate::{kubectl, package};
+use crate::{package, system};
 
 /// Flags of `cargo xtask vm-test`.
 #[derive(Debug, clap::Args)]
@@ -66,6 +68,11 @@ const SCENARIOS: &[Scenario] = &[
     ("memory", lifecycle::memory),
 ];
 
+/// A test that creates a cluster of several nodes. It gets a fresh machine that has the package.
+type ClusterScenario = (&'static str, fn(&Guest) -> Result<()>);
+
+const CLUSTER_SCENARIOS: &[ClusterScenario] = &[("compose", clusters::compose), ("mesh-dev", clusters::mesh_dev)];
+
 const TOOLS: &[RequiredTool] = &[
     RequiredTool { program: "qemu-system-x86_64", package: "qemu-system-x86", reason: "emulates the machine" },
     RequiredTool { program: "qemu-img", package: "qemu-utils", reason: "creates its disk" },
@@ -82,7 +89,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let scenarios = select(&options.filters, options.upgrade_from.is_some())?;
     ensure!(system::is_root(), "vm-test needs root to build the machine's image");
     ensure!(std::env::consts::ARCH == "x86_64", "vm-test needs an x86-64 host");
-    system::install(TOOLS)?;
+    packages::install(TOOLS)?;
     let root = Workspace::load(Features::Default)?.root;
     let dir = root.join("target/vm");
     let kubectl = kubectl::dir(&root.join("target/tools"))?.unwrap_or_default().join("kubectl");
@@ -91,33 +98,53 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         None => build_package(&root, options.binary.as_deref(), &dir.join("package"))?,
     };
     image::ensure_built(&dir)?;
-    println!("booting the machine and installing {}", package.display());
-    let mut node = Node::install(Guest::create(&dir)?, kubectl, &package, options.upgrade_from.as_deref())?;
+
     let mut failed = Vec::new();
-    for (name, scenario) in &scenarios {
-        let started = Instant::now();
-        match scenario(&mut node) {
-            Ok(()) => println!("ok      {name} ({} s)", started.elapsed().as_secs()),
-            Err(error) => {
-                println!("FAILED  {name}: {error:#}\n{}", node.diagnostics());
-                failed.push(*name);
-            }
+    let mut report = |name: &'static str, started: Instant, result: Result<()>| match result {
+        Ok(()) => println!("ok      {name} ({} s)", started.elapsed().as_secs()),
+        Err(error) => {
+            println!("FAILED  {name}: {error:#}");
+            failed.push(name);
         }
-        node.delete_pods()?;
+    };
+
+    let on_one_node: Vec<&Scenario> = SCENARIOS.iter().filter(|(name, _)| scenarios.contains(name)).collect();
+    if !on_one_node.is_empty() {
+        println!("booting the machine and installing {}", package.display());
+        let mut node = Node::install(Guest::create(&dir)?, kubectl, &package, options.upgrade_from.as_deref())?;
+
+        for (name, scenario) in on_one_node {
+            let started = Instant::now();
+            let result = scenario(&mut node).map_err(|error| anyhow!("{error:#}\n{}", node.diagnostics()));
+            report(name, started, result);
+            node.delete_pods()?;
+        }
     }
+
+    for (name, scenario) in CLUSTER_SCENARIOS.iter().filter(|(name, _)| scenarios.contains(name)) {
+        println!("booting a fresh machine for {name}");
+        let guest = Guest::create(&dir)?;
+        clusters::prepare(&guest, &root, &package)?;
+
+        let started = Instant::now();
+        report(name, started, scenario(&guest));
+    }
+
     ensure!(failed.is_empty(), "{} of {} scenarios failed: {}", failed.len(), scenarios.len(), failed.join(", "));
     println!("{} scenarios passed", scenarios.len());
     Ok(())
 }
 
-fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static Scenario>> {
-    let names: Vec<&str> = SCENARIOS.iter().map(|(name, _)| *name).collect();
+fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static str>> {
+    let mut names: Vec<&str> = SCENARIOS.iter().map(|(name, _)| *name).collect();
+    names.extend(CLUSTER_SCENARIOS.iter().map(|(name, _)| *name));
+
     for filter in filters {
         let is_known = names.iter().any(|name| name.contains(filter));
         ensure!(is_known, "no scenario matches {filter:?}; the scenarios are {}", names.join(", "));
     }
     let matches = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
-    Ok(SCENARIOS.iter().filter(|(name, _)| matches(name) || (must_upgrade && *name == "upgrade")).collect())
+    Ok(names.into_iter().filter(|name| matches(name) || (must_upgrade && *name == "upgrade")).collect())
 }
 
 fn build_package(root: &Path, binary: Option<&Path>, output: &Path) -> Result<PathBuf> {
@@ -135,10 +162,7 @@ mod tests {
 
     #[test]
     fn filters_select_scenarios_and_typos_fail() {
-        let names = |filter: &str, must_upgrade| {
-            let selected = select(&[filter.to_owned()], must_upgrade);
-            selected.map(|all| all.iter().map(|(name, _)| *name).collect::<Vec<_>>()).ok()
-        };
+        let names = |filter: &str, must_upgrade| select(&[filter.to_owned()], must_upgrade).ok();
         assert_eq!(names("network", false), Some(vec!["networkd", "network-manager"]));
         assert_eq!(names("nfs", true), Some(vec!["upgrade", "nfs"]));
         assert_eq!(names("nsf", true), None);

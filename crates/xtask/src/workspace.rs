@@ -1,11 +1,14 @@
 //! Parses `cargo metadata` for this workspace.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
+
+use crate::build::cargo;
+use crate::system;
 
 /// The workspace, its packages and how they depend on each other, as resolved in `Cargo.lock`.
 #[derive(Debug)]
@@ -78,6 +81,15 @@ pub(crate) enum Features {
     Default,
     /// All features, which adds the optional source crates of `codegen`.
     All,
+}
+
+/// Returns the directory of the root `Cargo.toml`. Unlike [`Workspace::load`], this downloads nothing.
+///
+/// # Errors
+/// Fails outside the workspace.
+pub(crate) fn root() -> Result<PathBuf> {
+    let manifest = system::output(&mut cargo(&["locate-project", "--workspace", "--message-format", "plain"]))?;
+    Path::new(manifest.trim_end()).parent().map(PathBuf::from).context("the manifest has no parent directory")
 }
 
 impl Workspace {

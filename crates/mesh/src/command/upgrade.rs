@@ -46,7 +46,7 @@ pub(crate) struct UpgradeArgs {
     #[arg(long, value_name = "FILE", group = "how")]
     pub(crate) binary: Option<PathBuf>,
     /// Shell command that installs this binary's release on $NODE at $ADDRESS and restarts it, such as 'ssh
-    /// root@$ADDRESS apt-get install -y mesh'
+    /// root@$ADDRESS apt-get install -y ./mesh.deb'
     #[arg(long, value_name = "COMMAND", group = "how")]
     pub(crate) run: Option<String>,
     /// SSH user for installing on other nodes

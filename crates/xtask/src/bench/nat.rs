@@ -16,7 +16,7 @@ use super::row::Measurement;
 use super::sandbox::Sandbox;
 use super::times::repeat;
 use super::traffic::{self, PathEnds, Server, inside};
-use crate::system;
+use crate::host::packages;
 
 /// The kinds of networks whose pairs must all work.
 const KINDS: [&str; 7] = ["public", "forwarded", "home", "nofirewall", "strict", "double", "blocked"];
@@ -40,7 +40,7 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs a benchmark on a new cluster, and removes the cluster.
 fn on_sites(lab: &Lab, flags: &[&str], run: impl FnOnce(&Sandbox) -> Result<Measurement>) -> Result<Measurement> {
-    system::install(traffic::NEEDED)?;
+    packages::install(traffic::NEEDED)?;
     let sandbox =
         Sandbox::up_with(&lab.programs.mesh, &lab.programs.dir, "bench-nat", &[&["--sites"], flags].concat())?;
     let measured = run(&sandbox);

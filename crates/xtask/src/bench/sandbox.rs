@@ -9,8 +9,9 @@ use testkit::image::Image;
 
 use super::node::{QUORUM_LIMIT, eventually};
 use super::output_of;
-use crate::test::PACKAGES;
-use crate::{kubectl, system};
+use crate::host::kubectl;
+use crate::host::packages::{self, PACKAGES};
+use crate::system;
 
 /// The image that pods run.
 pub(crate) const IMAGE: &str = "mesh.test/busybox:1";
@@ -41,7 +42,7 @@ impl Sandbox {
     /// Like [`Sandbox::up`], with these flags of `mesh dev up`.
     pub(crate) fn up_with(mesh: &Path, dir: &Path, name: &'static str, flags: &[&str]) -> Result<Self> {
         ensure!(system::is_root(), "nodes with pods need network namespaces and containerd: run this as root");
-        system::install(PACKAGES)?;
+        packages::install(PACKAGES)?;
         let sandbox = Self { mesh: mesh.into(), name, dir: dir.into(), archive: dir.join("busybox.tar") };
         sandbox.down()?;
         sandbox.dev(&[&["up"], flags].concat()).or_else(|error| sandbox.down().and(Err(error)))?;

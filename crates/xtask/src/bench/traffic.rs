@@ -18,7 +18,7 @@ use super::row::Measurement;
 use super::sample::{Sample, cpu_microseconds};
 use super::sandbox::Sandbox;
 use super::wireguard::WireGuard;
-use crate::system::{self, RequiredTool};
+use crate::host::packages::{self, RequiredTool};
 
 pub(super) const NEEDED: &[RequiredTool] = &[
     RequiredTool { program: "iperf3", package: "iperf3", reason: "measures traffic" },
@@ -73,7 +73,7 @@ pub(crate) fn on(lab: &mut Lab, path: NetworkPath) -> Result<Measurement> {
 }
 
 fn in_turns(lab: &mut Lab) -> Result<[Measurement; 4]> {
-    system::install(NEEDED)?;
+    packages::install(NEEDED)?;
     let (pods, seconds) = (pods(lab)?, lab.seconds);
     let sandbox = lab.sandbox()?;
     let namespaces = [sandbox.namespace(1), sandbox.namespace(2)];

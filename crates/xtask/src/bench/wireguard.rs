@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::output_of;
 use super::traffic::inside;
-use crate::system::{self, RequiredTool};
+use crate::host::packages::{self, RequiredTool};
 
 const NEEDED: &[RequiredTool] = &[
     RequiredTool {
@@ -43,7 +43,7 @@ fn inner(node: usize) -> String {
 impl WireGuard {
     /// Starts a tunnel between these network namespaces, whose nodes have these addresses.
     pub(super) fn start(namespaces: &[PathBuf; 2], addresses: &[String; 2]) -> Result<Self> {
-        system::install(NEEDED)?;
+        packages::install(NEEDED)?;
         let run = |node: usize| -> Result<Child> {
             // A killed process leaves its socket behind, and `wg` would then remove the new one in its place.
             let _ = std::fs::remove_file(format!("/var/run/wireguard/{}.sock", device(node)));

@@ -3,7 +3,7 @@
 rm -f root/usr/sbin/policy-rc.d
 # Scenarios start these services when they need them.
 chroot root systemctl disable NetworkManager NetworkManager-wait-online firewalld nfs-server nfs-blkmap fsidd rpcbind \
-    rpcbind.socket apt-daily.timer apt-daily-upgrade.timer
+    rpcbind.socket apt-daily.timer apt-daily-upgrade.timer docker docker.socket
 # These only slow down the boot: profiles of desktop programs, terminals and first-boot updates.
 find root/etc/apparmor.d -maxdepth 1 -type f ! -name runc ! -name crun ! -name unprivileged_userns -delete
 chroot root systemctl mask getty.target getty-static.service serial-getty@ttyS0.service ldconfig.service \

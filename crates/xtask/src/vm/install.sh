@@ -11,8 +11,13 @@ echo force-unsafe-io > root/etc/dpkg/dpkg.cfg.d/fast
 mkdir -p root/etc/initramfs-tools/conf.d
 printf 'MODULES=list\nCOMPRESS=zstd\nCOMPRESSLEVEL=1\nRESUME=none\n' > root/etc/initramfs-tools/conf.d/vm
 chroot root apt-get update
+# This is the base image for the Compose scenario. It already has the packages that the Dockerfile installs.
+chroot root apt-get install -y --no-install-recommends containerd runc nftables
+tar -C root -cf docker-base.tar --one-file-system --exclude='*.deb' --exclude=./usr/share/doc \
+    --exclude=./usr/share/locale --exclude='./var/lib/apt/lists/*' --exclude='./var/cache/apt/*.bin' .
+mv docker-base.tar root/opt/
 chroot root apt-get install -y --no-install-recommends initramfs-tools zstd
 printf 'virtio_pci\nvirtio_blk\next4\ncrc32c\n' >> root/etc/initramfs-tools/modules
-chroot root apt-get install -y --no-install-recommends linux-image-amd64 containerd runc crun nftables apparmor curl \
+chroot root apt-get install -y --no-install-recommends linux-image-amd64 crun apparmor curl \
     libcap2-bin e2fsprogs libpam-systemd jq busybox-static strace systemd-resolved nfs-kernel-server nfs-common \
-    network-manager firewalld dnsmasq-base xfsprogs python3
+    network-manager firewalld dnsmasq-base xfsprogs python3 docker.io docker-cli docker-buildx docker-compose kubectl

@@ -1,0 +1,31 @@
+//! The demo's images: the example app, and a shell for the client pod.
+
+use std::path::Path;
+
+use anyhow::Result;
+use testkit::image::Image;
+
+use crate::calls;
+use crate::sandbox::{NODES, Sandbox};
+
+/// The image of the example app.
+const HELLO: &str = "example.local/hello:1";
+
+/// An image with a shell.
+pub(crate) const BUSYBOX: &str = "example.local/busybox:1";
+
+/// Builds the images and imports them on every node.
+pub(crate) fn import(program: &Path, sandbox: &Sandbox<'_>) -> Result<String> {
+    let dir = tempfile::tempdir()?;
+    let hello = dir.path().join("hello.tar");
+    let busybox = dir.path().join("busybox.tar");
+
+    Image::program(HELLO, program)?.write(&hello)?;
+    Image::busybox(BUSYBOX)?.file("www/cgi-bin/call", calls::script().as_bytes(), 0o755)?.write(&busybox)?;
+
+    for node in NODES {
+        sandbox.on(node, "image import").arg(&hello).arg(&busybox).run()?.prints(&[])?;
+    }
+
+    Ok(HELLO.to_owned())
+}
