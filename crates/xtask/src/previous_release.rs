@@ -16,6 +16,10 @@ const COMMIT: &str = "735d9fc93a76f8f966b6d93f47cfdda09a3408cc";
 /// With these targets, the dependencies have the same features as in the tests, so most are already compiled.
 const TARGETS: &[&str] = &["--workspace", "--bin", "mesh", "--example", "soak"];
 
+/// `base2histogram` has the same version in both trees. Another profile gives it other file names, so that neither build
+/// invalidates the other.
+const SEPARATE_PATCH: &str = "--config=profile.fast.package.base2histogram.codegen-units=1";
+
 /// Returns the previous release's `mesh`, which is cached under `target/releases`.
 ///
 /// # Errors
@@ -27,8 +31,7 @@ pub(crate) fn binary(root: &Path) -> Result<PathBuf> {
         return Ok(binary);
     }
 
-    // Only their versions keep the crates of the two trees apart in the shared build directory. `base2histogram` has a
-    // fixed version, so the release reuses this tree's build of it.
+    // Only their versions keep the crates of the two trees apart in the shared build directory.
     ensure!(VERSION != env!("CARGO_PKG_VERSION"), "the workspace still has the version of the previous release");
 
     println!("Building release {VERSION} into {}. This happens once.", dir.display());
@@ -37,7 +40,7 @@ pub(crate) fn binary(root: &Path) -> Result<PathBuf> {
 
     // A separate target directory keeps the release from replacing the binary under test.
     let mut command = cargo(&["build", "--profile", "fast", "--target-dir", "target"]);
-    command.args(TARGETS).current_dir(&source);
+    command.arg(SEPARATE_PATCH).args(TARGETS).current_dir(&source);
     command.env("CARGO_BUILD_BUILD_DIR", root.join("target")).env("CARGO_INCREMENTAL", "0");
     let built = build::run(&mut command)?.remove("mesh").context("cargo did not build mesh")?;
 

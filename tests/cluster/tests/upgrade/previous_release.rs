@@ -34,6 +34,7 @@ fn upgrade_and_rollback_keep_pods_volumes_backups_and_images() {
         let counted = step(&format!("{} backs up the volume", from.version), || from.back_up());
 
         roll_under_load(&sandbox, &callers, to.binary);
+        step("the API clients' objects are removed", || to.kubectl.prints("delete namespace workload", "", &[]));
 
         step(&format!("every node runs {}", to.version), || to.runs_everywhere());
         step("the volume has lost nothing", || to.check_volume(counted));
