@@ -1,17 +1,16 @@
 # Five Mesh nodes as containers on one machine:
 #
-#   docker compose up --build --wait
-#   docker compose exec -T node-1 mesh kubeconfig --server https://127.0.0.1:6443 > kubeconfig
+#   docker compose -p mesh up --build --wait
+#   docker compose -p mesh exec -T node-1 mesh kubeconfig --server https://127.0.0.1:6443 > kubeconfig
 #   kubectl --kubeconfig kubeconfig get nodes
 #
 # Every node serves the API: node-1 at 127.0.0.1:6443, node-2 at 127.0.0.1:6444, and so on. You can kill any of them.
 #
 # To inject a fault, run as root:
 #
-#   mesh chaos kill|pause|partition|loss|delay|bandwidth|slow-disk|clock node-2 --compose PROJECT
+#   mesh chaos kill|pause|partition|loss|delay|bandwidth|slow-disk|clock node-2 --compose mesh
 #
-# PROJECT is the name of this directory. `mesh chaos heal` removes the faults, and `docker compose down --volumes` deletes
-# the cluster.
+# `mesh chaos heal --compose mesh` removes the faults, and `docker compose -p mesh down --volumes` deletes the cluster.
 
 x-node: &node
   image: mesh

@@ -39,7 +39,8 @@ enum Xtask {
     Fix,
     /// Install the required system packages and run the tests, except the slow ones
     Test(test::Options),
-    /// Upgrade a running cluster from the previous release and roll it back. Builds that release from git once
+    /// Upgrade a running cluster from the previous release and roll it back. Needs root. Builds that release from git
+    /// once, unless MESH_PREVIOUS_BIN names its binary
     UpgradeTest,
     /// Start three local nodes, run a Deployment behind a Service, kill the leader and show that the cluster survives.
     /// Leaves the nodes running

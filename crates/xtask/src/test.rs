@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 use crate::host::packages::{self, PACKAGES, RequiredTool};
@@ -110,29 +110,26 @@ impl Suite {
 
     fn run(&self, tier: Tier, filters: &[String]) -> Result<()> {
         let selection = self.list(tier, filters, "all()")?;
-        ensure!(
-            !selection.names.is_empty() || selection.slow == 0,
-            "only slow tests match: run `cargo xtask test --all {}`",
-            filters.join(" ")
-        );
-        ensure!(!selection.names.is_empty(), "no test matches {filters:?}");
+        let with_slow = ["cargo xtask test --all", &filters.join(" ")].join(" ");
+        let with_slow = with_slow.trim_end();
+        if selection.names.is_empty() {
+            ensure!(selection.slow == 0, "only slow tests match: run `{with_slow}`");
+            bail!("no test's name contains {}", filters.join(" or "));
+        }
 
         let mut filterset = "all()".to_owned();
         let mut omissions = Vec::new();
         for missing in prerequisites::missing() {
             let count = self.list(tier, filters, missing.tests)?.names.len();
             if count > 0 {
-                let reason = format!("{count} tests need {}: {}", missing.name, missing.advice);
+                let reason = format!("{} for lack of {}: {}", count_of_tests(count), missing.name, missing.advice);
                 prerequisites::skip(&reason)?;
                 omissions.push(reason);
                 filterset += &format!(" & not ({})", missing.tests);
             }
         }
         if selection.slow > 0 {
-            omissions.push(format!(
-                "{} slow tests: `cargo xtask test --all` runs them, and more simulation seeds",
-                selection.slow
-            ));
+            omissions.push(format!("{} in the slow tier: run `{with_slow}`", count_of_tests(selection.slow)));
         }
 
         let mut command = self.nextest("run", tier, filters, &filterset);
@@ -200,6 +197,10 @@ impl Selection {
 
         selection
     }
+}
+
+fn count_of_tests(count: usize) -> String {
+    if count == 1 { "1 test".to_owned() } else { format!("{count} tests") }
 }
 
 /// Returns the capacity that the weights in `.config/nextest.toml` are charged against: two slots per core.

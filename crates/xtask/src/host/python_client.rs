@@ -25,7 +25,16 @@ pub(crate) fn install(tools: &Path) -> Result<()> {
     // The rename keeps an interrupted download from looking complete.
     let partial = dir.with_extension("partial");
     let mut pip = Command::new("python3");
-    pip.args(["-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check", "--target"]);
+    pip.args([
+        "-m",
+        "pip",
+        "install",
+        "--quiet",
+        "--no-compile",
+        "--disable-pip-version-check",
+        "--no-warn-conflicts",
+        "--target",
+    ]);
     system::run(pip.arg(&partial).arg(REQUIREMENT)).with_context(|| format!("cannot download {REQUIREMENT}"))?;
 
     std::fs::rename(&partial, &dir).with_context(|| format!("cannot create {}", dir.display()))

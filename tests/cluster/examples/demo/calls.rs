@@ -84,6 +84,10 @@ pub(crate) fn settle(api: &Api, since: Instant, pods: usize) -> Result<String> {
         failed += batch.failed;
         ensure!(batch.failed == 0 && batch.pods.len() >= pods, "{batch:?}");
 
+        if failed == 0 {
+            return Ok(format!("no request failed; {} pods respond", batch.pods.len()));
+        }
+
         Ok(format!("{failed} requests failed, none after {seconds:.1} s; {} pods respond", batch.pods.len()))
     })
 }

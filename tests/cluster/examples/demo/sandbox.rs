@@ -42,7 +42,7 @@ impl<'a> Sandbox<'a> {
 
     /// Stops the nodes and removes all their data.
     pub(crate) fn down(&self) -> Result<String> {
-        Ok(self.dev("down")?.trim().trim_start_matches("demo: ").to_owned())
+        self.dev("down").map(|_| String::new())
     }
 
     /// Kills a node as if it lost power.
