@@ -94,7 +94,7 @@ fn deployment_scales_up_under_load() {
     let all = |rows: &[KubectlCase]| rows.iter().try_for_each(|row| row.run(&kubectl, "a"));
 
     step("start", || all(START));
-    step("figures", || all(METRICS));
+    step("metrics are available", || all(METRICS));
     step("the Deployment scales up under load", || grows(&kubectl));
     step("the Deployment scales down afterwards", || becomes("get -n NS deployment web", &["1/1"]).run(&kubectl, "a"));
     step("a registered APIService overrides the built-in metrics", || all(OTHERS));

@@ -22,7 +22,7 @@ spec:
 ";
 
 const DENY_ALL: &str =
-    "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web}, spec: {podSelector: {}}}";
+    "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: web}\nspec: {podSelector: {}}";
 
 const ALLOW_PROXY: &str = r#"patch -n a networkpolicy web -p '{"spec":{"ingress":[{"from":[{"namespaceSelector":{"matchLabels":{"kubernetes.io/metadata.name":"kube-system"}},"podSelector":{"matchLabels":{"app.kubernetes.io/name":"mesh-ingress"}}}]}]}}'"#;
 
