@@ -10,6 +10,7 @@ use volume_data::Store;
 use volume_data::job::{self, Job};
 use volume_data::key::RecoveryKey;
 use volume_data::repository::Repository;
+use volume_data::s3::Outage;
 use volume_data::store::Directory;
 use volume_plan::settings::S3;
 
@@ -36,7 +37,7 @@ pub fn fetch(source: &Source<'_>, key: &RecoveryKey, id: &str, mut into: &File, 
     let (job, bridge) = (Job::default(), Bridge { runtime, stop: Default::default() });
     let store: Arc<dyn Store> = match source {
         Source::Directory(path) => Arc::new(Directory(path.to_path_buf())),
-        Source::S3(settings) => s3::open(settings, &format!("{}/cluster", key.cluster()), bridge, &job)?,
+        Source::S3(settings) => s3::open(settings, &format!("{}/cluster", key.cluster()), Outage::Long, bridge, &job)?,
     };
     job::run(|| {
         let repository =

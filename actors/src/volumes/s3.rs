@@ -7,24 +7,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use container_runtime::Http;
 use http::{Request, Response};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use volume_data::Store;
 use volume_data::job::Job;
-use volume_data::s3::{Account, S3, Transport};
+use volume_data::s3::{Account, Outage, S3, Transport, TransportError};
 use volume_data::store::FILE_BYTES_MAX;
 use volume_plan::settings;
-
-/// The timeout for a response to a request without a body.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The slowest upload that does not time out, in bytes per second.
 const UPLOAD_RATE_MIN: u64 = 16 << 10;
 
 /// The timeout for reading a response's body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The longest pause within a response's body. A server that loses power does not close its connections.
+const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Lets a blocking job wait for futures until it is stopped.
 #[derive(Clone, Debug)]
@@ -41,29 +42,86 @@ impl Bridge {
     }
 }
 
-struct Client {
+/// Returns the store of the repository at `path` below the configured prefix.
+pub(super) fn open(
+    s3: &settings::S3,
+    path: &str,
+    outage: Outage,
+    bridge: Bridge,
+    job: &Job,
+) -> io::Result<Arc<dyn Store>> {
+    Ok(Arc::new(client(s3, path, outage, bridge, job)?))
+}
+
+/// Returns the directories whose path starts with the string `prefix`, as [`open`] takes them.
+#[expect(dead_code)]
+pub(super) fn repositories(s3: &settings::S3, prefix: &str, bridge: Bridge, job: &Job) -> io::Result<Vec<String>> {
+    client(s3, "", Outage::Brief, bridge, job)?.directories(prefix)
+}
+
+fn client(s3: &settings::S3, path: &str, outage: Outage, bridge: Bridge, job: &Job) -> io::Result<S3> {
+    let transport = HttpTransport { http: Http::trusting(&s3.ca)?, bridge };
+    let account = Account {
+        endpoint: &s3.endpoint,
+        bucket: &s3.bucket,
+        virtual_host: s3.virtual_host,
+        region: &s3.region,
+        access_key_id: &s3.access_key_id,
+        secret_access_key: &s3.secret_access_key,
+        session_token: s3.session_token.as_deref(),
+    };
+
+    S3::new(account, &format!("{}/{path}", s3.prefix), outage, transport, job.clone())
+}
+
+struct HttpTransport {
     http: Http,
     bridge: Bridge,
 }
 
-/// Returns the store of the repository at `path` below the configured prefix.
-pub(super) fn open(s3: &settings::S3, path: &str, bridge: Bridge, job: &Job) -> io::Result<Arc<dyn Store>> {
-    let settings::S3 { endpoint, bucket, prefix, region, access_key_id, secret_access_key, ca } = s3;
-    let client = Client { http: Http::trusting(ca)?, bridge };
-    let account = Account { endpoint, bucket, region, access_key_id, secret_access_key };
-    Ok(Arc::new(S3::new(account, format!("{prefix}/{path}").trim_start_matches('/'), client, job.clone())?))
+impl Transport for HttpTransport {
+    fn send(&self, request: Request<Bytes>, response_timeout: Duration) -> Result<Response<Bytes>, TransportError> {
+        let uri = request.uri().clone();
+        let limit = response_timeout + Duration::from_secs(request.body().len() as u64 / UPLOAD_RATE_MIN);
+
+        let exchange = async {
+            let response = self.http.send_within(&uri, request.map(Full::new), limit).await.map_err(classify)?;
+            let (head, body) = response.into_parts();
+            Ok(Response::from_parts(head, read_body(body).await?))
+        };
+
+        self.bridge.block_on(async { Ok(exchange.await) }).unwrap_or(Err(TransportError::Cancelled))
+    }
 }
 
-impl Transport for Client {
-    fn send(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
-        let (uri, limit) = (
-            request.uri().clone(),
-            RESPONSE_TIMEOUT + Duration::from_secs(request.body().len() as u64 / UPLOAD_RATE_MIN),
-        );
-        self.bridge.block_on(async {
-            let (head, body) = self.http.send_within(&uri, request.map(Full::new), limit).await?.into_parts();
-            let body = timeout(BODY_TIMEOUT, Limited::new(body, FILE_BYTES_MAX).collect()).await?;
-            Ok(Response::from_parts(head, body.map_err(io::Error::other)?.to_bytes()))
-        })
+/// Separates the TLS failures that a wrong setting causes from the failures that an outage can cause.
+fn classify(error: io::Error) -> TransportError {
+    use rustls::Error::{InvalidCertificate, InvalidMessage, PeerIncompatible};
+
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(InvalidCertificate(_) | InvalidMessage(_) | PeerIncompatible(_)) => TransportError::Tls(error),
+        _ => TransportError::Network(error),
+    }
+}
+
+async fn read_body(mut body: Incoming) -> Result<Bytes, TransportError> {
+    let deadline = Instant::now() + BODY_TIMEOUT;
+    let timed_out = |_| TransportError::Network(io::Error::other("timed out reading the response body"));
+
+    let mut content = Vec::new();
+    loop {
+        let frame_deadline = deadline.min(Instant::now() + BODY_IDLE_TIMEOUT);
+        let Some(frame) = timeout_at(frame_deadline, body.frame()).await.map_err(timed_out)? else {
+            return Ok(content.into());
+        };
+
+        // hyper fails here if the connection closes before the announced end of the body.
+        let frame = frame.map_err(|error| TransportError::Network(io::Error::other(error)))?;
+        let data = frame.into_data().unwrap_or_default();
+        if content.len() + data.len() > FILE_BYTES_MAX {
+            return Err(TransportError::TooLarge);
+        }
+
+        content.extend_from_slice(&data);
     }
 }

@@ -1,17 +1,28 @@
 //! The cluster-wide backup settings, from the Secret `kube-system/mesh-backup`.
 
+mod s3;
+
+use std::collections::BTreeMap;
+
 use api::kinds::read::entries;
 use api_json::Value;
-use serde::{Deserialize, Serialize};
 
+pub use self::s3::{S3, UrlError};
 use crate::policy::Policy;
-use crate::values::{DAY, MINUTE, bytes, count, seconds};
+use crate::values::{DAY, MINUTE, boolean, bytes, count, seconds};
 
 /// The namespace of the Secret.
 pub const NAMESPACE: &str = "kube-system";
 
 /// The name of the Secret.
 pub const NAME: &str = "mesh-backup";
+
+const UNKNOWN: &str = "is not a known setting; the settings are interval, peers, keep-last, keep-daily, keep-weekly, \
+                       keep-deleted, rate-limit, s3-url, s3-virtual-host, s3-region, s3-access-key-id, \
+                       s3-secret-access-key, s3-session-token and s3-ca.crt";
+
+/// Each invalid key, with what is wrong.
+type KeyErrors = Vec<(String, String)>;
 
 /// The cluster-wide backup settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,72 +35,6 @@ pub struct Settings {
     pub rate_limit: u64,
     /// How long the backups of a deleted volume are kept, in seconds.
     pub keep_deleted: i64,
-}
-
-/// An S3 location and its credentials.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct S3 {
-    /// The server's URL, without a path.
-    pub endpoint: String,
-    /// The bucket's name.
-    pub bucket: String,
-    /// A directory in the bucket, without slashes at its ends. It may be empty.
-    pub prefix: String,
-    /// The bucket's region.
-    pub region: String,
-    /// The access key ID.
-    pub access_key_id: String,
-    /// The secret access key.
-    pub secret_access_key: String,
-    /// CA certificates in PEM, trusted in addition to the host's.
-    pub ca: String,
-}
-
-impl std::fmt::Debug for S3 {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.url())
-    }
-}
-
-impl S3 {
-    /// Parses `https://HOST/BUCKET[/PREFIX]`, with or without restic's prefix `s3:`. The credentials are left empty.
-    ///
-    /// # Errors
-    /// Returns what the URL must look like.
-    pub fn parse(url: &str) -> Result<Self, String> {
-        let parse = || {
-            let (scheme, rest) = url.strip_prefix("s3:").unwrap_or(url).split_once("://")?;
-            let (host, path) = rest.split_once('/')?;
-            let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
-            let has_only =
-                |text: &str, more: &str| text.chars().all(|one| one.is_ascii_alphanumeric() || more.contains(one));
-            let is_name = |part: &&str| has_only(part, "-_.") && !part.starts_with('.');
-            let is_valid = ["http", "https"].contains(&scheme)
-                && !host.is_empty()
-                && has_only(host, "-_.:[]")
-                && parts.iter().all(is_name);
-            let (bucket, prefix) = parts.split_first().filter(|_| is_valid)?;
-            // AWS signs with the region in its host name. Most other servers accept this default.
-            let region =
-                host.strip_suffix(".amazonaws.com").and_then(|start| start.strip_prefix("s3.")?.rsplit('.').next());
-            Some(Self {
-                endpoint: format!("{scheme}://{host}"),
-                bucket: (*bucket).to_owned(),
-                prefix: prefix.join("/"),
-                region: region.unwrap_or("us-east-1").to_owned(),
-                ..Self::default()
-            })
-        };
-        parse()
-            .ok_or_else(|| "must be https://HOST/BUCKET or https://HOST/BUCKET/DIRECTORY, without credentials".into())
-    }
-
-    /// Returns the location as restic writes it.
-    #[must_use]
-    pub fn url(&self) -> String {
-        format!("s3:{}/{}/{}", self.endpoint, self.bucket, self.prefix).trim_end_matches('/').to_owned()
-    }
 }
 
 impl Default for Settings {
@@ -106,37 +51,34 @@ impl Default for Settings {
 impl Settings {
     /// Reads the Secret. Also returns each invalid key with what is wrong; its default applies.
     #[must_use]
-    pub fn of_secret(secret: &Value) -> (Self, Vec<(String, String)>) {
+    pub fn of_secret(secret: &Value) -> (Self, KeyErrors) {
         let text =
             |key: &str| Some(api::encoding::decode(&api::kinds::secret::decoded(secret, key)?).ok()?.into_owned());
-        Self::read(
-            &entries(secret, "/data")
-                .map(|(key, _)| (key.to_owned(), text(key).unwrap_or_else(|| "\u{fffd}".into())))
-                .collect::<Vec<_>>(),
-        )
+
+        // A value that is not text must be invalid, not absent.
+        let data: Vec<_> =
+            entries(secret, "/data").map(|(key, _)| (key, text(key).unwrap_or_else(|| "\u{fffd}".into()))).collect();
+
+        Self::read(data.iter().map(|(key, value)| (*key, value.as_str())))
     }
 
-    fn read(data: &[(String, String)]) -> (Self, Vec<(String, String)>) {
-        let (mut settings, mut errors) = (Self::default(), Vec::new());
-        let given =
-            || data.iter().map(|(key, value)| (key.as_str(), value.trim())).filter(|(_, value)| !value.is_empty());
-        for (key, value) in given() {
-            errors.extend(settings.set(key, value).err().map(|why| (key.to_owned(), why)));
+    fn read<'a>(data: impl IntoIterator<Item = (&'a str, &'a str)>) -> (Self, KeyErrors) {
+        let values: BTreeMap<&str, &str> =
+            data.into_iter().map(|(key, value)| (key, value.trim())).filter(|(_, value)| !value.is_empty()).collect();
+
+        let mut settings = Self::default();
+        let mut errors = Vec::new();
+        for (&key, value) in &values {
+            if let Err(why) = settings.set(key, value) {
+                errors.push((key.to_owned(), why));
+            }
         }
-        let get = |name: &str| given().find(|(key, _)| *key == name).map(|(_, value)| value.to_owned());
-        if given().any(|(key, _)| key.starts_with("s3-")) {
-            let missing =
-                ["s3-url", "s3-access-key-id", "s3-secret-access-key"].into_iter().filter(|key| get(key).is_none());
-            errors.extend(missing.map(|key| (key.to_owned(), "is required for S3".to_owned())));
-        }
-        settings.s3 = settings.s3.take().and_then(|s3| {
-            let (access_key_id, secret_access_key) = (get("s3-access-key-id")?, get("s3-secret-access-key")?);
-            let (region, ca) = (get("s3-region").unwrap_or(s3.region), get("s3-ca.crt").unwrap_or_default());
-            Some(S3 { region, access_key_id, secret_access_key, ca, ..s3 })
-        });
+
+        settings.s3 = read_s3(&values, &mut errors);
         settings.cluster.s3 = settings.s3.is_some();
         settings.cluster.errors =
             errors.iter().map(|(key, why)| format!("{key} in Secret {NAMESPACE}/{NAME} {why}")).collect();
+
         (settings, errors)
     }
 
@@ -149,53 +91,83 @@ impl Settings {
                 let rate = bytes(value).filter(|rate| *rate == 0 || *rate >= 64 << 10);
                 self.rate_limit = rate.ok_or("must be bytes per second from 64Ki, such as 10Mi, or 0 for no limit")?;
             }
-            "s3-url" => self.s3 = Some(S3::parse(value)?),
+            // The S3 keys depend on each other, so `read_s3` applies them.
             "s3-ca.crt" if !value.contains("-----BEGIN CERTIFICATE-----") => {
                 return Err("must be certificates in PEM".into());
             }
-            "s3-region" | "s3-access-key-id" | "s3-secret-access-key" | "s3-ca.crt" => {}
+            "s3-virtual-host" => boolean(value).map(drop)?,
+            "s3-url" | "s3-region" | "s3-access-key-id" | "s3-secret-access-key" | "s3-session-token" | "s3-ca.crt" => {
+            }
             _ => self.cluster.retention.set(key, value).unwrap_or_else(|| Err(UNKNOWN.into()))?,
         }
+
         Ok(())
     }
 }
 
-const UNKNOWN: &str = "is not a known setting; the settings are interval, peers, keep-last, keep-daily, keep-weekly, keep-deleted, \
-                       rate-limit, s3-url, s3-region, s3-access-key-id, s3-secret-access-key and s3-ca.crt";
+/// Returns the S3 location if its settings are complete.
+fn read_s3(values: &BTreeMap<&str, &str>, errors: &mut KeyErrors) -> Option<S3> {
+    if !values.keys().any(|key| key.starts_with("s3-")) {
+        return None;
+    }
+
+    for key in ["s3-url", "s3-access-key-id", "s3-secret-access-key"] {
+        if !values.contains_key(key) {
+            errors.push((key.to_owned(), "is required for S3".to_owned()));
+        }
+    }
+
+    let get = |key: &str| values.get(key).copied().map(str::to_owned);
+    let virtual_host = get("s3-virtual-host").and_then(|value| boolean(&value).ok());
+    let location = match S3::parse_with_style(&get("s3-url")?, virtual_host) {
+        Ok(location) => location,
+        Err(error) => {
+            errors.push(("s3-url".to_owned(), error.to_string()));
+            return None;
+        }
+    };
+
+    Some(S3 {
+        region: get("s3-region").unwrap_or(location.region),
+        access_key_id: get("s3-access-key-id")?,
+        secret_access_key: get("s3-secret-access-key")?,
+        session_token: get("s3-session-token"),
+        ca: get("s3-ca.crt").unwrap_or_default(),
+        ..location
+    })
+}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn parses_s3_urls() {
-        for (url, expected) in [
-            ("https://s3.eu-west-1.amazonaws.com/b/", Some(("s3:https://s3.eu-west-1.amazonaws.com/b", "eu-west-1"))),
-            ("s3:http://[::1]:9000/b//x/y/", Some(("s3:http://[::1]:9000/b/x/y", "us-east-1"))),
-            ("s3://bucket/x", None),
-            ("https://host", None),
-            ("https://host/", None),
-            ("https://key:secret@host/b", None),
-            ("https://host/b/../c", None),
-            ("https://host/b?x=1", None),
-        ] {
-            let parsed = S3::parse(url).ok();
-            assert_eq!(
-                parsed.map(|s3| (s3.url(), s3.region)),
-                expected.map(|(url, region)| (url.into(), region.into())),
-                "{url}"
-            );
-        }
+    fn incomplete_s3_settings_are_errors() {
+        let (settings, errors) =
+            Settings::read([("s3-url", "https://h/b\r\n"), ("s3-access-key-id", "a"), ("s3-secret-access-key", "\n")]);
+
+        assert_eq!(settings.s3, None);
+        assert_eq!(errors, [("s3-secret-access-key".into(), "is required for S3".into())]);
     }
 
     #[test]
-    fn incomplete_s3_settings_are_errors() {
-        let read = |pairs: &[(&str, &str)]| {
-            Settings::read(&pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect::<Vec<_>>())
-        };
-        let (settings, errors) =
-            read(&[("s3-url", "https://h/b\r\n"), ("s3-access-key-id", "a"), ("s3-secret-access-key", "\n")]);
-        assert_eq!((settings.s3, errors), (None, vec![("s3-secret-access-key".into(), "is required for S3".into())]));
-        assert_eq!(read(&[("peers", ""), ("rate-limit", "64Mi")]), (Settings::default(), Vec::new()));
+    fn empty_values_mean_the_default() {
+        assert_eq!(Settings::read([("peers", ""), ("rate-limit", "64Mi")]), (Settings::default(), Vec::new()));
+    }
+
+    #[test]
+    fn reads_the_session_token_and_the_url_style() {
+        let (settings, errors) = Settings::read([
+            ("s3-url", "https://b.s3.test"),
+            ("s3-virtual-host", "true"),
+            ("s3-access-key-id", "a"),
+            ("s3-secret-access-key", "s"),
+            ("s3-session-token", "t\n"),
+        ]);
+        assert!(errors.is_empty(), "{errors:?}");
+
+        let s3 = settings.s3.unwrap();
+        assert_eq!(s3.bucket, "b");
+        assert_eq!(s3.session_token.as_deref(), Some("t"));
     }
 }

@@ -18,7 +18,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, Args)]
 pub(crate) struct SourceArgs {
     /// A file written by `mesh backup`, a repository directory from `mesh backup list`, or the cluster's s3-url. For S3,
-    /// set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and if necessary AWS_REGION and AWS_CA_BUNDLE
+    /// set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and if necessary AWS_SESSION_TOKEN, AWS_REGION, AWS_CA_BUNDLE
+    /// and AWS_VIRTUAL_HOSTED_STYLE_REQUEST
     pub(crate) file: PathBuf,
     /// File with the output of `mesh backup key` [default: recovery.key in the data directory]
     #[arg(long, value_name = "FILE")]
@@ -73,15 +74,24 @@ fn s3(url: &str) -> Result<S3> {
     let variable =
         |name: &str| std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty());
     let required = |name: &str| variable(name).with_context(|| format!("{name} is not set"));
-    let s3 = S3::parse(url).map_err(|why| anyhow!("the URL {why}"))?;
+
+    let virtual_host = variable("AWS_VIRTUAL_HOSTED_STYLE_REQUEST")
+        .map(|value| value.to_ascii_lowercase().parse::<bool>())
+        .transpose()
+        .context("AWS_VIRTUAL_HOSTED_STYLE_REQUEST")?;
+    let location = S3::parse_with_style(url, virtual_host).map_err(|why| anyhow!("the URL {why}"))?;
+
+    let ca = match variable("AWS_CA_BUNDLE") {
+        Some(path) => read_text(Path::new(&path)).context("AWS_CA_BUNDLE")?,
+        None => String::new(),
+    };
+
     Ok(S3 {
         access_key_id: required("AWS_ACCESS_KEY_ID")?,
         secret_access_key: required("AWS_SECRET_ACCESS_KEY")?,
-        region: variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")).unwrap_or_else(|| s3.region.clone()),
-        ca: variable("AWS_CA_BUNDLE")
-            .map(|path| read_text(Path::new(&path)).context("AWS_CA_BUNDLE"))
-            .transpose()?
-            .unwrap_or_default(),
-        ..s3
+        session_token: variable("AWS_SESSION_TOKEN"),
+        region: variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")).unwrap_or(location.region),
+        ca,
+        ..location
     })
 }
