@@ -1,92 +1,202 @@
-//! Keeps the recovery key, from which the keys of all backups are derived.
+//! Keeps the recovery keys, from which the keys of all backups are derived (ADR 118).
 //!
-//! The store has it encrypted with the cluster key, because a backup of the state contains that key and only voters may
-//! have it. Each voter also keeps a file, and encrypts the key again from there after the cluster key is rotated.
+//! Keys are numbered by *generation*, from 0. New backups use the *current* key, which has the highest generation.
+//! The store has the keys encrypted with the cluster key, because a backup of the state contains that key and only
+//! voters may have it. Each voter also keeps them in files, which outlast a replacement of the cluster key.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+mod files;
+mod plan;
+mod record;
+#[cfg(test)]
+mod tests;
+
+use api::kinds::event::CORE_EVENT;
+use api::meta;
+use api_json::json;
+use auth::User;
 use membership::member;
 use net_cluster::seal::SealKey;
 use serde::{Deserialize, Serialize};
-use store::{Guard, Revision, View};
+use store::View;
 use supervisor::Error;
+use tokio::task::spawn_blocking;
+use tracing::{info, warn};
 use volume_data::key::RecoveryKey;
 
-use crate::context::Context;
+pub use self::files::{FILE, preserve_file};
+use self::plan::{KeyError, Keyring, Order, Voter};
+use crate::context::{Context, WriteRejected};
 use crate::pki::secrets::Secrets;
 
-/// The name of the file in a voter's data directory.
-pub const FILE: &str = "recovery.key";
+/// Attempts to update the records. Each of the other four voters can get ahead of this one twice.
+const MAX_ATTEMPTS: usize = 10;
 
-const KEY: &str = "mesh-volumes/.recovery-key";
-
-/// **Stable format**: JSON whose fields are only added.
-#[derive(Serialize, Deserialize)]
+/// The generations of a cluster's keys.
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Stored {
-    fingerprint: String,
-    /// The encrypted text of the key, in base64.
-    sealed: String,
-    /// Whether an operator has printed the key.
-    is_exported: bool,
-}
-
-fn stored(view: &View) -> Result<Option<(Stored, Revision)>, Error> {
-    view.get(KEY).map(|record| Ok((serde_json::from_slice(&record.body.head)?, record.modified))).transpose()
+pub struct Generations {
+    /// The generation that new backups use.
+    pub current: u32,
+    /// The generations whose key must be imported before their backups can be read.
+    pub lost: Vec<u32>,
 }
 
 /// Returns whether the cluster has a recovery key.
-pub(crate) fn exists(view: &View) -> bool {
-    view.get(KEY).is_some()
+pub fn exists(view: &View) -> bool {
+    record::count(view) > 0
 }
 
-/// Returns whether an operator has printed the key.
-pub(crate) fn is_exported(view: &View) -> bool {
-    matches!(stored(view), Ok(Some((stored, _))) if stored.is_exported)
+/// Returns the current generation, or 0 if there is no key yet.
+pub fn generation(view: &View) -> u32 {
+    record::count(view).saturating_sub(1)
 }
 
-/// Decrypts the key in the store.
+/// Returns the current generation and the lost ones.
+pub fn generations(view: &View) -> Generations {
+    let current = generation(view);
+    Generations { current, lost: (0..=current).filter(|generation| is_lost(view, *generation)).collect() }
+}
+
+/// Returns whether an operator has printed or imported the current key.
+pub fn is_exported(view: &View) -> bool {
+    record::read(view, generation(view)).is_ok_and(|record| record.is_exported)
+}
+
+/// Returns whether every voter has found that it cannot recover this generation's key.
+pub fn is_lost(view: &View, generation: u32) -> bool {
+    record::read(view, generation).is_ok_and(|record| record.is_lost)
+}
+
+/// Returns whether the current key was exported, or at least two members can recover it. The earlier keys survive with
+/// it. Returns `false` if there is no key yet.
+pub fn survives_machine_loss(view: &View) -> bool {
+    let Ok(record) = record::read(view, generation(view)) else { return false };
+    if record.is_exported {
+        return true;
+    }
+
+    // The known holders usually suffice, which saves decoding every member of a large cluster.
+    let holders: Vec<_> = record.holders.iter().filter_map(|id| member::member(view, *id)).collect();
+    record.count_copies(&holders) >= 2 || record.count_copies(&member::members(view)) >= 2
+}
+
+/// Decrypts the current key in the store. A voter that has it in [`FILE`] recovers the earlier keys too.
 pub(crate) fn open(view: &View, cluster_key: &SealKey) -> Option<RecoveryKey> {
-    let sealed = STANDARD.decode(stored(view).ok()??.0.sealed).ok()?;
-    String::from_utf8(cluster_key.open(KEY, &sealed).ok()?).ok()?.parse().ok()
+    record::decrypt(&record::read(view, generation(view)).ok()?.sealed, cluster_key)
 }
 
-/// Returns the key on a voter, and creates it on first use. With `is_export`, records that an operator has it.
+/// Returns the current key, and creates it on first use. With `is_export`, records that an operator has it.
+///
+/// Like the functions below, it also repairs the records and this voter's files, and replaces a lost current key.
 ///
 /// # Errors
-/// Fails on other members, and if the key cannot be decrypted or stored.
+/// Fails on members other than voters, and if the key cannot be decrypted or stored.
 pub async fn load(context: &Context, is_export: bool) -> Result<RecoveryKey, Error> {
+    let order = if is_export { Order::Export } else { Order::Load };
+    let keyring = reconcile(context, &order).await?;
+    Ok(keyring.key(keyring.current())?)
+}
+
+/// Returns the key of one generation. Creates the first key if there is none.
+///
+/// # Errors
+/// As [`load`], and if the generation does not exist or is lost.
+pub async fn load_generation(context: &Context, generation: u32) -> Result<RecoveryKey, Error> {
+    Ok(reconcile(context, &Order::Load).await?.key(generation)?)
+}
+
+/// Starts the next generation, and returns its number.
+///
+/// # Errors
+/// Fails on members other than voters, and if the key cannot be stored.
+pub async fn start_generation(context: &Context) -> Result<u32, Error> {
+    let generation = reconcile(context, &Order::StartGeneration).await?.current();
+    info!(generation, "created a new recovery key");
+    Ok(generation)
+}
+
+/// Supplies a key that the cluster has lost, and returns its generation.
+///
+/// # Errors
+/// As [`start_generation`], and if the key is not one of this cluster's.
+pub async fn import(context: &Context, key: RecoveryKey) -> Result<u32, Error> {
+    let generation = reconcile(context, &Order::Import(key.clone())).await?.generation_of(&key)?;
+    info!(generation, "imported a recovery key");
+    Ok(generation)
+}
+
+/// Carries out an order, and retries if another voter changes the records first.
+async fn reconcile(context: &Context, order: &Order) -> Result<Keyring, Error> {
     let _guard = context.volumes.loading_key.lock().await;
+
+    for _ in 1..MAX_ATTEMPTS {
+        match reconcile_once(context, order).await {
+            Err(error) if error.is::<WriteRejected>() => {}
+            result => return result,
+        }
+    }
+    reconcile_once(context, order).await
+}
+
+async fn reconcile_once(context: &Context, order: &Order) -> Result<Keyring, Error> {
     let view = context.view().await?;
     let cluster_key = context.cluster_key.borrow().as_ref().and_then(|held| Secrets::key_of(&view, held));
-    let cluster_key = cluster_key.ok_or("only a voter has the recovery key; `mesh status` lists the voters")?;
-    let cluster = member::cluster(&view).ok_or("this node has no cluster record")?.id;
-    let in_file =
-        context.data_dir.read(FILE)?.and_then(|bytes| api::encoding::decode(&bytes).ok()?.parse::<RecoveryKey>().ok());
-    let (old, opened) = (stored(&view)?, open(&view, &cluster_key));
-    let is_this_clusters = |key: &RecoveryKey| {
-        old.as_ref().map_or(key.cluster() == cluster, |(old, _)| old.fingerprint == key.fingerprint())
+    let data_dir = context.data_dir.clone();
+    let voter = Voter {
+        id: context.id(),
+        cluster: member::cluster(&view).ok_or(KeyError::NotVoter)?.id,
+        cluster_key: cluster_key.ok_or(KeyError::NotVoter)?,
+        members: context.members(&view),
+        files: spawn_blocking(move || files::read(&data_dir)).await??,
     };
-    let key = match opened.clone().or(in_file.clone().filter(is_this_clusters)) {
-        Some(key) => key,
-        None if old.is_none() => RecoveryKey::random(&cluster),
-        None => {
-            return Err(format!(
-                "the recovery key cannot be decrypted; put your copy in {FILE} in a voter's data directory"
-            )
-            .into());
-        }
-    };
-    let was_exported = old.as_ref().is_some_and(|(old, _)| old.is_exported);
-    if opened.is_none() || is_export && !was_exported {
-        let sealed = STANDARD.encode(cluster_key.seal(KEY, key.expose().as_bytes(), &mut rand::rng()));
-        let new = Stored { fingerprint: key.fingerprint(), sealed, is_exported: is_export || was_exported };
-        let guard = old.map_or(Guard::Absent(KEY.into()), |(_, revision)| Guard::Unchanged(KEY.into(), revision));
-        context.write(vec![guard], vec![member::put(KEY.into(), &new)]).await?;
+
+    let stored = record::read_all(&view)?;
+    let keyring = plan::plan(&stored, &voter, order)?;
+    let records = keyring.records();
+    if records != stored {
+        context.write(record::guards(&view), record::changes(&stored, &records)).await?;
     }
-    if in_file.as_ref() != Some(&key) {
-        let (data_dir, text) = (context.data_dir.clone(), format!("{}\n", key.expose()));
-        tokio::task::spawn_blocking(move || data_dir.write(FILE, text.as_bytes())).await??;
+
+    if let Some(lost) = keyring.replaced {
+        announce_replacement(context, lost).await;
     }
-    Ok(key)
+
+    let data_dir = context.data_dir.clone();
+    let keys = keyring.keys();
+    let current = keyring.key(keyring.current()).ok();
+    spawn_blocking(move || files::save(&data_dir, &keys, current.as_ref())).await??;
+
+    Ok(keyring)
+}
+
+/// Reports in the log and in an Event that a lost key was replaced.
+async fn announce_replacement(context: &Context, lost: u32) {
+    const COMPONENT: &str = "recovery-key";
+    const NAMESPACE: &str = "kube-system";
+
+    let message = format!(
+        "Backups continue with a new key: save the output of `mesh backup key`. Cause: {}",
+        KeyError::Lost(lost)
+    );
+    warn!(generation = lost, "{message}");
+
+    // A recorder would need the leader, but the last voter to miss the key can be any of them.
+    let Some(serving) = context.api.borrow().clone() else { return };
+    let client = serving.server.client().as_user(User::new("system:mesh:recovery-key", &["system:masters"]), COMPONENT);
+
+    let now = meta::time(clock::now());
+    let event = json!({
+        "metadata": { "generateName": "recovery-key-" },
+        "involvedObject": { "apiVersion": "v1", "kind": "Namespace", "namespace": NAMESPACE, "name": NAMESPACE },
+        "source": { "component": COMPONENT, "host": context.name },
+        "type": "Warning",
+        "reason": "RecoveryKeyLost",
+        "message": message,
+        "count": 1,
+        "firstTimestamp": now,
+        "lastTimestamp": now,
+    });
+    if let Err(error) = client.create(&CORE_EVENT, NAMESPACE, &event).await {
+        warn!(%error, "failed to record an Event about the lost recovery key");
+    }
 }

@@ -3,6 +3,7 @@
 //! See <https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/>.
 
 pub(crate) mod backends;
+pub(crate) mod backup_hook;
 
 use std::net::IpAddr;
 
@@ -54,11 +55,13 @@ fn source_addresses(session: &Session, head: &Head) -> Vec<IpAddr> {
     addresses
 }
 
-/// Starts the record of a request from a controller, the scheduler or a kubelet.
-pub(crate) async fn begin_internal(shared: &ServerState, request: &mut Request) {
+/// Starts the record of a request from a controller, the scheduler or a kubelet. `query` is appended to its URI.
+pub(crate) async fn begin_internal(shared: &ServerState, request: &mut Request, query: &str) {
     let attributes = attributes::attributes(&request.user, Some(request.verb), &request.target, &request.query);
     let Some(treatment) = treatment(shared, &attributes).await else { return };
-    let (id, uri) = (object::uid(), request.target.path());
+
+    let id = object::uid();
+    let uri = request.target.path() + query;
     let origin = Origin { id: &id, uri: &uri, user_agent: &request.user_agent, addresses: &[], received: request.now };
     let trail = AuditTrail::new(&shared.audit.events, treatment, &attributes, &origin);
     trail.record(Stage::RequestReceived);

@@ -2,6 +2,7 @@
 
 pub mod attributes;
 pub mod audit;
+pub mod backup_hook;
 pub mod bootstrap;
 pub mod certificate;
 pub mod config_file;

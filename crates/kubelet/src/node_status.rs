@@ -7,11 +7,11 @@
 //! See <https://kubernetes.io/docs/concepts/architecture/nodes/>.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use api::kinds::lease::LEASE;
-use api::kinds::node::{MEMBER_ID, NODE};
+use api::kinds::node::{BACKUP_TARGET, MEMBER_ID, NODE};
 use api::kinds::read::{items, text};
 use api::{condition, meta};
 use api_client::Informer;
@@ -58,6 +58,7 @@ pub struct NodeStatusManager {
     informer: Informer,
     written: Mutex<Option<LastWrite>>,
     leased: Mutex<Option<Instant>>,
+    ignored_label_warning: Once,
 }
 
 /// The last written status, without heartbeat times.
@@ -83,7 +84,14 @@ impl NodeStatusManager {
         registration: watch::Receiver<Option<Registration>>,
         informer: Informer,
     ) -> Self {
-        Self { kubelet, registration, informer, written: Mutex::default(), leased: Mutex::default() }
+        Self {
+            kubelet,
+            registration,
+            informer,
+            written: Mutex::default(),
+            leased: Mutex::default(),
+            ignored_label_warning: Once::new(),
+        }
     }
 
     async fn refresh(&self) -> Result<Next, Error> {
@@ -95,10 +103,30 @@ impl NodeStatusManager {
             Some(node) => self.reconcile_metadata(&registration, &node).await?,
             None => self.create(&registration).await?,
         };
+        self.warn_about_ignored_label(&registration, &node);
+
         self.kubelet.node.send_replace(Some(node.clone()));
         let wake_at = self.write_status(&registration, &node).await?;
         self.lease(&node).await?;
         Ok(wake_at.map_or(Next::Done, |at| Next::After(super::until(at).max(super::MIN_SYNC_DELAY))))
+    }
+
+    /// Warns if the node was configured with a backup target label that its Node does not have.
+    fn warn_about_ignored_label(&self, registration: &Registration, node: &Value) {
+        let Some(configured) = registration.labels.get(BACKUP_TARGET) else { return };
+        if meta::label(node, BACKUP_TARGET) == Some(configured.as_str()) {
+            return;
+        }
+
+        self.ignored_label_warning.call_once(|| {
+            let name = &self.kubelet.name;
+            let message = format!(
+                "The label {BACKUP_TARGET} in the node's configuration is ignored. An administrator can set it with \
+                 `kubectl label --overwrite node {name} {BACKUP_TARGET}={configured}`"
+            );
+            warn!("{message}");
+            self.kubelet.recorder.node(name, "Warning", "LabelIgnored", &message);
+        });
     }
 
     async fn create(&self, registration: &Registration) -> Result<Arc<Value>, Error> {

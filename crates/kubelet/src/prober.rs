@@ -73,7 +73,10 @@ impl Prober<'_> {
     }
 
     /// Runs a command and returns its exit code and output. Dropping the future kills the command.
-    async fn exec(&self, command: &[String]) -> Result<(i32, String), String> {
+    ///
+    /// # Errors
+    /// Returns the runtime's message if the command could not be run.
+    pub async fn exec(&self, command: &[String]) -> Result<(i32, String), String> {
         let spec = ExecSpec { command: command.to_vec(), ..ExecSpec::default() };
         let exec = self.runtime.exec(&self.container, &spec).await.map_err(|error| error_chain(&error))?;
         let output = async {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 mod addresses;
 pub(crate) mod api_probe;
 mod backup;
+pub(crate) mod backup_key;
 pub(crate) mod client;
 pub(crate) mod credentials;
 pub(crate) mod images;
@@ -114,6 +115,8 @@ pub(crate) enum Request {
     Volumes(actors::volumes::requests::Selector, actors::volumes::requests::Action),
     /// Returns the recovery key.
     RecoveryKey,
+    /// Lists, creates or imports generations of the recovery key.
+    BackupKey(backup_key::KeyRequest),
     /// Makes one attempt to evict this node's pods.
     Drain {
         /// Which pods may be evicted despite losing data or not being recreated.

@@ -237,7 +237,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         at: DataDirArgs,
     },
-    /// Restore a backup into an empty data directory, with this machine as the only member. Run `mesh up` afterwards
+    /// Restore a backup, with this machine as the only member. Its volumes stay in place. Run `mesh up` afterwards
     Restore {
         #[command(flatten)]
         source: crate::command::restore::SourceArgs,
@@ -335,8 +335,8 @@ pub(crate) enum BackupCommand {
     List(ClientArgs),
     /// Take a scheduled backup now, and wait for it
     Now(ClientArgs),
-    /// Print the recovery key, which decrypts all scheduled backups. Keep it outside the cluster
-    Key(DataDirArgs),
+    /// Print, replace or import the recovery key, which decrypts scheduled backups. Keep it outside the cluster
+    Key(crate::command::backup::key::KeyArgs),
     /// Check that a backup is intact and that this release can restore it, and print a summary
     Verify {
         /// File written by `mesh backup`

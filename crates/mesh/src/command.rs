@@ -83,8 +83,8 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Backup { command: Some(BackupCommand::Now(args)), .. } => {
             cli_runtime()?.block_on(volume::back_up_state(&args))
         }
-        Command::Backup { command: Some(BackupCommand::Key(at)), .. } => {
-            cli_runtime()?.block_on(backup::print_key(&at))
+        Command::Backup { command: Some(BackupCommand::Key(args)), .. } => {
+            cli_runtime()?.block_on(backup::key::run(&args))
         }
         Command::Volume(command) => cli_runtime()?.block_on(volume::run(command)),
         Command::Backup { command: None, output, force, at } => {

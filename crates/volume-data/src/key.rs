@@ -16,11 +16,14 @@ use serde_json::json;
 
 const PREFIX: &str = "mesh-recovery-";
 
+/// A key is longer than 80 columns, so a terminal or an email can wrap it. It may span this many lines.
+const MAX_PIECES: usize = 4;
+
 /// The scrypt parameters of a key file. They are low, because a random 256-bit password cannot be guessed anyway.
 const SCRYPT_LOG_N: u8 = 10;
 const SCRYPT_R: u32 = 8;
 
-/// The secret that decrypts all backups of one cluster. Its text form is `mesh-recovery-<cluster ID>-<64 hex digits>`.
+/// The secret that decrypts the backups of one cluster. Its text form is `mesh-recovery-<cluster ID>-<64 hex digits>`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RecoveryKey {
     cluster: String,
@@ -33,24 +36,63 @@ impl std::fmt::Debug for RecoveryKey {
     }
 }
 
-impl FromStr for RecoveryKey {
-    type Err = io::Error;
+/// The reason that a text does not yield one recovery key.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ParseKeyError {
+    /// The text has no complete key.
+    #[error("it has no recovery key, which starts with {PREFIX} and ends with 64 hexadecimal digits")]
+    NoKey,
+    /// The text has this many different keys.
+    #[error("it has {0} different recovery keys; copy the one to use into a new file")]
+    Several(usize),
+}
 
-    fn from_str(text: &str) -> io::Result<Self> {
-        let parse = || {
-            let (cluster, secret) = text.trim().strip_prefix(PREFIX)?.rsplit_once('-')?;
-            let is_plain =
-                !cluster.is_empty() && cluster.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-            let mut key = Self { cluster: cluster.to_owned(), secret: [0; 32] };
-            hex::decode_to_slice(secret, &mut key.secret).ok().filter(|()| is_plain).map(|()| key)
-        };
-        parse().ok_or_else(|| {
-            io::Error::other(format!("it is not a recovery key, which is one line that starts with {PREFIX}"))
-        })
+impl FromStr for RecoveryKey {
+    type Err = ParseKeyError;
+
+    fn from_str(text: &str) -> Result<Self, ParseKeyError> {
+        match Self::find_all(text.as_bytes()).as_slice() {
+            [] => Err(ParseKeyError::NoKey),
+            [key] => Ok(key.clone()),
+            keys => Err(ParseKeyError::Several(keys.len())),
+        }
     }
 }
 
 impl RecoveryKey {
+    /// Returns the different keys in a file. Notes, quotes and the file's encoding are ignored.
+    #[must_use]
+    pub fn find_all(content: &[u8]) -> Vec<Self> {
+        // A key is ASCII, which UTF-16 only pads with zeros. This also reads a file that two shells have appended to.
+        let text: String = content.iter().filter(|byte| **byte != 0).map(|byte| char::from(*byte)).collect();
+
+        let mut keys = Vec::new();
+        for key in text.split(PREFIX).skip(1).filter_map(Self::parse_after_prefix) {
+            if !keys.contains(&key) {
+                keys.push(key);
+            }
+        }
+        keys
+    }
+
+    /// Parses the cluster ID and the secret at the start of `text`, and joins them if they were wrapped.
+    fn parse_after_prefix(text: &str) -> Option<Self> {
+        let ends_key = |c: char| !(c.is_ascii_alphanumeric() || c.is_ascii_whitespace() || c == '-');
+        let pieces = text.split(ends_key).next()?.split_ascii_whitespace();
+
+        let mut joined = String::new();
+        let mut secret = [0; 32];
+        for piece in pieces.take(MAX_PIECES) {
+            joined.push_str(piece);
+
+            let Some((cluster, digits)) = joined.rsplit_once('-') else { continue };
+            if !cluster.is_empty() && hex::decode_to_slice(digits, &mut secret).is_ok() {
+                return Some(Self { cluster: cluster.to_owned(), secret });
+            }
+        }
+        None
+    }
+
     /// Generates a key.
     #[must_use]
     pub fn random(cluster: &str) -> Self {
@@ -74,6 +116,13 @@ impl RecoveryKey {
     #[must_use]
     pub fn fingerprint(&self) -> String {
         STANDARD.encode(&self.derive("fingerprint")[..12])
+    }
+
+    /// Returns the key that encrypts the recovery keys of earlier generations.
+    #[must_use]
+    pub fn for_earlier_keys(&self) -> [u8; 32] {
+        let bytes = self.derive("earlier-keys");
+        std::array::from_fn(|index| bytes[index])
     }
 
     /// Returns the key of the repository with this name.
@@ -137,9 +186,36 @@ mod tests {
     }
 
     #[test]
+    fn finds_keys_in_files_as_people_save_them() {
+        let key = RecoveryKey::random("a-1");
+        let text = key.expose();
+        let files = [
+            format!("\u{feff}# Zoë's cluster\r\n{text}\r\n"),
+            format!("$ mesh backup key\n{text}\nThis key decrypts backups"),
+            format!("KEY=\"{text}\""),
+            format!("“{text}”"),
+            format!("{}\r\n  {}", &text[..60], &text[60..]),
+            format!("{text}\n{text}\n"),
+        ];
+
+        for file in files {
+            let little_endian = file.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big_endian = file.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for content in [file.clone().into_bytes(), little_endian, big_endian] {
+                assert_eq!(RecoveryKey::find_all(&content), std::slice::from_ref(&key), "{file}");
+            }
+        }
+
+        let two = format!("{text}\n{}", RecoveryKey::random("a-1").expose());
+        assert_eq!(two.parse::<RecoveryKey>(), Err(ParseKeyError::Several(2)));
+        assert_eq!(format!("{text}0").parse::<RecoveryKey>(), Err(ParseKeyError::NoKey));
+    }
+
+    #[test]
     fn derived_keys_never_change() {
         let key: RecoveryKey = format!("mesh-recovery-c-{}", "01".repeat(32)).parse().unwrap();
         assert_eq!(key.fingerprint(), "BbtYBj74WFJByaVu");
+        assert_eq!(hex::encode(&key.for_earlier_keys()[..8]), "b375dfc9d603f763");
         let master = key.for_repository("cluster").unwrap().master;
         assert!(master.contains("FkPzGHHorHkH2w4WLr4fH/YevtWvVS7sKkAjM63x4oA="), "{master}");
         assert_ne!(master, key.for_repository("volumes/a").unwrap().master);

@@ -10,6 +10,7 @@ mod monitoring;
 mod names;
 mod nodes;
 mod routes;
+mod s3;
 mod settings;
 mod streams;
 
@@ -48,6 +49,8 @@ pub const TARGETS: &[Target] = &[
     settings::ID_TOKEN,
     settings::COREFILE,
     settings::BACKUP,
+    settings::RECOVERY_KEY,
+    s3::RESPONSE,
     routes::ANNOTATIONS,
     routes::REGEX,
     routes::SOURCE,

@@ -1,71 +1,179 @@
-//! Runs the commands that a pod's annotations request before and after a backup of its volumes.
+//! Runs the commands that a pod's annotations request before and after a backup of its volumes (ADR 118).
 
-use std::io;
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Weak;
 use std::time::Duration;
 
-use api::kinds::pod::is_terminal;
+use api::kinds::pod::{POD, is_terminal};
 use api::kinds::read::items;
 use api::meta;
-use api_json::Value;
-use container_runtime::ContainerState;
+use api_json::{Value, json};
+use apiserver::ApiError;
+use auth::backup_hook::{self, CONTAINER};
+pub(super) use auth::backup_hook::{POST, PRE};
+use container_runtime::{Container, ContainerState, RuntimeError};
 use kubelet::context::KubeletContext;
 use kubelet::prober::Prober;
-use kubelet_core::probe::Check;
 use tokio::time::timeout;
+use tracing::warn;
 
 use super::Worker;
-
-/// The annotations with the commands.
-pub(super) const PRE: &str = "local.mesh.dev/pre-backup-hook";
-pub(super) const POST: &str = "local.mesh.dev/post-backup-hook";
-
-/// The annotation that names the container. The default is the first one that mounts the volume.
-const CONTAINER: &str = "local.mesh.dev/hook-container";
 
 /// A hook is killed after this time.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(3600);
 
+/// How long a hook waits for its audit record. It covers the timeout of one unresponsive voter.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The reason that a hook failed. It is published in Events, so it must never contain the hook's output.
+#[derive(Debug, thiserror::Error)]
+enum HookError {
+    #[error("no container mounts the volume; set {CONTAINER}")]
+    NoContainer,
+    #[error("container {0} is not running")]
+    NotRunning(String),
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+    #[error("it was not run, because it could not be audited: {0}")]
+    NotAudited(ApiError),
+    #[error("it could not be run: {0}")]
+    Exec(String),
+    #[error("it did not finish within {HOOK_TIMEOUT:?}")]
+    TimedOut,
+    #[error("it exited with {code}; its output is in {path} on node {node}")]
+    Exited { code: i32, path: PathBuf, node: String },
+    #[error("it exited with {code}, and its output could not be saved: {cause}")]
+    ExitedWithoutOutput { code: i32, cause: io::Error },
+}
+
+/// One hook of one pod.
+struct Hook<'a> {
+    kubelet: &'a KubeletContext,
+    pod: &'a Value,
+    /// [`PRE`] or [`POST`].
+    annotation: &'a str,
+    container: Option<&'a str>,
+    command: Vec<String>,
+}
+
 impl Worker {
     /// Runs one of the hooks in each pod of the volume that has it. Returns whether any did.
+    ///
+    /// A post hook undoes a pre hook, so it runs even if the task was stopped or another pod's post hook failed.
     pub(super) fn run_hooks(&self, annotation: &str) -> io::Result<bool> {
-        let (Some(kubelet), mut has_run) = (self.kubelet()?, false) else { return Ok(false) };
+        let is_post = annotation == POST;
+        let kubelet = match is_post {
+            // Waiting for the kubelet fails once the task is stopped.
+            true => self.context.volumes.kubelet.get().and_then(Weak::upgrade),
+            false => self.kubelet()?,
+        };
+        let Some(kubelet) = kubelet else { return Ok(false) };
+
+        let mut has_run = false;
+        let mut failures = Vec::new();
         for pod in self.pods(&kubelet).iter().filter(|pod| !is_terminal(pod)) {
-            let Some(text) = meta::annotation(pod, annotation).filter(|text| !text.trim().is_empty()) else { continue };
-            let running = async {
-                let result = timeout(HOOK_TIMEOUT, self.run_hook(&kubelet, pod, command(text))).await;
-                let result = result.unwrap_or_else(|_| Err(format!("it did not finish within {HOOK_TIMEOUT:?}")));
-                result.map_err(|why| io::Error::other(format!("{annotation} of pod {} failed: {why}", meta::name(pod))))
-            };
-            // A post hook undoes a pre hook, so it runs even if the task was stopped.
-            if annotation == POST {
-                self.bridge.runtime.block_on(running)?
-            } else {
-                self.bridge.block_on(running)?
+            let Some(text) = backup_hook::text(pod, annotation) else { continue };
+            let container = self.hook_container(pod);
+            let hook = Hook { kubelet: &kubelet, pod, annotation, container, command: parse_command(text) };
+
+            if !is_post {
+                self.bridge.block_on(hook.run())?;
+            } else if let Err(error) = self.bridge.runtime.block_on(hook.run()) {
+                failures.push(error.to_string());
             }
             has_run = true;
+        }
+
+        if !failures.is_empty() {
+            return Err(io::Error::other(failures.join("; ")));
         }
         Ok(has_run)
     }
 
-    async fn run_hook(&self, kubelet: &KubeletContext, pod: &Value, command: Vec<String>) -> Result<(), String> {
-        let is_volume = |mount: &Value| self.volume_names(pod).any(|name| *name == mount["name"]);
-        let mounts =
-            |container: &&Value| container["volumeMounts"].as_array().is_some_and(|all| all.iter().any(is_volume));
-        let name = meta::annotation(pod, CONTAINER)
-            .or_else(|| items(pod, "/spec/containers").iter().find(mounts)?["name"].as_str());
-        let name = name.ok_or_else(|| format!("no container mounts the volume; set {CONTAINER}"))?;
-        let containers = kubelet.runtime.containers_of_pod(meta::uid(pod)).await.map_err(|error| error.to_string())?;
-        let found =
-            containers.into_iter().find(|one| one.name == name && matches!(one.state, ContainerState::Running { .. }));
-        let container = found.ok_or_else(|| format!("container {name} is not running"))?.id;
-        // The message repeats the command, which can contain a password and leaves no room for the output.
-        let repeated = format!("command '{}'", command.join(" "));
-        let result = Prober { runtime: &*kubelet.runtime, container }.hook(&Check::Exec { command }).await;
-        result.map_err(|why| why.replacen(&repeated, "the command", 1))
+    /// Returns the name of the container in which a pod's hooks run.
+    fn hook_container<'a>(&self, pod: &'a Value) -> Option<&'a str> {
+        if let Some(name) = meta::annotation(pod, CONTAINER) {
+            return Some(name);
+        }
+
+        let is_backed_up = |mount: &Value| self.volume_names(pod).any(|name| *name == mount["name"]);
+        let mounts_volume = |container: &&Value| items(container, "/volumeMounts").iter().any(is_backed_up);
+        items(pod, "/spec/containers").iter().find(mounts_volume)?["name"].as_str()
     }
 }
 
+impl Hook<'_> {
+    async fn run(&self) -> io::Result<()> {
+        let result = timeout(HOOK_TIMEOUT, self.execute()).await.unwrap_or(Err(HookError::TimedOut));
+        let pod = meta::name(self.pod);
+        result.map_err(|error| io::Error::other(format!("{} of pod {pod} failed: {error}", self.annotation)))
+    }
+
+    async fn execute(&self) -> Result<(), HookError> {
+        let container = self.running_container().await?;
+        self.audit(&container.name).await?;
+
+        let prober = Prober { runtime: &*self.kubelet.runtime, container: container.id };
+        let (code, output) = prober.exec(&self.command).await.map_err(HookError::Exec)?;
+
+        let path = self.output_path();
+        match (code, save_output(&path, &output)) {
+            (0, _) => Ok(()),
+            (_, Ok(())) => Err(HookError::Exited { code, path, node: self.kubelet.name.clone() }),
+            (_, Err(cause)) => Err(HookError::ExitedWithoutOutput { code, cause }),
+        }
+    }
+
+    async fn running_container(&self) -> Result<Container, HookError> {
+        let name = self.container.ok_or(HookError::NoContainer)?;
+        let containers = self.kubelet.runtime.containers_of_pod(meta::uid(self.pod)).await?;
+
+        containers
+            .into_iter()
+            .find(|container| container.name == name && matches!(container.state, ContainerState::Running { .. }))
+            .ok_or_else(|| HookError::NotRunning(name.to_owned()))
+    }
+
+    /// Reports the run to a voter, which records it in the audit log as an exec.
+    async fn audit(&self, container: &str) -> Result<(), HookError> {
+        let namespace = meta::namespace(self.pod);
+        let pod = meta::name(self.pod);
+        let report = json!({ "hook": self.annotation, "container": container, "command": self.command });
+
+        let reporting = self.kubelet.api.create_subresource(&POD, namespace, pod, "exec", &report);
+        let error = match timeout(AUDIT_TIMEOUT, reporting).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(error)) => error,
+            Err(_) => ApiError::unavailable("no voter responded"),
+        };
+
+        // A voter of release 0.2.0 records the report as a forbidden exec.
+        let is_older_voter = error.code() == 403;
+        if self.annotation == PRE && !is_older_voter {
+            return Err(HookError::NotAudited(error));
+        }
+
+        warn!(%error, namespace, pod, container, hook = self.annotation, "running a backup hook that was not audited");
+        Ok(())
+    }
+
+    /// Returns the file with the output of the last run. It is deleted with the pod.
+    fn output_path(&self) -> PathBuf {
+        let name = if self.annotation == PRE { "pre-backup-hook.log" } else { "post-backup-hook.log" };
+        self.kubelet.pod_dir(meta::uid(self.pod)).join(name)
+    }
+}
+
+/// Writes a file that only the node's administrator can read, because the output can contain the pod's Secrets.
+fn save_output(path: &Path, output: &str) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    file.write_all(output.as_bytes())
+}
+
 /// A JSON array is a program and its arguments. Any other text is a shell command.
-fn command(text: &str) -> Vec<String> {
+fn parse_command(text: &str) -> Vec<String> {
     serde_json::from_str(text).unwrap_or_else(|_| ["/bin/sh", "-c", text].map(str::to_owned).into())
 }

@@ -15,6 +15,10 @@ use crate::{address, condition};
 /// The annotation that holds the ID of the cluster member behind a Node.
 pub const MEMBER_ID: &str = "mesh.dev/node-id";
 
+/// A Node label that only administrators set. If any node has it as `true`, only those store backups. `false` excludes
+/// a node.
+pub const BACKUP_TARGET: &str = "local.mesh.dev/backup-target";
+
 /// The annotation on a Node that a cloud-controller-manager manages.
 pub const CLOUD_PROVIDER: &str = "mesh.dev/cloud-provider";
 

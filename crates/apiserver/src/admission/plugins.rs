@@ -5,9 +5,13 @@
 //! - NamespaceLifecycle checks the namespace of a new object before any other plugin runs.
 //! - ServiceAccount waits for the `default` account of a new namespace.
 //! - NodeRestriction checks TokenRequests and PodTopologyLabels labels Bindings. Neither object is stored.
+//! - BackupTarget undoes a kubelet's change of its label before an update is validated.
+//! - BackupHooks authorizes a decided update or binding of a pod, which can call an authorization webhook.
 //! - ResourceQuota runs after the table and adds its charge to the transaction of the write.
 //! - Admission policies and webhooks run last, because they are asynchronous.
 
+pub(crate) mod backup_hooks;
+pub(crate) mod backup_target;
 pub(crate) mod certificates;
 mod default_ingress_class;
 mod default_toleration_seconds;
@@ -162,6 +166,14 @@ pub(super) static PLUGINS: &[Plugin] = &[
                 node_restriction::check_node_restriction(cx.shared, cx.request, Some(new), Some(old))
             }),
             Delete(All, |cx, old| node_restriction::check_node_restriction(cx.shared, cx.request, None, Some(old))),
+        ],
+    },
+    // Upstream has no such plugin.
+    Plugin {
+        name: "BackupTarget",
+        hooks: &[
+            Create(Only(&NODE), |cx, new| unguarded(backup_target::check_member_id(cx, new, None))),
+            Update(Only(&NODE), |cx, old, new| unguarded(backup_target::check_member_id(cx, new, Some(old)))),
         ],
     },
     Plugin {

@@ -16,6 +16,7 @@ use tracing::debug;
 
 use crate::http::accept::Encoding;
 use crate::http::body::ReplyBody;
+use crate::http::query::encode;
 use crate::identity::provider;
 use crate::request::head::Head;
 use crate::response::{error_response, plain};
@@ -68,16 +69,16 @@ async fn redeem(shared: &ServerState, client: &DashboardClient, body: Incoming) 
     let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
     let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
     let sent: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let mut form = format!("grant_type=authorization_code&client_id={}", encoded(&client.id));
+    let mut form = format!("grant_type=authorization_code&client_id={}", encode(&client.id));
     // Requiring the verifier keeps a stolen code of another application from being redeemed with the client secret.
     for name in ["code", "code_verifier", "redirect_uri"] {
         let value = sent[name].as_str().filter(|value| !value.is_empty());
         let value = value.ok_or_else(|| ApiError::bad_request(format!("{name} is required")))?;
-        form.push_str(&format!("&{name}={}", encoded(value)));
+        form.push_str(&format!("&{name}={}", encode(value)));
     }
     let mut request = Request::post("/").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
     if let Some(secret) = &client.secret {
-        let credentials = STANDARD.encode(format!("{}:{}", encoded(&client.id), encoded(secret)));
+        let credentials = STANDARD.encode(format!("{}:{}", encode(&client.id), encode(secret)));
         request = request.header(header::AUTHORIZATION, format!("Basic {credentials}"));
     }
     let request = request.body(Full::new(form.into())).map_err(ApiError::internal)?;
@@ -90,12 +91,4 @@ async fn redeem(shared: &ServerState, client: &DashboardClient, body: Incoming) 
         ApiError::bad_request(format!("the identity provider returned no ID token: {why:.256}"))
     })?;
     Ok(json!({ "token": token }))
-}
-
-/// Percent-encodes a form value.
-fn encoded(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
 }

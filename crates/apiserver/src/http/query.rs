@@ -64,6 +64,14 @@ impl Query {
     }
 }
 
+/// Percent-encodes a value of a query or form.
+pub(crate) fn encode(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+    text.bytes()
+        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
+}
+
 /// Decodes percent-encoding. If `plus` is set, `+` becomes a space. Invalid UTF-8 becomes U+FFFD.
 #[must_use]
 pub fn decode(text: &str, plus: bool) -> String {

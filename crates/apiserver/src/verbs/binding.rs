@@ -16,6 +16,7 @@ use jiff::Timestamp;
 use store::{Guard, View};
 
 use super::commit::{self, Step, Write};
+use crate::admission::plugins::backup_hooks::HookChange;
 use crate::admission::plugins::pod_topology_labels::inherit_topology;
 use crate::admission::webhooks;
 use crate::object;
@@ -40,12 +41,17 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let contended = || ApiError::contended(&POD, &name);
     let decide = |view: &View| {
         let record = view.get(&key).ok_or_else(|| ApiError::not_found(&POD, &name))?;
-        let mut pod = object::decode(record);
-        check_version(&binding, &pod)?;
+        let unbound = object::decode(record);
+        check_version(&binding, &unbound)?;
+
+        // The pod receives the binding's annotations.
+        let mut pod = unbound.clone();
         bind_to_node(view, &mut pod, binding.clone(), request.now)?;
+        let hooks = HookChange::between(&request, &unbound, &pod);
+
         let guards = vec![Guard::Unchanged(Arc::clone(&key), record.modified)];
         let ops = vec![object::put(&POD, Arc::clone(&key), &pod)];
-        Ok(Step::Write(Write { guards, ops, reply: Box::new(|_, _| success()) }))
+        Ok(Step::for_write(Write { guards, ops, reply: Box::new(|_, _| success()) }, hooks))
     };
     commit::run(shared, options.commit_options(), contended, decide).await
 }

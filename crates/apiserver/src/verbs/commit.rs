@@ -10,6 +10,7 @@ use api_json::Value;
 use store::{Command, CommandRejection, Freshness, Guard, Op, Outcome, RequestId, Revision, View};
 
 use crate::admission::matching::Change;
+use crate::admission::plugins::backup_hooks::HookChange;
 use crate::admission::webhooks::DynamicAdmission;
 use crate::request::Reply;
 use crate::request::options::CommitOptions;
@@ -37,15 +38,25 @@ pub enum Step {
     Skip(Op, Result<Reply, ApiError>),
     /// Write, then reply.
     Write(Write),
+    /// Like [`Step::Write`], but only if the user may change the pod's backup hooks.
+    WriteHooks(Write, HookChange),
     /// An update that removes the last finalizer. The write deletes the object, but admission sees an update to this one.
     Finalize(Write, Value),
 }
 
 impl Step {
+    /// Returns the step for a write that may change a pod's backup hooks.
+    pub(crate) fn for_write(write: Write, hooks: Option<HookChange>) -> Self {
+        match hooks {
+            Some(change) => Self::WriteHooks(write, change),
+            None => Self::Write(write),
+        }
+    }
+
     /// Returns the operation that validating admission sees, and the object that it sees instead of a deletion.
     fn reviewed(&self) -> (Option<&Op>, Option<&Value>) {
         match self {
-            Self::Write(write) => (write.ops.first(), None),
+            Self::Write(write) | Self::WriteHooks(write, _) => (write.ops.first(), None),
             Self::Finalize(write, object) => (write.ops.first(), Some(object)),
             Self::Skip(op, _) => (Some(op), None),
             Self::Mutate(..) => (None, None),
@@ -129,6 +140,9 @@ pub async fn run_with_admission(
             }
         }
         let step = decided?;
+        if let Step::WriteHooks(_, change) = &step {
+            Box::pin(change.authorize(shared)).await?;
+        }
         if let Some(active) = admission.as_mut().filter(|_| applies) {
             let reviewed = step.reviewed();
             let verdict = Box::pin(review(shared, &view, active, reviewed)).await;
@@ -138,7 +152,7 @@ pub async fn run_with_admission(
             verdict?;
         }
         let write = match step {
-            Step::Write(write) | Step::Finalize(write, _) => write,
+            Step::Write(write) | Step::WriteHooks(write, _) | Step::Finalize(write, _) => write,
             Step::Skip(_, outcome) => return outcome,
             Step::Mutate(..) => return Err(ApiError::internal("the decision ignored the mutated object")),
         };

@@ -23,7 +23,11 @@ pub fn run(shared: &Arc<ServerState>, mut request: Request) -> BoxFuture<'_, Res
         if !request.target.serves(request.verb) {
             return Err(ApiError::method_not_allowed());
         }
-        audit::begin_internal(shared, &mut request).await;
+        if audit::backup_hook::is_report(&request) {
+            return Box::pin(audit::backup_hook::record(shared, request)).await;
+        }
+
+        audit::begin_internal(shared, &mut request, "").await;
         let (trail, is_watch) = (request.audit.clone(), request.verb == Verb::Watch);
         let result = match authorizer::internal(shared, &request).await {
             Ok(()) => handle(shared, request).await,

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use api::field::{Errors, Path};
+use api::kinds::pod::POD;
 use api::kinds::{Ctx, Kind};
 use api::meta;
 use api_json::Value;
@@ -14,6 +15,8 @@ use store::{Guard, Op, Record, View};
 use super::commit::{self, Mutation, Step, Write};
 use super::upsert::{self, UpsertSteps};
 use super::{create, lifecycle, managed_fields};
+use crate::admission::plugins::backup_hooks::HookChange;
+use crate::admission::plugins::backup_target;
 use crate::admission::webhooks::DynamicAdmission;
 use crate::admission::{self};
 use crate::request::options::WriteOptions;
@@ -159,6 +162,7 @@ fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiE
     check_version(kind, name, &new, meta::resource_version(old))?;
     decode::check_lists(kind, &new, Some(old))?;
     carry_over(&mut new, old);
+    backup_target::ignore_kubelet_change(request, old, &mut new);
     request.warnings.add(api::object_meta::deduplicate_owners(&mut new));
     api::gates::drop_disabled(kind, &mut new, Some(old));
     kind.default(&mut new);
@@ -224,7 +228,9 @@ fn step(
     let mut ops = vec![put];
     ops.extend(allocation_ops);
     ops.extend(quota_ops);
-    Ok(Step::Write(Write { guards, ops, reply }))
+
+    let hooks = if std::ptr::eq(kind, &POD) { HookChange::between(request, old, &new) } else { None };
+    Ok(Step::for_write(Write { guards, ops, reply }, hooks))
 }
 
 /// Returns the kind's warnings about the updated object.

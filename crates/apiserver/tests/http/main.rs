@@ -5,6 +5,7 @@
 mod aggregation;
 mod audit;
 mod authorization;
+mod backups;
 mod bodies;
 mod cluster;
 mod custom;

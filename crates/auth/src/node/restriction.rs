@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use api::kinds::certificate_signing_request;
+use api::kinds::node::BACKUP_TARGET;
 use api::kinds::pod::MIRROR;
 use api::meta;
 use api_json::Value;
@@ -170,6 +171,10 @@ fn own_node(node: &str, write: &Write<'_>) -> Verdict {
     match (write.operation, write.new.map(Node::of), write.old.map(Node::of)) {
         (Operation::Create, Some(new), _) => create_node(node, new),
         (Operation::Update, Some(new), Some(old)) => update_node(node, new, old),
+        // RBAC can grant nodes the deletion, after which the node would register without the label.
+        (Operation::Delete, _, Some(old)) if meta::label(old, BACKUP_TARGET).is_some() => {
+            deny(format!("node {node:?} is not allowed to delete a node with the label {BACKUP_TARGET}"))
+        }
         _ => Ok(()),
     }
 }
@@ -206,6 +211,10 @@ fn changed_labels<'a>(new: &'a Value, old: &'a Value) -> impl Iterator<Item = &'
 }
 
 fn is_forbidden(label: &str) -> bool {
+    if label == BACKUP_TARGET {
+        return true;
+    }
+
     let Some((domain, _)) = label.split_once('/') else { return false };
     let within = |parent: &str| domain == parent || domain.strip_suffix(parent).is_some_and(|rest| rest.ends_with('.'));
     if within(RESTRICTED_DOMAIN) {

@@ -114,6 +114,30 @@ fn kubelet_writes_only_its_own_node() {
 }
 
 #[test]
+fn kubelet_cannot_change_the_backup_target() {
+    const LABEL: &str = api::kinds::node::BACKUP_TARGET;
+    let plain = || json!({ "metadata": { "name": "n1" } });
+    let labelled = |value: &str| json!({ "metadata": { "name": "n1", "labels": { LABEL: value } } });
+
+    let set = format!(r#"node "n1" is not allowed to set the following labels: {LABEL}"#);
+    let modify = format!("is not allowed to modify labels: {LABEL}");
+    let delete = format!(r#"node "n1" is not allowed to delete a node with the label {LABEL}"#);
+    let cases = [
+        (Operation::Create, "", Value::Null, labelled("true"), Some(&set)),
+        (Operation::Update, "", plain(), labelled("true"), Some(&modify)),
+        (Operation::Update, "", labelled("false"), plain(), Some(&modify)),
+        (Operation::Update, "status", labelled("false"), labelled("true"), Some(&modify)),
+        (Operation::Update, "status", labelled("true"), labelled("true"), None),
+        (Operation::Delete, "", labelled("false"), Value::Null, Some(&delete)),
+        (Operation::Delete, "", plain(), Value::Null, None),
+    ];
+
+    for (operation, subresource, old, new, expected) in cases {
+        write("", ["nodes", subresource, "", "n1"], operation, new, old, expected.map(String::as_str));
+    }
+}
+
+#[test]
 fn kubelet_updates_only_expansion_status_of_claims() {
     let claim = |size: &str, phase: &str| json!({ "status": { "capacity": { "storage": size }, "phase": phase } });
     let path = ["persistentvolumeclaims", "status", "a", "data"];

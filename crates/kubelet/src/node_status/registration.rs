@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use api::kinds::node::{CLOUD_PROVIDER, MEMBER_ID};
+use api::kinds::node::{BACKUP_TARGET, CLOUD_PROVIDER, MEMBER_ID};
 use api::kinds::read::{items, text};
 use api::meta;
 use api_json::{Map, Value, json};
@@ -75,6 +75,8 @@ impl CloudSettings {
 /// Returns the labels that the kubelet owns.
 pub(super) fn labels(name: &str, registration: &Registration) -> BTreeMap<String, String> {
     let mut labels = registration.labels.clone();
+    labels.remove(BACKUP_TARGET);
+
     let mut set = |key: &str, value: &str| labels.insert(key.to_owned(), value.to_owned());
     set("kubernetes.io/hostname", name);
     set("kubernetes.io/os", "linux");
@@ -254,6 +256,18 @@ mod tests {
             node_patch("n1", &registration(), &node)["metadata"]["annotations"],
             json!({ CLOUD_PROVIDER: null })
         );
+    }
+
+    #[test]
+    fn leaves_the_backup_target_to_administrators() {
+        let mut configured = registration();
+        configured.labels.insert(BACKUP_TARGET.to_owned(), "true".to_owned());
+
+        let mut node = object("n1", &configured);
+        assert_eq!(node, object("n1", &registration()));
+
+        node["metadata"]["labels"][BACKUP_TARGET] = "false".into();
+        assert_eq!(node_patch("n1", &configured, &node), Value::Null);
     }
 
     #[test]

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use actors::Node;
 use actors::context::Context;
-use actors::data_dir::marker::NodeMarker;
 use actors::membership::{removal, upgrade};
 use actors::pki::secrets::KubeconfigUser;
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -142,6 +141,7 @@ async fn handle(node: &Node, request: Request) -> Result<Value> {
         }
         Request::Volumes(selector, action) => volumes::handle(context, &selector, &action).await,
         Request::RecoveryKey => volumes::recovery_key(context).await,
+        Request::BackupKey(request) => super::backup_key::handle(context, request).await,
         Request::Drain { options } => {
             others(context)?;
             Ok(api_json::to_value(node.drain(options).await?)?)
@@ -182,13 +182,10 @@ fn others(context: &Context) -> Result<Vec<Arc<net_cluster::Peer>>> {
     let peers = context.peers.load();
     let others: Vec<_> = peers.iter().filter(|peer| peer.id != context.id()).cloned().collect();
     if others.is_empty() {
-        let data = &context.config.data_dir;
-        let note = NodeMarker::find(data).map(|(path, _)| format!(" and {}", path.display())).unwrap_or_default();
         bail!(
-            "node {} is the only member and cannot leave: to delete the cluster, stop the node and remove \
-             {}{note}",
-            context.name,
-            data.display()
+            "node {} is the only member and cannot leave: add another node first, or stop this one with `mesh down`. \
+             `mesh uninstall` deletes the cluster together with its volumes, backups and recovery key",
+            context.name
         );
     }
     Ok(others)

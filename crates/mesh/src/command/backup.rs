@@ -1,6 +1,8 @@
 //! `mesh backup`: writes the running cluster's state to a file. See `actors::store::backup` for the format and for
 //! why it needs a voter.
 
+pub(crate) mod key;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -48,15 +50,6 @@ pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &DataDirArgs) 
     let path = output.unwrap_or_else(|| format!("mesh-{}-{}.backup", info.cluster, info.revision).into());
     let length = write(&mut channel, &path, force).await.with_context(|| path.display().to_string())?;
     print_summary(&info, &path.display().to_string(), length);
-    Ok(())
-}
-
-/// Prints the recovery key of the scheduled backups.
-pub(crate) async fn print_key(at: &DataDirArgs) -> Result<()> {
-    println!("{}", client::call::<String>(&at.data_dir, &Request::RecoveryKey).await?);
-    eprintln!(
-        "This key decrypts every backup, and so every Secret. Keep it outside the cluster, like a root password."
-    );
     Ok(())
 }
 

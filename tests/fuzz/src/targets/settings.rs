@@ -5,6 +5,7 @@ use auth::oidc::{AuthenticationConfig, Jwt, KeySet};
 use auth::webhook::Connection;
 use auth::webhook::authorization::AuthorizationConfig;
 use clock::duration;
+use volume_plan::settings::S3;
 
 use super::{text, texts};
 use crate::Target;
@@ -88,8 +89,15 @@ pub(super) const BACKUP: Target = Target {
         let text = text(bytes);
         let (key, value) = text.split_once('=').unwrap_or_default();
         let _ = volume_plan::policy::Policy::default().set(&format!("local.mesh.dev/{key}"), value, true);
-        if let Ok(s3) = volume_plan::settings::S3::parse(value) {
-            assert_eq!(volume_plan::settings::S3::parse(&s3.url()), Ok(s3), "a URL survives being printed");
+
+        for style in [None, Some(false), Some(true)] {
+            if let Ok(s3) = S3::parse_with_style(value, style) {
+                assert_eq!(S3::parse_with_style(&s3.url(), style), Ok(s3), "a URL survives being printed");
+            }
+        }
+
+        if let Ok(by_path) = S3::parse_with_style(value, Some(false)) {
+            assert_eq!(S3::parse(value).map(|s3| s3.url()), Ok(by_path.url()), "stored URLs do not change");
         }
     },
     seeds: || {
@@ -99,6 +107,19 @@ pub(super) const BACKUP: Target = Target {
             "restore-after=7d",
             "backup-path=a/b",
             "=s3:https://h:9000/b/c",
+            "=https://a.b.s3.eu-west-1.amazonaws.com/c",
         ])
     },
+};
+
+/// Files with recovery keys.
+pub(super) const RECOVERY_KEY: Target = Target {
+    name: "recovery key",
+    run: |bytes| {
+        for key in volume_data::key::RecoveryKey::find_all(bytes) {
+            let is_plain = key.cluster().bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+            assert!(is_plain, "the cluster ID is safe as a directory name");
+        }
+    },
+    seeds: || texts(&[&format!("# a note\r\n\"mesh-recovery-a-1-{0}\n{0}\"", "0f".repeat(16))]),
 };

@@ -1,0 +1,98 @@
+//! `mesh backup key`: prints, replaces or imports the recovery key. Only a key is written to standard output.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use actors::pki::recovery_key::Generations;
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use serde::de::DeserializeOwned;
+use volume_data::key::{ParseKeyError, RecoveryKey};
+
+use crate::admin::backup_key::KeyRequest;
+use crate::admin::{Request, client};
+use crate::cli::DataDirArgs;
+
+/// How much of a file is searched for keys, in bytes.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The options of `mesh backup key`.
+#[derive(Debug, Args)]
+pub(crate) struct KeyArgs {
+    /// Create a new key for future backups, and print it. Earlier backups stay readable
+    #[arg(long, conflicts_with_all = ["import", "generation"])]
+    new: bool,
+    /// Supply a key that the cluster has lost, from a file or from `-` for standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "generation")]
+    import: Option<PathBuf>,
+    /// Print the key of an earlier generation. The cluster's first key is 0
+    #[arg(long, value_name = "NUMBER")]
+    generation: Option<u32>,
+    #[command(flatten)]
+    at: DataDirArgs,
+}
+
+/// Runs the command through the local node, which must be a voter.
+pub(crate) async fn run(args: &KeyArgs) -> Result<()> {
+    let at = &args.at;
+    if args.new {
+        let generation: u32 = call(at, KeyRequest::New).await?;
+        eprintln!(
+            "Created the recovery key of generation {generation}. Run `mesh backup now`, and keep the previous key: \
+             `mesh restore` needs the key that a backup was made with."
+        );
+    }
+
+    match (&args.import, args.generation) {
+        (Some(path), _) => import(at, path).await.with_context(|| format!("cannot import {}", path.display()))?,
+        (None, Some(generation)) => print_key(&call::<String>(at, KeyRequest::Get(generation)).await?),
+        (None, None) => print_key(&client::call::<String>(&at.data_dir, &Request::RecoveryKey).await?),
+    }
+
+    // A node that still runs release 0.2.0 has no generations, and rejects the request.
+    if let Ok(generations) = call(at, KeyRequest::List).await {
+        print_generations(&generations);
+    }
+    Ok(())
+}
+
+async fn call<T: DeserializeOwned>(at: &DataDirArgs, request: KeyRequest) -> Result<T> {
+    client::call(&at.data_dir, &Request::BackupKey(request)).await
+}
+
+/// Imports every key in a file. A rejected key fails the command, but does not stop the others.
+async fn import(at: &DataDirArgs, path: &Path) -> Result<()> {
+    let source: Box<dyn Read> =
+        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let mut content = Vec::new();
+    source.take(FILE_BYTES_MAX).read_to_end(&mut content)?;
+
+    let keys = RecoveryKey::find_all(&content);
+    ensure!(!keys.is_empty(), ParseKeyError::NoKey);
+
+    let mut result = Ok(());
+    for key in keys {
+        match call::<u32>(at, KeyRequest::Import(key.expose())).await {
+            Ok(generation) => eprintln!("Imported the recovery key of generation {generation}."),
+            Err(error) => result = Err(error),
+        }
+    }
+    result
+}
+
+fn print_key(text: &str) {
+    println!("{text}");
+    eprintln!("This key decrypts backups, and so every Secret. Keep it outside the cluster, like a root password.");
+}
+
+fn print_generations(generations: &Generations) {
+    if generations.current > 0 {
+        eprintln!("New backups use generation {}.", generations.current);
+    }
+    for lost in &generations.lost {
+        eprintln!(
+            "warning: the key of generation {lost} is lost; to read its backups, run `mesh backup key --import FILE`"
+        );
+    }
+}
