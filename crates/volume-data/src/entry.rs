@@ -57,7 +57,18 @@ pub(crate) struct Stamp {
     pub(crate) changed: Time,
 }
 
+/// The identity of a file, which its hard links share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct FileId {
+    device: u64,
+    inode: u64,
+}
+
 impl Stamp {
+    pub(crate) fn file_id(&self) -> FileId {
+        FileId { device: self.device, inode: self.inode }
+    }
+
     pub(crate) fn of(metadata: &Metadata) -> Self {
         Self {
             device: metadata.dev(),

@@ -1,32 +1,54 @@
-//! Captures a volume's state at one instant, while its pods keep running for all but a moment.
+//! Captures several volumes at one instant, while their pods keep running for all but a moment (ADR 116).
 //!
-//! A capture lists every file with its stamp, and copies only those that changed recently. The others are read from the
-//! volume later, which is valid as long as their stamps are unchanged. A quiet volume needs no pause at all.
+//! A capture lists every file, and copies those that are not uploaded yet. The copies are made ahead and refreshed in
+//! passes. The last pass runs during a pause, and like the others it writes only the blocks that differ.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+mod mirror;
+mod staging;
+mod volume;
+
+use std::io;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rustix::fs::OFlags;
+use self::staging::Limits;
+pub(crate) use self::volume::{Listing, Uploaded, Volume};
 
-use crate::entry::{Entry, Kind, Time};
-use crate::job::Job;
-use crate::manifest::ManifestWriter;
-use crate::scan::{SETTLE_SECONDS, open_beneath, open_file, scan};
-use crate::{context, space};
+/// Maximum number of passes before each pause.
+const PASSES_MAX: usize = 4;
 
-/// Bytes copied between two checks of the deadline.
-const COPY_STEP: u64 = 8 << 20;
+/// After a pass this short, another one would not shorten the pause noticeably.
+const SHORT_PASS: Duration = Duration::from_millis(200);
 
-/// Stops the processes that write to a volume.
+/// Maximum number of pauses for one capture.
+const PAUSES_MAX: usize = 3;
+
+/// A pass competes with the writers for the CPU and the disk, so it may be this many times faster during a pause.
+const PAUSED_SPEEDUP: u32 = 2;
+
+/// Stops the processes that write to the volumes of a backup.
 pub trait Pause: Sync {
     /// Runs `work` while they are stopped, and returns how long that took. `work` gets the deadline at which they resume
-    /// regardless, or `None` if there are none. It fails with [`io::ErrorKind::TimedOut`] if it misses the deadline.
+    /// regardless, or `None` if there are none.
     ///
     /// # Errors
-    /// Fails if `work` fails, or if any of them might have run in the meantime.
+    /// Fails if `work` fails, or if any of them might have run in the meantime. The kind is
+    /// [`io::ErrorKind::TimedOut`] for a missed deadline, and [`io::ErrorKind::Interrupted`] for any other failure that
+    /// a new pause may avoid.
     fn while_paused(&self, work: &mut dyn FnMut(Option<Instant>) -> io::Result<()>) -> io::Result<Duration>;
+
+    /// Returns how long a pause may last, or `None` if there is no limit.
+    ///
+    /// # Errors
+    /// Fails if the writers cannot be determined.
+    fn limit(&self) -> io::Result<Option<Duration>> {
+        Ok(None)
+    }
+
+    /// Adds advice for the user to the error of a capture that does not fit into the limit.
+    fn explain_timeout(&self, error: io::Error) -> io::Error {
+        error
+    }
 }
 
 /// A directory to back up.
@@ -36,114 +58,150 @@ pub struct Source<'a> {
     pub root: &'a Path,
     /// The directory within the volume to back up, or an empty path for all of it.
     pub path: &'a Path,
-    /// A scratch directory on the same file system. It is created and removed.
+    /// A scratch directory on the same file system, for this source only. It is created and removed.
     pub staging: &'a Path,
-    /// Whether to wait for the latest writes to settle first, because a hook has just written a dump.
-    pub waits: bool,
-    /// Stops the volume's writers.
-    pub pause: &'a dyn Pause,
+    /// Whether the backup fails if the files total 0 bytes, as they do when no dump was written.
+    pub needs_content: bool,
 }
 
-impl Source<'_> {
-    pub(crate) fn open(&self, job: &Job) -> io::Result<File> {
-        if self.waits {
-            job.wait_until(Instant::now() + Duration::from_secs(SETTLE_SECONDS.unsigned_abs()))?;
-        }
-        let volume = File::open(self.root).map_err(|error| context(error, self.root.display()))?;
-        let found = open_beneath(&volume, &Path::new(".").join(self.path), OFlags::DIRECTORY)?;
-        found.ok_or_else(|| io::Error::other(format!("the volume has no directory {:?}", self.path)))
-    }
+/// Why a volume could not be captured.
+#[derive(Debug, thiserror::Error)]
+enum CaptureError {
+    #[error("the volume has no directory {0:?}")]
+    NoDirectory(Box<Path>),
+    #[error("the dump in {0:?} is empty, so no backup was saved; check that the backup hook writes to that directory")]
+    EmptyDump(Box<Path>),
+    #[error("the node's clock was set back during the backup")]
+    ClockSetBack,
+    #[error("a trial run took {0:.1?}, so the pods were not paused for it")]
+    TooSlow(Duration),
+    #[error("the time ran out")]
+    DeadlineMissed,
+    #[error("a large file began to change just before the pause")]
+    NotCopiedAhead,
+    #[error("a process outside the volume's pods changed {0:?} during the pause")]
+    OutsideWriter(Box<Path>),
 }
 
-/// A scratch directory that is removed on drop.
-pub(crate) struct Staging(pub(crate) PathBuf);
-
-impl Staging {
-    /// Creates the directory, and removes what an interrupted backup left in it.
-    pub(crate) fn create(path: &Path) -> io::Result<Self> {
-        crate::volume_dir::remove(path)?;
-        fs::create_dir_all(path)?;
-        Ok(Self(path.to_owned()))
-    }
-
-    /// Returns where the copy of a recent file is. Hard links share one.
-    pub(crate) fn copy_of(&self, entry: &Entry) -> PathBuf {
-        self.0.join(format!("{}-{}", entry.stamp.device, entry.stamp.inode))
-    }
-}
-
-impl Drop for Staging {
-    fn drop(&mut self) {
-        // The next backup removes it otherwise.
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-/// Returns the manifest of one instant and how long the writers were paused. Recent files are copied to `staging`.
-pub(crate) fn capture(
-    root: &File,
-    staging: &Staging,
-    settled: Time,
-    pause: &dyn Pause,
-    job: &Job,
-) -> io::Result<(File, Duration)> {
-    let mut manifest = ManifestWriter::new(tempfile::tempfile_in(&staging.0)?);
-    // Even if the volume is not quiet, this walk fills the kernel's caches, which shortens the pause.
-    if scan(root, settled, job, &mut |entry, _, _| manifest.push(entry))? {
-        return Ok((manifest.finish()?, Duration::ZERO));
-    }
-    manifest = ManifestWriter::new(tempfile::tempfile_in(&staging.0)?);
-    let paused = pause.while_paused(&mut |deadline| {
-        let mut progress = Progress { deadline, files: 0, bytes: 0 };
-        let mut visit = |entry: &Entry, dir: &File, _| {
-            progress.files += 1;
-            progress.check()?;
-            if entry.is_recent && entry.kind == Kind::File {
-                copy(dir, entry, staging, &mut progress)
-                    .map_err(|error| context(error, format_args!("{:?}", entry.path())))?;
-            }
-            manifest.push(entry)
+impl From<CaptureError> for io::Error {
+    fn from(error: CaptureError) -> Self {
+        let kind = match error {
+            CaptureError::TooSlow(_) | CaptureError::DeadlineMissed => io::ErrorKind::TimedOut,
+            CaptureError::NotCopiedAhead | CaptureError::OutsideWriter(_) => io::ErrorKind::Interrupted,
+            _ => io::ErrorKind::Other,
         };
-        scan(root, settled, job, &mut visit).map(drop)
-    })?;
-    Ok((manifest.finish()?, paused))
+        Self::new(kind, error)
+    }
 }
 
-/// The work done during a pause.
-struct Progress {
-    deadline: Option<Instant>,
-    files: u64,
-    bytes: u64,
+/// Lists the volumes without copying anything. The listings are of one instant if all of them are quiet.
+pub(crate) fn list(volumes: &mut [Volume<'_>]) -> io::Result<Vec<Listing>> {
+    settle(volumes)?;
+    volumes.iter().map(Volume::list).collect()
 }
 
-impl Progress {
-    fn check(&self) -> io::Result<()> {
-        if self.deadline.is_none_or(|deadline| Instant::now() < deadline) {
-            return Ok(());
+/// Settles every volume before the first is listed. A quiet volume is unchanged from its settling until its listing, so
+/// this order gives all of those periods an instant in common.
+fn settle(volumes: &mut [Volume<'_>]) -> io::Result<()> {
+    volumes.iter_mut().try_for_each(Volume::settle)
+}
+
+/// Captures volumes that are in use.
+pub(crate) struct Capturer<'a> {
+    pause: &'a dyn Pause,
+    /// Includes the pauses that were abandoned.
+    pub(crate) longest_pause: Duration,
+}
+
+impl<'a> Capturer<'a> {
+    pub(crate) fn new(pause: &'a dyn Pause) -> Self {
+        Self { pause, longest_pause: Duration::ZERO }
+    }
+
+    /// Returns listings of one instant, in which every file is either uploaded or copied.
+    pub(crate) fn capture(&mut self, volumes: &mut [Volume<'_>]) -> io::Result<Vec<Listing>> {
+        self.pause_until_captured(volumes).map_err(|error| match error.kind() {
+            io::ErrorKind::TimedOut => self.pause.explain_timeout(error),
+            _ => error,
+        })
+    }
+
+    fn pause_until_captured(&mut self, volumes: &mut [Volume<'_>]) -> io::Result<Vec<Listing>> {
+        volume::ensure_space(volumes)?;
+
+        let mut speedup = PAUSED_SPEEDUP;
+        let mut pauses = 0;
+        loop {
+            let limit = self.pause.limit()?.unwrap_or(Duration::MAX);
+            let fastest_pass = match copy_ahead(volumes, SHORT_PASS.min(limit / 2))? {
+                Ahead::Quiet(listings) => return Ok(listings),
+                Ahead::Busy { fastest_pass } => fastest_pass,
+            };
+            if fastest_pass / speedup > limit {
+                return Err(CaptureError::TooSlow(fastest_pass).into());
+            }
+
+            pauses += 1;
+            let may_retry = pauses < PAUSES_MAX;
+            match self.copy_paused(volumes, may_retry) {
+                Err(error) if may_retry && error.kind() == io::ErrorKind::TimedOut => speedup = 1,
+                Err(error) if may_retry && error.kind() == io::ErrorKind::Interrupted => {}
+                result => return result,
+            }
         }
-        let message =
-            format!("stopped after listing {} files and copying {} MiB of changing ones", self.files, self.bytes >> 20);
-        Err(io::Error::new(io::ErrorKind::TimedOut, message))
+    }
+
+    fn copy_paused(&mut self, volumes: &[Volume<'_>], may_retry: bool) -> io::Result<Vec<Listing>> {
+        let mut listings = Vec::new();
+        let paused = self.pause.while_paused(&mut |deadline| {
+            let started = Instant::now();
+            let limits = Limits { is_paused: true, deadline, defers_large_files: may_retry && deadline.is_some() };
+            let copied: io::Result<_> = volumes.iter().map(|volume| volume.copy(limits)).collect();
+            if deadline.is_some() {
+                self.longest_pause = self.longest_pause.max(started.elapsed());
+            }
+
+            listings = copied?;
+            Ok(())
+        })?;
+
+        self.longest_pause = self.longest_pause.max(paused);
+        Ok(listings)
     }
 }
 
-fn copy(dir: &File, entry: &Entry, staging: &Staging, progress: &mut Progress) -> io::Result<()> {
-    let mut to = match OpenOptions::new().write(true).create_new(true).open(staging.copy_of(entry)) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
-        created => created?,
-    };
-    let from = open_file(dir, Path::new(entry.path().file_name().unwrap_or_default()))?;
-    let from = from.ok_or_else(|| io::Error::other("a process outside the volume's pods removed it"))?;
-    // XFS and btrfs share the blocks instead of copying them.
-    if rustix::fs::ioctl_ficlone(&to, &from).is_ok() {
-        return Ok(());
-    }
-    space::ensure(&to, entry.stamp.size)?;
-    loop {
-        match io::copy(&mut (&from).take(COPY_STEP), &mut to)? {
-            0 => return Ok(()),
-            bytes => progress.bytes += bytes,
+/// The result of copying while the writers run.
+enum Ahead {
+    /// Nothing changed during a pass, so no pause is needed.
+    Quiet(Vec<Listing>),
+    Busy {
+        fastest_pass: Duration,
+    },
+}
+
+/// Refreshes the copies until a pass is shorter than `goal`, or the passes stop getting shorter.
+fn copy_ahead(volumes: &mut [Volume<'_>], goal: Duration) -> io::Result<Ahead> {
+    let mut fastest_pass = Duration::MAX;
+    for _ in 0..PASSES_MAX {
+        settle(volumes)?;
+
+        let started = Instant::now();
+        let listings = volumes.iter().map(|volume| volume.copy(Limits::default())).collect::<io::Result<Vec<_>>>()?;
+        let elapsed = started.elapsed();
+        if listings.iter().all(|listing| listing.is_quiet) {
+            return Ok(Ahead::Quiet(listings));
         }
-        progress.check()?;
+
+        for (volume, listing) in volumes.iter_mut().zip(listings) {
+            volume.keep_copies(listing);
+        }
+
+        let is_improving = elapsed < fastest_pass / 4 * 3;
+        fastest_pass = fastest_pass.min(elapsed);
+        if elapsed < goal || !is_improving {
+            break;
+        }
     }
+
+    Ok(Ahead::Busy { fastest_pass })
 }

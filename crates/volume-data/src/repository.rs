@@ -3,11 +3,17 @@
 //! There are no restic locks. The leader runs one task per repository at a time, and pruning only marks unused packs at
 //! first, so that a backup from a node that has lost contact cannot refer to removed data.
 
+mod archive;
 mod backend;
 mod backup;
+mod blobs;
+mod files;
 mod node;
+mod raw;
 mod read_ahead;
 mod restore;
+mod snapshots;
+mod structure;
 #[cfg(test)]
 mod tests;
 
@@ -17,14 +23,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use jiff::Span;
 use ring::digest::{SHA256, digest};
-use rustic_core::repofile::{Chunker, MasterKey, SnapshotFile, SnapshotId};
+use rustic_core::repofile::{Chunker, MasterKey, SnapshotId};
 use rustic_core::{
     CheckOptions, ConfigOptions, Credentials, KeyOptions, LimitOption, OpenStatus, PruneOptions, ReadSubsetOption,
     RepositoryBackends, RepositoryOptions, RusticResult,
 };
 
 use self::backend::Backend;
-pub use self::backup::{Label, Saved};
+pub use self::backup::{Part, Saved, back_up};
+pub use self::snapshots::{Label, Snapshot};
 use crate::job::Job;
 use crate::key::RepositoryKey;
 use crate::store::{CONFIG, Store};
@@ -37,33 +44,6 @@ const SAMPLE_BYTES: u64 = 64 << 20;
 
 /// How long an unused pack stays after a prune has marked it, in hours.
 const GRACE_HOURS: i64 = 1;
-
-/// The prefix of the tag that exempts a snapshot from retention.
-const PIN_TAG: &str = "pin=";
-
-/// A backup in a repository.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Snapshot {
-    /// restic's snapshot ID.
-    pub id: String,
-    /// When it was taken, in Unix seconds.
-    pub time: i64,
-    /// The total size of its files.
-    pub bytes: u64,
-    /// The name under which it is exempt from retention, if any.
-    pub pin: Option<String>,
-}
-
-impl Snapshot {
-    fn of(file: &SnapshotFile) -> Self {
-        Self {
-            id: file.id.to_hex().to_string(),
-            time: file.time.timestamp().as_second(),
-            bytes: file.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),
-            pin: file.tags.iter().find_map(|tag| tag.strip_prefix(PIN_TAG)).map(str::to_owned),
-        }
-    }
-}
 
 /// How a repository splits files into the chunks that it deduplicates. restic reads both kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +71,7 @@ impl Repository {
             io::ErrorKind::NotFound => io::Error::new(error.kind(), "there are no backups in this location"),
             _ => error,
         })?;
+
         let (backend, closed, credentials) = connect(store, key, job)?;
         let wrong = || {
             io::Error::other("cannot decrypt the repository: the recovery key is wrong, or its config file is damaged")
@@ -113,24 +94,19 @@ impl Repository {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             opened => return opened,
         }
-        let id: String =
-            digest(&SHA256, key.file.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+
+        let id = hex::encode(digest(&SHA256, key.file.as_bytes()));
         store.write(&format!("keys/{id}"), Bytes::from(key.file.clone()))?;
+
         let (backend, closed, credentials) = connect(store, key, job)?;
         let mut config = ConfigOptions::default();
         config.set_chunker = (chunking == Chunking::Fixed).then_some(Chunker::FixedSize);
         config.set_datapack_size = PACK_BYTES.to_string().parse().ok();
-        (config.set_datapack_growfactor, config.set_treepack_growfactor) = (Some(0), Some(0));
+        config.set_datapack_growfactor = Some(0);
+        config.set_treepack_growfactor = Some(0);
+
         let inner = backend.explain(closed.init(&credentials, &KeyOptions::default(), &config))?;
         Ok(Self { backend, credentials, inner })
-    }
-
-    /// Returns the backups, oldest first.
-    ///
-    /// # Errors
-    /// Fails if the store is unavailable or a snapshot is damaged.
-    pub fn snapshots(&self) -> io::Result<Vec<Snapshot>> {
-        Ok(self.snapshot_files()?.iter().map(Snapshot::of).collect())
     }
 
     /// Removes backups. Their data stays until the next prunes.
@@ -142,8 +118,8 @@ impl Repository {
         self.run(self.inner.delete_snapshots(&ids))
     }
 
-    /// Marks data that no backup needs, and removes what an earlier prune marked. Without `may_repack` it writes no new
-    /// packs, so it also works on a full disk.
+    /// Marks data that no backup needs, and removes what an earlier prune marked. Without `may_repack` it copies no
+    /// data except twins (ADR 116), so it also works on a full disk.
     ///
     /// # Errors
     /// Fails if the store is unavailable or the repository is damaged. No backup is affected.
@@ -154,9 +130,12 @@ impl Repository {
     fn prune_after(&self, grace: Span, may_repack: bool) -> io::Result<()> {
         // The plan is as large as the index, and a verification has just freed as much in other threads' arenas.
         malloc_tuning::trim();
+
         let options = PruneOptions::default().keep_delete(grace).fast_repack(true);
         let options = if may_repack { options } else { options.max_repack(LimitOption::Percentage(0)) };
         let plan = self.run(self.inner.prune_plan(&options))?;
+
+        self.protect_twins()?;
         self.run(self.inner.prune(&options, plan))
     }
 
@@ -165,12 +144,16 @@ impl Repository {
     /// # Errors
     /// Fails with [`io::ErrorKind::InvalidData`] if the repository is damaged.
     pub fn verify(&self, reads_all: bool) -> io::Result<()> {
+        self.backend.reset();
+        self.snapshot_files("")?.ensure_intact()?;
+
         let subset = if reads_all { ReadSubsetOption::All } else { ReadSubsetOption::Size(SAMPLE_BYTES) };
         let results = self.run(self.inner.check(CheckOptions::default().read_data(true).read_data_subset(subset)))?;
         // A check reports a failed read as damage.
         if let Some(failure) = self.backend.take_failure() {
             return Err(failure);
         }
+
         let first = results.0.iter().find(|(level, _)| format!("{level:?}") == "Error");
         results.is_ok().map_err(|error| {
             backend::damaged(first.map_or_else(|| error.display_log(), |(_, error)| error.to_string()))
@@ -180,12 +163,6 @@ impl Repository {
     /// Returns another handle, because loading the index consumes one.
     fn reopen(&self) -> io::Result<rustic_core::Repository<OpenStatus>> {
         self.run(closed(&self.backend)?.open(&self.credentials))
-    }
-
-    fn snapshot_files(&self) -> io::Result<Vec<SnapshotFile>> {
-        let mut files = self.run(self.inner.get_all_snapshots())?;
-        files.sort_by_key(|file| file.time.timestamp());
-        Ok(files)
     }
 
     fn run<T>(&self, result: RusticResult<T>) -> io::Result<T> {

@@ -33,10 +33,15 @@ pub(crate) type Visit<'a> = dyn FnMut(&Entry, &File, u64) -> io::Result<()> + 'a
 /// A write through `mmap` updates timestamps only if its page is clean, so this first writes back all dirty pages.
 /// `work` is a directory on the volume's file system.
 pub(crate) fn settle(work: &Path) -> io::Result<Time> {
-    let probe = tempfile::tempfile_in(work)?;
-    let (seconds, nanos) = Stamp::of(&probe.metadata()?).changed;
-    rustix::fs::syncfs(&probe)?;
+    let (seconds, nanos) = file_system_time(work)?;
+    rustix::fs::syncfs(File::open(work)?)?;
     Ok((seconds - SETTLE_SECONDS, nanos))
+}
+
+/// Returns the timestamp that a change in this directory would get now.
+pub(crate) fn file_system_time(directory: &Path) -> io::Result<Time> {
+    let probe = tempfile::tempfile_in(directory)?;
+    Ok(Stamp::of(&probe.metadata()?).changed)
 }
 
 /// Visits a tree. Entries that changed at or after `settled` are marked as recent.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use volume_data::key::RepositoryKey;
-use volume_data::repository::{Chunking, Label, Repository, Snapshot};
+use volume_data::repository::{Chunking, Label, Part, Repository, Snapshot, back_up};
+use volume_data::s3::Outage;
 use volume_data::{Source, Store};
 use volume_plan::{Backup, Report};
 
@@ -28,7 +29,7 @@ impl Worker {
     pub(super) fn store<'a>(&self, request: &'a TaskRequest) -> io::Result<(Arc<dyn Store>, &'a RepositoryKey)> {
         let repository = request.repository.as_ref().ok_or(io::ErrorKind::InvalidInput)?;
         let store = match (&repository.s3, request.peer) {
-            (Some(settings), _) => s3::open(settings, &repository.path, self.bridge.clone(), &self.job)?,
+            (Some(settings), _) => s3::open(settings, &repository.path, Outage::Long, self.bridge.clone(), &self.job)?,
             (None, Some(peer)) => peer_store::open(self, peer, &repository.path)?,
             (None, None) => return Err(io::ErrorKind::InvalidInput.into()),
         };
@@ -45,8 +46,13 @@ impl Worker {
             if is_dump { Chunking::ByContent } else { Chunking::Fixed },
             &self.job,
         )?;
-        let mut label =
-            Label { time: options.time, host: self.context.name.clone(), tags: Vec::new(), pin: pin.cloned() };
+        let mut label = Label {
+            time: options.time,
+            host: self.context.name.clone(),
+            tags: Vec::new(),
+            pin: pin.cloned(),
+            parent: None,
+        };
         // The previous leader may have taken this snapshot without recording it.
         let saved = if pin.is_some() && list(&repository)?.iter().any(|backup| backup.pin == label.pin) {
             Ok(())
@@ -68,13 +74,15 @@ impl Worker {
     }
 
     fn back_up_volume(&self, repository: &Repository, options: &BackupOptions, label: &Label) -> io::Result<Duration> {
-        let (dir, freezer) =
-            (self.dir()?, Freezer { worker: self, limit: Duration::from_millis(options.max_pause_millis) });
+        let dir = self.dir()?;
+        let limit = Duration::from_millis(options.max_pause_millis);
+        let freezer = Freezer { worker: self, limit, is_binding: options.max_pause_millis != 2000 };
         // A VolumeSnapshot is always of the whole volume.
         let path = Path::new(if label.pin.is_some() { "" } else { &options.path });
         let saved = self.run_hooks(hooks::PRE).and_then(|waits| {
-            repository
-                .back_up(Source { root: &dir.live(), path, staging: &dir.staging(), waits, pause: &freezer }, label)
+            let needs_content = !path.as_os_str().is_empty();
+            let source = Source { root: &dir.live(), path, staging: &dir.staging(), needs_content };
+            back_up(&[Part { repository, source, label: label.clone() }], waits, &freezer)
         });
         let undone = self.run_hooks(hooks::POST);
         saved.and_then(|saved| undone.map(|_| saved.pause))

@@ -1,4 +1,4 @@
-//! Freezes a volume's pods while a backup copies the files that they are changing.
+//! Freezes the pods of a backup's volumes while it copies the blocks that they have changed.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,6 +8,7 @@ use std::{fs, io};
 use container_runtime::freezer::{self, Frozen};
 use kubelet::context::KubeletContext;
 use kubelet_core::resources::cgroup_parent;
+use tracing::info;
 use volume_data::Pause;
 
 use super::Worker;
@@ -15,6 +16,10 @@ use crate::context::Context;
 
 /// The file in the state directory that lists the frozen cgroups. It matters if the helper is killed along with Mesh.
 const MARKER: &str = "frozen.json";
+
+/// The longest pause for a volume without an explicit `max-pause`. A long pause is better than no backup, but clients
+/// and database replicas commonly give up after a minute.
+const EXTENDED_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub(super) fn thaw_leftovers(context: &Context) {
     let path = context.config.state_dir.join(MARKER);
@@ -25,12 +30,19 @@ pub(super) fn thaw_leftovers(context: &Context) {
     }
 }
 
+/// Pauses all pods of a task's volumes together.
 pub(super) struct Freezer<'a> {
     pub(super) worker: &'a Worker,
     pub(super) limit: Duration,
+    /// Whether a user chose the limit. Otherwise a pause may last up to [`EXTENDED_PAUSE_MAX`].
+    pub(super) is_binding: bool,
 }
 
 impl Freezer<'_> {
+    fn hard_limit(&self) -> Duration {
+        if self.is_binding { self.limit } else { self.limit.max(EXTENDED_PAUSE_MAX) }
+    }
+
     /// Returns the freezer directory of each pod that has one, by UID.
     fn cgroups(&self, kubelet: &KubeletContext) -> io::Result<BTreeMap<String, PathBuf>> {
         let mut found = BTreeMap::new();
@@ -48,18 +60,21 @@ impl Freezer<'_> {
     ) -> io::Result<Duration> {
         let marker = self.worker.context.config.state_dir.join(MARKER);
         fs::write(&marker, serde_json::to_vec(directories)?)?;
+
+        let limit = self.hard_limit();
         let started = Instant::now();
-        let result = Frozen::freeze(directories, self.limit)
-            .and_then(|frozen| work(Some(started + self.limit)).and_then(|()| frozen.thaw()));
-        let elapsed = started.elapsed();
+        let result = Frozen::freeze(directories, limit).and_then(|frozen| {
+            work(Some(started + limit))?;
+            frozen.thaw()
+        });
+        let pause = started.elapsed();
+
+        if !self.is_binding && pause > self.limit {
+            info!(?pause, default = ?self.limit, "a backup paused its pods for longer than the default");
+        }
+
         fs::remove_file(marker)?;
-        result.map(|()| elapsed).map_err(|error| match error.kind() {
-            io::ErrorKind::TimedOut => io::Error::other(format!(
-                "a consistent copy needs a pause of more than {:?} ({error}); raise local.mesh.dev/max-pause, or back up a dump with a hook",
-                self.limit
-            )),
-            _ => error,
-        })
+        result.map(|()| pause)
     }
 }
 
@@ -69,13 +84,34 @@ impl Pause for Freezer<'_> {
         let _exclusive = self.worker.context.volumes.freezing.lock();
         let cgroups = self.cgroups(&kubelet)?;
         let _probes_wait = kubelet.pauses.begin(cgroups.keys().cloned());
-        let paused = match cgroups.is_empty() {
-            true => work(None).map(|()| Duration::ZERO)?,
-            false => self.freeze(&cgroups.values().cloned().collect::<Vec<_>>(), work)?,
+
+        let directories: Vec<_> = cgroups.values().cloned().collect();
+        let pause = if directories.is_empty() {
+            work(None)?;
+            Duration::ZERO
+        } else {
+            self.freeze(&directories, work)?
         };
-        match self.cgroups(&kubelet)?.keys().all(|uid| cgroups.contains_key(uid)) {
-            true => Ok(paused),
-            false => Err(io::Error::other("a new pod started to use the volume during the copy")),
+
+        if self.cgroups(&kubelet)?.keys().any(|uid| !cgroups.contains_key(uid)) {
+            let message = "a new pod started to use the volume during the copy";
+            return Err(io::Error::new(io::ErrorKind::Interrupted, message));
         }
+
+        Ok(pause)
+    }
+
+    fn limit(&self) -> io::Result<Option<Duration>> {
+        let Some(kubelet) = self.worker.kubelet()? else { return Ok(None) };
+        let has_pods = !self.cgroups(&kubelet)?.is_empty();
+        Ok(has_pods.then(|| self.hard_limit()))
+    }
+
+    fn explain_timeout(&self, error: io::Error) -> io::Error {
+        io::Error::other(format!(
+            "a consistent copy needs a pause of more than {:?} ({error}); raise local.mesh.dev/max-pause, or back up a \
+             dump with a hook",
+            self.hard_limit()
+        ))
     }
 }

@@ -16,6 +16,13 @@ use super::read_ahead::ReadAhead;
 use crate::job::Job;
 use crate::store::{CONFIG, FILE_BYTES_MAX, Store};
 
+/// A backup loads the index several times, and each earlier backup has added small files to it. Files of up to this
+/// many bytes are cached, which saves most of the round trips.
+const CACHED_INDEX_BYTES_MAX: usize = 16 << 10;
+
+/// Maximum number of cached index files. It covers a week of hourly backups.
+const CACHED_INDEXES_MAX: usize = 512;
+
 pub(super) struct Backend {
     store: Arc<dyn Store>,
     pub(super) job: Job,
@@ -24,11 +31,20 @@ pub(super) struct Backend {
     /// The first failure of the store. rustic often hides it behind the error of a closed channel.
     failure: Mutex<Option<io::Error>>,
     read_ahead: Mutex<ReadAhead>,
+    /// Index files as they were read from the store. A write never fills this cache.
+    indexes: Mutex<BTreeMap<Id, Bytes>>,
 }
 
 impl Backend {
     pub(super) fn new(store: Arc<dyn Store>, job: Job) -> Self {
-        Self { store, job, drafts: Mutex::default(), failure: Mutex::default(), read_ahead: Mutex::default() }
+        Self {
+            store,
+            job,
+            drafts: Mutex::default(),
+            failure: Mutex::default(),
+            read_ahead: Mutex::default(),
+            indexes: Mutex::default(),
+        }
     }
 
     /// Writes a draft snapshot to the store.
@@ -38,8 +54,29 @@ impl Backend {
         self.store.write(&path(FileType::Snapshot, id), content)
     }
 
-    pub(super) fn discard_drafts(&self) {
+    /// Removes a snapshot that was just published, even if the job is cancelled.
+    pub(super) fn withdraw(&self, id: &Id) -> io::Result<()> {
+        self.store.remove(&path(FileType::Snapshot, id))
+    }
+
+    /// Discards the drafts and everything that is cached.
+    pub(super) fn reset(&self) {
         self.drafts.lock().clear();
+        self.indexes.lock().clear();
+        *self.read_ahead.lock() = ReadAhead::default();
+    }
+
+    /// Returns whether the store has at least `size` bytes of a pack, by reading it.
+    pub(super) fn has_pack(&self, id: &Id, size: u32) -> io::Result<bool> {
+        self.job.check()?;
+        match self.store.read(&path(FileType::Pack, id), None) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            content => Ok(content?.len() >= size as usize),
+        }
+    }
+
+    pub(super) fn write(&self, kind: FileType, id: &Id, content: Bytes) -> RusticResult<()> {
+        self.call(content.len(), || self.store.write(&path(kind, id), content))
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -64,6 +101,21 @@ impl Backend {
 
     fn call<T>(&self, bytes: usize, call: impl FnOnce() -> io::Result<T>) -> RusticResult<T> {
         self.job.throttle(bytes).and_then(|()| call()).map_err(|error| self.fail(error))
+    }
+
+    fn read_index(&self, id: &Id) -> RusticResult<Bytes> {
+        if let Some(content) = self.indexes.lock().get(id) {
+            return Ok(content.clone());
+        }
+
+        let content = self.read(FileType::Index, id, None)?;
+        let mut cache = self.indexes.lock();
+        if content.len() <= CACHED_INDEX_BYTES_MAX && cache.len() < CACHED_INDEXES_MAX {
+            // The content may be a slice of a much larger network buffer.
+            cache.insert(*id, Bytes::copy_from_slice(&content));
+        }
+
+        Ok(content)
     }
 
     fn read(&self, kind: FileType, id: &Id, range: Option<std::ops::Range<u64>>) -> RusticResult<Bytes> {
@@ -114,6 +166,10 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        if kind == FileType::Index {
+            return self.read_index(id);
+        }
+
         let draft = self.drafts.lock().get(id).cloned();
         draft.map_or_else(|| self.read(kind, id, None), Ok)
     }
@@ -140,7 +196,8 @@ impl WriteBackend for Backend {
             self.drafts.lock().insert(*id, content);
             return Ok(());
         }
-        self.call(content.len(), || self.store.write(&path(kind, id), content))
+
+        self.write(kind, id, content)
     }
 
     fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {

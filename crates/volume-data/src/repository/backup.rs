@@ -1,94 +1,198 @@
-//! Writes a backup of one instant.
+//! Backs up several volumes as they were at one instant (ADR 116).
 //!
-//! An attempt captures an instant and then reads the files that the previous backup lacks. If one of those changes
-//! first, the attempt's snapshot is not published. It becomes the base of the next attempt, which is therefore shorter.
+//! 1. Upload the files that are not changing, as a draft. If the volumes were quiet, the drafts are complete.
+//! 2. Otherwise capture an instant, with a copy of every file that the drafts lack, and upload those copies. This step
+//!    reads nothing from the volumes after the pause, so no later write can spoil it.
+//! 3. Check every draft against its store, and then publish them all.
 
-use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
-use parking_lot::Mutex;
 use rustic_core::repofile::SnapshotFile;
-use rustic_core::{BackupOptions, ErrorKind, ReadSource, ReadSourceEntry, ReadSourceOpen, RusticError, RusticResult};
 
-use super::backend::Backend;
-use super::node::{self, ROOT};
-use super::{PIN_TAG, Repository, Snapshot};
+use super::archive::{Opener, source_entry};
+use super::{Label, Repository, Snapshot};
 use crate::entry::{Entry, Kind, Stamp};
-use crate::instant::{Source, Staging, capture};
-use crate::scan::{open_file, settle};
-use crate::{context, manifest};
+use crate::instant::{self, Capturer, Listing, Pause, Source, Uploaded, Volume};
+use crate::scan::SETTLE_SECONDS;
 
-const ATTEMPTS_MAX: usize = 5;
+/// Maximum number of attempts. A second one is needed only if the disk is nearly full or a repository is damaged.
+const ATTEMPTS_MAX: usize = 3;
 
-/// After an attempt this short, the next one copies everything that changed since then, and so cannot be overtaken.
-/// After a longer one, that could be too much to copy during a pause.
-const SHORT_ATTEMPT: Duration = Duration::from_secs(30);
-
-/// Describes a new backup.
-#[derive(Clone, Debug, Default)]
-pub struct Label {
-    /// The time in Unix seconds. It is raised if necessary, so that the newest backup has the latest time.
-    pub time: i64,
-    /// The node that has the data.
-    pub host: String,
-    /// Tags for users of restic.
-    pub tags: Vec<String>,
-    /// Exempts the backup from retention under this name.
-    pub pin: Option<String>,
+/// One volume of a backup.
+pub struct Part<'a> {
+    /// The volume's repository.
+    pub repository: &'a Repository,
+    /// The directory to back up.
+    pub source: Source<'a>,
+    /// Describes the new snapshot.
+    pub label: Label,
 }
 
 /// The result of a backup.
 #[derive(Clone, Debug)]
 pub struct Saved {
-    /// The new backup.
-    pub snapshot: Snapshot,
+    /// The new snapshots, in the order of the parts.
+    pub snapshots: Vec<Snapshot>,
     /// The longest time for which the writers were stopped.
     pub pause: Duration,
 }
 
-impl Repository {
-    /// Backs up a directory as it was at one instant.
-    ///
-    /// # Errors
-    /// Fails if any file cannot be read or stored. No snapshot is saved then.
-    pub fn back_up(&self, source: Source<'_>, label: &Label) -> io::Result<Saved> {
-        let result = self.attempt_until_consistent(source, label);
-        self.backend.discard_drafts();
-        result
+/// Backs up directories as they all were at one instant during this call. With `waits`, it first lets the latest writes
+/// settle, so that a dump that a hook has just written needs no pause.
+///
+/// # Errors
+/// Fails if any file cannot be read or stored. No snapshot is saved then, with one exception: if the process or a store
+/// dies while the snapshots are being published, some of them may remain. Each of those is complete.
+pub fn back_up(parts: &[Part<'_>], waits: bool, pause: &dyn Pause) -> io::Result<Saved> {
+    if waits && let Some(part) = parts.first() {
+        let settled_at = Instant::now() + Duration::from_secs(SETTLE_SECONDS.unsigned_abs());
+        part.repository.backend.job.wait_until(settled_at)?;
     }
 
-    fn attempt_until_consistent(&self, source: Source<'_>, label: &Label) -> io::Result<Saved> {
-        let (job, latest) = (&self.backend.job, self.snapshot_files()?.pop());
-        let (template, root) = (template(label, latest.as_ref())?, Arc::new(source.open(job)?));
-        let (mut parent, mut earlier, mut longest) = (latest, None, Duration::ZERO);
-        for _ in 0..ATTEMPTS_MAX {
-            let staging = Arc::new(Staging::create(source.staging)?);
-            // The index is loaded first, to leave files less time to change after the capture.
-            let indexed = self.run(self.reopen()?.to_indexed_ids())?;
-            let (started, settled) = (Instant::now(), settle(&staging.0)?);
-            let (entries, pause) = capture(&root, &staging, earlier.unwrap_or(settled), source.pause, job)?;
-            longest = longest.max(pause);
-            let (root, backend, counts) = (root.clone(), self.backend.clone(), Arc::<Counts>::default());
-            let files = Files { root, staging, backend, counts: counts.clone() };
-            let entries = manifest::read(entries).map(move |entry| files.prepare(entry?));
-            let saved = self.archive(&indexed, entries, parent.as_ref(), template.clone())?;
-            if counts.overtaken.load(Ordering::Relaxed) == 0 {
-                return Ok(Saved {
-                    snapshot: self.publish(&saved, counts.files.load(Ordering::Relaxed))?,
-                    pause: longest,
-                });
-            }
-            (parent, earlier) = (Some(saved), (started.elapsed() < SHORT_ATTEMPT).then_some(settled));
+    let mut uploads = parts.iter().map(Upload::start).collect::<io::Result<Vec<_>>>()?;
+    let mut capturer = Capturer::new(pause);
+    let mut attempts = 1;
+    let drafts = loop {
+        match attempt(&mut uploads, &mut capturer) {
+            Ok(drafts) => break drafts,
+            Err(AttemptError::Retryable(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
+            Err(AttemptError::Retryable(error) | AttemptError::Fatal(error)) => return Err(error),
         }
-        Err(io::Error::other(format!("files changed before they could be read, in each of {ATTEMPTS_MAX} attempts")))
+    };
+
+    publish(parts, &drafts)?;
+    Ok(Saved { snapshots: drafts.iter().map(Snapshot::of).collect(), pause: capturer.longest_pause })
+}
+
+enum AttemptError {
+    Retryable(io::Error),
+    Fatal(io::Error),
+}
+
+impl From<io::Error> for AttemptError {
+    fn from(error: io::Error) -> Self {
+        Self::Fatal(error)
+    }
+}
+
+/// An unpublished snapshot.
+struct Draft {
+    file: SnapshotFile,
+    content: Uploaded,
+}
+
+/// Returns a checked draft of each part.
+fn attempt(uploads: &mut [Upload<'_>], capturer: &mut Capturer<'_>) -> Result<Vec<SnapshotFile>, AttemptError> {
+    let mut volumes = uploads.iter().map(Upload::open_volume).collect::<io::Result<Vec<_>>>()?;
+    let listings = instant::list(&mut volumes)?;
+    let is_quiet = listings.iter().all(|listing| listing.is_quiet);
+    let mut drafts = upload_all(uploads, &volumes, listings)?;
+
+    if !is_quiet || lacks_files(&drafts) {
+        for (volume, draft) in volumes.iter_mut().zip(drafts) {
+            volume.uploaded = Some(draft.content);
+        }
+
+        let listings = capturer.capture(&mut volumes).map_err(|error| match error.kind() {
+            // The next attempt uploads the files that have stopped changing, which leaves fewer to copy.
+            io::ErrorKind::StorageFull => AttemptError::Retryable(error),
+            _ => AttemptError::Fatal(error),
+        })?;
+        drafts = upload_all(uploads, &volumes, listings)?;
     }
 
+    // rustic reads an uploaded file again if the repository has lost it, and the file may have changed by then.
+    if lacks_files(&drafts) {
+        return Err(AttemptError::Retryable(io::Error::other("files changed before they could be read")));
+    }
+
+    for (upload, draft) in uploads.iter_mut().zip(&drafts) {
+        upload.check(draft)?;
+    }
+
+    Ok(drafts.into_iter().map(|draft| draft.file).collect())
+}
+
+fn lacks_files(drafts: &[Draft]) -> bool {
+    drafts.iter().any(|draft| !draft.content.skipped.is_empty())
+}
+
+fn upload_all(uploads: &mut [Upload<'_>], volumes: &[Volume<'_>], listings: Vec<Listing>) -> io::Result<Vec<Draft>> {
+    for (volume, listing) in volumes.iter().zip(&listings) {
+        volume.check_content(listing)?;
+    }
+
+    uploads.iter_mut().zip(listings).map(|(upload, listing)| upload.store(listing)).collect()
+}
+
+/// Publishes all drafts, or withdraws them again.
+fn publish(parts: &[Part<'_>], drafts: &[SnapshotFile]) -> io::Result<()> {
+    let pairs = || parts.iter().map(|part| &part.repository.backend).zip(drafts);
+    for (index, (backend, draft)) in pairs().enumerate() {
+        let Err(error) = backend.publish(&draft.id) else { continue };
+
+        // The failed write may have taken effect too.
+        for (backend, draft) in pairs().take(index + 1) {
+            // The first error is the one to report.
+            let _ = backend.withdraw(&draft.id);
+        }
+        return Err(error);
+    }
+
+    Ok(())
+}
+
+/// The progress of one part. Dropping it discards the part's drafts.
+struct Upload<'a> {
+    part: &'a Part<'a>,
+    /// The snapshot or draft whose unchanged files need not be read.
+    parent: Option<SnapshotFile>,
+    has_found_damage: bool,
+}
+
+impl<'a> Upload<'a> {
+    fn start(part: &'a Part<'a>) -> io::Result<Self> {
+        // rustic assumes that an unchanged directory of the parent is stored, so a damaged parent must not be used.
+        let has_lost_packs = part.repository.unindex_lost_packs()?;
+        let parent = if has_lost_packs { None } else { part.repository.find_parent(&part.label)? };
+        Ok(Self { part, parent, has_found_damage: false })
+    }
+
+    fn open_volume(&self) -> io::Result<Volume<'a>> {
+        Volume::new(self.part.source, &self.part.repository.backend.job)
+    }
+
+    fn store(&mut self, listing: Listing) -> io::Result<Draft> {
+        let Part { repository, label, .. } = self.part;
+        let (file, content) = repository.archive_listing(Arc::new(listing), self.parent.as_ref(), label)?;
+        self.parent = Some(file.clone());
+        Ok(Draft { file, content })
+    }
+
+    /// Checks a draft. After the first damage, it prepares an attempt that reads every file again.
+    fn check(&mut self, draft: &Draft) -> Result<(), AttemptError> {
+        let repository = self.part.repository;
+        match repository.check_draft(&draft.file, draft.content.listing.entry_count) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData && !self.has_found_damage => {
+                repository.unindex_lost_packs()?;
+                self.parent = None;
+                self.has_found_damage = true;
+                Err(AttemptError::Retryable(error))
+            }
+            result => Ok(result?),
+        }
+    }
+}
+
+impl Drop for Upload<'_> {
+    fn drop(&mut self) {
+        self.part.repository.backend.reset();
+    }
+}
+
+impl Repository {
     /// Backs up `size` bytes of a stream as the only file of a snapshot.
     ///
     /// # Errors
@@ -100,179 +204,27 @@ impl Repository {
         content: impl Read + Send + 'static,
         label: &Label,
     ) -> io::Result<Snapshot> {
-        let template = template(label, self.snapshot_files()?.last())?;
-        let stamp = Stamp { modified: (label.time, 0), ..Stamp::default() };
-        let file =
-            Entry { path: name.into(), mode: 0o600, links: 1, stamp: Stamp { size, ..stamp }, ..Entry::default() };
-        let root = Entry { kind: Kind::Directory, mode: 0o700, stamp, ..Entry::default() };
-        let entries =
-            [source_entry(&root, None), source_entry(&file, Some(Opener(Box::new(|| Ok(Box::new(content))))))];
-        let indexed = self.run(self.reopen()?.to_indexed_ids())?;
-        let result =
-            self.archive(&indexed, entries.into_iter(), None, template).and_then(|saved| {
-                match Snapshot::of(&saved).bytes {
-                    bytes if bytes == size => self.publish(&saved, 1),
-                    bytes => Err(io::Error::other(format!("only {bytes} of {size} bytes were stored"))),
-                }
-            });
-        self.backend.discard_drafts();
+        let result = self.store_stream(name, size, Opener::new(|| Ok(content)), label);
+        self.backend.reset();
         result
     }
 
-    fn archive(
-        &self,
-        indexed: &rustic_core::Repository<rustic_core::IndexedIdsStatus>,
-        entries: impl Iterator<Item = io::Result<SourceEntry>> + Send + 'static,
-        parent: Option<&SnapshotFile>,
-        template: SnapshotFile,
-    ) -> io::Result<SnapshotFile> {
-        let mut options = BackupOptions::default().no_scan(true);
-        options.parent_opts.parents = parent.iter().map(|parent| parent.id.to_hex().to_string()).collect();
-        options.parent_opts.force = parent.is_none();
-        // rustic 0.13 inverts this option. Inodes must be compared, or two directories that swap names go unnoticed.
-        options.parent_opts.ignore_inode = true;
-        let (backend, watcher) = (self.backend.clone(), self.backend.clone());
-        let entries = entries.take_while(move |_| !watcher.has_failed());
-        let entries = entries.map(move |entry| backend.job.check().and(entry).map_err(|error| backend.fail(error)));
-        let source = Entries(Mutex::new(Some(Box::new(entries))));
-        let saved = self.run(indexed.archive(&options, &source, template, &[Path::new("/").join(ROOT)]))?;
-        self.backend.take_failure().map_or(Ok(saved), Err)
-    }
+    fn store_stream(&self, name: &str, size: u64, content: Opener, label: &Label) -> io::Result<Snapshot> {
+        let stamp = Stamp { size, modified: (label.time, 0), ..Stamp::default() };
+        let root = Entry { kind: Kind::Directory, mode: 0o700, stamp, ..Entry::default() };
+        let file = Entry { path: name.into(), mode: 0o600, links: 1, stamp, ..Entry::default() };
+        let entries = [source_entry(&root, None), source_entry(&file, Some(content))];
+        let entry_count = entries.len() as u64;
 
-    fn publish(&self, saved: &SnapshotFile, files: u64) -> io::Result<Snapshot> {
-        let stored = saved.summary.as_ref().map_or(0, |summary| summary.total_files_processed);
-        if stored != files {
-            return Err(io::Error::other(format!("only {stored} of {files} files were stored")));
+        self.unindex_lost_packs()?;
+        let draft = self.archive(entries.into_iter(), None, label)?;
+        let snapshot = Snapshot::of(&draft);
+        if snapshot.bytes != size {
+            return Err(io::Error::other(format!("only {} of {size} bytes were stored", snapshot.bytes)));
         }
-        self.backend.publish(&saved.id)?;
-        Ok(Snapshot::of(saved))
-    }
-}
 
-fn template(label: &Label, latest: Option<&SnapshotFile>) -> io::Result<SnapshotFile> {
-    let time = label.time.max(latest.map_or(i64::MIN, |latest| latest.time.timestamp().as_second() + 1));
-    let mut file = SnapshotFile {
-        time: Timestamp::from_second(time).map_err(io::Error::other)?.to_zoned(TimeZone::UTC),
-        hostname: label.host.clone(),
-        ..SnapshotFile::default()
-    };
-    label
-        .tags
-        .iter()
-        .cloned()
-        .chain(label.pin.iter().map(|pin| format!("{PIN_TAG}{pin}")))
-        .for_each(|tag| file.tags.add(tag));
-    Ok(file)
-}
-
-type Content = Box<dyn Read + Send>;
-type SourceEntry = ReadSourceEntry<Opener>;
-type EntryIterator = Box<dyn Iterator<Item = RusticResult<SourceEntry>> + Send>;
-
-/// Opens a file's content. rustic calls it only if the previous backup does not have the file.
-struct Opener(Box<dyn FnOnce() -> io::Result<Content> + Send>);
-
-impl ReadSourceOpen for Opener {
-    type Reader = Content;
-
-    fn open(self) -> RusticResult<Content> {
-        self.0().map_err(|error| RusticError::with_source(ErrorKind::InputOutput, "cannot open a file", error))
-    }
-}
-
-/// A source that can be read once.
-struct Entries(Mutex<Option<EntryIterator>>);
-
-impl ReadSource for Entries {
-    type Open = Opener;
-    type Iter = EntryIterator;
-
-    fn size(&self) -> RusticResult<Option<u64>> {
-        Ok(None)
-    }
-
-    fn entries(&self) -> EntryIterator {
-        self.0.lock().take().unwrap_or_else(|| Box::new(std::iter::empty()))
-    }
-}
-
-fn source_entry(entry: &Entry, open: Option<Opener>) -> io::Result<SourceEntry> {
-    let path: PathBuf = Path::new("/").join(ROOT).join(entry.path()).components().collect();
-    Ok(ReadSourceEntry { path, node: node::from_entry(entry)?, open })
-}
-
-#[derive(Default)]
-struct Counts {
-    /// The entries other than directories.
-    files: AtomicU64,
-    /// The files that changed before they were read.
-    overtaken: AtomicU64,
-}
-
-/// Reads the files of a captured instant.
-#[derive(Clone)]
-struct Files {
-    root: Arc<File>,
-    staging: Arc<Staging>,
-    backend: Arc<Backend>,
-    counts: Arc<Counts>,
-}
-
-impl Files {
-    fn prepare(&self, entry: Entry) -> io::Result<SourceEntry> {
-        self.counts.files.fetch_add(u64::from(entry.kind != Kind::Directory), Ordering::Relaxed);
-        let (mut prepared, files) = (source_entry(&entry, None)?, self.clone());
-        prepared.open = (entry.kind == Kind::File).then(|| Opener(Box::new(move || files.open(entry))));
-        Ok(prepared)
-    }
-
-    fn open(self, entry: Entry) -> io::Result<Content> {
-        let opened = if entry.is_recent {
-            File::open(self.staging.copy_of(&entry)).map(Some)
-        } else {
-            open_file(&self.root, entry.path())
-        };
-        let file = opened.map_err(|error| self.fail(&entry, error))?.ok_or_else(|| self.overtaken())?;
-        let reader = CheckedReader { file, left: entry.stamp.size, entry, files: self };
-        reader.check()?;
-        Ok(Box::new(reader))
-    }
-
-    fn fail(&self, entry: &Entry, error: io::Error) -> io::Error {
-        io::Error::other(self.backend.fail(context(error, format_args!("reading {:?}", entry.path()))))
-    }
-
-    fn overtaken(&self) -> io::Error {
-        self.counts.overtaken.fetch_add(1, Ordering::Relaxed);
-        io::Error::other("the file changed")
-    }
-}
-
-/// Reads a file, and fails at its end unless it is still as it was captured.
-struct CheckedReader {
-    file: File,
-    left: u64,
-    entry: Entry,
-    files: Files,
-}
-
-impl CheckedReader {
-    fn check(&self) -> io::Result<()> {
-        let stamp = Stamp::of(&self.file.metadata().map_err(|error| self.files.fail(&self.entry, error))?);
-        let is_same =
-            if self.entry.is_recent { stamp.size == self.entry.stamp.size } else { stamp == self.entry.stamp };
-        if is_same { Ok(()) } else { Err(self.files.overtaken()) }
-    }
-}
-
-impl Read for CheckedReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.files.backend.job.check().and_then(|()| (&self.file).take(self.left).read(buffer));
-        let length = read.map_err(|error| self.files.fail(&self.entry, error))?;
-        self.left -= length as u64;
-        if length == 0 || self.left == 0 {
-            self.check()?;
-        }
-        Ok(length)
+        self.check_draft(&draft, entry_count)?;
+        self.backend.publish(&draft.id)?;
+        Ok(snapshot)
     }
 }

@@ -1,5 +1,7 @@
 //! Tests backups and restores with a repository in a local directory.
 
+mod capture;
+mod damage;
 mod traffic;
 
 use std::fs::{self, File};
@@ -22,15 +24,15 @@ use crate::{Pause, Source};
 #[derive(Default)]
 struct Lock {
     held: Mutex<()>,
-    limit: Option<Duration>,
     pauses: AtomicI64,
 }
 
 impl Pause for Lock {
     fn while_paused(&self, work: &mut dyn FnMut(Option<Instant>) -> io::Result<()>) -> io::Result<Duration> {
-        let (_guard, started) = (self.held.lock(), Instant::now());
+        let _guard = self.held.lock();
+        let started = Instant::now();
         self.pauses.fetch_add(1, Ordering::Relaxed);
-        work(self.limit.map(|limit| started + limit)).map(|()| started.elapsed())
+        work(None).map(|()| started.elapsed())
     }
 }
 
@@ -58,6 +60,7 @@ impl<F: Fn(bool) -> io::Result<()> + Send + Sync + 'static> Store for Hooked<F> 
 struct Fixture {
     dir: tempfile::TempDir,
     volume: PathBuf,
+    staging: PathBuf,
     key: RecoveryKey,
     lock: Lock,
 }
@@ -67,7 +70,8 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let volume = dir.path().join("volume");
         fs::create_dir(&volume).unwrap();
-        Self { dir, volume, key: RecoveryKey::random("test"), lock: Lock::default() }
+        let staging = dir.path().join("staging");
+        Self { dir, volume, staging, key: RecoveryKey::random("test"), lock: Lock::default() }
     }
 
     fn store(&self) -> Directory {
@@ -87,10 +91,23 @@ impl Fixture {
         self.open_in(self.store()).unwrap()
     }
 
-    fn back_up(&self, repository: &Repository) -> io::Result<Saved> {
-        let staging = &self.dir.path().join("staging");
-        let source = Source { root: &self.volume, path: Path::new(""), staging, waits: false, pause: &self.lock };
-        crate::job::run(|| repository.back_up(source, &Label::default()))
+    fn part<'a>(&'a self, repository: &'a Repository) -> Part<'a> {
+        let source = Source { root: &self.volume, path: Path::new(""), staging: &self.staging, needs_content: false };
+        Part { repository, source, label: Label::default() }
+    }
+
+    fn back_up(&self, repository: &Repository) -> io::Result<Snapshot> {
+        let mut saved = crate::job::run(|| back_up(&[self.part(repository)], false, &self.lock))?;
+        Ok(saved.snapshots.remove(0))
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.volume.join(name), content).unwrap();
+    }
+
+    #[track_caller]
+    fn assert_restores(&self, id: &str) {
+        assert_eq!(describe(self.restore(id).unwrap().path()), describe(&self.volume));
     }
 
     fn restore(&self, id: &str) -> io::Result<tempfile::TempDir> {
@@ -144,31 +161,7 @@ fn quiet_volume_is_not_paused_and_swapped_directories_are_noticed() {
 }
 
 #[test]
-fn backup_under_writes_is_of_one_instant() {
-    let (fixture, is_done) = (Fixture::new(), AtomicBool::new(false));
-    let files = ["first", "last"].map(|name| File::create(fixture.volume.join(name)).unwrap());
-    let write = |count: u64| files.iter().for_each(|file| file.write_all_at(&count.to_le_bytes(), 0).unwrap());
-    write(0);
-    let saved: Vec<io::Result<Saved>> = std::thread::scope(|scope| {
-        scope.spawn(|| {
-            for count in (1..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
-                let guard = fixture.lock.held.lock();
-                write(count);
-                parking_lot::MutexGuard::unlock_fair(guard);
-            }
-        });
-        let saved = (0..5).map(|_| fixture.back_up(&fixture.open())).collect();
-        is_done.store(true, Ordering::Relaxed);
-        saved
-    });
-    for saved in saved {
-        let restored = fixture.restore(&saved.unwrap().snapshot.id).unwrap();
-        assert_eq!(fs::read(restored.path().join("first")).unwrap(), fs::read(restored.path().join("last")).unwrap());
-    }
-}
-
-#[test]
-fn file_that_changes_after_the_capture_causes_another_attempt() {
+fn file_of_a_quiet_volume_that_changes_before_it_is_read_causes_a_capture() {
     let fixture = Fixture::new();
     // The last file is read only after several packs are written.
     fs::write(fixture.volume.join("a"), "old").unwrap();
@@ -201,21 +194,14 @@ fn recent_file_is_read_again_even_if_its_size_and_mtime_are_unchanged() {
 }
 
 #[test]
-fn exceeding_the_pause_saves_nothing() {
-    let fixture = Fixture { lock: Lock { limit: Some(Duration::ZERO), ..Lock::default() }, ..Fixture::new() };
-    assert_eq!(fixture.back_up(&fixture.open()).unwrap_err().kind(), io::ErrorKind::TimedOut);
-    assert_eq!(fixture.open().snapshots().unwrap(), []);
-    assert!(!fixture.dir.path().join("staging").exists());
-}
-
-#[test]
 fn store_that_fails_at_any_request_never_loses_a_backup() {
     for requests in 0.. {
         let fixture = Fixture::new();
         let write = |name: &str, seed| fs::write(fixture.volume.join(name), noise(seed, 50_000)).unwrap();
         write("kept", 1);
         write("replaced", 2);
-        let old = fixture.back_up(&fixture.open()).unwrap().snapshot.id;
+        damage::add_twins(&fixture);
+        let old = fixture.back_up(&fixture.open()).unwrap().id;
         let before = describe(&fixture.volume);
         write("replaced", 3);
         let left = AtomicI64::new(requests);
@@ -280,4 +266,22 @@ fn stream_is_stored_only_if_complete() {
     assert!(repository.back_up_stream("state", 5, &b"who"[..], &Label::default()).is_err());
     assert_eq!(repository.read_stream("", "state", &mut read).unwrap().pin.as_deref(), Some("p"));
     assert_eq!(read, b"whole");
+}
+
+#[test]
+fn label_is_stored_as_given_and_selects_the_parent() {
+    let fixture = Fixture::new();
+    let repository = fixture.open();
+    let save = |label| back_up(&[Part { label, ..fixture.part(&repository) }], false, &fixture.lock).unwrap();
+    save(Label { time: 4_000_000_000, ..Label::default() });
+    save(Label { time: 100, tags: vec!["sequence=2".into()], pin: Some("p".into()), ..Label::default() });
+
+    let [earlier, later] = &repository.snapshots().unwrap()[..] else { panic!("expected two snapshots") };
+    assert_eq!(earlier.time, 100);
+    assert_eq!(earlier.tags, ["sequence=2"]);
+
+    for (parent, expected) in [(None, later), (Some(earlier.id.clone()), earlier), (Some("gone".into()), later)] {
+        let found = repository.find_parent(&Label { parent, ..Label::default() }).unwrap().unwrap();
+        assert_eq!(Snapshot::of(&found), *expected);
+    }
 }

@@ -130,17 +130,39 @@ fn restore_with_restic(site: &Site) -> Result<(usize, Option<usize>)> {
     Ok((read("log")?.lines().count(), read("last")?.trim().parse().ok()))
 }
 
+/// Keeps a backup in its pause, because opening a file on which another process has a lease blocks. Until the pods are
+/// frozen, the lease moves between two changing files, so that every pass of the backup runs into it.
+const LEASE_HOLDER: &str = "
+import fcntl, os, signal, sys
+leased, opened, frozen = sys.argv[1:]
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+held, other = [os.open(leased + suffix, os.O_RDWR | os.O_CREAT) for suffix in ['', '-too']]
+fcntl.fcntl(held, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+while True:
+    os.write(other, b'x')
+    os.write(held, b'x')
+    if not signal.sigtimedwait([signal.SIGIO], 0.1):
+        continue
+    if os.path.exists(frozen):
+        open(opened, 'w')
+        continue
+    fcntl.fcntl(other, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    fcntl.fcntl(held, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+    held, other = other, held
+";
+
 fn pod_is_thawed_without_mesh(site: &Site) -> Result<()> {
     let (node, dir) = (site.node_of("a")?, site.dir("a")?);
     site.via.replace(site.others(&[&node]).remove(0));
     site.run("annotate pvc data-a-0 local.mesh.dev/max-pause=10m")?;
-    // Opening a file on which another process has a lease blocks, so the backup stays in its pause.
-    let script = "import fcntl, os, signal, sys\nsignal.signal(signal.SIGIO, lambda *_: open(sys.argv[2], 'w'))\n\
-                  fd = os.open(sys.argv[1], os.O_RDWR | os.O_CREAT)\nfcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_WRLCK)\n\
-                  while True: os.write(fd, b'x'); signal.sigtimedwait([], 0.1)";
+    let state = Path::new("/run/mesh-dev").join(&site.sandbox.name).join(&node).join("mesh/frozen.json");
     let opened = site.sandbox.root().join("opened");
-    let mut holder =
-        Program::new(Path::new("python3"), "-c").arg(script).arg(dir.join("leased")).arg(&opened).spawn()?;
+    let mut holder = Program::new(Path::new("python3"), "-c")
+        .arg(LEASE_HOLDER)
+        .arg(dir.join("leased"))
+        .arg(&opened)
+        .arg(&state)
+        .spawn()?;
     let result = (|| {
         eventually("the lease is held", LIMIT, || {
             ensure!(fs::metadata(dir.join("leased"))?.len() > 0);
@@ -154,7 +176,6 @@ fn pod_is_thawed_without_mesh(site: &Site) -> Result<()> {
         backup.kill()?;
         backup.wait()?;
         let frozen_at = fs::metadata(dir.join("log"))?.len();
-        let state = Path::new("/run/mesh-dev").join(&site.sandbox.name).join(&node).join("mesh/frozen.json");
         ensure!(state.exists(), "the pod is not frozen");
         site.sandbox.dev(&format!("kill {node} --only mesh"))?;
         eventually("the pod writes again", LIMIT, || {
@@ -183,7 +204,8 @@ fn backups_survive_faults_and_restore_automatically() {
     });
     step("a failing hook is a visible problem, and a dump replaces the pause", || {
         site.run("annotate pod a-0 'local.mesh.dev/pre-backup-hook=echo no space; exit 3'")?;
-        site.mesh("volume backup data-a-0").run()?.fails_with(&["pre-backup-hook of pod a-0 failed", "no space"])?;
+        let failure = ["pre-backup-hook of pod a-0 failed", "exited with 3", "pre-backup-hook.log", "!no space"];
+        site.mesh("volume backup data-a-0").run()?.fails_with(&failure)?;
         site.mesh("status").run()?.prints(&["default/data-a-0: the last backup to node"])?;
         site.becomes("get --raw /mesh/prometheus/api/v1/query?query=mesh_volume_problem", &["\"1\"]"])?;
         let hook = "local.mesh.dev/pre-backup-hook=mkdir -p /data/dump && echo 1 | tee /data/dump/log /data/dump/last";
