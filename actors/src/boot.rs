@@ -25,6 +25,7 @@ use crate::context::network::JoinedNetwork;
 use crate::context::pod_streams::LocalStreams;
 use crate::data_dir::marker::NodeMarker;
 use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, MEMBERSHIP, Membership};
+use crate::membership::duplicate;
 use crate::pki::cluster_key;
 
 mod bootstrap;
@@ -147,6 +148,10 @@ async fn resume(
     if data_dir.path(OUTDATED).exists() {
         return Err(StartError::RolledBack(data_dir.path(OUTDATED)));
     }
+    if let Some(rejection) = duplicate::earlier_rejection(&data_dir, &known.name)? {
+        return Err(rejection.into());
+    }
+
     empty_dir::end(&data_dir)?;
     NodeMarker::write(&config.data_dir, &known);
     let cluster_key = cluster_key::load(&data_dir)?;
@@ -175,11 +180,21 @@ async fn assemble(
     let endpoint = EndpointConfig { identity: identity.clone(), certificate, authority, peers: peers.clone() };
     let endpoint = in_transport_runtime(&config, || Endpoint::start(endpoint, socket))?;
     let joined_network = JoinedNetwork::load(&data_dir);
-    endpoint.router().set_topology(match &feed {
+    let topology = match &feed {
         Some(feed) => joined_network.control(feed, &config.relay),
         None if joined_network.barriers.is_empty() => Default::default(),
         None => joined_network.topology(&peers.load(), &config.relay),
-    });
+    };
+
+    // This precedes the topology and Raft, which both make the node contact other members. The disk key is created
+    // below, so a node without one has only just become a member.
+    if data_dir.path(DISK_KEY).exists()
+        && let Some(found) = duplicate::find_at_start(&endpoint, config.listen, known, &topology).await
+    {
+        return Err(duplicate::reject(&data_dir, &known.name, &found).into());
+    }
+
+    endpoint.router().set_topology(topology);
     if config.relay.enabled {
         endpoint.router().listen(Audience::Joiners);
     }
@@ -218,6 +233,7 @@ async fn assemble(
         counts: Default::default(),
         started_at: clock::now(),
         leaving: AtomicBool::new(false),
+        duplicate: watch::Sender::new(None),
         api: watch::Sender::new(None),
         feed: watch::Sender::new(feed),
         paths: watch::Sender::new(None),

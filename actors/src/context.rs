@@ -72,6 +72,8 @@ pub struct Context {
     pub(crate) started_at: jiff::Timestamp,
     /// Set if this node was told to leave, so that its removal is expected.
     pub leaving: AtomicBool,
+    /// Set if another machine runs with this node's identity, so that this one must stop.
+    pub(crate) duplicate: watch::Sender<Option<net_cluster::duplicate::Duplicate>>,
     /// The API server, while this node runs one.
     pub api: watch::Sender<Option<Serving>>,
     /// The latest membership feed, from the local state or from a voter. Persisted across restarts.

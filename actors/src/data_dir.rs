@@ -41,6 +41,9 @@ pub const FEED: &str = "feed.json";
 /// Staging directory of a restore. The node does not start while it exists.
 pub const UNFINISHED: &str = "restoring";
 
+/// Marker of a machine that found another one running with its identity. The node does not start while it exists.
+pub(crate) const DUPLICATE: &str = "duplicate";
+
 /// Directory of the Raft log and snapshots.
 pub(crate) const LOG: &str = "raft";
 

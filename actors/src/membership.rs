@@ -4,6 +4,7 @@
 pub(crate) mod addresses;
 pub(crate) mod api_access;
 pub mod drain;
+pub mod duplicate;
 pub mod failure_detector;
 pub(crate) mod feed_server;
 pub(crate) mod heartbeats;

@@ -3,4 +3,5 @@
 pub mod backup;
 pub(crate) mod consistency_check;
 pub mod recover;
+mod removed_nodes;
 pub mod restore;

@@ -6,12 +6,12 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::StartError;
-use super::former_node::INHERITED;
+use super::former_node::is_inherited;
 use crate::data_dir::marker::NodeMarker;
 use crate::data_dir::{CLUSTER_KEY, DISK_KEY, DataDir, DataDirError, UNFINISHED};
 
 /// Marker file that exists from before the first write until the node is a member. While it exists, no other node
-/// depends on the directory's contents, so they may be deleted.
+/// depends on the [`WRITTEN`] entries, so they may be deleted.
 pub(super) const STARTED_MARKER: &str = "begun";
 
 /// Created by ext4 in an otherwise empty file system.
@@ -31,8 +31,9 @@ pub(super) fn check(data_dir: &Path, is_bootstrap: bool) -> Result<(), StartErro
         return Err(StartError::UnfinishedRestore(data_dir.into()));
     }
     // A node that joins may take over the volumes of the one that ran here before.
-    let allowed = [&IGNORED[..], if is_bootstrap { &[] } else { &INHERITED }].concat();
-    let found = first_entry(data_dir, &allowed).map_err(|source| DataDirError::Io { path: data_dir.into(), source })?;
+    let is_allowed = |name: &str| IGNORED.contains(&name) || (!is_bootstrap && is_inherited(name));
+    let found =
+        first_entry(data_dir, is_allowed).map_err(|source| DataDirError::Io { path: data_dir.into(), source })?;
     if let Some(found) = found.filter(|_| !data_dir.join(STARTED_MARKER).exists()) {
         return Err(StartError::NoMember { path: data_dir.into(), found });
     }
@@ -45,15 +46,15 @@ pub(super) fn check(data_dir: &Path, is_bootstrap: bool) -> Result<(), StartErro
     }
 }
 
-/// Returns the alphabetically first entry of a directory that is not in `ignored`.
-pub(crate) fn first_entry(data_dir: &Path, ignored: &[&str]) -> io::Result<Option<String>> {
+/// Returns the alphabetically first entry of a directory that is not ignored.
+pub(crate) fn first_entry(data_dir: &Path, is_ignored: impl Fn(&str) -> bool) -> io::Result<Option<String>> {
     let entries = match std::fs::read_dir(data_dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         entries => entries?,
     };
     let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let names: Vec<String> = names.collect::<io::Result<_>>()?;
-    Ok(names.into_iter().filter(|name| !ignored.contains(&name.as_str())).min())
+    Ok(names.into_iter().filter(|name| !is_ignored(name)).min())
 }
 
 /// Marks the start of a join or bootstrap, and discards the leftovers of an earlier attempt, which no other node has

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use super::raft_dir::RaftDirError;
 use crate::config::ConfigError;
 use crate::data_dir::DataDirError;
+use crate::membership::duplicate::DuplicateError;
 use crate::pki::secrets::SecretsError;
 
 /// The reason why a node failed to start.
@@ -23,6 +24,9 @@ pub enum StartError {
     /// The node's identity cannot be used.
     #[error(transparent)]
     Identity(#[from] net_cluster::IdentityError),
+    /// Another machine runs with this node's identity.
+    #[error(transparent)]
+    Duplicate(#[from] DuplicateError),
     /// The hostname is not a valid node name.
     #[error("the hostname {0:?} is not a valid node name; choose a name with --name")]
     Name(String),
@@ -43,7 +47,7 @@ pub enum StartError {
     /// The data directory holds node data but no `member.json`.
     #[error(
         "{} holds {found} but no member.json, so it is not a member of a cluster. If that file was lost, put it back. \
-         To rejoin a cluster and keep the volumes here, run `mesh join --replace`. To create a new cluster, choose an empty \
+         To rejoin a cluster and keep the volumes here, run `mesh join --replace`. To create a new cluster, choose another \
          directory with --data-dir", path.display()
     )]
     NoMember {

@@ -12,12 +12,13 @@ use tracing::info;
 
 use super::empty_dir::{LOST_AND_FOUND, STARTED_MARKER};
 use crate::data_dir::{DISK_KEY, MEMBERSHIP, UNFINISHED};
+use crate::pki::recovery_key;
 
 /// Holds one numbered directory for each former node.
 const ARCHIVE: &str = "former";
 
 /// Entries that belong to the machine or its pods, and stay in place for the next node.
-pub(crate) const INHERITED: [&str; 13] = [
+const INHERITED: [&str; 13] = [
     ARCHIVE,
     LOST_AND_FOUND,
     "audit",
@@ -32,6 +33,12 @@ pub(crate) const INHERITED: [&str; 13] = [
     "seccomp",
     "volumes",
 ];
+
+/// Returns whether an entry stays in place for the next node. Recovery keys do, because operators delete the archive
+/// and no backup can be read without its key.
+pub(crate) fn is_inherited(name: &str) -> bool {
+    INHERITED.contains(&name) || name.starts_with(recovery_key::FILE)
+}
 
 /// Whether the directory holds the remains of a node or of an interrupted restore.
 pub(crate) fn is_present(data_dir: &Path) -> bool {
@@ -49,7 +56,7 @@ pub(crate) fn archive(data_dir: &Path) -> io::Result<()> {
     let target = numbered.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
     fs::create_dir_all(&target)?;
     let mut names = fs::read_dir(data_dir)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
-    names.retain(|name| !INHERITED.iter().any(|inherited| name == inherited));
+    names.retain(|name| !is_inherited(&name.to_string_lossy()));
     // The entries that `is_present` looks for go last, so that an interrupted run is continued.
     names.sort_by_key(|name| name == DISK_KEY || name == UNFINISHED);
     for name in names {
@@ -82,6 +89,10 @@ mod tests {
         assert_eq!(
             after_archiving(&["disk.key", "identity", "pods", "raft", "volumes"]),
             ["former", "pods", "volumes"]
+        );
+        assert_eq!(
+            after_archiving(&["backups", "disk.key", "duplicate", "recovery.key", "recovery.key.1"]),
+            ["backups", "former", "recovery.key", "recovery.key.1"]
         );
         assert_eq!(after_archiving(&["identity", "restoring"]), ["former"]);
         let untouched: [&[&str]; 3] = [&["disk.key", "member.json", "raft"], &["begun", "disk.key"], &["photos"]];

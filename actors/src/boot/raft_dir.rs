@@ -31,7 +31,7 @@ pub enum RaftDirError {
     #[error("the Raft directory {0} is not usable: create the directory or mount its disk first")]
     NoDir(PathBuf),
     /// Too many logs.
-    #[error("the Raft directory {0} already holds {MAX_LOGS} logs: remove the unused ones")]
+    #[error("the Raft directory {0} already holds {MAX_LOGS} logs: choose another directory with --raft-dir")]
     TooManyLogs(PathBuf),
     /// The log could not be opened, for example because another process has locked it.
     #[error(transparent)]

@@ -18,6 +18,7 @@ use super::launch::SUPERVISED;
 use super::server::{Server, StopMode};
 use super::settings::{ProcessError, Settings};
 use super::{actors, persist, takeover};
+use crate::data_dir::DUPLICATE;
 use crate::dns::Dns;
 use crate::proxy::ingress::Ingress;
 use crate::proxy::overlay::Tunnels;
@@ -136,6 +137,11 @@ impl Process {
 }
 
 fn load_persisted(settings: &Settings) -> Option<PersistedState> {
+    if settings.data_dir.join(DUPLICATE).exists() {
+        warn!("another machine has this node's identity; waiting for the control process");
+        return None;
+    }
+
     let persisted = persist::file(&settings.data_dir).and_then(|file| match file {
         Some(file) => Ok(file.load()?),
         None => Ok(None),

@@ -7,9 +7,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver::saved_nodes::{self, SavedNode};
 use futures::future::BoxFuture;
 use membership::reachability::Reachability;
-use membership::{AdmissionError, Candidate, Member, NodeId, Role, features, member};
+use membership::{AdmissionError, Candidate, Member, NodeId, Role, VoterPreference, features, member};
 use net_cluster::admit::{self, Arrival, Decision};
 use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse, WIRE};
 use net_cluster::{Peer, Removed};
@@ -105,6 +106,7 @@ impl Admission {
                     unreachable = Some(old);
                 }
                 membership::Admission::Admit { member, mut command, .. } => {
+                    check_saved_labels(&view, &member)?;
                     arrival::record(&view, &mut command, &member, arrival, lacking.is_empty().then_some(entry));
                     match self.context.raft.propose(command).await {
                         Ok(Outcome::Applied { .. }) => {
@@ -213,6 +215,24 @@ fn specified(mut address: SocketAddr, from: SocketAddr) -> SocketAddr {
         address.set_ip(from.ip());
     }
     address
+}
+
+/// A worker token cannot replace a member that may vote, so it does not get that member's labels after a restore either.
+fn check_saved_labels(view: &View, joining: &Member) -> Result<(), JoinRejection> {
+    if joining.voter != VoterPreference::Barred {
+        return Ok(());
+    }
+
+    let Some(record) = view.get(&saved_nodes::key(&joining.name)) else { return Ok(()) };
+    if member::decode::<SavedNode>(record).is_some_and(|saved| saved.admits_worker_token()) {
+        return Ok(());
+    }
+
+    Err(JoinRejection::Invalid(format!(
+        "the token is for workers only, and the name {} has the labels of a former member that could vote: choose \
+         another --name, or use a token from `mesh token create` without --worker",
+        joining.name
+    )))
 }
 
 fn alive(name: &str) -> JoinRejection {

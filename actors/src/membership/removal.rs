@@ -21,6 +21,11 @@ use crate::membership::voters::quorum;
 /// How long [`forget`] waits for the removal, which takes a voter change and a few writes.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The suggested fix for a cluster without a quorum. `mesh remove` is no fix, because it needs one.
+pub const NO_QUORUM_FIX: &str = "start the voters that are down, or repair the network to them; only if half or more of \
+     the voters are permanently lost, stop mesh on one surviving voter or standby and run `mesh recover` there (see \
+     docs/operate/quorum-loss.md)";
+
 /// The reason why a member was not removed.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
@@ -45,7 +50,7 @@ pub enum RemoveError {
     #[error(transparent)]
     Needed(#[from] RemovalError),
     /// There is no quorum.
-    #[error("there is no quorum, because too few voters are reachable: start the voters that are down, then try again")]
+    #[error("there is no quorum, because too few voters are reachable: {NO_QUORUM_FIX}")]
     NoQuorum(#[source] Error),
     /// The voter set did not change in time.
     #[error(

@@ -21,7 +21,8 @@ use crate::context::{request_id, unix_now};
 use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, LOG, Membership};
 use crate::membership::join::peer;
 use crate::pki::secrets::{Secrets, SecretsError};
-use crate::pki::{cluster_key, rotation};
+use crate::pki::{cluster_key, recovery_key, rotation};
+use crate::store::removed_nodes;
 
 /// Staging directory of the new log and snapshot.
 pub(crate) const NEW_LOG: &str = "raft.new";
@@ -118,7 +119,9 @@ impl Survivor {
         let view = recorded.state.view();
         let incarnation = next_incarnation(member::cluster(&view).map_or(0, |cluster| cluster.incarnation));
         let recovery = from_survivor(&view, identity.id(), &recorded.voters, incarnation, request_id());
-        let recovery = recovery.map_err(|source| RecoverError::Refused { path: data_dir.into(), source })?;
+        let mut recovery = recovery.map_err(|source| RecoverError::Refused { path: data_dir.into(), source })?;
+        removed_nodes::save_settings(&view, &mut recovery);
+
         // A key that was rotated while this node was down no longer decrypts the secrets.
         let key = cluster_key::load(&home)?.filter(|key| Secrets::key_of(&view, key).is_some());
         Ok(Self { data_dir: home, identity, known, media, recorded, recovery, key })
@@ -153,6 +156,11 @@ impl Survivor {
     /// kubeconfigs, ServiceAccount tokens and join tokens.
     pub fn has_secrets(&self) -> bool {
         self.key.is_some()
+    }
+
+    /// Returns whether the data directory has the key of the cluster's backups.
+    pub fn has_recovery_key(&self) -> bool {
+        self.data_dir.path(recovery_key::FILE).exists()
     }
 
     /// Makes this node the cluster's only voter. Blocks.

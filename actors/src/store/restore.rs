@@ -26,6 +26,7 @@ use crate::pki::secrets::{Secrets, SecretsError};
 use crate::store::backup::Header;
 use crate::store::backup::archive::{self, ArchiveError};
 use crate::store::recover::{self, RecoverError, certificate, next_incarnation, replace_secrets_ops, save_membership};
+use crate::store::removed_nodes;
 
 /// Read buffer size.
 const READ_BYTES: usize = 1 << 20;
@@ -65,7 +66,10 @@ pub enum RestoreError {
         source: RecoveryError,
     },
     /// The data directory is not empty.
-    #[error("{path} is not empty (it holds {found}): specify an empty data directory with --data-dir")]
+    #[error(
+        "{path} is not empty (it holds {found}): choose another directory with --data-dir. To \
+         restore over a former member and keep its volumes, stop it and delete only its member.json"
+    )]
     NotEmpty {
         /// The data directory.
         path: PathBuf,
@@ -138,7 +142,9 @@ impl Restore {
         let identity = identity.inspect_err(|_| discard(into))?;
         let voter = first_member(config, &identity, &cluster, &name);
         let recovery = restore(&view, voter, next_incarnation(cluster.incarnation), request_id()).map_err(rejected);
-        let recovery = recovery.inspect_err(|_| discard(into))?;
+        let mut recovery = recovery.inspect_err(|_| discard(into))?;
+        removed_nodes::save_settings(&view, &mut recovery);
+
         Ok(Self { header, state, recovery, identity, data_dir, into: into.clone() })
     }
 
@@ -234,6 +240,7 @@ pub fn verify(path: &Path, progress: impl FnMut(u64)) -> Result<Verified, Restor
     let members = member::members(&view).into_iter().map(|member| member.name).collect();
     let internal = [
         membership::keys::ALL,
+        apiserver::saved_nodes::PREFIX,
         crate::proxy::routes::CLAIMS,
         crate::images::records::PREFIX,
         crate::context::local_volumes::RECORDS,
@@ -244,6 +251,9 @@ pub fn verify(path: &Path, progress: impl FnMut(u64)) -> Result<Verified, Restor
 
 /// Moves the staged files into the data directory. `member.json` goes last, because it marks the directory as a node's.
 fn move_into_place(data_dir: &DataDir, into: &Path) -> Result<(), RestoreError> {
+    // The former node's recovery key may be newer than the backup's.
+    recovery_key::preserve_file(&DataDir::open(into)?)?;
+
     let moves = [
         ("identity", "identity"),
         (CLUSTER_KEY, CLUSTER_KEY),
@@ -262,7 +272,7 @@ fn move_into_place(data_dir: &DataDir, into: &Path) -> Result<(), RestoreError> 
 
 /// Rejects a data directory that holds anything except what a former node's pods left, such as volumes.
 fn check_empty(path: &Path) -> Result<(), RestoreError> {
-    match io(path, first_entry(path, &former_node::INHERITED))? {
+    match io(path, first_entry(path, former_node::is_inherited))? {
         Some(found) => Err(RestoreError::NotEmpty { path: path.into(), found }),
         None => Ok(()),
     }

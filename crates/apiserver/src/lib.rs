@@ -28,6 +28,7 @@ pub mod request;
 mod resource_metrics;
 pub mod response;
 mod router;
+pub mod saved_nodes;
 pub mod server;
 pub mod service_allocation;
 pub mod state;

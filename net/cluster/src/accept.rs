@@ -15,8 +15,9 @@ use tracing::{debug, error, warn};
 
 use crate::admit::{self, Admission, Arrival};
 use crate::callers::{allowed, may_connect};
-use crate::calls::{DIAL_BACK, FORWARD_JOIN};
+use crate::calls::{CHALLENGE, DIAL_BACK, FORWARD_CHALLENGE, FORWARD_JOIN};
 use crate::dial_back::DialBack;
+use crate::duplicate::Detector;
 use crate::heartbeat::{Openers, implied_protocol};
 use crate::hints::{Hints, Source};
 use crate::limit::PerKeyLimit;
@@ -72,6 +73,7 @@ pub(crate) struct Acceptor {
     hints: Arc<Hints>,
     router: Arc<Router>,
     dial_back: DialBack,
+    pub(crate) duplicates: Detector,
     credentials: Arc<Credentials>,
     handlers: ArcSwap<HashMap<Protocol, Arc<dyn Serve>>>,
     admission: ArcSwapOption<admit::Gate>,
@@ -89,8 +91,10 @@ impl Acceptor {
         hints: Arc<Hints>,
         router: Arc<Router>,
         credentials: Arc<Credentials>,
+        duplicates: Detector,
     ) -> Self {
         Self {
+            duplicates,
             table,
             hints,
             dial_back: DialBack::new(router.clone(), credentials.clone()),
@@ -231,9 +235,6 @@ impl Acceptor {
                 return connection.close(code::REFUSED, b"not a member in a role for this");
             }
             if granted == 0 {
-                if let Caller::Member(node, _) = caller {
-                    self.hints.add(node, Source::Observed, &[connection.remote_address()]);
-                }
                 connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW));
             }
             // Raise the stream limit to twice the current use before it is exhausted.
@@ -285,6 +286,21 @@ impl Acceptor {
             warn!(%address, ?protocol, method = method.0, ?caller, "call rejected");
             return refuse(writer, reader, code::REFUSED);
         }
+
+        if (protocol, method) == (Protocol::Rpc, CHALLENGE) {
+            return self.duplicates.respond(Channel::new(reader, writer)).await;
+        }
+        if let (Protocol::Rpc, FORWARD_CHALLENGE, Caller::Member(id, _)) = (protocol, method, caller) {
+            return self.duplicates.forward(id, key, Channel::new(reader, writer)).await;
+        }
+
+        // Each connection yields one hint. Challenges yield none, because they come from temporary sockets.
+        if let Caller::Member(id, _) = caller
+            && reader.id().index() == 0
+        {
+            self.hints.add(id, Source::Observed, &[address]);
+        }
+
         if let (Protocol::Rpc, FORWARD_JOIN, Caller::Member(id, _)) = (protocol, method, caller) {
             let Some(gate) = self.admission.load_full() else { return refuse(writer, reader, code::NOT_SERVED) };
             return gate.handle_forwarded(Channel::new(reader, writer), id).await;

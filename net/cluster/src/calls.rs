@@ -51,6 +51,8 @@ calls! {
     Rpc 0x01b DIAL_BACK: "nothing" => "the caller's address as the callee sees it, and where the callee could dial it";
     Rpc 0x01c SET_REACHABILITY: "how the caller is connected" => "whether it was recorded, or why not";
     Rpc 0x01d FORWARD_JOIN: "a join request that the caller received, and how it arrived" => "the join response";
+    Rpc 0x01e CHALLENGE: "a nonce" => "a tag that proves the callee's key, and whether the callee issued the nonce";
+    Rpc 0x01f FORWARD_CHALLENGE: "a nonce" => "the tag of the machine that the callee reaches under the caller's ID, or empty";
     Rpc 0x020 API_CALL: "an API request, made as the caller's node" => "the API response";
     Rpc 0x021 API_WATCH: "a collection to watch" => "watch events, until either side closes the stream";
     Rpc 0x024 SETTINGS: "the caller's current settings" => "empty, once committed";

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use crate::accept::Acceptor;
 use crate::admit::Admission;
 use crate::driver::Driver;
+use crate::duplicate::{Detector, Duplicate, Search};
 use crate::hints::discovery::Announcement;
 use crate::hints::{Hints, Source};
 use crate::pool::{Pool, Traffic};
@@ -134,8 +135,14 @@ impl Endpoint {
                 Router::start(&config.identity, credentials.clone(), config.peers.clone(), socket.clone(), local)
             })
             .map_err(EndpointError::Socket)?;
-        let acceptor =
-            Arc::new(Acceptor::new(config.peers.clone(), hints.clone(), router.clone(), credentials.clone()));
+        let duplicates = Detector::new(&config.identity, credentials.clone(), config.peers.clone());
+        let acceptor = Arc::new(Acceptor::new(
+            config.peers.clone(),
+            hints.clone(),
+            router.clone(),
+            credentials.clone(),
+            duplicates,
+        ));
         let announcements = broadcast::Sender::new(ANNOUNCEMENTS);
         let (heartbeats, announced) = (acceptor.clone(), announcements.clone());
         let on_datagram = move |datagram: &[u8], source: SocketAddr| match Announcement::parse(datagram) {
@@ -158,6 +165,8 @@ impl Endpoint {
             router.clone(),
             credentials.clone(),
         ));
+        acceptor.duplicates.set_pool(&pool);
+
         let tasks = [
             tokio::spawn(acceptor.clone().run(endpoint.clone())),
             tokio::spawn(follow_members(config.peers, pool.clone(), hints.clone())),
@@ -257,6 +266,11 @@ impl Endpoint {
     /// Returns the first address that fails, with the reason. Also fails if called too often for the same member.
     pub async fn verify_addresses(&self, member: NodeId, addresses: &[SocketAddr]) -> Result<(), String> {
         self.shared.pool.verify(member, addresses).await
+    }
+
+    /// Searches for another running machine that has this node's key. Needs no quorum.
+    pub fn find_duplicate<'a>(&'a self, search: Search<'a>) -> BoxFuture<'a, Option<Duplicate>> {
+        self.shared.acceptor.duplicates.search(search).boxed()
     }
 
     /// Closes all connections and cancels all exchanges. The endpoint is unusable afterwards.

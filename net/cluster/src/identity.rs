@@ -47,7 +47,7 @@ pub enum IdentityError {
         source: io::Error,
     },
     /// The file was not written by mesh.
-    #[error("{} is not a mesh identity: choose an empty data directory, or move the file away", path.display())]
+    #[error("{} is not a mesh identity: restore the file from a copy, or choose another directory with --data-dir", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,

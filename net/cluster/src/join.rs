@@ -61,9 +61,9 @@ pub struct Joined {
 }
 
 /// A connection to a member.
-struct Entry {
+pub(crate) struct Entry {
     endpoint: quinn::Endpoint,
-    connection: quinn::Connection,
+    pub(crate) connection: quinn::Connection,
     details: JoinDetails,
 }
 
@@ -253,7 +253,7 @@ async fn first_success(
     }
 }
 
-async fn connect_over_tcp(
+pub(crate) async fn connect_over_tcp(
     to: SocketAddr,
     credentials: &Arc<Credentials>,
     expect: &Expect,

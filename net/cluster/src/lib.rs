@@ -14,6 +14,7 @@ pub mod cipher;
 pub mod codec;
 pub mod dial_back;
 mod driver;
+pub mod duplicate;
 pub mod endpoint;
 #[doc(hidden)]
 pub mod fuzz;

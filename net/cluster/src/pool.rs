@@ -197,6 +197,13 @@ impl Pool {
         Ok(())
     }
 
+    /// Opens a new RPC connection to a member, which closes when it is dropped.
+    pub(crate) async fn connect_unpooled(&self, member: NodeId) -> Option<Connection> {
+        let key = self.table.load().get(member)?.key;
+        let config = client_config(self.credentials.clone(), Protocol::Rpc, Expect::Key(key)).ok()?;
+        connect_member(&self.endpoint, &config, &self.table, &self.hints, &self.router, member).await.ok()
+    }
+
     async fn connection(&self, to: NodeId, protocol: Protocol) -> Result<Connection, DialError> {
         let peer = self.table.load().get(to).cloned().ok_or(DialError::Unknown(to))?;
         let dialing = {

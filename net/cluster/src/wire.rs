@@ -179,8 +179,8 @@ pub enum JoinRejection {
     },
     /// The data directory belongs to another cluster.
     #[error(
-        "this data directory belongs to cluster {theirs}, not to {ours}: leave that one with `mesh leave`, or choose an \
-         empty data directory"
+        "this data directory belongs to cluster {theirs}, not to {ours}: leave that one with `mesh leave`, or choose \
+         another directory with --data-dir"
     )]
     OtherCluster {
         /// The server's cluster.

@@ -15,6 +15,7 @@ use tracing::{debug, info, warn};
 
 use super::OwnAddresses;
 use crate::context::Context;
+use crate::membership::duplicate;
 
 /// How long one voter may take to verify the addresses and commit the record.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,6 +28,9 @@ const FAST_RETRIES: u32 = 30;
 /// How long the membership feed may take to show a committed record.
 const FEED_DELAY: Duration = Duration::from_secs(5);
 
+/// How long a record must stay unchanged before this node gives way to the duplicate at its address.
+const RECORD_SETTLE: Duration = Duration::from_millis(500);
+
 /// Largest response, in bytes.
 const RESPONSE_MAX: usize = 4 << 10;
 
@@ -38,6 +42,23 @@ pub(super) async fn keep_current(context: &Context, mut own: watch::Receiver<Own
     let (mut failures, mut rejection) = (0, None);
     loop {
         let Ok(state) = own.wait_for(|own| own.current != own.recorded).await.map(|own| own.clone()) else { return };
+
+        if state.current.control != state.recorded.control
+            && let Some(found) = duplicate::find_before_move(context, &state.recorded.control).await
+        {
+            // A replica that is catching up passes through old records.
+            if timeout(RECORD_SETTLE, own.changed()).await.is_ok() {
+                continue;
+            }
+            context.duplicate.send_replace(Some(found));
+            return;
+        }
+
+        // Do not record addresses that the machine lost during the search.
+        if *own.borrow() != state {
+            continue;
+        }
+
         match request(context, &state).await {
             Ok(Ok(())) => {
                 info!(addresses = ?state.current, "recorded this node's addresses");

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use api::kinds::node::NODE;
 use api::kinds::{Ctx, Kind};
 use api::{meta, names};
 use api_json::Value;
@@ -17,7 +18,7 @@ use crate::request::options::WriteOptions;
 use crate::request::{Object, Payload, Reply, Request, decode};
 use crate::state::ServerState;
 use crate::status::ApiError;
-use crate::{object, service_allocation};
+use crate::{object, saved_nodes, service_allocation};
 
 /// Number of names to try for a `generateName` before returning a conflict, as upstream.
 const MAX_NAMES: usize = 8;
@@ -220,6 +221,11 @@ fn decide(
     let (allocation_guards, allocation_ops) =
         service_allocation::on_write(&shared.pools, view, request.now, kind, None, &mut object)?;
     guards.extend(allocation_guards);
+
+    let saved_node = if std::ptr::eq(kind, &NODE) { saved_nodes::on_create(view, &mut object)? } else { None };
+    let (saved_node_guard, saved_node_op) = saved_node.unzip();
+    guards.extend(saved_node_guard);
+
     let warnings = (kind.stored().hooks.warnings)(&object);
     let reply = Box::new(move |revision, ops: Vec<store::Op>| {
         let record = ops.into_iter().find_map(|op| object::record(op, None, revision));
@@ -228,5 +234,6 @@ fn decide(
     let mut ops = vec![object::put(kind, key, &object)];
     ops.extend(allocation_ops);
     ops.extend(quota_ops);
+    ops.extend(saved_node_op);
     Ok(Step::Write(Write { guards, ops, reply }))
 }

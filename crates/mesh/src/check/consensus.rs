@@ -1,5 +1,6 @@
 //! Checks of consensus: quorum, replication, member reachability, clocks and certificates.
 
+use actors::membership::removal::NO_QUORUM_FIX;
 use membership::Role;
 
 use super::diagnostics::Diagnostics;
@@ -44,9 +45,17 @@ const START_VOTERS_FIX: &str =
 const OVERLOAD_FIX: &str = "all voters are reachable, so this should resolve by itself; if it persists, check each voter's load and the \
  disk latency that `mesh check` reports there";
 
+/// Returns whether this node reaches no majority of the voters.
+fn lacks_quorum(status: &Status) -> bool {
+    let voters = status.members.iter().filter(|member| member.role == Role::Voter);
+    let unreachable = voters.clone().filter(|voter| !voter.reachable).count();
+    unreachable > 0 && unreachable * 2 >= voters.count()
+}
+
 pub(super) fn ready(status: &Status) -> Option<CheckResult> {
     match &status.why_not_ready {
         None => ok(format!("{} is ready", status.name)),
+        Some(why) if lacks_quorum(status) => fail(why.clone(), NO_QUORUM_FIX),
         Some(why) => {
             let unreachable = status.members.iter().any(|member| member.role == Role::Voter && !member.reachable);
             fail(why.clone(), if unreachable { START_VOTERS_FIX } else { OVERLOAD_FIX })
@@ -81,14 +90,19 @@ pub(super) fn voters(status: &Status) -> Option<CheckResult> {
         }
         (true, _) => ok(message),
         (false, _) => {
-            warn(format!("{message}; unreachable: {}", unreachable.join(", ")), unreachable_fix(&unreachable))
+            warn(format!("{message}; unreachable: {}", unreachable.join(", ")), unreachable_fix(status, &unreachable))
         }
     }
 }
 
 /// Returns the suggested fix for unreachable members.
-pub(super) fn unreachable_fix(unreachable: &[&str]) -> String {
-    let (all, first) = (unreachable.join(", "), unreachable.first().unwrap_or(&""));
+pub(super) fn unreachable_fix(status: &Status, unreachable: &[&str]) -> String {
+    if lacks_quorum(status) {
+        return NO_QUORUM_FIX.into();
+    }
+
+    let all = unreachable.join(", ");
+    let first = unreachable.first().unwrap_or(&"");
     format!(
         "start {all} with `mesh up`, or open UDP port 7443; to remove a permanently lost node, run `mesh remove \
      {first}`"

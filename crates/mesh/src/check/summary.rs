@@ -52,5 +52,5 @@ fn non_voters(status: &Status) -> Option<CheckResult> {
     let unreachable = status.members.iter().filter(|member| !member.reachable && member.role != Role::Voter);
     let unreachable: Vec<_> = unreachable.map(|member| member.name.as_str()).collect();
     let message = format!("unreachable: {}", unreachable.join(", "));
-    if unreachable.is_empty() { None } else { warn(message, consensus::unreachable_fix(&unreachable)) }
+    if unreachable.is_empty() { None } else { warn(message, consensus::unreachable_fix(status, &unreachable)) }
 }

@@ -91,6 +91,20 @@ fn detects_each_defect() {
 }
 
 #[test]
+fn suggests_recovery_only_without_a_quorum() {
+    for (unreachable, suggested, omitted) in [(1, "mesh remove", "mesh recover"), (2, "mesh recover", "mesh remove")] {
+        let mut diagnostics = healthy();
+        for member in diagnostics["status"]["members"].as_array_mut().unwrap().iter_mut().rev().take(unreachable) {
+            member["heard"] = false.into();
+        }
+
+        let findings = running(&api_json::from_value(diagnostics).expect("diagnostics"));
+        let fixes: String = findings.iter().map(|finding| finding.result.suggested_fix.as_str()).collect();
+        assert!(fixes.contains(suggested) && !fixes.contains(omitted), "{fixes}");
+    }
+}
+
+#[test]
 fn names_the_kind_of_nat_and_counts_relays() {
     use State::{Fail, Ok, Warn};
     // Each member is described by its barrier, or as an open one. The first is this node.

@@ -27,7 +27,7 @@ pub(crate) fn run(confirmed: bool, client_args: &ClientArgs) -> Result<()> {
     let recovered = survivor.recover()?;
     let message = format!(
         "node {name} is now the only voter of its cluster, at revision {}\nstart it with `mesh up`; once the \
-         cluster is healthy, delete {}",
+         cluster is healthy, delete the old Raft log, {}",
         recovered.revision,
         recovered.old.display()
     );
@@ -69,13 +69,27 @@ fn warning(survivor: &Survivor) -> String {
              ServiceAccount token and join token becomes INVALID."
         ));
     }
-    for member in &survivor.recovery().forgotten {
+    if !survivor.has_recovery_key() {
         add(format_args!(
-            "Node {} ({}) is removed permanently, even if its disk is found later. With an empty data \
-             directory it can join as a new node.",
+            "This node lacks the recovery key. New backups get a new key. To restore existing backups, run `mesh \
+             backup key --import FILE` with the saved key."
+        ));
+    }
+
+    let removed = &survivor.recovery().forgotten;
+    for member in removed {
+        add(format_args!(
+            "Node {} ({}) is removed permanently, even if its disk is found later.",
             member.name, member.id
         ));
     }
+    if !removed.is_empty() {
+        add(format_args!(
+            "To add a removed machine again, stop mesh there, delete only member.json in its data directory, and run \
+             `mesh join --replace` under the same name. It keeps its volumes, backups, labels and taints."
+        ));
+    }
+
     add(format_args!("If a quorum of the other nodes is still running, there will be TWO clusters with this ID."));
     add(format_args!("Every client must relist: revisions jump, and earlier watches fail with 410 Gone."));
     text

@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actors::boot::rollback;
-use actors::{Config, Node, StartMode};
+use actors::membership::duplicate;
+use actors::{Config, Node, StartError, StartMode};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use nix::unistd::{AccessFlags, access};
 use supervisor::ActorSystem;
@@ -113,6 +114,22 @@ fn serve(config: Config, start_mode: StartMode, output: Output) -> Result<()> {
     runtime.block_on(run(&system, config, start_mode, output))
 }
 
+/// Starts the node. On a rejected clone, also stops the data plane, which systemd may have started from the copied state.
+async fn start(system: &ActorSystem, config: Config, start_mode: StartMode) -> Result<Node> {
+    let runs_pods = config.pods;
+    let state_dir = config.state_dir.clone();
+
+    let started = Node::start(system, config, start_mode).await;
+    if runs_pods
+        && matches!(started, Err(StartError::Duplicate(_)))
+        && let Err(error) = super::down::stop_dataplane(&state_dir).await
+    {
+        warn!(%error, "failed to stop the data plane");
+    }
+
+    Ok(started?)
+}
+
 async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output: Output) -> Result<()> {
     ensure_not_running(&config.data_dir).await?;
     ensure_writable(&config.data_dir)?;
@@ -121,7 +138,7 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
     let socket = config.data_dir.join(admin::SOCKET);
     let paths = HostPaths::before(&config);
     let node = tokio::select! {
-        node = Node::start(system, config, start_mode) => Arc::new(node?),
+        node = start(system, config, start_mode) => Arc::new(node?),
         _ = signals.0.recv() => bail!("interrupted while the node was starting"),
         _ = signals.1.recv() => bail!("terminated while the node was starting"),
     };
@@ -137,6 +154,11 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
     let end = tokio::select! {
         broken = broken => StopReason::Broken(broken.map_or_else(Into::into, Into::into)),
         error = removed(&node) => StopReason::Removed(error),
+        error = duplicate::wait_for_rejection(node.context()) => {
+            // Disconnect first, so that the other machine's pods are not reported as stopped.
+            node.context().endpoint.close().await;
+            StopReason::Removed(error.into())
+        }
         error = rolled_back(&node) => StopReason::Broken(error),
         _ = signals.0.recv() => StopReason::Signal,
         _ = signals.1.recv() => StopReason::Signal,

@@ -40,7 +40,7 @@ impl Topology {
 
     /// Returns the relays of a member in order of preference, or none if it needs none. Rendezvous hashing lets
     /// every member compute the same list, so choosing a relay needs no quorum.
-    pub(super) fn relays_of(&self, member: NodeId) -> Vec<NodeId> {
+    pub(crate) fn relays_of(&self, member: NodeId) -> Vec<NodeId> {
         if !self.is_translated(member) {
             return Vec::new();
         }
@@ -53,7 +53,7 @@ impl Topology {
     /// Returns the addresses at which to dial a member directly, given those in its record.
     ///
     /// No voter has verified the own addresses of a member behind a NAT, so they must not lead to the internet.
-    pub(super) fn direct_addresses(&self, member: NodeId, recorded: &[SocketAddr], local: &[IpNet]) -> Vec<SocketAddr> {
+    pub(crate) fn direct_addresses(&self, member: NodeId, recorded: &[SocketAddr], local: &[IpNet]) -> Vec<SocketAddr> {
         let mapped = self.mapped.get(&member).map(Vec::as_slice).unwrap_or_default();
         let is_verified = !self.is_translated(member);
         let (near, far): (Vec<_>, Vec<_>) = recorded.iter().copied().partition(|address| is_on_link(*address, local));

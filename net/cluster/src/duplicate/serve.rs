@@ -1,0 +1,83 @@
+//! Responds to challenges for this node, and forwards those of other members.
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::challenge::{self, Challenger, FRAME_MAX};
+use crate::calls::CHALLENGE;
+use crate::limit::PerKeyLimit;
+use crate::pool::Pool;
+use crate::tls::Credentials;
+use crate::{Channel, Identity, KeyFingerprint, NodeId, PeerTable};
+
+/// Maximum challenges of one member that are forwarded at once. Several copies may start together.
+const FORWARDS_PER_MEMBER: usize = 8;
+
+/// How long forwarding may take. No caller waits longer.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An endpoint's part in finding duplicates, of its own node and of other members.
+pub(crate) struct Detector {
+    pub(super) id: NodeId,
+    pub(super) key: KeyFingerprint,
+    pub(super) credentials: Arc<Credentials>,
+    pub(super) peers: Arc<PeerTable>,
+    pub(super) challenger: Challenger,
+    /// Held during a search, because the challenger recognizes only its latest nonce.
+    pub(super) searching: tokio::sync::Mutex<()>,
+    /// Weak, because the pool's socket owns the acceptor, which owns this detector.
+    pool: OnceLock<Weak<Pool>>,
+    forwards: Arc<PerKeyLimit>,
+}
+
+impl Detector {
+    pub(crate) fn new(identity: &Identity, credentials: Arc<Credentials>, peers: Arc<PeerTable>) -> Self {
+        Self {
+            id: identity.id(),
+            key: identity.fingerprint(),
+            credentials,
+            peers,
+            challenger: Challenger::new(identity),
+            searching: tokio::sync::Mutex::default(),
+            pool: OnceLock::new(),
+            forwards: PerKeyLimit::new(FORWARDS_PER_MEMBER),
+        }
+    }
+
+    /// Sets the pool through which challenges are forwarded.
+    pub(crate) fn set_pool(&self, pool: &Arc<Pool>) {
+        self.pool.get_or_init(|| Arc::downgrade(pool));
+    }
+
+    /// Handles [`CHALLENGE`]. It always responds, because an empty stream identifies a process of an older release.
+    pub(crate) async fn respond(&self, mut channel: Channel) {
+        let nonce = channel.receive_within(FRAME_MAX).await.ok().flatten().unwrap_or_default();
+        if channel.send(self.challenger.respond(&nonce).as_ref()).await.is_ok() {
+            let _ = channel.finish().await;
+        }
+    }
+
+    /// Handles [`crate::calls::FORWARD_CHALLENGE`]. The caller names no address, so it cannot aim this node at a
+    /// third party.
+    pub(crate) async fn forward(&self, caller: NodeId, key: KeyFingerprint, mut channel: Channel) {
+        let Some(_permit) = self.forwards.take(key) else { return };
+        let Some(pool) = self.pool.get().and_then(Weak::upgrade) else { return };
+
+        let exchange = async {
+            let nonce = channel.receive_within(FRAME_MAX).await.ok()??;
+
+            // A pooled connection may lead to the process that ran before the caller restarted.
+            let connection = pool.connect_unpooled(caller).await?;
+            let mut holder = challenge::send(&connection, CHALLENGE, &nonce).await?;
+            let tag = holder.receive_within(FRAME_MAX).await.ok()??;
+
+            channel.send(&tag).await.ok()?;
+            channel.finish().await.ok()
+        };
+
+        // After any failure the stream ends empty, which means that no holder was reached.
+        let _ = timeout(FORWARD_TIMEOUT, exchange).await;
+    }
+}
