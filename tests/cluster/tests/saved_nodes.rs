@@ -42,7 +42,7 @@ fn rejoined_node_never_exists_without_its_settings() {
     step("it rejoins after a restore", || {
         let backup = sandbox.root().join("cluster.backup");
         sandbox.on("node-1", "backup").arg("--output").arg(&backup).run()?.prints(&[])?;
-        lose_disks(&sandbox, &["node-1", "node-2"])?;
+        lose_disks(&sandbox, &["node-1", "node-2", "node-3"])?;
 
         let restore = format!("restore --name node-1 --advertise {}", sandbox.address("node-1")?);
         sandbox.on("node-1", &restore).arg(&backup).run()?.prints(&["only member"])?;
@@ -63,7 +63,7 @@ fn lose_disks(sandbox: &Sandbox, nodes: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Starts node-1, joins node-2 and checks the first version of its Node.
+/// Starts node-1, joins the others and checks the first version of the Node of node-2.
 fn rejoin(sandbox: &Sandbox) -> Result<()> {
     let kubectl = sandbox.newest("node-1");
     sandbox.dev("start node-1")?;
@@ -71,7 +71,7 @@ fn rejoin(sandbox: &Sandbox) -> Result<()> {
 
     let watch = kubectl.follow(&format!("{GET_NODES} --watch"))?;
     watch.wait_for_line("node-1")?;
-    sandbox.dev("up --nodes 2")?;
+    sandbox.dev("up --nodes 3")?;
 
     let created = watch.wait_for_line("node-2")?;
     ensure!(SETTINGS.iter().all(|setting| created.contains(setting)), "{created}");
