@@ -108,7 +108,11 @@ impl S3 {
 
     fn fetch_page(&self, listing: Listing<'_>) -> Result<Page, Error> {
         let response = self.send(Operation::List(listing))?;
-        let page = Page::parse(response.body())?;
+        let page = match Page::parse(response.body()) {
+            // Only an earlier listing proves that the URL is right. Reading objects also works in the wrong URL style.
+            Err(Error::NotAListing) if self.is_bucket_confirmed.load(Ordering::Relaxed) => return Err(Error::CutShort),
+            page => page?,
+        };
 
         self.is_bucket_confirmed.store(true, Ordering::Relaxed);
         Ok(page)

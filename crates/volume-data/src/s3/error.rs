@@ -54,7 +54,6 @@ impl Error {
         match self {
             Self::Transport(TransportError::Network(_)) | Self::CutShort => Class::Unavailable,
             Self::Rejected(rejection) => rejection.class(),
-            Self::NotAListing => Class::NotS3,
             _ => Class::Permanent,
         }
     }

@@ -294,9 +294,22 @@ fn a_listing_that_is_cut_anywhere_is_requested_again() {
     for length in 0..whole.len() {
         let whole = whole.clone();
         let mock = Mock::new(move |_, time| reply(200, if time.is_zero() { &whole[..length] } else { &whole }));
+        let store = mock.store(Outage::Brief);
+        store.is_bucket_confirmed.store(true, Ordering::Relaxed);
 
-        assert_eq!(mock.working_store(Outage::Brief).list("keys").unwrap(), [(key_file(1), 5)], "{length}");
+        assert_eq!(store.list("keys").unwrap(), [(key_file(1), 5)], "{length}");
     }
+}
+
+#[test]
+fn an_undeclared_virtual_host_url_is_not_an_outage() {
+    // SeaweedFS reads the listing as a request for a directory, and responds with an empty object.
+    let mock = Mock::new(|_, _| reply(200, ""));
+    let store = mock.store(Outage::Long);
+    store.read("config", None).unwrap();
+
+    assert!(store.list("keys").unwrap_err().to_string().contains("s3-virtual-host"));
+    assert_eq!(mock.seconds(), 0);
 }
 
 #[test]
