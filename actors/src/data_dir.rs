@@ -18,6 +18,8 @@ use std::path::{Path, PathBuf};
 
 use net_cluster::peers::{Peer, Removed};
 use serde::{Deserialize, Serialize};
+use volume_tasks::disk::{Disk, PROTECTED};
+use volume_tasks::erase::{Disposal, vacate};
 use wal::KeyId;
 
 mod log_positions;
@@ -186,14 +188,19 @@ impl DataDir {
         self.write(name, key)
     }
 
-    /// Deletes the directory's contents and the node marker outside it, after the node has left.
+    /// Deletes the directory's contents and the node marker outside it, after the node has left. Volumes and backups
+    /// stay unless `disposal` covers them. Returns the paths of those that stayed.
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub fn clear(&self) -> Result<(), DataDirError> {
+    pub fn clear(&self, disposal: &Disposal) -> Result<Vec<PathBuf>, DataDirError> {
         let io = |path: &Path, source| DataDirError::Io { path: path.into(), source };
         for entry in std::fs::read_dir(&self.0).map_err(|source| io(&self.0, source))? {
             let path = entry.map_err(|source| io(&self.0, source))?.path();
+            if PROTECTED.iter().any(|name| path.ends_with(name)) {
+                continue;
+            }
+
             // The log may be on another disk. Do not follow any other symlink.
             if path.is_symlink()
                 && path.file_stem().is_some_and(|name| name == LOG)
@@ -208,7 +215,9 @@ impl DataDir {
             }
         }
         marker::NodeMarker::remove(&self.0);
-        Ok(())
+
+        let kept = vacate(&Disk(self.0.clone()), disposal).map_err(|source| io(&self.0, source))?;
+        Ok(kept.iter().map(|item| self.path(&item.path)).collect())
     }
 
     /// Reads a file if it exists.
@@ -267,7 +276,7 @@ mod tests {
         assert!(
             data_dir.membership().unwrap_err().to_string().contains("install the release of mesh that ran here last")
         );
-        data_dir.clear().unwrap();
+        data_dir.clear(&Disposal::default()).unwrap();
         assert!(data_dir.membership().unwrap().is_none());
     }
 }

@@ -1,7 +1,7 @@
 //! Backs up, moves and restores local volumes, and backs up the cluster's state (ADR 108).
 //!
 //! `leader` executes the plans of the `volume-plan` crate by sending tasks to nodes. `node` runs those tasks with the
-//! `volume-data` crate. [`requests`] serves the operator's commands, and [`recovery`] reads a backup without a cluster.
+//! `volume-tasks` crate. [`requests`] serves the operator's commands, and [`recovery`] reads a backup without a cluster.
 
 mod inventory;
 pub(crate) mod leader;
@@ -12,6 +12,7 @@ pub mod recovery;
 pub mod requests;
 mod s3;
 mod snapshots;
+mod survey;
 mod wire;
 
 use std::sync::Arc;

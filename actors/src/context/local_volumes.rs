@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
 
 use kubelet::context::KubeletContext;
 use net_cluster::NodeId;
@@ -9,6 +10,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use volume_tasks::erase::Disposal;
 
 /// The common prefix of the store keys about volumes and backups.
 pub(crate) const RECORDS: &str = "mesh-volumes/";
@@ -37,6 +39,10 @@ pub(crate) struct LocalVolumes {
     pub(crate) loading_key: tokio::sync::Mutex<()>,
     /// Held while pods are frozen.
     pub(crate) freezing: Mutex<()>,
+    /// What this node may delete once it has left the cluster.
+    pub(crate) disposal: Mutex<Disposal>,
+    /// When [`Self::running_for`] was first called.
+    started: OnceLock<Instant>,
     /// The lock of each volume in use.
     locks: Mutex<HashMap<String, VolumeLock>>,
     /// A grant lasts until its token is cancelled.
@@ -44,6 +50,11 @@ pub(crate) struct LocalVolumes {
 }
 
 impl LocalVolumes {
+    /// Returns the time since the first call, which is at start-up. A wrong clock must not trigger a restore.
+    pub(crate) fn running_for(&self) -> Duration {
+        self.started.get_or_init(Instant::now).elapsed()
+    }
+
     /// Stops the task that is using a volume, and locks the volume once that task has ended. That task may belong to a
     /// leader that has died. The next caller cancels `stop` in turn.
     pub(crate) async fn take_over(&self, handle: &str, stop: CancellationToken) -> OwnedMutexGuard<()> {

@@ -5,16 +5,15 @@
 
 use std::time::Duration;
 
-use kubelet::context::KubeletPaths;
 use kubelet::volumes::mounts::blocking;
-use kubelet_core::volume::is_plain;
 use net_cluster::calls::REMOVE_VOLUME;
 use net_cluster::{Channel, Dial, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::timeout;
-use tracing::info;
-use volume_data::volume_dir::VolumeDir;
+use volume_plan::deletion::Order;
+use volume_tasks::disk::Disk;
+use volume_tasks::erase::{Data, erase};
 
 use crate::context::Context;
 
@@ -83,13 +82,11 @@ pub async fn serve(context: &Context, mut channel: Channel) -> Result<(), Error>
 }
 
 async fn remove_here(context: &Context, handle: &str) -> Result<(), Error> {
-    if !is_plain(handle) {
-        return Err(format!("{handle:?} is not a volume of this node").into());
-    }
-    let path = KubeletPaths::within(&context.config.data_dir, &context.config.pod_logs).volumes;
-    let (dir, lock) = (VolumeDir::new(&path, handle), context.volumes.take_over(handle, Default::default()).await);
-    blocking(move || dir.delete().map(|()| drop(lock))).await?;
-    info!(volume = handle, "volume removed");
+    let dir = Disk(context.config.data_dir.clone()).volume(handle)?;
+    let lock = context.volumes.take_over(handle, Default::default()).await;
+
+    // The lock moves along, because the deletion continues if the request times out.
+    blocking(move || erase(Data::Volume(&dir), &Order::DeleteClaim.into()).map(|()| drop(lock))).await?;
     Ok(())
 }
 

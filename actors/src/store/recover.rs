@@ -171,6 +171,13 @@ impl Survivor {
         if self.key.is_none() {
             self.renew_secrets()?;
         }
+
+        // The other voters may still be running, and writing to the existing repositories.
+        self.recovery
+            .command
+            .ops
+            .push(crate::volumes::recovery::start_incarnation(self.recovery.cluster.incarnation, false));
+
         let Self { data_dir, identity, mut known, media: old, recorded, recovery, .. } = self;
         let disk_key = data_dir.key(DISK_KEY)?.ok_or_else(|| RecoverError::NoNode(data_dir.path("")))?;
         let state = write(&data_dir, &disk_key, recorded, identity.id(), &recovery)?;

@@ -1,29 +1,32 @@
 //! Runs the leader's tasks on this node. A task lasts only as long as the leader keeps its stream open.
 
-mod backup;
 mod freeze;
 mod hooks;
+mod host;
 pub(super) mod peer_store;
 mod pods;
 pub(super) mod transfer;
 
+use std::collections::BTreeSet;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use kubelet::context::{KubeletContext, KubeletPaths};
-use kubelet_core::volume::is_plain;
+use kubelet::context::KubeletContext;
 use net_cluster::Channel;
 use supervisor::Error;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 use volume_data::job::{self, Job};
-use volume_data::volume_dir::VolumeDir;
-use volume_plan::{CleanupKind, Report, Task, Usage};
+use volume_plan::deletion::Order;
+use volume_plan::survey::Survey;
+use volume_plan::{Report, Task, VolumeRef};
+use volume_tasks::Request;
+use volume_tasks::disk::Disk;
 
 use super::s3::Bridge;
-use super::wire::{self, Grant, TaskRequest, VolumeRef};
+use super::wire::{self, Grant, PartRef, TaskRequest};
 use crate::context::Context;
 
 /// Makes the kubelet available to tasks, and thaws any pods that a crash left frozen.
@@ -33,9 +36,15 @@ pub(crate) fn start(context: &Context, kubelet: &Arc<KubeletContext>) {
     freeze::thaw_leftovers(context);
 }
 
-/// Returns the directory of this node's volumes.
-pub(super) fn volumes_dir(context: &Context) -> PathBuf {
-    KubeletPaths::within(&context.config.data_dir, &context.config.pod_logs).volumes
+/// Returns this node's data directory.
+pub(super) fn disk(context: &Context) -> Disk {
+    Disk(context.config.data_dir.clone())
+}
+
+/// Lists the volume data and the repositories on this node.
+pub(super) async fn survey(context: &Context) -> Result<Survey, Error> {
+    let disk = disk(context);
+    Ok(spawn_blocking(move || disk.survey()).await??)
 }
 
 /// Handles a voter's task.
@@ -61,20 +70,33 @@ pub(super) async fn serve_grant(context: &Context, mut channel: Channel) -> Resu
 
 /// Runs a task. Dropping the future stops it.
 pub(super) async fn run(context: Arc<Context>, request: TaskRequest) -> Report {
-    let (volume, job) = (request.volume.clone(), Job::new(request.bytes_per_second));
-    let work = move |worker: &Worker| {
-        let mut report = Report::default();
-        report.error = worker.execute(&request, &mut report).err().map(|error| format!("{:.900}", error.to_string()));
-        Ok(report)
-    };
-    let result = Worker::spawn(context, volume, job, CancellationToken::new(), work).await;
-    result.unwrap_or_else(|error| Report { error: Some(error.to_string()), ..Report::default() })
+    let TaskRequest { task, first, others, permit, bytes_per_second } = request;
+
+    // A survey is about no volume, so it must not take over any.
+    if task == Task::Survey {
+        return survey(&context)
+            .await
+            .map_or_else(Report::failed, |survey| Report { survey: Some(survey), ..Report::default() });
+    }
+
+    // The only deletion that a leader of release 0.2.0 sends to other nodes is the cleanup after a move.
+    let is_old_cleanup = first.subject.volume.name.is_empty() && matches!(task, Task::Clean(..));
+    let permit = permit.or_else(|| is_old_cleanup.then(|| Order::MoveInPreviousRelease.into()));
+
+    let parts: Vec<PartRef> = std::iter::once(first).chain(others).collect();
+    let request = Request { task, subjects: parts.iter().map(|part| part.subject.clone()).collect(), permit };
+    let work = move |worker: &Worker| Ok(volume_tasks::run(worker, &request));
+
+    Worker::spawn(context, parts, Job::new(bytes_per_second), CancellationToken::new(), work)
+        .await
+        .unwrap_or_else(Report::failed)
 }
 
-/// The blocking side of a task. It has the volume to itself.
+/// The blocking side of a task. It has its volumes to itself.
 struct Worker {
     context: Arc<Context>,
-    volume: VolumeRef,
+    /// There is at least one, and all claims are in one namespace.
+    parts: Vec<PartRef>,
     job: Job,
     bridge: Bridge,
 }
@@ -92,83 +114,40 @@ impl Worker {
     /// Runs `work` on its own thread, so that a slow disk delays neither the runtime nor a shutdown.
     async fn spawn<T: Send + 'static>(
         context: Arc<Context>,
-        volume: VolumeRef,
+        parts: Vec<PartRef>,
         job: Job,
         stop: CancellationToken,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let _guards = (stop.clone().drop_guard(), CancelOnDrop(job.clone()));
+        let _stop_on_drop = stop.clone().drop_guard();
+        let _cancel_on_drop = CancelOnDrop(job.clone());
+
         let running = async {
-            let lock = context.volumes.take_over(&volume.handle, stop.clone()).await;
-            let worker =
-                Self { context, volume, job, bridge: Bridge { runtime: Handle::current(), stop: stop.clone() } };
+            let handles: BTreeSet<&String> = parts.iter().map(|part| &part.subject.volume.handle).collect();
+            let mut locks = Vec::new();
+            for handle in handles {
+                locks.push(context.volumes.take_over(handle, stop.clone()).await);
+            }
+
+            let bridge = Bridge { runtime: Handle::current(), stop: stop.clone() };
+            let worker = Self { context, parts, job, bridge };
             let (done, result) = oneshot::channel();
             std::thread::Builder::new().name("volume-task".into()).spawn(move || {
                 let result = job::run(|| work(&worker));
-                drop(lock);
+                drop(locks);
                 // The receiver is gone if the task was stopped.
                 let _ = done.send(result);
             })?;
+
             result.await.map_err(io::Error::other)?
         };
-        stop.run_until_cancelled(running)
-            .await
-            .unwrap_or_else(|| Err(io::Error::other("a later task replaced this one")))
+
+        let replaced = || Err(io::Error::other("a later task replaced this one"));
+        stop.run_until_cancelled(running).await.unwrap_or_else(replaced)
     }
 
-    fn dir(&self) -> io::Result<VolumeDir> {
-        let handle = &self.volume.handle;
-        let invalid = || io::Error::other(format!("{handle:?} is not the name of a volume"));
-        is_plain(handle).then(|| VolumeDir::new(&volumes_dir(&self.context), handle)).ok_or_else(invalid)
-    }
-
-    fn execute(&self, request: &TaskRequest, report: &mut Report) -> io::Result<()> {
-        let mut set_aside = Vec::new();
-        match &request.task {
-            Task::Backup { pin, .. } => self.back_up(request, pin.as_ref(), report)?,
-            Task::Verify { is_full, .. } => self.verify(request, *is_full, report)?,
-            Task::Destroy(_) => self.store(request)?.0.destroy()?,
-            Task::Restore(operation, origin) => self.restore(request, *operation, &origin.id, report)?,
-            Task::Measure => report.usage = Some(self.measure()?),
-            Task::Send { operation, is_last, .. } => {
-                self.send(request.peer.ok_or(io::ErrorKind::InvalidInput)?, *operation, *is_last)?
-            }
-            Task::Install(operation) => set_aside = self.install(*operation)?,
-            Task::Clean(operation, kind) => set_aside = self.clean(*operation, *kind)?,
-        }
-        report.set_aside = set_aside.iter().map(|path| path.display().to_string()).collect();
-        Ok(())
-    }
-
-    fn measure(&self) -> io::Result<Usage> {
-        let (dir, capacity) = (self.dir()?, self.volume.capacity);
-        let usage = Usage { capacity, is_missing: !dir.exists(), ..Usage::default() };
-        if usage.is_missing {
-            return Ok(usage);
-        }
-        Ok(match self.volume.is_limited.then(|| project_quota::limit(&dir.live(), capacity)).transpose()?.flatten() {
-            Some(bytes) => Usage { bytes, is_enforced: true, ..usage },
-            None => Usage { bytes: volume_data::disk_usage(&dir.live(), &self.job)?, ..usage },
-        })
-    }
-
-    fn install(&self, operation: u64) -> io::Result<Vec<PathBuf>> {
-        let dir = self.dir()?;
-        if !dir.is_finished(operation)? {
-            self.wait_until_unused()?;
-        }
-        dir.install(operation)
-    }
-
-    fn clean(&self, operation: u64, kind: CleanupKind) -> io::Result<Vec<PathBuf>> {
-        let dir = self.dir()?;
-        match kind {
-            CleanupKind::Reattach => dir.reattach(operation),
-            CleanupKind::Discard => dir.finish(operation).map(|()| Vec::new()),
-            CleanupKind::Moved | CleanupKind::SetAside => {
-                // Renaming a directory does not harm a pod that still uses it, and keeps its containers from restarting.
-                dir.retire(operation, kind == CleanupKind::Moved)
-            }
-        }
+    /// Returns the first volume.
+    fn volume(&self) -> &VolumeRef {
+        &self.parts[0].subject.volume
     }
 }

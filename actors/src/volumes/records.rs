@@ -1,25 +1,31 @@
-//! Reads and writes the volumes' records, which are JSON at `mesh-volumes/<PersistentVolume name>`.
+//! Reads and writes the JSON below `mesh-volumes/`: a record per PersistentVolume, and a few cluster-wide values.
+
+use std::collections::BTreeMap;
 
 use membership::member;
-use store::{Guard, Key, Op, Revision, Scope, View};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use store::{Guard, Key, Op, Scope, View};
 use supervisor::Error;
-use volume_plan::Record;
+use volume_plan::{Record, STATE, StoredRecord};
 
 use crate::context::Context;
 use crate::context::local_volumes::RECORDS;
 
-/// The name of the record for the cluster's own state. No PersistentVolume's name starts with a dot.
-pub(super) const CLUSTER: &str = ".cluster";
+/// The time at which the cluster was restored after losing all its machines.
+pub(super) const TOTAL_LOSS: &str = ".total-loss";
 
-/// The key of the time at which the cluster was restored after losing all its machines.
-const TOTAL_LOSS: &str = "mesh-volumes/.total-loss";
+/// The [`volume_plan::ownership::Ownership`] of a cluster that was restored or recovered.
+pub(super) const OWNERSHIP: &str = ".incarnation";
 
-/// A record, and its revision if it is stored.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Stored {
-    pub(super) record: Record,
-    pub(super) revision: Option<Revision>,
-}
+/// The seconds for which the cluster has had a leader.
+pub(super) const UPTIME: &str = ".uptime";
+
+/// The [`Departures`].
+pub(super) const LEAVING: &str = ".leaving";
+
+/// When each leaving member last asked to give up its data, by its ID.
+pub(super) type Departures = BTreeMap<u64, i64>;
 
 /// Returns the watch scope of the records.
 pub(crate) fn scope() -> Scope {
@@ -30,45 +36,59 @@ fn key(name: &str) -> Key {
     format!("{RECORDS}{name}").into()
 }
 
-/// Returns all records by name. An unreadable record is an error, because treating it as absent could delete backups.
-pub(super) fn all(view: &View) -> impl Iterator<Item = Result<(String, Stored), Error>> {
-    let names = view.range(RECORDS, None).filter_map(|record| record.key.strip_prefix(RECORDS));
-    names.filter(|name| *name == CLUSTER || !name.starts_with('.')).map(|name| Ok((name.to_owned(), get(view, name)?)))
+/// Returns all records by name.
+pub(super) fn all(view: &View) -> Result<BTreeMap<String, Record>, Error> {
+    view.range(RECORDS, None)
+        .filter_map(|stored| stored.key.strip_prefix(RECORDS))
+        .filter(|name| *name == STATE || !name.starts_with('.'))
+        .map(|name| Ok((name.to_owned(), read::<StoredRecord>(view, name)?.into())))
+        .collect()
 }
 
-pub(super) fn get(view: &View, name: &str) -> Result<Stored, Error> {
-    let Some(stored) = view.get(&key(name)) else { return Ok(Stored::default()) };
-    let record = serde_json::from_slice(&stored.body.head)
-        .map_err(|error| format!("the record of volume {name} is unreadable: {error}"))?;
-    Ok(Stored { record, revision: Some(stored.modified) })
+/// Returns a value, or its default if it is not stored. An unreadable one is an error, because a default in its place
+/// could delete backups.
+pub(super) fn read<T: DeserializeOwned + Default>(view: &View, name: &str) -> Result<T, Error> {
+    let Some(stored) = view.get(&key(name)) else { return Ok(T::default()) };
+    serde_json::from_slice(&stored.body.head).map_err(|error| format!("{RECORDS}{name} is unreadable: {error}").into())
 }
 
-/// Replaces or deletes a record, unless it has changed since `revision` or the leader's `term` is over.
-pub(super) async fn write(
-    context: &Context,
-    (name, revision): (&str, Option<Revision>),
-    new: Option<&Record>,
-    term: Option<u64>,
-) -> Result<(), Error> {
-    let op = new.map_or(Op::Delete(key(name)), |new| member::put(key(name), new));
-    context.write([unchanged(name, revision)].into_iter().chain(term.map(Guard::Term)).collect(), vec![op]).await
+pub(super) fn put(name: &str, value: &impl Serialize) -> Op {
+    member::put(key(name), value)
 }
 
-/// Replaces several records in one transaction, unless one of them has changed.
-pub(super) async fn write_all(context: &Context, changes: &[(String, Stored)]) -> Result<(), Error> {
-    let (guards, ops) =
-        changes.iter().map(|(name, new)| (unchanged(name, new.revision), member::put(key(name), &new.record))).unzip();
-    context.write(guards, ops).await
+/// Writes on the condition that what it replaces has not changed since `view`.
+pub(super) struct Writer<'a> {
+    pub(super) context: &'a Context,
+    pub(super) view: &'a View,
+    /// The leader's term, which must not be over either.
+    pub(super) term: Option<u64>,
 }
 
-fn unchanged(name: &str, revision: Option<Revision>) -> Guard {
-    revision.map_or(Guard::Absent(key(name)), |revision| Guard::Unchanged(key(name), revision))
-}
+impl Writer<'_> {
+    /// Replaces records in one transaction.
+    pub(super) async fn save(&self, records: &BTreeMap<String, Record>) -> Result<(), Error> {
+        let ops = records.iter().map(|(name, record)| put(name, &StoredRecord::from(record.clone()))).collect();
+        self.write(records.keys().map(String::as_str).collect(), ops).await
+    }
 
-pub(super) fn total_loss_at(view: &View) -> i64 {
-    view.get(TOTAL_LOSS).and_then(|record| serde_json::from_slice(&record.body.head).ok()).unwrap_or(0)
-}
+    pub(super) async fn set(&self, name: &str, value: &impl Serialize) -> Result<(), Error> {
+        self.write(vec![name], vec![put(name, value)]).await
+    }
 
-pub(super) fn mark_total_loss(now: i64) -> Op {
-    member::put(TOTAL_LOSS.into(), &now)
+    pub(super) async fn delete(&self, name: &str) -> Result<(), Error> {
+        self.write(vec![name], vec![Op::Delete(key(name))]).await
+    }
+
+    async fn write(&self, names: Vec<&str>, ops: Vec<Op>) -> Result<(), Error> {
+        if ops.is_empty() {
+            return Ok(());
+        }
+
+        let unchanged = |key: Key| match self.view.get(&key) {
+            Some(stored) => Guard::Unchanged(key, stored.modified),
+            None => Guard::Absent(key),
+        };
+        let guards = names.into_iter().map(key).map(unchanged).chain(self.term.map(Guard::Term)).collect();
+        self.context.write(guards, ops).await
+    }
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use store::Op;
 use tokio::runtime::Handle;
 use volume_data::Store;
 use volume_data::job::{self, Job};
@@ -12,12 +13,18 @@ use volume_data::key::RecoveryKey;
 use volume_data::repository::Repository;
 use volume_data::s3::Outage;
 use volume_data::store::Directory;
+use volume_plan::Backup;
+use volume_plan::ownership::{Ownership, Series, stem};
 use volume_plan::settings::S3;
 
+use super::records;
 use super::s3::{self, Bridge};
 
 /// The name of the archive within a backup of the state. Its format is that of `mesh backup`.
 pub(super) const STATE_FILE: &str = "cluster.backup";
+
+/// The name of the state's repository, before the suffix of its series.
+pub(super) const STATE_REPOSITORY: &str = "cluster";
 
 /// Where the backups are.
 #[derive(Debug)]
@@ -28,32 +35,129 @@ pub enum Source<'a> {
     S3(S3),
 }
 
+/// A repository of the state that has backups.
+struct History {
+    name: String,
+    /// The repository and its backups, oldest first. It is an error if it has another key.
+    content: io::Result<(Repository, Vec<Backup>)>,
+}
+
 /// Writes the archive of a backup to `into`. `id` is the start of its ID, or empty for the newest. Blocks, so `runtime`
 /// must be driven by other threads.
 ///
 /// # Errors
-/// Fails with a message that names the cause, such as a wrong key or wrong credentials.
+/// Fails with a message that names the cause, such as a wrong key or wrong credentials. Without an ID, it also fails if
+/// several incarnations have backups, because only the operator knows which of them was a drill.
 pub fn fetch(source: &Source<'_>, key: &RecoveryKey, id: &str, mut into: &File, runtime: Handle) -> io::Result<()> {
-    let (job, bridge) = (Job::default(), Bridge { runtime, stop: Default::default() });
-    let store: Arc<dyn Store> = match source {
-        Source::Directory(path) => Arc::new(Directory(path.to_path_buf())),
-        Source::S3(settings) => s3::open(settings, &format!("{}/cluster", key.cluster()), Outage::Long, bridge, &job)?,
-    };
+    let job = Job::default();
+    let bridge = Bridge { runtime, stop: Default::default() };
+
     job::run(|| {
-        let repository =
-            Repository::open(store, &key.for_repository("cluster")?, &job).map_err(|error| match error.kind() {
-                io::ErrorKind::NotFound => io::Error::other(format!(
-                    "it has no backups of cluster {}, to which the recovery key belongs",
-                    key.cluster()
-                )),
-                _ => error,
-            })?;
-        repository.read_stream(id, STATE_FILE, &mut into).map(drop)
+        let mut histories = Vec::new();
+        for (name, store) in stores(source, key, &bridge, &job)? {
+            if !store.list("snapshots")?.is_empty() {
+                histories.push(History { content: open(store, key, &name, &job), name });
+            }
+        }
+        if histories.is_empty() {
+            let message = format!("it has no backups of cluster {}, to which the recovery key belongs", key.cluster());
+            return Err(io::Error::other(message));
+        }
+
+        let (repository, backup) = select(&histories, id)?;
+        repository.read_stream(&backup.id, STATE_FILE, &mut into).map(drop)
     })
+}
+
+/// Returns the state's repositories with their names, from which their keys are derived.
+fn stores(
+    source: &Source<'_>,
+    key: &RecoveryKey,
+    bridge: &Bridge,
+    job: &Job,
+) -> io::Result<Vec<(String, Arc<dyn Store>)>> {
+    let name_of = |path: &Path| {
+        let name = path.file_name()?.to_str()?;
+        (stem(name) == STATE_REPOSITORY).then(|| name.to_owned())
+    };
+
+    match source {
+        Source::Directory(path) => {
+            // The first repository may have been copied under any name.
+            let name = name_of(&path.canonicalize()?).unwrap_or_else(|| STATE_REPOSITORY.to_owned());
+            Ok(vec![(name, Arc::new(Directory(path.to_path_buf())))])
+        }
+        Source::S3(settings) => {
+            let mut stores = Vec::new();
+            for path in
+                s3::repositories(settings, &format!("{}/{STATE_REPOSITORY}", key.cluster()), bridge.clone(), job)?
+            {
+                if let Some(name) = name_of(Path::new(&path)) {
+                    stores.push((name, s3::open(settings, &path, Outage::Long, bridge.clone(), job)?));
+                }
+            }
+            Ok(stores)
+        }
+    }
+}
+
+fn open(store: Arc<dyn Store>, key: &RecoveryKey, name: &str, job: &Job) -> io::Result<(Repository, Vec<Backup>)> {
+    let repository = Repository::open(store, &key.for_repository(name)?, job)?;
+    let backups = volume_tasks::tags::decode(&repository.snapshots()?);
+    Ok((repository, backups))
+}
+
+fn select<'a>(histories: &'a [History], id: &str) -> io::Result<(&'a Repository, &'a Backup)> {
+    // Within one incarnation, the repository of a later key continues that of an earlier one.
+    let is_continued = |history: &History| {
+        let series = Series::of(&history.name);
+        histories
+            .iter()
+            .map(|other| Series::of(&other.name))
+            .any(|other| other.incarnation == series.incarnation && other.key > series.key)
+    };
+    let candidates: Vec<&History> =
+        histories.iter().filter(|history| !id.is_empty() || !is_continued(history)).collect();
+
+    let mut readable = candidates.iter().filter_map(|history| history.content.as_ref().ok());
+    let found = readable.find_map(|(repository, backups)| {
+        Some((repository, backups.iter().rfind(|backup| backup.id.starts_with(id))?))
+    });
+
+    let problem = match (found, histories) {
+        (Some(found), _) if !id.is_empty() || candidates.len() == 1 => return Ok(found),
+        (_, [History { content: Err(error), .. }]) => return Err(io::Error::other(error.to_string())),
+        (Some(_), _) => "the cluster has been restored before, and each copy has its own backups".to_owned(),
+        (None, _) if id.is_empty() => "the newest backups cannot be read with this recovery key".to_owned(),
+        (None, _) => format!("there is no backup {id}"),
+    };
+
+    let choices: Vec<String> = histories.iter().map(describe).collect();
+    Err(io::Error::other(format!("{problem}; choose a backup with --backup ID:\n{}", choices.join("\n"))))
+}
+
+fn describe(history: &History) -> String {
+    let owner = if Series::of(&history.name).incarnation == 0 { "the original" } else { "a restored copy" };
+    let state = match history.content.as_ref().map(|(_, backups)| backups.last()) {
+        Ok(Some(newest)) => {
+            let time = jiff::Timestamp::from_second(newest.time).unwrap_or_default();
+            format!("the newest backup is {:.8}, of {time}", newest.id)
+        }
+        Ok(None) => "no backup is readable".to_owned(),
+        Err(error) => error.to_string(),
+    };
+
+    format!("- {} ({owner}): {state}", history.name)
 }
 
 /// Returns the write that makes a restored cluster restore every volume whose data is gone from S3.
 #[must_use]
-pub fn restore_volumes() -> store::Op {
-    super::records::mark_total_loss(crate::context::unix_now())
+pub fn restore_volumes() -> Op {
+    records::put(records::TOTAL_LOSS, &crate::context::unix_now())
+}
+
+/// Returns the write that gives a new incarnation its own repositories, and makes all existing ones read-only to it.
+#[must_use]
+pub fn start_incarnation(incarnation: u64, is_drill: bool) -> Op {
+    records::put(records::OWNERSHIP, &Ownership { incarnation, is_drill, ..Ownership::default() })
 }

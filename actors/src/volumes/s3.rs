@@ -54,7 +54,6 @@ pub(super) fn open(
 }
 
 /// Returns the directories whose path starts with the string `prefix`, as [`open`] takes them.
-#[expect(dead_code)]
 pub(super) fn repositories(s3: &settings::S3, prefix: &str, bridge: Bridge, job: &Job) -> io::Result<Vec<String>> {
     client(s3, "", Outage::Brief, bridge, job)?.directories(prefix)
 }

@@ -12,7 +12,7 @@ use apiserver::client::PatchType;
 use apiserver::{ApiError, ApiServer, Client};
 use jiff::Timestamp;
 use store::{Scope, View};
-use volume_plan::{Backup, Origin, Pin, Record, Target};
+use volume_plan::{Backup, Origin, Pin, Target};
 
 use super::inventory::{Inventory, list};
 
@@ -62,19 +62,17 @@ impl Inventory<'_> {
             return handle.split_once('/');
         }
         let (name, _) = self
+            .cluster
             .records
             .iter()
-            .find(|(_, stored)| !stored.record.handle.is_empty() && source["volumeHandle"] == *stored.record.handle)?;
+            .find(|(_, record)| !record.handle.is_empty() && source["volumeHandle"] == *record.handle)?;
         Some((name, meta::name(content)))
     }
 
-    fn backup_of(&self, content: &Value) -> Option<(&Record, &Target, &Backup)> {
+    fn backup_of(&self, content: &Value) -> Option<(&Target, &Backup)> {
         let (name, pin) = self.locate(content)?;
-        let record = &self.records.get(name)?.record;
-        record
-            .backups()
-            .find(|(_, backup)| backup.pin.as_deref() == Some(pin))
-            .map(|(target, backup)| (record, target, backup))
+        let copies = self.cluster.records.get(name)?.backups().filter(|(_, backup)| backup.pin.as_deref() == Some(pin));
+        copies.max_by_key(|(target, _)| self.cluster.reaches(target))
     }
 
     pub(super) fn pins(&self, name: &str) -> Vec<Pin> {
@@ -95,32 +93,25 @@ impl Inventory<'_> {
             .iter()
             .find(|content| refers_to(content, &snapshot))
             .and_then(|content| self.backup_of(content));
-        let (record, target, backup) =
+        let (target, backup) =
             found.ok_or_else(|| format!("VolumeSnapshot {name} is not ready, or is not of a local volume"))?;
         if backup.bytes > capacity {
             return Err(format!("VolumeSnapshot {name} needs a claim of at least {} bytes", backup.bytes));
         }
-        Ok(Origin {
-            repository: record.repository.clone(),
-            location: target.location.clone(),
-            id: backup.id.clone(),
-            time: backup.time,
-        })
+        Ok(Origin::of(target, backup))
     }
 
     /// Returns a content's status, as a merge patch.
     fn content_status(&self, content: &Value) -> Value {
         let located = self.locate(content);
-        if let Some(((volume, pin), (_, _, backup))) = located.zip(self.backup_of(content)) {
+        if let Some(((volume, pin), (_, backup))) = located.zip(self.backup_of(content)) {
             let (handle, nanos) = (format!("{volume}/{pin}"), backup.time * 1_000_000_000);
             return json!({ "readyToUse": true, "snapshotHandle": handle, "creationTime": nanos, "restoreSize": backup.bytes, "error": null });
         }
         let is_pending = located
             .is_some_and(|(volume, pin)| self.pins(volume).contains(&Pin { name: pin.into(), is_pending: true }));
         let message = match located.filter(|(volume, _)| is_pending && self.volumes.contains_key(*volume)) {
-            Some((volume, _)) => {
-                Some(volume_plan::problems(&self.records[volume].record, &self.facts(volume)).join("; "))
-            }
+            Some((volume, _)) => Some(self.cluster.problems(volume).join("; ")),
             None => Some("the volume or its backup no longer exists".to_owned()),
         };
         json!({ "readyToUse": false, "error": message.filter(|message| !message.is_empty()).map(|message| json!({ "message": message })) })

@@ -5,37 +5,36 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use volume_data::key::RepositoryKey;
+use volume_plan::deletion::Permit;
 use volume_plan::settings::S3;
-use volume_plan::{Retention, Task};
+use volume_plan::{Subject, Task};
 
 use crate::context::local_volumes::Access;
 
-/// Maximum size of a message, in bytes. The largest lists a repository's backups.
-const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// Maximum size of a message, in bytes. The largest is a survey, which fits 200,000 backups.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// A task with everything that its node needs to run it.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct TaskRequest {
     pub(super) task: Task,
-    pub(super) volume: VolumeRef,
-    /// The member that has the repository or receives the volume.
-    pub(super) peer: Option<NodeId>,
-    pub(super) repository: Option<RepositoryRef>,
-    pub(super) backup: BackupOptions,
+    #[serde(flatten)]
+    pub(super) first: PartRef,
+    #[serde(default)]
+    pub(super) others: Vec<PartRef>,
+    pub(super) permit: Option<Permit>,
     pub(super) bytes_per_second: u64,
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct VolumeRef {
-    /// The name of its directory, or empty for the cluster's state.
-    pub(super) handle: String,
-    pub(super) namespace: String,
-    pub(super) claim: String,
-    pub(super) capacity: u64,
-    pub(super) is_limited: bool,
-    pub(super) is_initialized: bool,
+/// One volume of a task.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct PartRef {
+    #[serde(flatten)]
+    pub(super) subject: Subject,
+    /// The member that has the repository or receives the volume.
+    pub(super) peer: Option<NodeId>,
+    pub(super) repository: Option<RepositoryRef>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -46,20 +45,6 @@ pub(super) struct RepositoryRef {
     pub(super) key: RepositoryKey,
     /// `None` if the repository is on the peer.
     pub(super) s3: Option<S3>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct BackupOptions {
-    /// The leader's time, in Unix seconds.
-    pub(super) time: i64,
-    pub(super) retention: Retention,
-    /// The pins that are still needed.
-    pub(super) pins: Vec<String>,
-    pub(super) max_pause_millis: u64,
-    pub(super) path: String,
-    /// Whether the last backup failed, perhaps for lack of space.
-    pub(super) is_failing: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,6 +73,9 @@ mod tests {
         let stored =
             r#"{"more":1,"task":{"clean":[7,"SetAside"]},"volume":{"handle":"v"},"backup":{},"bytesPerSecond":0}"#;
         let request: TaskRequest = serde_json::from_str(stored).unwrap();
-        assert_eq!((request.task, &*request.volume.handle), (Task::Clean(7, volume_plan::CleanupKind::SetAside), "v"));
+        assert_eq!(
+            (request.task, &*request.first.subject.volume.handle),
+            (Task::Clean(7, volume_plan::CleanupKind::SetAside), "v")
+        );
     }
 }

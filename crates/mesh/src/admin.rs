@@ -112,7 +112,13 @@ pub(crate) enum Request {
         options: actors::membership::drain::Options,
     },
     /// Lists or acts on local volumes, or on the backups of the cluster's state.
-    Volumes(actors::volumes::requests::Selector, actors::volumes::requests::Action),
+    Volumes(actors::volumes::requests::Selector, volume_plan::Action),
+    /// Lists the local volumes and the data that no record explains.
+    ListVolumes,
+    /// Adopts such data.
+    AdoptData(actors::volumes::requests::adoption::Adoption),
+    /// Lets the repositories of earlier incarnations expire.
+    AdoptBackups,
     /// Returns the recovery key.
     RecoveryKey,
     /// Lists, creates or imports generations of the recovery key.

@@ -255,7 +255,7 @@ pub(crate) enum Command {
     Volume(crate::command::volume::VolumeCommand),
     /// Move this node's volumes, drain it, and permanently remove it from the cluster
     Leave {
-        /// Do not move local volumes to other nodes. Their data is lost
+        /// Delete this node's volumes and the backups that it stores, instead of moving them to other nodes
         #[arg(long)]
         delete_volume_data: bool,
         #[command(flatten)]
@@ -331,6 +331,8 @@ pub(crate) struct IdentityArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
+    /// After a restore or recovery, let the earlier backups expire. The cluster that took them must be gone
+    Adopt(ClientArgs),
     /// List the scheduled backups of the cluster's state
     List(ClientArgs),
     /// Take a scheduled backup now, and wait for it

@@ -77,6 +77,9 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Remove { node, force, client_args } => cli_runtime()?.block_on(remove::run(node, force, &client_args)),
         Command::Recover { yes_lose_data, client_args } => recover::run(yes_lose_data, &client_args),
         Command::Backup { command: Some(BackupCommand::Verify { file, output }), .. } => verify::run(&file, output),
+        Command::Backup { command: Some(BackupCommand::Adopt(args)), .. } => {
+            cli_runtime()?.block_on(volume::adopt_backups(&args))
+        }
         Command::Backup { command: Some(BackupCommand::List(args)), .. } => {
             cli_runtime()?.block_on(volume::list_state_backups(&args))
         }

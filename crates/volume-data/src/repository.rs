@@ -23,7 +23,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use jiff::Span;
 use ring::digest::{SHA256, digest};
-use rustic_core::repofile::{Chunker, MasterKey, SnapshotId};
+use rustic_core::repofile::{Chunker, MasterKey};
 use rustic_core::{
     CheckOptions, ConfigOptions, Credentials, KeyOptions, LimitOption, OpenStatus, PruneOptions, ReadSubsetOption,
     RepositoryBackends, RepositoryOptions, RusticResult,
@@ -107,15 +107,6 @@ impl Repository {
 
         let inner = backend.explain(closed.init(&credentials, &KeyOptions::default(), &config))?;
         Ok(Self { backend, credentials, inner })
-    }
-
-    /// Removes backups. Their data stays until the next prunes.
-    ///
-    /// # Errors
-    /// Fails if the store is unavailable.
-    pub fn forget(&self, ids: &[String]) -> io::Result<()> {
-        let ids = self.run(ids.iter().map(|id| id.parse()).collect::<RusticResult<Vec<SnapshotId>>>())?;
-        self.run(self.inner.delete_snapshots(&ids))
     }
 
     /// Marks data that no backup needs, and removes what an earlier prune marked. Without `may_repack` it copies no

@@ -1,12 +1,15 @@
 //! Where a repository's files are stored.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use ring::digest::{SHA256, digest};
 
+use crate::job::Job;
 use crate::space;
 use crate::volume_dir::{create_private, remove, sync};
 
@@ -55,6 +58,44 @@ pub trait Store: Send + Sync + 'static {
         }
         self.remove(CONFIG)
     }
+}
+
+/// Returns the name under which a repository stores this content.
+#[must_use]
+pub fn file_name(content: &[u8]) -> String {
+    digest(&SHA256, content).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Adds the backups of one repository to another one with the same key, which need not exist yet.
+///
+/// Files are named after their content, so the two cannot conflict, and an interrupted copy resumes.
+///
+/// # Errors
+/// Fails if a store is unavailable or a file is damaged. Every backup that has arrived by then is complete.
+pub fn merge(from: &dyn Store, into: &dyn Store, job: &Job) -> io::Result<()> {
+    match into.read(CONFIG, None) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => into.write(CONFIG, from.read(CONFIG, None)?)?,
+        existing => drop(existing?),
+    }
+
+    // Snapshots are listed first and written last, so that their data always precedes them.
+    let mut missing = Vec::new();
+    for directory in DIRECTORIES {
+        let present: BTreeSet<(String, u64)> = into.list(directory)?.into_iter().collect();
+        missing.extend(from.list(directory)?.into_iter().filter(|file| !present.contains(file)));
+    }
+
+    for (path, _) in missing.iter().rev() {
+        let content = from.read(path, None)?;
+        if !path.ends_with(&file_name(&content)) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{path} is damaged")));
+        }
+
+        job.throttle(content.len())?;
+        into.write(path, content)?;
+    }
+
+    Ok(())
 }
 
 /// Returns whether a path is one that a repository can have.
@@ -158,6 +199,8 @@ impl Store for Directory {
     }
 
     fn destroy(&self) -> io::Result<()> {
+        // An interruption must not leave snapshots without their data.
+        remove(&self.0.join(DIRECTORIES[0]))?;
         remove(&self.0)
     }
 }

@@ -109,6 +109,18 @@ pub fn send(pass: Pass<'_>, from: impl Read, to: impl Write, job: &Job) -> io::R
     Ok(sender.sent)
 }
 
+/// Runs a pass into an existing directory on this machine.
+pub(crate) fn copy(pass: Pass<'_>, into: &Path, job: &Job) -> io::Result<()> {
+    let (changes_in, changes_out) = io::pipe()?;
+    let (replies_in, replies_out) = io::pipe()?;
+
+    std::thread::scope(|scope| {
+        // The receiver replies with its error, which the sender returns.
+        scope.spawn(|| receive(Ok(into.to_owned()), changes_in, replies_out, || Ok(())));
+        send(pass, replies_in, changes_out, job).map(drop)
+    })
+}
+
 struct Sender<'a, R, W: Write, P: Iterator> {
     from: BufReader<R>,
     to: BufWriter<W>,

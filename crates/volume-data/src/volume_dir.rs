@@ -11,9 +11,13 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-const WORK: &str = ".work";
+use crate::job::Job;
+use crate::transfer::{self, Pass};
 
-/// The directory of the copies that were displaced. Mesh never deletes them while the node is a member.
+/// The directory of the copies in transit.
+pub const WORK: &str = ".work";
+
+/// The directory of the copies that were displaced. Only an operator deletes them.
 pub const SET_ASIDE: &str = ".set-aside";
 
 const INCOMING: &str = "incoming";
@@ -27,6 +31,9 @@ const SENT: &str = "sent";
 
 /// The file with the number of the last finished operation.
 const FINISHED: &str = "finished";
+
+/// The file that names the claim, for an operator who finds the data without its record.
+const CLAIM: &str = "claim";
 
 /// The directories of one volume. The caller ensures that only one thread uses them at a time.
 #[derive(Clone, Debug)]
@@ -67,12 +74,11 @@ impl VolumeDir {
     /// Fails if the operation is over or the data is missing.
     pub fn to_send(&self, operation: u64, may_create: bool) -> io::Result<(PathBuf, PathBuf)> {
         self.begin(operation)?;
-        let (outgoing, live) = (self.path(OUTGOING, operation), self.live());
         if may_create && !self.exists() {
-            fs::create_dir(&live)?;
-            fs::set_permissions(&live, Permissions::from_mode(0o777))?;
+            self.create_live()?;
         }
-        let root = [outgoing, live].into_iter().find(|path| path.is_dir());
+
+        let root = [self.outgoing(operation), self.live()].into_iter().find(|path| path.is_dir());
         let missing = || io::Error::other(format!("the volume's directory {} is missing", self.live().display()));
         Ok((root.ok_or_else(missing)?, self.path(SENT, operation)))
     }
@@ -145,7 +151,9 @@ impl VolumeDir {
         if !self.path(COMPLETE, operation).exists() {
             return Err(io::Error::other("this node has no complete copy of the volume"));
         }
-        let (incoming, mut set_aside) = (self.path(INCOMING, operation), self.set_aside_outgoing(operation)?);
+
+        let incoming = self.path(INCOMING, operation);
+        let mut set_aside = self.set_aside_outgoing(operation)?;
         if incoming.exists() {
             set_aside.extend(self.replace_live(&incoming, operation)?);
         }
@@ -174,20 +182,21 @@ impl VolumeDir {
         Ok(())
     }
 
-    /// Gives up the volume, because the operation made a copy on another node the current one. With `was_moved`, the
-    /// copy that the operation sent is deleted. Any other copy is set aside, and its path is returned.
+    /// Sets all copies aside, because the operation made one on another node current. Returns their new paths.
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub fn retire(&self, operation: u64, was_moved: bool) -> io::Result<Vec<PathBuf>> {
+    pub fn retire(&self, operation: u64) -> io::Result<Vec<PathBuf>> {
         if self.finished()? > operation {
             return Ok(Vec::new());
         }
-        if was_moved {
-            remove(&self.path(OUTGOING, operation))?;
-        }
+
         let mut set_aside = self.set_aside_outgoing(operation)?;
         set_aside.extend(self.set_aside(&self.live(), operation)?);
+        for (_, path) in self.numbered(INCOMING)?.iter().filter(|(number, _)| *number <= operation) {
+            set_aside.extend(self.set_aside_as(path, &format!("{operation}-unfinished"))?);
+        }
+
         remove(&self.staging())?;
         self.finish(operation)?;
         Ok(set_aside)
@@ -201,16 +210,107 @@ impl VolumeDir {
         Ok(self.finished()? >= operation)
     }
 
-    /// Deletes the volume, except for the copies that were set aside.
+    /// Makes another directory on the same file system the live one, and ends the operation. Returns the paths of the
+    /// copies that were set aside.
+    ///
+    /// # Errors
+    /// Fails if `source` is `None`, unless an earlier attempt has renamed it.
+    pub fn adopt(&self, operation: u64, source: Option<&Path>) -> io::Result<Vec<PathBuf>> {
+        if self.is_finished(operation)? {
+            return Ok(Vec::new());
+        }
+
+        self.begin(operation)?;
+        let mut set_aside = Vec::new();
+        match source {
+            Some(source) if source == self.live() => {}
+            Some(source) => {
+                set_aside.extend(self.set_aside(&self.live(), operation)?);
+                self.mark_complete(operation)?;
+                rename(source, &self.live())?;
+            }
+            None if self.path(COMPLETE, operation).exists() && self.live().exists() => {}
+            None => return Err(io::Error::other("the directory to adopt no longer exists")),
+        }
+
+        set_aside.extend(self.set_aside_outgoing(operation)?);
+        self.finish(operation)?;
+        Ok(set_aside)
+    }
+
+    /// Adds the incoming copy to the volume as the subdirectory `name`, and ends the operation. No pod may be running.
+    ///
+    /// # Errors
+    /// Fails if there is no complete copy, or if the volume has no room for it.
+    pub fn install_beside(&self, operation: u64, name: &str, is_limited: bool, job: &Job) -> io::Result<()> {
+        if self.is_finished(operation)? {
+            return Ok(());
+        }
+        if !self.path(COMPLETE, operation).exists() {
+            return Err(io::Error::other("this node has no complete copy of the dump"));
+        }
+
+        if !self.live().exists() {
+            self.create_live()?;
+        }
+        if is_limited {
+            // The next measurement sets the limit again.
+            project_quota::limit(&self.live(), 0)?;
+        }
+
+        let target = self.live().join(name);
+        if fs::symlink_metadata(&target).is_ok_and(|found| !found.is_dir()) {
+            return Err(io::Error::other(format!("the volume has a file or symlink {name}; rename it")));
+        }
+        create_private(&target)?;
+
+        // A rename cannot cross into the volume's project quota.
+        let pass = Pass { root: &self.path(INCOMING, operation), manifest: &self.path(SENT, operation), is_last: true };
+        transfer::copy(pass, &target, job)?;
+        self.finish(operation)
+    }
+
+    /// Returns the directory that an operation has detached.
+    #[must_use]
+    pub fn outgoing(&self, operation: u64) -> PathBuf {
+        self.path(OUTGOING, operation)
+    }
+
+    /// Returns all detached directories.
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub fn delete(&self) -> io::Result<()> {
-        remove(&self.live())?;
-        remove(&self.work())
+    pub fn detached(&self) -> io::Result<Vec<PathBuf>> {
+        Ok(self.numbered(OUTGOING)?.into_iter().map(|(_, path)| path).collect())
     }
 
-    fn work(&self) -> PathBuf {
+    /// Returns the claim that [`Self::note_claim`] stored.
+    #[must_use]
+    pub fn claim(&self) -> Option<String> {
+        fs::read_to_string(self.work().join(CLAIM)).ok()
+    }
+
+    /// Stores the name of the volume's claim.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn note_claim(&self, claim: &str) -> io::Result<()> {
+        if self.claim().as_deref() == Some(claim) {
+            return Ok(());
+        }
+
+        create_private(&self.work())?;
+        fs::write(self.work().join(CLAIM), claim)
+    }
+
+    fn create_live(&self) -> io::Result<()> {
+        fs::create_dir(self.live())?;
+        fs::set_permissions(self.live(), Permissions::from_mode(0o777))
+    }
+
+    /// Returns the directory with the volume's copies in transit and its markers.
+    #[must_use]
+    pub fn work(&self) -> PathBuf {
         self.volumes.join(WORK).join(&self.handle)
     }
 
@@ -260,12 +360,16 @@ impl VolumeDir {
     }
 
     fn set_aside(&self, path: &Path, operation: u64) -> io::Result<Option<PathBuf>> {
+        self.set_aside_as(path, &operation.to_string())
+    }
+
+    fn set_aside_as(&self, path: &Path, label: &str) -> io::Result<Option<PathBuf>> {
         if !path.exists() {
             return Ok(None);
         }
         let dir = self.volumes.join(SET_ASIDE);
         create_private(&dir)?;
-        let mut names = (1_u32..).map(|count| dir.join(format!("{}.{operation}.{count}", self.handle)));
+        let mut names = (1_u32..).map(|count| dir.join(format!("{}.{label}.{count}", self.handle)));
         let to = names.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
         rename(path, &to)?;
         Ok(Some(to))
@@ -273,7 +377,10 @@ impl VolumeDir {
 }
 
 /// Removes a file or a tree without following symlinks. Succeeds if it does not exist.
-pub(crate) fn remove(path: &Path) -> io::Result<()> {
+///
+/// # Errors
+/// Fails on an I/O error.
+pub fn remove(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),

@@ -1,92 +1,178 @@
 //! The problems of a volume, for `mesh status`, the dashboard and metrics.
 
-use crate::facts::{Facts, Node};
-use crate::record::{Location, Record, Target, Usage};
-use crate::settings::{NAME, NAMESPACE};
-use crate::values::MINUTE;
+use crate::backups::schedule;
+use crate::cluster::{Cluster, STATE, Volume};
+use crate::operation::selection;
+use crate::record::{Backup, Block, Search, Target, Usage};
+use crate::rejection::Rejection;
+use crate::values::{DAY, MINUTE};
 
 /// A backup is stale after two intervals and this many seconds.
 const STALE_SLACK: i64 = 10 * MINUTE;
 
-/// Returns what is wrong with a volume. The text does not depend on the time, so storing it causes no periodic writes.
-#[must_use]
-pub fn problems(record: &Record, facts: &Facts<'_>) -> Vec<String> {
-    let Some(volume) = &facts.volume else { return Vec::new() };
-    let (policy, mut found) = (&facts.policy, Vec::new());
-    let fix = match record.last_backup() {
-        Some(_) => "`mesh volume restore` restores the latest backup",
-        None => "there is no backup",
-    };
-    if record.operation.is_none() && volume.lost_for.is_some() {
-        found.push(format!("node {} is unreachable; {fix}", volume.node));
-    } else if record.operation.is_none() && volume.is_initialized && record.usage.is_some_and(|usage| usage.is_missing)
-    {
-        found.push(format!("its directory is missing on node {}; {fix}", volume.node));
-    }
-    found.extend(record.usage.filter(Usage::is_over).as_ref().map(over_size));
-    found.extend(policy.errors.iter().cloned());
-    let active = || record.targets.iter().filter(|target| !target.is_retired);
-    if policy.s3 && facts.s3().is_none() {
-        found.push(format!("S3 is not configured; create the Secret {NAMESPACE}/{NAME}"));
-    }
-    let is_elsewhere = |target: &Target| matches!(&target.location, Location::Peer(name) if *name != volume.node);
-    if policy.peers > 0 && !record.handle.is_empty() && !active().any(is_elsewhere) {
-        found.push("no other node can store its backups".to_owned());
-    }
-    for target in active() {
-        let (location, newest) = (&target.location, target.backups.last().map(|backup| backup.time));
-        let is_stale = facts.now > newest.unwrap_or(target.since) + 2 * policy.interval + STALE_SLACK;
-        if let Some(failure) = &target.failure {
-            found.push(format!("the last backup to {location} failed: {failure}"));
-        } else if is_stale && volume.is_initialized && policy.has_backups() {
-            let since =
-                newest.and_then(|time| jiff::Timestamp::from_second(time).ok()).map(|time| format!(" since {time}"));
-            found.push(format!("there has been no backup to {location}{}", since.unwrap_or_default()));
+/// For how many seconds a loss of backups is reported, unless an operator accepts it earlier.
+const VANISHED_PERIOD: i64 = 7 * DAY;
+
+impl Cluster {
+    /// Returns what is wrong with a volume. The text does not depend on the time, so storing it causes no periodic writes.
+    #[must_use]
+    pub fn problems(&self, name: &str) -> Vec<String> {
+        let record = &self.records[name];
+        let mut problems = Vec::new();
+
+        if let Some(volume) = self.volumes.get(name) {
+            self.check_data(name, volume, &mut problems);
+            problems.extend(self.policy(name).errors);
+
+            if !self.ownership.is_drill {
+                self.check_schedule(name, volume, &mut problems);
+                self.check_group(name, volume, &mut problems);
+            }
         }
-        found.extend(
-            target
-                .verify_failure
+
+        if let Some(vanished) =
+            record.vanished.as_ref().filter(|vanished| self.uptime - vanished.uptime < VANISHED_PERIOD)
+        {
+            let advice = if name == STATE { "" } else { "; `mesh volume accept` dismisses this" };
+            problems.push(format!("{vanished}{advice}"));
+        }
+        problems.extend(
+            record
+                .targets
                 .iter()
-                .map(|failure| format!("verifying the backups on {location} failed: {failure}")),
+                .filter(|target| self.knows(&target.location))
+                .filter_map(|target| target.upkeep_failure.clone()),
         );
+
+        if record.last_backup().is_some() {
+            self.check_restore(name, &mut problems);
+        }
+
+        problems
     }
-    found
+
+    fn check_data(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
+        let record = &self.records[name];
+        let fix = match record.last_backup() {
+            Some(_) => "`mesh volume restore` restores the latest backup",
+            None => "there is no backup",
+        };
+
+        if record.operation.is_none() {
+            if volume.lost_for.is_some() {
+                problems.push(format!("node {} is unreachable; {fix}", volume.node));
+            } else if volume.is_initialized && record.is_missing() {
+                problems.push(format!("its directory is missing on node {}; {fix}", volume.node));
+            }
+        }
+
+        problems.extend(record.block.as_ref().map(blocked));
+        problems.extend(record.last_full.as_ref().map(nearly_empty));
+        problems.extend(record.usage.filter(Usage::is_over).as_ref().map(over_size));
+    }
+
+    fn check_schedule(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
+        let record = &self.records[name];
+        let policy = self.policy(name);
+
+        if policy.s3 && self.s3().is_none() {
+            problems.push(Rejection::NoBucket.to_string());
+        }
+
+        let is_elsewhere = |target: &Target| target.location.peer().is_some_and(|peer| peer != volume.node);
+        if policy.peers > 0 && name != STATE && !record.active_targets().any(is_elsewhere) {
+            problems.push(Rejection::NoPeer.to_string());
+        }
+
+        for target in record.active_targets() {
+            let location = &target.location;
+            let newest = target.backups.last().map(|backup| backup.time);
+            let is_stale = self.now > newest.unwrap_or(target.since) + 2 * policy.interval + STALE_SLACK;
+
+            if let Some(failure) = &target.failure {
+                problems.push(format!("the last backup to {location} failed: {failure}"));
+            } else if is_stale && volume.is_initialized && policy.has_backups() {
+                let time = newest.and_then(|time| jiff::Timestamp::from_second(time).ok());
+                let since = time.map(|time| format!(" since {time}")).unwrap_or_default();
+                let reason = self.check_backup(name).err().map(|why| format!(": {why}")).unwrap_or_default();
+                problems.push(format!("there has been no backup to {location}{since}{reason}"));
+            }
+
+            if let Some(failure) = &target.verify_failure {
+                problems.push(format!("verifying the backups on {location} failed: {failure}"));
+            }
+        }
+    }
+
+    fn check_group(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
+        let record = &self.records[name];
+        let policy = self.policy(name);
+
+        for companion in &record.companions {
+            let subject = self.describe(companion);
+            let node = &self.volumes[companion].node;
+            let is_settled = record.operation.is_none() && self.records[companion].operation.is_none();
+            if is_settled && *node != volume.node {
+                problems.push(format!("its pod also needs {subject}, which is on node {node}"));
+            }
+
+            // A dump is complete by itself.
+            if policy.has_backups() && policy.path.is_empty() && !self.policy(companion).is_explicit {
+                problems.push(format!(
+                    "its pod also uses {subject}, which is not backed up; set local.mesh.dev/backup on that claim, \
+                     to none if it is not needed"
+                ));
+            }
+        }
+    }
+
+    /// Checks that a restore would find a backup now, and could decrypt it after the loss of a machine.
+    fn check_restore(&self, name: &str, problems: &mut Vec<String>) {
+        let volume = self.volumes.get(name);
+        if self.ownership.is_drill || volume.is_some() && !self.policy(name).has_backups() {
+            return;
+        }
+
+        let mut names = volume.map(|volume| schedule::companions(self, name, volume)).unwrap_or_default();
+        names.push(name.to_owned());
+        let searches: Vec<Search> = names.into_iter().map(|volume| Search { volume, ..Search::default() }).collect();
+        if let Err(why) = selection::select(self, &searches) {
+            problems.push(format!("no backup can be restored now: {why}"));
+        }
+
+        // The key is no greater risk than the backups if they are all on the only machine.
+        let outlives_machine =
+            self.nodes.len() > 1 || self.records[name].backups().any(|(target, _)| target.location.is_s3());
+        if volume.is_some() && outlives_machine && !self.keys.is_redundant {
+            problems.push(
+                "only one machine has the recovery key of its backups; save the output of `mesh backup key`".into(),
+            );
+        }
+    }
 }
 
-/// Returns why a backup or verification that is requested now would not run.
-#[must_use]
-pub fn obstacle(record: &Record, facts: &Facts<'_>) -> Option<String> {
-    let Some(volume) = &facts.volume else { return Some("the volume was deleted".into()) };
-    let unreachable = record.targets.iter().find(|target| !target.is_retired && !facts.reaches(&target.location));
-    let is_peer = |node: &&Node| node.stores_backups && node.down_for.is_none();
-    let has_peer = facts
-        .nodes
-        .iter()
-        .filter(is_peer)
-        .any(|node| node.name != volume.node || record.handle.is_empty() || facts.nodes.len() == 1);
-    let checks = [
-        (
-            !facts.policy.has_backups() && record.handle.is_empty(),
-            format!("backups are turned off in Secret {NAMESPACE}/{NAME}"),
+pub(crate) fn blocked(block: &Block) -> String {
+    match block {
+        Block::Dump(directory) => format!(
+            "the volume holds only a dump, in {directory}, so its pods wait; run `mesh volume accept` to start them, \
+             and then load the dump"
         ),
-        (
-            !facts.policy.has_backups(),
-            "backups are not set up; annotate the claim with local.mesh.dev/backup=peer".into(),
-        ),
-        (
-            facts.policy.s3 && facts.s3().is_none(),
-            format!("S3 is not configured; create the Secret {NAMESPACE}/{NAME}"),
-        ),
-        (facts.policy.peers > 0 && !has_peer, "no other node can store its backups".into()),
-        (!facts.is_up(&volume.node), format!("node {} is unreachable", volume.node)),
-        (!volume.is_initialized || volume.source.is_some(), "no pod has used the volume yet".into()),
-    ];
-    let first = checks.into_iter().find(|(applies, _)| *applies).map(|(_, why)| why);
-    first.or_else(|| unreachable.map(|target| format!("{} is unreachable", target.location)))
+        Block::Interrupted => "a restore may have replaced only some of its pod's volumes, so the pod waits; restore \
+                               again, or run `mesh volume accept`"
+            .to_owned(),
+    }
+}
+
+pub(crate) fn nearly_empty(full: &Backup) -> String {
+    format!(
+        "the volume has become nearly empty, so backup {:.8} is kept; restore it, or run `mesh volume accept`",
+        full.id
+    )
 }
 
 pub(crate) fn over_size(usage: &Usage) -> String {
-    let [used, capacity] = [usage.bytes, usage.capacity].map(|bytes| bytes.div_ceil(1 << 20));
+    let used = usage.bytes.div_ceil(1 << 20);
+    let capacity = usage.capacity.div_ceil(1 << 20);
     format!(
         "the volume uses {used} MiB, but its size is {capacity} MiB, which is not enforced; delete files or expand the claim"
     )

@@ -1,24 +1,41 @@
-//! Decides when and where local volumes are backed up, moved and restored (ADR 108).
+//! Decides when and where local volumes are backed up, moved, restored and deleted (ADRs 108 and 114).
 //!
-//! Each volume has a [`Record`] in the replicated state. [`next`] derives one [`Step`] from the record and the current
-//! [`Facts`], and [`Record::apply`] folds the result back in. Any step may be repeated or abandoned, so a new leader
-//! continues where the old one stopped. The cluster's own state is backed up like a volume on the leader.
+//! Each volume has a [`Record`] in the replicated state. [`Cluster::next`] derives one [`Step`] for it, and
+//! [`Cluster::apply`] folds a task's result back in. Any step may be repeated or abandoned, so a new leader continues
+//! where the old one stopped. The cluster's own state is backed up like a volume on the leader.
+//!
+//! A record only says where to look. Deletions and restores are decided by what disks and repositories report.
 
 mod backups;
-mod facts;
+mod changes;
+mod cluster;
+pub mod deletion;
+pub mod evacuation;
 mod health;
 mod operation;
+pub mod ownership;
 pub mod policy;
 mod record;
+mod refresh;
+mod rejection;
+mod requests;
 mod retention;
 pub mod settings;
 mod step;
+pub mod survey;
+mod task;
 #[cfg(test)]
 mod tests;
 mod values;
 
-pub use facts::{Facts, Node, Pin, Volume};
-pub use health::{obstacle, problems};
-pub use record::{Backup, Cleanup, CleanupKind, Location, Operation, Origin, Outcome, Phase, Record, Target, Usage};
+pub use changes::{Changes, Event};
+pub use cluster::{Cluster, Keys, Node, Pin, Placement, Pod, STATE, Volume, describe};
+pub use record::{
+    Backup, Block, Cleanup, CleanupKind, LastSeen, Location, Operation, Origin, Outcome, Parameters, Phase, Record,
+    Repository, Search, StoredRecord, Target, Usage, Vanished,
+};
+pub use rejection::Rejection;
+pub use requests::{Action, RestoreOptions};
 pub use retention::Retention;
-pub use step::{Event, Report, Step, Task, next};
+pub use step::Step;
+pub use task::{Assignment, BackupOptions, Part, Report, Subject, Task, VolumeRef};

@@ -7,6 +7,7 @@ use api::kinds::storage_class::LOCAL_MOVE_ON_DRAIN;
 use api::meta;
 use api_json::Value;
 
+use crate::record::Parameters;
 use crate::retention::Retention;
 use crate::values::{HOUR, MINUTE, boolean, millis, seconds};
 
@@ -20,12 +21,16 @@ pub struct Policy {
     pub peers: usize,
     /// Whether backups go to S3.
     pub s3: bool,
+    /// Whether `backup` is set at all, even to `none`.
+    pub is_explicit: bool,
     /// Seconds between backups.
     pub interval: i64,
     /// Which backups are kept.
     pub retention: Retention,
-    /// How long a backup may pause the pods, in milliseconds.
-    pub max_pause_millis: i64,
+    /// Whether the retention is the requested one, and not a default in place of an invalid value.
+    pub is_retention_valid: bool,
+    /// How long a backup may pause the pods, in milliseconds, if the user has set a limit.
+    pub max_pause_millis: Option<i64>,
     /// The directory within the volume that is backed up, or empty for all of it.
     pub path: String,
     /// Seconds after which a dead node's volume is restored elsewhere.
@@ -39,9 +44,11 @@ impl Default for Policy {
         Self {
             peers: 0,
             s3: false,
+            is_explicit: false,
             interval: HOUR,
             retention: Retention::default(),
-            max_pause_millis: 2000,
+            is_retention_valid: true,
+            max_pause_millis: None,
             path: String::new(),
             restore_after: None,
             errors: Vec::new(),
@@ -49,21 +56,31 @@ impl Default for Policy {
     }
 }
 
+/// Returns the settings of a class or a claim. A class's annotations override its parameters.
+#[must_use]
+pub fn parameters(object: &Value) -> Parameters {
+    entries(object, "/parameters")
+        .filter_map(|(key, value)| Some((key, value.as_str()?)))
+        .chain(meta::annotations(object))
+        .filter(|(key, value)| key.starts_with(PREFIX) && !value.trim().is_empty())
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
+}
+
 impl Policy {
-    /// Reads a class's parameters, then its annotations, then a claim's annotations. Later values win.
+    /// Reads the settings of a class and a claim. The claim's values win.
     #[must_use]
-    pub fn read(class: Option<&Value>, claim: Option<&Value>) -> Self {
-        let parameters = class.into_iter().flat_map(|class| entries(class, "/parameters"));
-        let parameters = parameters.filter_map(|(key, value)| Some((key, value.as_str()?)));
-        let of_class = parameters.chain(class.into_iter().flat_map(meta::annotations)).map(|pair| (true, pair));
+    pub fn read(class: &Parameters, claim: &Parameters) -> Self {
         let mut policy = Self::default();
-        for (is_class, (key, value)) in
-            of_class.chain(claim.into_iter().flat_map(meta::annotations).map(|pair| (false, pair)))
-        {
-            if let Err(why) = policy.set(key, value, is_class) {
-                policy.errors.push(format!("{key} is ignored: it {why}"));
+        for (parameters, is_class) in [(class, true), (claim, false)] {
+            for (key, value) in parameters {
+                if let Err(why) = policy.set(key, value, is_class) {
+                    policy.errors.push(format!("{key} is ignored: it {why}"));
+                    policy.is_retention_valid &= !key.contains("/keep-");
+                }
             }
         }
+
         // The database would start with a dump in place of its files.
         if !policy.path.is_empty() && policy.restore_after.take().is_some() {
             policy.errors.push(format!("{PREFIX}restore-after is ignored, because {PREFIX}backup-path is set"));
@@ -80,9 +97,12 @@ impl Policy {
         let Some(key) = full_key.strip_prefix(PREFIX).filter(|_| !value.is_empty()) else { return Ok(()) };
         let is_drain = full_key == LOCAL_MOVE_ON_DRAIN;
         match key {
-            "backup" => (self.peers, self.s3) = destinations(value)?,
+            "backup" => {
+                (self.peers, self.s3) = destinations(value)?;
+                self.is_explicit = true;
+            }
             "backup-interval" => self.interval = seconds(value, MINUTE)?,
-            "max-pause" => self.max_pause_millis = millis(value, 100..=10 * MINUTE * 1000)?,
+            "max-pause" => self.max_pause_millis = Some(millis(value, 100..=10 * MINUTE * 1000)?),
             "backup-path" => self.path = relative_path(value)?,
             _ if !is_class && (is_drain || key == "restore-after") => {
                 return Err("can be set only on a StorageClass".into());
@@ -138,7 +158,7 @@ mod tests {
         let claim = json!({ "metadata": { "annotations": {
             "local.mesh.dev/backup": "S3, peer", "local.mesh.dev/restore-after": "1m", "local.mesh.dev/max-pause": "",
         } } });
-        let policy = Policy::read(Some(&class), Some(&claim));
+        let policy = Policy::read(&parameters(&class), &parameters(&claim));
         assert_eq!((policy.peers, policy.s3, policy.retention.last, policy.restore_after), (1, true, 5, Some(5400)));
         assert_eq!(policy.errors, ["local.mesh.dev/restore-after is ignored: it can be set only on a StorageClass"]);
     }

@@ -1,7 +1,16 @@
 //! What the cluster remembers about one volume. **Stable format**: JSON whose fields are only added. Times are Unix
 //! seconds on the leader's clock.
 
+mod operation;
+mod target;
+
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
+
+pub use self::operation::{Cleanup, CleanupKind, Operation, Origin, Outcome, Phase, Search};
+pub use self::target::{Backup, Location, Repository, Target};
+use crate::retention::Retention;
 
 /// The state of one volume. It outlives the PersistentVolume for as long as there are backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,7 +22,7 @@ pub struct Record {
     pub claim: String,
     /// The name of the volume's directory.
     pub handle: String,
-    /// The repository's path below the cluster's directory, which is the same in every location.
+    /// The path that new backups go to, below the cluster's directory. It is the same in every location.
     pub repository: String,
     /// The locations that have or should get backups.
     pub targets: Vec<Target>,
@@ -31,187 +40,96 @@ pub struct Record {
     pub usage: Option<Usage>,
     /// The time of the last restore of the whole cluster after which the volume's data was found or restored.
     pub recovered: i64,
+    /// Whether the PersistentVolume is gone.
+    pub is_deleted: bool,
+    /// The other volumes of its pods. They stay listed while no pod runs.
+    pub companions: BTreeSet<String>,
+    /// Stands in for the class, the claim and the pods once they are deleted.
+    pub last_seen: LastSeen,
+    /// Why pods must not start on it.
+    pub block: Option<Block>,
+    /// The last backup before the volume became nearly empty. It does not expire.
+    pub last_full: Option<Backup>,
+    /// The latest loss of backups.
+    pub vanished: Option<Vanished>,
 }
 
-/// Where a repository is.
+/// A record as it is stored. Release 0.2.0 assumes that all `targets` have the record's path, so the others are apart.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StoredRecord {
+    #[serde(flatten)]
+    record: Record,
+    earlier_targets: Vec<Target>,
+}
+
+impl From<Record> for StoredRecord {
+    fn from(mut record: Record) -> Self {
+        let earlier_targets = record.targets.extract_if(.., |target| target.path != record.repository).collect();
+        Self { record, earlier_targets }
+    }
+}
+
+impl From<StoredRecord> for Record {
+    fn from(stored: StoredRecord) -> Self {
+        let mut record = stored.record;
+        for target in &mut record.targets {
+            target.path.clone_from(&record.repository);
+        }
+
+        record.targets.extend(stored.earlier_targets);
+        record
+    }
+}
+
+/// The keys of a claim, class or Secret that configure backups, with their values.
+pub type Parameters = BTreeMap<String, String>;
+
+/// What was last seen of objects that can disappear while the volume stays.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LastSeen {
+    /// The settings of the StorageClass.
+    pub class: Parameters,
+    /// The settings of the claim, or `None` if it was never seen.
+    pub claim: Option<Parameters>,
+    /// Whether the pods have a pre-backup hook.
+    pub has_hook: bool,
+    /// For the cluster's state, the retention in the Secret.
+    pub retention: Option<Retention>,
+    /// For the cluster's state, `keep-deleted` in the Secret.
+    pub keep_deleted: Option<i64>,
+}
+
+/// Why pods must not start on a volume until an operator has decided.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Location {
-    /// On the member with this name.
-    Peer(String),
-    /// Below this URL.
-    S3(String),
+pub enum Block {
+    /// It holds only a restored dump, in this directory.
+    Dump(String),
+    /// A restore stopped after it may have replaced some of the pod's volumes.
+    Interrupted,
 }
 
-impl Default for Location {
-    fn default() -> Self {
-        Self::Peer(String::new())
-    }
+/// Backups that disappeared without Mesh removing them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Vanished {
+    /// Where they were.
+    pub location: Location,
+    /// How many there were.
+    pub count: usize,
+    /// The cluster's uptime when that was noticed.
+    pub uptime: i64,
 }
 
-impl std::fmt::Display for Location {
+impl std::fmt::Display for Vanished {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Peer(name) => write!(f, "node {name}"),
-            Self::S3(_) => f.write_str("S3"),
+        match self.count {
+            1 => write!(f, "a backup has vanished from {}", self.location),
+            count => write!(f, "{count} backups have vanished from {}", self.location),
         }
     }
-}
-
-/// The volume's repository in one location.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Target {
-    /// Where it is.
-    pub location: Location,
-    /// When it was last chosen, or when it was retired.
-    pub since: i64,
-    /// Whether it no longer gets scheduled backups.
-    pub is_retired: bool,
-    /// The backups when it was last listed, oldest first.
-    pub backups: Vec<Backup>,
-    /// When its first backup was complete.
-    pub first_saved_at: i64,
-    /// When the last backup started.
-    pub attempted_at: i64,
-    /// When the last backup ended.
-    pub finished_at: i64,
-    /// Why the last backup failed.
-    pub failure: Option<String>,
-    /// The number of consecutive failures.
-    pub failures: u32,
-    /// How long the last successful backup paused the pods.
-    pub pause_millis: u64,
-    /// When it was last checked, successfully or not.
-    pub checked_at: i64,
-    /// When data was last read back successfully.
-    pub verified_at: Option<i64>,
-    /// Why the last verification failed.
-    pub verify_failure: Option<String>,
-    /// The value of [`Record::backup_requests`] that the last backup served.
-    pub backup_requests: u64,
-    /// The value of [`Record::verify_requests`] that the last verification served.
-    pub verify_requests: u64,
-}
-
-/// One backup.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Backup {
-    /// restic's snapshot ID.
-    pub id: String,
-    /// When it was started.
-    pub time: i64,
-    /// The total size of its files.
-    pub bytes: u64,
-    /// The VolumeSnapshotContent that it belongs to.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub pin: Option<String>,
-}
-
-/// A move or a restore.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Operation {
-    /// A store revision from when it started, which orders the operations.
-    pub number: u64,
-    /// The node that has the volume.
-    pub from: String,
-    /// The node that gets the volume.
-    pub to: String,
-    /// The backup to restore, or `None` for a move.
-    pub origin: Option<Origin>,
-    /// Whether it is a restore that ends if the volume's node returns.
-    pub is_failover: bool,
-    /// How far it is.
-    pub phase: Phase,
-    /// Why its last step failed.
-    pub failure: Option<String>,
-    /// The number of consecutive failures.
-    pub failures: u32,
-    /// The earliest time for the next attempt.
-    pub retry_at: i64,
-}
-
-impl std::fmt::Display for Operation {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match (self.phase, &self.origin) {
-            (Phase::Copying, None) => write!(f, "copying to node {}", self.to)?,
-            (Phase::Copying, Some(origin)) => write!(f, "restoring on node {} from {}", self.to, origin.location)?,
-            (Phase::Stopping, _) => write!(f, "stopping its pods")?,
-            _ => write!(f, "switching to the copy on node {}", self.to)?,
-        }
-        self.failure.as_ref().map_or(Ok(()), |failure| write!(f, " ({failure})"))
-    }
-}
-
-/// The phases of an operation, in order. Until `Finishing`, the old copy is the current one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Phase {
-    /// The new node receives the data while the pods run.
-    #[default]
-    Copying,
-    /// The pods are stopped, and a move sends the rest.
-    Stopping,
-    /// The new node renames its copy into place.
-    Installing,
-    /// The new copy is the current one. The PersistentVolume is updated to say so.
-    Finishing,
-}
-
-/// A backup to restore.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Origin {
-    /// The repository's path.
-    pub repository: String,
-    /// Where it is.
-    pub location: Location,
-    /// The backup's ID. If it is empty, the repository's newest backup is used, which may be newer than any in the record.
-    pub id: String,
-    /// When the backup was taken.
-    pub time: i64,
-}
-
-/// How an operation ended.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Outcome {
-    /// The operation's number.
-    pub number: u64,
-    /// When it ended.
-    pub at: i64,
-    /// Whether it succeeded.
-    pub is_success: bool,
-    /// A sentence for the operator.
-    pub message: String,
-}
-
-/// Work that an operation left for a node. It waits for as long as the node is away.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Cleanup {
-    /// The node's name.
-    pub node: String,
-    /// The operation's number.
-    pub operation: u64,
-    /// What to do.
-    pub kind: CleanupKind,
-    /// The earliest time for the next attempt.
-    pub retry_at: i64,
-}
-
-/// The kinds of [`Cleanup`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CleanupKind {
-    /// The operation failed, so the node makes its copy available to pods again.
-    Reattach,
-    /// The operation failed, so the node deletes what it received.
-    Discard,
-    /// The node deletes the copy that it sent.
-    Moved,
-    /// The node sets its copy aside, because another one is current.
-    SetAside,
 }
 
 /// A measurement of a volume's directory.
@@ -245,7 +163,49 @@ impl Record {
     /// Returns when the newest backup was taken.
     #[must_use]
     pub fn last_backup(&self) -> Option<i64> {
-        self.backups().map(|(_, backup)| backup.time).max()
+        let newest = self.backups().map(|(_, backup)| backup).max_by_key(|backup| backup.order());
+        newest.map(|backup| backup.time)
+    }
+
+    /// Returns the newest backup that is not a VolumeSnapshot.
+    pub(crate) fn newest(&self) -> Option<&Backup> {
+        let scheduled = self.backups().map(|(_, backup)| backup).filter(|backup| backup.pin.is_none());
+        scheduled.max_by_key(|backup| backup.order())
+    }
+
+    /// Returns the targets that get new backups.
+    pub fn active_targets(&self) -> impl DoubleEndedIterator<Item = &Target> {
+        self.targets.iter().filter(|target| !target.is_retired)
+    }
+
+    /// Returns whether backups are set up, and each location has one.
+    #[must_use]
+    pub fn has_all_first_backups(&self) -> bool {
+        self.active_targets().next().is_some() && self.active_targets().all(|target| !target.backups.is_empty())
+    }
+
+    pub(crate) fn target(&self, repository: &Repository) -> Option<&Target> {
+        self.targets.iter().find(|target| target.is(repository))
+    }
+
+    pub(crate) fn target_mut(&mut self, repository: &Repository) -> Option<&mut Target> {
+        self.targets.iter_mut().find(|target| target.is(repository))
+    }
+
+    /// Returns a repository's target, and adds a retired one if there is none.
+    pub(crate) fn ensure_target(&mut self, repository: &Repository, now: i64) -> &mut Target {
+        let index = self.targets.iter().position(|target| target.is(repository)).unwrap_or(self.targets.len());
+        if index == self.targets.len() {
+            let Repository { location, path } = repository.clone();
+            self.targets.push(Target { location, path, since: now, is_retired: true, ..Target::default() });
+        }
+
+        &mut self.targets[index]
+    }
+
+    /// Returns whether the last measurement found no directory.
+    pub(crate) fn is_missing(&self) -> bool {
+        self.usage.is_some_and(|usage| usage.is_missing)
     }
 
     /// Returns when data was last read back from any location.
@@ -268,14 +228,26 @@ mod tests {
 
     #[test]
     fn reads_a_stored_record_and_ignores_new_fields() {
-        let stored = r#"{"more":1,"claim":"c","targets":[{"location":{"peer":"b"},"backups":[{"id":"1","time":5}]},{"location":{"s3":"u"}}],
+        let stored = r#"{"more":1,"claim":"c","repository":"p",
+            "targets":[{"location":{"peer":"b"},"backups":[{"id":"1","time":5}]},{"location":{"s3":"u"}}],
             "operation":{"number":7,"from":"a","to":"b","phase":"Installing"},
             "cleanups":[{"node":"c","operation":6,"kind":"SetAside","retryAt":0}]}"#;
-        let record: Record = serde_json::from_str(stored).unwrap();
-        assert_eq!((record.last_backup(), &record.targets[1].location), (Some(5), &Location::S3("u".into())));
-        assert_eq!(
-            (record.operation.unwrap().phase, record.cleanups[0].kind),
-            (Phase::Installing, CleanupKind::SetAside)
-        );
+        let record: Record = serde_json::from_str::<StoredRecord>(stored).unwrap().into();
+
+        assert_eq!(record.last_backup(), Some(5));
+        assert_eq!(record.targets[1].repository(), Repository { location: Location::S3("u".into()), path: "p".into() });
+        assert_eq!(record.operation.unwrap().phase, Phase::Installing);
+        assert_eq!(record.cleanups[0].kind, CleanupKind::SetAside);
+    }
+
+    #[test]
+    fn previous_release_sees_only_targets_with_the_records_path() {
+        let targets = ["new", "old"].map(|path| Target { path: path.into(), ..Target::default() });
+        let record = Record { repository: "new".into(), targets: targets.into(), ..Record::default() };
+
+        let stored = serde_json::to_value(StoredRecord::from(record.clone())).unwrap();
+
+        assert_eq!(stored["targets"].as_array().unwrap().len(), 1);
+        assert_eq!(Record::from(serde_json::from_value::<StoredRecord>(stored).unwrap()), record);
     }
 }

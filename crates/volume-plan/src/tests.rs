@@ -1,176 +1,202 @@
-//! Tests the schedule of backups, with tasks that take no time.
+//! Tests schedules, expiry and the selection of backups, with tasks that take no time. The model test in `volume-tasks`
+//! covers operations and faults.
 
-mod simulation;
+mod expiry;
+mod restore;
+mod schedule;
 
-use crate::policy::Policy;
-use crate::settings::{S3, Settings};
-use crate::values::{DAY, HOUR, MINUTE};
+use std::collections::BTreeMap;
+
+use crate::deletion::Grounds;
+use crate::settings::S3;
+use crate::values::{DAY, HOUR};
 use crate::*;
-
-struct Model {
-    now: i64,
-    settings: Settings,
-    nodes: Vec<Node>,
-    policy: Policy,
-    volume: Option<Volume>,
-    pins: Vec<Pin>,
-    total_loss_at: i64,
-    record: Record,
-}
-
-impl Model {
-    /// The volume is on node `a`. Node `c` is at another site.
-    fn new() -> Self {
-        let node = |name: &str, site: &str| Node {
-            name: name.into(),
-            site: site.into(),
-            down_for: None,
-            stores_backups: true,
-        };
-        Self {
-            now: 1000 * DAY,
-            settings: Settings::default(),
-            nodes: vec![node("a", "home"), node("b", "home"), node("c", "away")],
-            policy: Policy { peers: 1, ..Policy::default() },
-            volume: Some(Volume { node: "a".into(), is_initialized: true, ..Volume::default() }),
-            pins: Vec::new(),
-            total_loss_at: 0,
-            record: Record { handle: "v".into(), repository: "volumes/v".into(), ..Record::default() },
-        }
-    }
-
-    fn facts(&self) -> Facts<'_> {
-        let is_other = |node: &&Node| {
-            node.down_for.is_none() && self.volume.as_ref().is_some_and(|volume| volume.node != node.name)
-        };
-        Facts {
-            now: self.now,
-            revision: self.now as u64,
-            settings: &self.settings,
-            nodes: &self.nodes,
-            policy: self.policy.clone(),
-            volume: self.volume.clone(),
-            pins: self.pins.clone(),
-            is_being_read: false,
-            is_measurement_due: false,
-            changed_at: 0,
-            total_loss_at: self.total_loss_at,
-            choose_node: Box::new(move || {
-                self.nodes.iter().find(is_other).map(|node| node.name.clone()).ok_or("none".into())
-            }),
-        }
-    }
-
-    /// Advances the clock and runs every step that is due. Returns a description of each task.
-    fn after(&mut self, seconds: i64, error: Option<&str>) -> Vec<String> {
-        self.now += seconds;
-        let mut done = Vec::new();
-        loop {
-            let step = next(&self.record, &self.facts());
-            match step {
-                Step::Save(record, _) => self.record = *record,
-                Step::Run(node, task) if task.location().is_some() => {
-                    let mut report = Report { error: error.map(str::to_owned), ..Report::default() };
-                    if let (Task::Backup { pin, .. }, None) = (&task, error) {
-                        report.backups =
-                            Some(vec![Backup { id: "1".into(), time: self.now, bytes: 0, pin: pin.clone() }]);
-                    }
-                    self.record.apply(&node, &task, &report, (self.now, self.now));
-                    let name: String = format!("{task:?}").chars().take_while(char::is_ascii_alphabetic).collect();
-                    done.push(format!("{name} {}", task.location().unwrap()));
-                }
-                _ => return done,
-            }
-            assert!(done.len() < 10, "the steps do not end: {done:?}");
-        }
-    }
-
-    fn problems(&self) -> String {
-        problems(&self.record, &self.facts()).join("; ")
-    }
-}
 
 const NOTHING: [&str; 0] = [];
 
-#[test]
-fn backs_up_to_another_site_on_schedule_and_verifies_daily() {
-    let mut model = Model::new();
-    assert_eq!(model.after(0, None), ["Backup node c", "Verify node c"]);
-    assert_eq!(model.after(HOUR - 1, None), NOTHING);
-    assert_eq!(model.after(1, None), ["Backup node c"]);
-    assert_eq!(model.after(DAY, None), ["Backup node c", "Verify node c"]);
-    assert_eq!(
-        model.after(-2 * DAY, None),
-        ["Backup node c", "Verify node c"],
-        "a clock that is set back stops nothing"
-    );
-    assert_eq!(model.problems(), "");
+struct Fixture {
+    cluster: Cluster,
+    /// What each repository really holds.
+    repositories: BTreeMap<String, Vec<Backup>>,
+    /// The size of the next backups.
+    bytes: u64,
+    /// The tasks whose description contains this fail.
+    failing: Option<&'static str>,
 }
 
-#[test]
-fn failures_back_off_and_are_problems() {
-    let mut model = Model::new();
-    assert_eq!(model.after(0, Some("full")), ["Backup node c"]);
-    assert_eq!(model.after(30, Some("full")), ["Backup node c"]);
-    assert_eq!(model.after(59, None), NOTHING);
-    assert_eq!(model.problems(), "the last backup to node c failed: full");
-    assert_eq!(model.after(1, None).len(), 2);
-    model.now += 3 * HOUR;
-    assert!(model.problems().starts_with("there has been no backup to node c since 1972"), "{}", model.problems());
-}
+struct OnNodeB;
 
-#[test]
-fn dead_peer_is_replaced_and_a_repository_goes_only_after_its_successor_has_a_backup() {
-    let mut model = Model::new();
-    model.after(0, None);
-    model.nodes[2].down_for = Some(MINUTE);
-    assert_eq!(model.after(HOUR, None), NOTHING);
-    model.nodes[2].down_for = Some(HOUR);
-    assert_eq!(model.after(0, Some("full")), ["Backup node b"]);
-    (model.nodes[2].down_for, model.nodes[2].stores_backups) = (None, false);
-    assert_eq!(model.after(100 * DAY, Some("full")), ["Backup node b"]);
-    assert_eq!(model.after(HOUR, None), ["Backup node b", "Destroy node c", "Verify node b"]);
-}
-
-#[test]
-fn backups_and_snapshots_outlive_their_volume() {
-    let mut model = Model::new();
-    model.after(0, None);
-    model.volume = None;
-    assert_eq!([model.after(0, None), model.after(13 * DAY, None)].concat(), NOTHING);
-    assert_eq!(model.after(DAY, None), ["Destroy node c"]);
-    assert_eq!(next(&model.record, &model.facts()), Step::Forget);
-
-    let mut model =
-        Model { policy: Policy::default(), pins: vec![Pin { name: "p".into(), is_pending: true }], ..Model::new() };
-    assert_eq!(model.after(0, None), ["Backup node c"]);
-    model.volume = None;
-    assert_eq!(model.after(100 * DAY, None), NOTHING);
-    model.pins.clear();
-    assert_eq!(model.after(0, None), ["Destroy node c"]);
-}
-
-#[test]
-fn total_loss_restores_only_volumes_whose_data_is_gone() {
-    for (usage, is_member, is_restored) in
-        [(None, true, false), (Some(false), true, false), (Some(true), true, true), (None, false, true)]
-    {
-        let mut model = Model { policy: Policy { s3: true, ..Policy::default() }, ..Model::new() };
-        model.settings.s3 = S3::parse("https://h/b").ok();
-        model.after(0, None);
-        (model.total_loss_at, model.record.usage) =
-            (model.now, usage.map(|is_missing| Usage { is_missing, after_loss: model.now, ..Usage::default() }));
-        model.nodes.retain(|node| is_member || node.name != "a");
-        assert_eq!(model.after(0, None) == ["Restore S3"], is_restored, "{usage:?} {is_member}");
+impl Placement for OnNodeB {
+    fn choose_node(&self, _: &str, _: Option<&str>) -> Result<String, String> {
+        Ok("b".into())
     }
 }
 
-#[test]
-fn exceeding_the_size_is_reported_once() {
-    let mut record = Record::default();
-    let mut measure = |bytes| {
-        let report = Report { usage: Some(Usage { bytes, capacity: 100, ..Usage::default() }), ..Report::default() };
-        record.apply("a", &Task::Measure, &report, (0, 0)).len()
-    };
-    assert_eq!([99, 101, 200, 100, 101].map(&mut measure), [0, 1, 0, 0, 1]);
+impl Fixture {
+    /// The volume `v` is on node `a`. Node `c` is at another site.
+    fn new(settings: &str) -> Self {
+        let node = |(name, site): (&str, &str)| Node {
+            name: name.into(),
+            site: site.into(),
+            stores_backups: true,
+            ..Node::default()
+        };
+        let mut cluster = Cluster {
+            now: 1000 * DAY,
+            nodes: [("a", "home"), ("b", "home"), ("c", "away")].map(node).into(),
+            keys: Keys { is_redundant: true, ..Keys::default() },
+            ..Cluster::default()
+        };
+        cluster.settings.s3 = S3::parse("https://h/b").ok();
+
+        let mut fixture = Self { cluster, repositories: BTreeMap::new(), bytes: 1 << 20, failing: None };
+        fixture.add("v", settings);
+        fixture
+    }
+
+    fn add(&mut self, name: &str, settings: &str) {
+        let volume =
+            Volume { node: "a".into(), is_initialized: true, claim: Some(parameters(settings)), ..Volume::default() };
+        let record = Record { handle: name.into(), repository: format!("volumes/{name}"), ..Record::default() };
+        self.cluster.volumes.insert(name.into(), volume);
+        self.cluster.records.insert(name.into(), record);
+    }
+
+    /// Runs one pod that uses all volumes.
+    fn start_pod(&mut self, has_hook: bool) {
+        let pod = Pod {
+            node: Some("a".into()),
+            volumes: self.cluster.volumes.keys().cloned().collect(),
+            has_controller: true,
+            has_hook,
+            ..Pod::default()
+        };
+        self.cluster.volumes.values_mut().for_each(|volume| volume.pods = vec![pod.clone()]);
+    }
+
+    fn stop_pod(&mut self) {
+        self.cluster.volumes.values_mut().for_each(|volume| volume.pods.clear());
+    }
+
+    fn volume(&mut self) -> &mut Volume {
+        self.cluster.volumes.get_mut("v").unwrap()
+    }
+
+    fn record(&self) -> &Record {
+        &self.cluster.records["v"]
+    }
+
+    fn problems(&self) -> String {
+        self.cluster.problems("v").join("; ")
+    }
+
+    fn request(&mut self, action: &Action) {
+        self.save(self.cluster.request("v", action, &OnNodeB).unwrap());
+    }
+
+    fn save(&mut self, changes: Changes) {
+        self.cluster.records.extend(changes.records);
+        self.cluster.revision += 1;
+    }
+
+    fn hours(&mut self, count: usize) -> Vec<String> {
+        (0..count).flat_map(|_| self.after(HOUR)).collect()
+    }
+
+    /// Lets time pass and runs every step that is due. Describes each task that used a repository, except listings.
+    fn after(&mut self, seconds: i64) -> Vec<String> {
+        self.cluster.now += seconds;
+        self.cluster.uptime += seconds;
+        self.cluster.refresh();
+
+        let mut done = Vec::new();
+        for _ in 0..100 {
+            let mut steps = self.cluster.records.keys().map(|name| (name.clone(), self.cluster.next(name, &OnNodeB)));
+            let Some((name, step)) = steps.find(|(_, step)| *step != Step::Wait) else { return done };
+            let volume = self.cluster.volumes.get_mut(&name);
+
+            match step {
+                Step::Save(changes) => self.save(changes),
+                Step::Forget => drop(self.cluster.records.remove(&name)),
+                Step::Hold(hold) => volume.unwrap().hold = hold.map(str::to_owned),
+                Step::Place(node, hold) => {
+                    let volume = volume.unwrap();
+                    volume.node = node;
+                    volume.hold = hold.map(str::to_owned);
+                }
+                Step::StopPods(_) | Step::Wait => self.stop_pod(),
+                Step::Run(assignment) => {
+                    let report = self.run(&assignment, &mut done);
+                    self.save(self.cluster.apply(&assignment, &report));
+                }
+            }
+        }
+
+        panic!("the steps do not end: {done:?}");
+    }
+
+    fn run(&mut self, assignment: &Assignment, done: &mut Vec<String>) -> Report {
+        if let Some(Grounds::Redundant(witness)) = &assignment.grounds
+            && let Err(unconfirmed) = witness.confirm(&self.run(&witness.query(assignment), done))
+        {
+            return unconfirmed.into();
+        }
+
+        let Some(first) = &assignment.parts[0].repository else {
+            return Report { usage: Some(Usage::default()), ..Report::default() };
+        };
+        let kind: String = format!("{:?}", assignment.task).chars().take_while(char::is_ascii_alphabetic).collect();
+        let description = format!("{kind} {}", first.location);
+        done.extend((kind != "List").then(|| description.clone()));
+        if self.failing.is_some_and(|part| description.contains(part)) {
+            return Report::failed("full");
+        }
+
+        let mut listings: Vec<Option<Vec<Backup>>> = Vec::new();
+        for part in &assignment.parts {
+            let Repository { location, path } = part.repository.as_ref().unwrap();
+            let backups = self.repositories.entry(format!("{location} {path}")).or_default();
+            let options = &part.subject.backup;
+
+            match &assignment.task {
+                Task::Backup { pin, .. } => backups.push(Backup {
+                    id: format!("{}{:07}", part.name(), options.sequence),
+                    time: options.time,
+                    bytes: self.bytes,
+                    pin: pin.clone(),
+                    sequence: options.sequence,
+                    uptime: options.uptime,
+                    instant: Some(options.sequence.to_string()),
+                    companions: assignment
+                        .parts
+                        .iter()
+                        .filter(|other| *other != part)
+                        .map(|other| other.name().into())
+                        .collect(),
+                    is_dump: Some(!options.path.is_empty()),
+                }),
+                Task::Forget(ids) => backups.retain(|backup| !ids.contains(&backup.id)),
+                Task::Destroy(_) => {
+                    backups.clear();
+                    return Report::default();
+                }
+                Task::HandOver => backups.extend(listings.iter().flatten().flatten().cloned()),
+                _ => {}
+            }
+            listings.push(Some(backups.clone()));
+        }
+
+        Report { backups: listings.remove(0), other_backups: listings, ..Report::default() }
+    }
+}
+
+/// Parses `key=value key=value`.
+fn parameters(text: &str) -> Parameters {
+    let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+    pairs.map(|(key, value)| (format!("{}{key}", policy::PREFIX), value.to_owned())).collect()
+}
+
+#[track_caller]
+fn assert_contains(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in {text:?}");
 }

@@ -1,5 +1,6 @@
 //! Tests backups, moves and restores of local volumes on real nodes.
 
+mod application;
 mod distant;
 mod faults;
 mod manual;

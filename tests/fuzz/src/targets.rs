@@ -1,5 +1,6 @@
 //! The table of targets.
 
+mod backups;
 mod body;
 mod credentials;
 mod disk;
@@ -51,6 +52,7 @@ pub const TARGETS: &[Target] = &[
     settings::BACKUP,
     settings::RECOVERY_KEY,
     s3::RESPONSE,
+    backups::LABELS,
     routes::ANNOTATIONS,
     routes::REGEX,
     routes::SOURCE,

@@ -18,12 +18,10 @@ use jiff::Timestamp;
 use store::View;
 use supervisor::Error;
 use tracing::{info, warn};
-use volume_plan::{Event, Facts};
+use volume_plan::{Action, Event, STATE};
 
 use super::COMPONENT;
 use crate::volumes::inventory::{HOSTNAME, Inventory, bytes, node_of};
-use crate::volumes::records::CLUSTER;
-use crate::volumes::requests::start_move;
 
 /// Writes objects and Events as the leader.
 pub(super) struct Objects {
@@ -33,20 +31,22 @@ pub(super) struct Objects {
 
 impl Objects {
     /// Logs an Event, and records it on the volume's claim, on the volume, or for the cluster's state on `kube-system`.
-    pub(super) fn record(&self, view: &View, name: &str, event: Event) {
-        let Event { is_warning, reason, message } = event;
+    pub(super) fn record(&self, view: &View, event: Event) {
+        let Event { volume, is_warning, reason, message } = event;
+        let name = volume.as_str();
         if is_warning {
             warn!(volume = name, "{message}")
         } else {
             info!(volume = name, "{message}")
         }
+
         let volume = view.get(&object::key(&PERSISTENT_VOLUME, "", name)).map(|record| object::decode(record));
         let involved = match volume.as_ref().map(|volume| &volume["spec"]["claimRef"]).filter(|claim| claim.is_object())
         {
             Some(claim) => {
                 json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": claim["namespace"], "name": claim["name"], "uid": claim["uid"] })
             }
-            None if name == CLUSTER => {
+            None if name == STATE => {
                 json!({ "apiVersion": "v1", "kind": "Namespace", "namespace": "kube-system", "name": "kube-system" })
             }
             None => json!({ "apiVersion": "v1", "kind": "PersistentVolume", "name": name }),
@@ -81,8 +81,14 @@ impl Objects {
         self.patch(inventory, name, json!({ "metadata": { "annotations": annotations } })).await
     }
 
-    pub(super) async fn place(&self, inventory: &Inventory<'_>, name: &str, node: &str) -> Result<(), Error> {
-        let annotations = json!({ LOCAL_NODE: node, LOCAL_INITIALIZED: "true", LOCAL_HOLD: null, LOCAL_SOURCE: null });
+    pub(super) async fn place(
+        &self,
+        inventory: &Inventory<'_>,
+        name: &str,
+        node: &str,
+        hold: Option<&str>,
+    ) -> Result<(), Error> {
+        let annotations = json!({ LOCAL_NODE: node, LOCAL_INITIALIZED: "true", LOCAL_HOLD: hold, LOCAL_SOURCE: null });
         let mut patch = json!({ "metadata": { "annotations": annotations } });
         if inventory.volumes.get(name).is_some_and(|volume| node_of(volume) != node) {
             let object = inventory.get(&NODE, "", node).unwrap_or_default();
@@ -97,19 +103,22 @@ impl Objects {
     pub(super) async fn stop_pods(
         &self,
         inventory: &Inventory<'_>,
-        facts: &Facts<'_>,
         name: &str,
         except: Option<&str>,
     ) -> Option<String> {
         let mut blocked = None;
         for pod in inventory.pods(name) {
-            let (namespace, pod_name, node) = (meta::namespace(&pod), meta::name(&pod), text(&pod, "/spec/nodeName"));
+            let namespace = meta::namespace(&pod);
+            let pod_name = meta::name(&pod);
+            let node = text(&pod, "/spec/nodeName");
+
             let mut options = json!({ "preconditions": { "uid": meta::uid(&pod) } });
             // A move waits for the kubelet, which alone knows that the pod has stopped writing.
-            let is_move = inventory.records[name].record.operation.as_ref().is_some_and(|one| one.origin.is_none());
+            let is_move =
+                inventory.cluster.records[name].operation.as_ref().is_some_and(|operation| operation.origin.is_none());
             let result = if node.is_empty() || Some(node) == except {
                 continue;
-            } else if except.is_some() || !is_move && !facts.is_up(node) {
+            } else if except.is_some() || !is_move && !inventory.cluster.is_up(node) {
                 options["gracePeriodSeconds"] = 0.into();
                 self.client.delete(&POD, namespace, pod_name, &options).await
             } else if meta::is_being_deleted(&pod) {
@@ -126,26 +135,27 @@ impl Objects {
     }
 
     /// Updates the annotations that the dashboard and metrics read, and follows a claim's expansion.
-    pub(super) async fn publish(&self, inventory: &Inventory<'_>, facts: &Facts<'_>, name: &str) -> Result<(), Error> {
-        let (Some(volume), record) = (inventory.volumes.get(name), &inventory.records[name].record) else {
-            return Ok(());
-        };
+    pub(super) async fn publish(&self, inventory: &Inventory<'_>, name: &str) -> Result<(), Error> {
+        let Some(volume) = inventory.volumes.get(name) else { return Ok(()) };
+        let record = &inventory.cluster.records[name];
+
         let time =
             |seconds: Option<i64>| seconds.and_then(|seconds| Timestamp::from_second(seconds).ok()).map(meta::time);
         let wanted = [
             (LOCAL_USED_BYTES, record.usage.filter(|usage| !usage.is_missing).map(|usage| usage.bytes.to_string())),
             (LOCAL_LAST_BACKUP, time(record.last_backup())),
             (LOCAL_LAST_VERIFIED, time(record.last_verified())),
-            (LOCAL_PROBLEM, Some(volume_plan::problems(record, facts).join("; ")).filter(|text| !text.is_empty())),
+            (LOCAL_PROBLEM, Some(inventory.cluster.problems(name).join("; ")).filter(|text| !text.is_empty())),
         ];
         let mut patch = json!({});
         for (key, value) in wanted.into_iter().filter(|(key, value)| meta::annotation(volume, key) != value.as_deref())
         {
             patch["metadata"]["annotations"][key] = value.into();
         }
+
         let claim = inventory.claim(volume).filter(|claim| text(claim, "/status/phase") == "Bound").unwrap_or_default();
-        let (requested, capacity) =
-            (claim.pointer("/spec/resources/requests/storage"), volume.pointer("/spec/capacity/storage"));
+        let requested = claim.pointer("/spec/resources/requests/storage");
+        let capacity = volume.pointer("/spec/capacity/storage");
         let is_applied = record.usage.is_some_and(|usage| usage.capacity == bytes(capacity));
         if bytes(requested) > bytes(capacity) {
             patch["spec"] = json!({ "capacity": { "storage": requested } });
@@ -163,14 +173,15 @@ impl Objects {
                 )
                 .await?;
         }
+
         if patch == json!({}) { Ok(()) } else { self.patch(inventory, name, patch).await }
     }
 
     /// Starts the move that an eviction has requested, and returns whether it did. The eviction repeats its request.
     pub(super) async fn start_drain(&self, inventory: &Inventory<'_>, name: &str) -> Result<bool, Error> {
-        let (Some(volume), record) = (inventory.volumes.get(name), &inventory.records[name].record) else {
-            return Ok(false);
-        };
+        let Some(volume) = inventory.volumes.get(name) else { return Ok(false) };
+        let record = &inventory.cluster.records[name];
+
         let Some(node) = meta::annotation(volume, LOCAL_DRAINING).filter(|_| record.operation.is_none()) else {
             return Ok(false);
         };
@@ -179,18 +190,19 @@ impl Objects {
         // The request may be from before a move that failed. Only a drain that is still waiting asks again.
         if node != node_of(volume)
             || !is_cordoned
-            || record.outcome.as_ref().is_some_and(|last| last.at + 1 >= inventory.now)
+            || record.outcome.as_ref().is_some_and(|last| last.at.abs_diff(inventory.cluster.now) <= 1)
         {
             return Ok(false);
         }
-        let started = start_move(inventory, name, None, true).await;
-        if let Err(why) = &started {
-            self.record(
-                &inventory.view,
-                name,
-                Event::warning("VolumeMoveFailed", format!("The drain of node {node} is waiting: {why}")),
-            );
+
+        match inventory.cluster.request(name, &Action::Move { to: None, force: true }, inventory) {
+            Ok(changes) => inventory.writer().save(&changes.records).await.map(|()| true),
+            Err(why) => {
+                let message = format!("The drain of node {node} is waiting: {why}");
+                let event = Event { volume: name.to_owned(), is_warning: true, reason: "VolumeMoveFailed", message };
+                self.record(&inventory.view, event);
+                Ok(false)
+            }
         }
-        Ok(started.is_ok())
     }
 }

@@ -4,12 +4,10 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kubelet_core::volume::is_plain;
 use net_cluster::calls::BACKUP_STORE;
 use net_cluster::{Channel, Dial, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
@@ -17,9 +15,9 @@ use supervisor::Error;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use volume_data::Store;
-use volume_data::store::{Directory, FILE_BYTES_MAX};
+use volume_data::store::FILE_BYTES_MAX;
 
-use super::Worker;
+use super::{Worker, disk};
 use crate::context::Context;
 use crate::context::local_volumes::Access;
 use crate::volumes::s3::Bridge;
@@ -50,20 +48,10 @@ enum Response {
     Failed(String),
 }
 
-/// Returns the directory with the repositories that this node stores.
-pub(in crate::volumes) fn root(context: &Context) -> PathBuf {
-    context.config.data_dir.join("backups")
-}
-
-fn directory(context: &Context, path: &str) -> io::Result<Directory> {
-    let invalid = || io::Error::other(format!("{path:?} is not the path of a repository"));
-    path.split('/').all(is_plain).then(|| Directory(root(context).join(path))).ok_or_else(invalid)
-}
-
 /// Removes what earlier writers left, before a new one starts.
 pub(in crate::volumes) async fn prepare(context: &Context, access: &Access) -> Result<(), Error> {
     let Access::Repository { path, is_writable: true } = access else { return Ok(()) };
-    let directory = directory(context, path)?;
+    let directory = disk(context).repository(path)?;
     Ok(spawn_blocking(move || directory.remove_unfinished()).await??)
 }
 
@@ -77,8 +65,9 @@ pub(in crate::volumes) async fn serve(context: &Context, caller: NodeId, mut cha
         return Ok(channel.finish().await?);
     }
     let length = if let Call::Write(_, length) = call { length } else { 0 };
-    let (content, store) =
-        (timeout(CALL_TIMEOUT, receive_content(&mut channel, length)).await??, directory(context, &path)?);
+    let content = timeout(CALL_TIMEOUT, receive_content(&mut channel, length)).await??;
+    let store = disk(context).repository(&path)?;
+
     let result = spawn_blocking(move || match call {
         Call::List(directory) => Ok(serde_json::to_vec(&store.list(&directory)?)?.into()),
         Call::Read(path, range) => store.read(&path, range),
@@ -118,7 +107,7 @@ async fn receive_content(channel: &mut Channel, length: usize) -> Result<Bytes, 
 /// Returns the store of a repository on a member, which may be this node.
 pub(super) fn open(worker: &Worker, peer: NodeId, path: &str) -> io::Result<Arc<dyn Store>> {
     if peer == worker.context.id() {
-        return Ok(Arc::new(directory(&worker.context, path)?));
+        return Ok(Arc::new(disk(&worker.context).repository(path)?));
     }
     Ok(Arc::new(Remote { context: worker.context.clone(), peer, path: path.to_owned(), bridge: worker.bridge.clone() }))
 }

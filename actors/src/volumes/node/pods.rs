@@ -32,30 +32,34 @@ impl Worker {
         self.wait_for(ready, "the kubelet has not loaded its pods").map(Some)
     }
 
-    /// Returns the pods that refer to the volume's claim.
+    /// Returns the pods that refer to any of the task's claims.
     pub(super) fn pods(&self, kubelet: &KubeletContext) -> Vec<Arc<Value>> {
         let mut pods = kubelet.pods.list();
-        pods.retain(|pod| meta::namespace(pod) == self.volume.namespace && self.volume_names(pod).next().is_some());
+        pods.retain(|pod| meta::namespace(pod) == self.volume().namespace && self.volume_names(pod).next().is_some());
         pods
     }
 
-    /// Returns the names under which a pod has the volume.
+    /// Returns the names under which a pod has the task's volumes.
     pub(super) fn volume_names<'a>(&'a self, pod: &'a Value) -> impl Iterator<Item = &'a Value> {
-        let is_this = move |volume: &&Value| claim_name(pod, volume).is_some_and(|claim| claim == self.volume.claim);
+        let is_this = move |volume: &&Value| {
+            claim_name(pod, volume)
+                .is_some_and(|claim| self.parts.iter().any(|part| claim == part.subject.volume.claim))
+        };
         items(pod, "/spec/volumes").iter().filter(is_this).map(|volume| &volume["name"])
     }
 
     /// Waits until no container can write to the volume.
-    pub(super) fn wait_until_unused(&self) -> io::Result<()> {
+    pub(super) fn wait_for_containers(&self) -> io::Result<()> {
         let Some(kubelet) = self.kubelet()? else { return Ok(()) };
         let unused = || async {
-            let (containers, pods) =
-                (kubelet.runtime.containers().await.map_err(io::Error::other)?, self.pods(&kubelet));
+            let containers = kubelet.runtime.containers().await.map_err(io::Error::other)?;
+            let pods = self.pods(&kubelet);
+
             // The spec of a pod that was deleted by force is gone, so any such pod in the namespace may be a writer.
             let may_write = |container: &Container| {
                 let is_user = pods.iter().any(|pod| meta::uid(pod) == container.pod.uid);
                 let is_unknown =
-                    container.pod.namespace == self.volume.namespace && kubelet.pod(&container.pod.uid).is_none();
+                    container.pod.namespace == self.volume().namespace && kubelet.pod(&container.pod.uid).is_none();
                 !matches!(container.state, ContainerState::Exited(_)) && (is_user || is_unknown)
             };
             Ok((!containers.iter().any(may_write)).then_some(()))

@@ -14,42 +14,23 @@ use super::Worker;
 use crate::context::Context;
 use crate::context::local_volumes::Access;
 use crate::volumes::s3::Bridge;
-use crate::volumes::wire::{self, VolumeRef};
-
-/// Maximum passes while the pods run. A volume that changes faster than it is copied never catches up.
-const PASSES_MAX: usize = 5;
-
-/// Once a pass sends less than this many bytes, the pods can stop.
-const CAUGHT_UP_BYTES: u64 = 32 << 20;
+use crate::volumes::wire::{self, PartRef};
 
 impl Worker {
-    pub(super) fn send(&self, to: NodeId, operation: u64, is_last: bool) -> io::Result<()> {
-        let dir = self.dir()?;
-        dir.to_send(operation, !self.volume.is_initialized)?;
-        if is_last {
-            self.wait_until_unused()?;
-            dir.detach(operation)?;
-            // A container may have started just before the rename.
-            self.wait_until_unused()?;
-        }
-        let (root, manifest) = dir.to_send(operation, false)?;
+    /// Returns the bytes of content that the pass sent.
+    pub(super) fn send_pass(&self, operation: u64, pass: Pass<'_>) -> io::Result<u64> {
+        let receiver = self.parts[0].peer.ok_or_else(|| io::Error::other("the task names no receiver"))?;
         let access =
-            Access::Volume { handle: self.volume.handle.clone(), operation, is_limited: self.volume.is_limited };
-        for _ in 0..PASSES_MAX {
-            let opening = async {
-                let mut channel = self.context.endpoint.open(to, Protocol::Rpc, RECEIVE_VOLUME).await?;
-                wire::send(&mut channel, &access).await.map(|()| channel)
-            };
-            let (from, to) =
-                streams(self.bridge.block_on(async { opening.await.map_err(io::Error::other) })?, &self.bridge);
-            if transfer::send(Pass { root: &root, manifest: &manifest, is_last }, from, to, &self.job)?
-                < CAUGHT_UP_BYTES
-                || is_last
-            {
-                break;
-            }
-        }
-        Ok(())
+            Access::Volume { handle: self.volume().handle.clone(), operation, is_limited: self.volume().is_limited };
+
+        let opening = async {
+            let mut channel = self.context.endpoint.open(receiver, Protocol::Rpc, RECEIVE_VOLUME).await?;
+            wire::send(&mut channel, &access).await.map(|()| channel)
+        };
+        let channel = self.bridge.block_on(async { opening.await.map_err(io::Error::other) })?;
+
+        let (from, to) = streams(channel, &self.bridge);
+        transfer::send(pass, from, to, &self.job)
     }
 }
 
@@ -62,12 +43,16 @@ pub(in crate::volumes) async fn serve(
     let access = wire::receive(&mut channel).await?;
     let revoked = context.volumes.granted(caller, &access).ok_or("the leader has not granted this transfer")?;
     let Access::Volume { handle, operation, is_limited } = access else { return Err("not a volume".into()) };
+
+    let dir = super::disk(&context).volume(&handle)?;
     let receive = move |worker: &Worker| {
-        let ((from, to), dir) = (streams(channel, &worker.bridge), worker.dir()?);
-        let incoming = dir.incoming(operation, is_limited);
-        transfer::receive(incoming, from, to, || dir.mark_complete(operation))
+        let (from, to) = streams(channel, &worker.bridge);
+        transfer::receive(dir.incoming(operation, is_limited), from, to, || dir.mark_complete(operation))
     };
-    Ok(Worker::spawn(context, VolumeRef { handle, ..VolumeRef::default() }, Job::default(), revoked, receive).await?)
+
+    let mut part = PartRef::default();
+    part.subject.volume.handle = handle;
+    Ok(Worker::spawn(context, vec![part], Job::default(), revoked, receive).await?)
 }
 
 fn streams(channel: Channel, bridge: &Bridge) -> (impl Read + use<>, impl Write + use<>) {

@@ -139,6 +139,9 @@ async fn handle(node: &Node, request: Request) -> Result<Value> {
             others(context)?;
             volumes::evacuate(node, request, options).await
         }
+        Request::ListVolumes => volumes::list(context).await,
+        Request::AdoptData(adoption) => volumes::adopt_data(context, &adoption).await,
+        Request::AdoptBackups => volumes::adopt_backups(context).await,
         Request::Volumes(selector, action) => volumes::handle(context, &selector, &action).await,
         Request::RecoveryKey => volumes::recovery_key(context).await,
         Request::BackupKey(request) => super::backup_key::handle(context, request).await,
@@ -193,9 +196,7 @@ fn others(context: &Context) -> Result<Vec<Arc<net_cluster::Peer>>> {
 
 async fn leave(context: &Context, deletes_volumes: bool) -> Result<Value> {
     let others = others(context)?;
-    if !deletes_volumes {
-        volumes::ensure_evacuated(context).await?;
-    }
+    volumes::prepare_leave(context, deletes_volumes).await?;
     context.leaving.store(true, Ordering::Relaxed);
     let mut last = anyhow!("no other voter is known");
     // A non-voter cannot commit the removal. The last voter therefore commits its own, after handing its vote to

@@ -4,9 +4,24 @@ use actors::Node;
 use actors::context::Context;
 use actors::membership::drain::Options;
 use actors::pki::recovery_key;
-use actors::volumes::requests::{self, Action, Selector, evacuation};
+use actors::volumes::requests::adoption::{self, Adoption};
+use actors::volumes::requests::{self, Selector, evacuation};
 use anyhow::{Result, anyhow, ensure};
 use api_json::Value;
+use volume_plan::Action;
+use volume_tasks::erase::Disposal;
+
+pub(super) async fn list(context: &Context) -> Result<Value> {
+    Ok(api_json::to_value(requests::list(context).await.map_err(|error| anyhow!(error))?)?)
+}
+
+pub(super) async fn adopt_data(context: &Context, request: &Adoption) -> Result<Value> {
+    Ok(api_json::to_value(adoption::adopt(context, request).await.map_err(|error| anyhow!(error))?)?)
+}
+
+pub(super) async fn adopt_backups(context: &Context) -> Result<Value> {
+    Ok(api_json::to_value(adoption::adopt_inherited(context).await.map_err(|error| anyhow!(error))?)?)
+}
 
 pub(super) async fn handle(context: &Context, selector: &Selector, action: &Action) -> Result<Value> {
     Ok(api_json::to_value(requests::handle(context, selector, action).await.map_err(|error| anyhow!(error))?)?)
@@ -24,16 +39,21 @@ pub(super) async fn evacuate(node: &Node, request: evacuation::Request, options:
     Ok(api_json::to_value(evacuation::pass(node.context(), request).await.map_err(|error| anyhow!(error))?)?)
 }
 
-/// Fails if leaving would destroy the only copy of any data.
-pub(super) async fn ensure_evacuated(context: &Context) -> Result<()> {
-    let left = evacuation::pass(context, evacuation::Request::default())
-        .await
-        .map_err(|error| anyhow!("{error}; pass --delete-volume-data to leave anyway"))?;
-    let lines = [left.volumes, left.errors].concat();
+/// Fails if the node still has data, unless the operator gives it up.
+pub(super) async fn prepare_leave(context: &Context, deletes_volumes: bool) -> Result<()> {
+    if deletes_volumes {
+        evacuation::set_disposal(context, Disposal::Everything);
+        return Ok(());
+    }
+
+    let left = evacuation::pass(context, evacuation::Request::default()).await.map_err(|error| anyhow!(error))?;
     ensure!(
-        lines.is_empty(),
-        "leaving would destroy the only copy of data ({}); move it with `mesh volume move`, or pass --delete-volume-data",
-        lines.join("; ")
+        left.remaining().is_empty(),
+        "leaving would destroy the only copy of data ({}); move volumes with `mesh volume move`, or pass \
+         --delete-volume-data to delete all volumes and backups on this node",
+        left.remaining().join("; ")
     );
+
+    evacuation::set_disposal(context, Disposal::Discarded(left.discarded));
     Ok(())
 }

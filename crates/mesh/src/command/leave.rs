@@ -8,13 +8,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use actors::membership::drain::{Options, Pass};
-use actors::volumes::requests::evacuation::{self, Evacuation};
+use actors::volumes::requests::evacuation;
 use anyhow::{Context, Result, bail, ensure};
 use api_json::json;
 use tokio::time::{Instant, sleep};
+use volume_plan::evacuation::Evacuation;
 
 use crate::admin::{Request, client};
 use crate::cli::{ClientArgs, DrainArgs};
+use crate::text::printable;
 
 /// How often to poll for terminating pods.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +32,9 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Leaves the cluster and prints the result.
 pub(crate) async fn run(args: &DrainArgs, deletes_volumes: bool, client_args: &ClientArgs) -> Result<()> {
-    let (data_dir, name) = (&client_args.at.data_dir, leave(args, deletes_volumes, &client_args.at.data_dir).await?);
+    let data_dir = &client_args.at.data_dir;
+    let name = leave(args, deletes_volumes, data_dir).await?;
+
     let message = format!("node {name} has left the cluster; it will now stop and empty {}", data_dir.display());
     client_args.output.print(&json!({ "name": name }), message)
 }
@@ -39,41 +43,57 @@ pub(crate) async fn run(args: &DrainArgs, deletes_volumes: bool, client_args: &C
 pub(super) async fn leave(args: &DrainArgs, deletes_volumes: bool, data_dir: &Path) -> Result<String> {
     if !args.no_drain {
         if !deletes_volumes {
-            move_volumes(args, data_dir).await.context("this node has not left the cluster")?;
+            evacuate(args, data_dir).await.context("this node has not left the cluster")?;
         }
         drain(args, data_dir, None).await?;
     }
+
+    // The node may have received new backups during the drain.
+    if !deletes_volumes {
+        evacuate(args, data_dir).await.context("this node has not left the cluster")?;
+    }
+
     eprintln!("leaving the cluster");
     let request = if deletes_volumes { Request::LeaveDeletingVolumes } else { Request::Leave };
     client::call_with_timeout(data_dir, &request, LEAVE_TIMEOUT).await
 }
 
-/// Moves the local volumes to other nodes. Their pods keep running until the copies are nearly complete.
-async fn move_volumes(args: &DrainArgs, data_dir: &Path) -> Result<()> {
+/// Moves the volumes and the stored backups to other nodes. Pods keep running until their copies are nearly complete.
+async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
     let options = Options { force: args.force, delete_emptydir_data: args.delete_emptydir_data };
-    let (mut request, mut shown, started) =
-        (evacuation::Request { move_since: None, force: args.force }, Vec::new(), Instant::now());
+    let started = Instant::now();
+    let mut shown = BTreeSet::new();
+
+    // The first pass changes nothing, so that a node that cannot leave is not cordoned.
+    let mut request = evacuation::Request { move_since: None, hands_over: false, force: args.force };
     loop {
         let left: Evacuation =
             client::call_with_timeout(data_dir, &Request::Evacuate { request, options }, PASS_TIMEOUT).await?;
         ensure!(
             left.errors.is_empty(),
-            "{}; or pass --delete-volume-data to give up this node's data",
-            left.errors.join("; ")
+            "{}; or pass --delete-volume-data to delete all volumes and backups on this node",
+            printable(&left.errors.join("; "))
         );
-        if left.volumes.is_empty() {
+
+        // Moving a volume evicts its pods. Without a drain, the node rejects the leave and names the volumes.
+        if left.remaining().is_empty() || args.no_drain && !left.volumes.is_empty() {
             return Ok(());
         }
-        left.volumes
-            .iter()
-            .filter(|line| !shown.contains(*line))
-            .for_each(|line| eprintln!("volume {}", crate::text::printable(line)));
-        if let Some(seconds) = args.timeout.filter(|seconds| started.elapsed().as_secs() >= seconds.unsigned_abs()) {
-            bail!("after {seconds} s its volumes are still being moved; the moves continue, so try again later");
+
+        for line in left.volumes.iter().map(|line| format!("volume {line}")).chain(left.backups) {
+            if shown.insert(line.clone()) {
+                eprintln!("{}", printable(&line));
+            }
         }
-        shown = left.volumes;
-        if request.move_since.replace(request.move_since.unwrap_or(left.revision)).is_some() {
+        if let Some(seconds) = args.timeout.filter(|seconds| started.elapsed().as_secs() >= seconds.unsigned_abs()) {
+            bail!("after {seconds} s its data is still being moved; the moves continue, so try again later");
+        }
+
+        if request.hands_over {
             sleep(POLL_INTERVAL).await;
+        } else {
+            request.hands_over = true;
+            request.move_since = (!args.no_drain).then_some(left.revision);
         }
     }
 }

@@ -34,10 +34,21 @@ pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, ar
         progress.set_message(format!("reading {shown}, {} of {}", HumanBytes(done), HumanBytes(total)));
     })?;
     eprint!("{}", summary(&restore, new_authorities));
+
+    restore.add(actors::volumes::recovery::start_incarnation(restore.recovery().cluster.incarnation, source.drill));
+    if source.drill {
+        eprintln!(
+            "- This is a drill: it reads the existing backups, and takes none. Its pods run with their real Secrets."
+        );
+    } else {
+        eprintln!("- New backups go to new repositories. The existing ones stay until you run `mesh backup adopt`.");
+    }
+
     if source.restores_volumes() {
         restore.add(actors::volumes::recovery::restore_volumes());
         eprintln!(
-            "- Once the node runs, it restores the volumes that have backups in S3. `mesh volume list` shows the progress."
+            "- Once the node runs, it restores the volumes that have backups in S3. `mesh volume list` shows the \
+             progress. If the URL or the credentials have changed, update the Secret kube-system/mesh-backup."
         );
     }
     progress.set_message("writing the restored state");

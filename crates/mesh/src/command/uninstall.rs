@@ -16,6 +16,8 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use report::UninstallReport;
 use resources::NodeResources;
+use volume_tasks::disk::Disk;
+use volume_tasks::erase::Disposal;
 
 use super::{down, leave};
 use crate::admin::status::Status;
@@ -36,7 +38,7 @@ pub(crate) struct UninstallArgs {
     /// Do not leave the cluster, for example if it is unreachable. The node stays a member until you run `mesh remove`
     #[arg(long, conflicts_with_all = ["timeout", "force", "delete_emptydir_data", "no_drain"])]
     pub(crate) keep_member: bool,
-    /// Do not move local volumes to other nodes first. --no-drain implies this
+    /// Do not move volumes and stored backups to other nodes first. --no-drain implies this
     #[arg(long)]
     pub(crate) delete_volume_data: bool,
     #[command(flatten)]
@@ -74,6 +76,12 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     }
     resources.check()?;
     eprint!("{}", warning(&state, &data_dir, args.keep_member));
+
+    let is_leaving = matches!(state, MemberState::Running { others: 1.., .. }) && !args.keep_member;
+    let deletes_data = !is_leaving || args.delete_volume_data || args.drain.no_drain;
+    if deletes_data {
+        eprint!("{}", data_warning(&data_dir));
+    }
     if !args.yes {
         confirm()?;
     }
@@ -81,9 +89,10 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     match &state {
         MemberState::Running { others: 1.., .. } if !args.keep_member => {
             let pid = client::process(&data_dir).await?;
-            let left = leave::leave(&args.drain, args.delete_volume_data || args.drain.no_drain, &data_dir).await;
-            let name =
-                left.context("nothing was removed (pass --keep-member to uninstall without leaving the cluster)")?;
+            let left = leave::leave(&args.drain, deletes_data, &data_dir).await;
+            let name = left.context(
+                "nothing was removed (--keep-member uninstalls without leaving, and deletes this node's data)",
+            )?;
             report.note(format!("node {name} has left the cluster"));
             if let Some(pid) = pid {
                 down::wait_for_exit(pid).await?;
@@ -95,7 +104,9 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     if let Some(dir) = resources.state_dir() {
         down::stop_dataplane(dir).await?;
     }
-    let failed = resources.remove(&mut report).await;
+
+    let disposal = if deletes_data { Disposal::Everything } else { Disposal::default() };
+    let failed = resources.remove(&disposal, &mut report).await;
     machine::remove_units(&data_dir, &mut report)?;
     if let MemberState::Running { name, others: 1.. } | MemberState::Stopped { name, others: 1.. } = &state
         && (args.keep_member || matches!(state, MemberState::Stopped { .. }))
@@ -170,6 +181,22 @@ fn warning(state: &MemberState, data_dir: &Path, keep: bool) -> String {
         ),
     };
     text
+}
+
+/// Lists the data that is really on the disk, so that the confirmation covers it.
+fn data_warning(data_dir: &Path) -> String {
+    let survey = match Disk(data_dir.to_owned()).survey() {
+        Ok(survey) => survey,
+        Err(error) => return format!("The volumes and backups cannot be listed: {error}\n"),
+    };
+
+    let mut list = String::new();
+    for item in survey.items.iter().filter(|item| !item.is_empty) {
+        let claim = item.claim.as_ref().map(|claim| format!(" ({claim})")).unwrap_or_default();
+        list += &format!("- {}\n", crate::text::printable(&format!("{}{claim}", item.path)));
+    }
+
+    if list.is_empty() { list } else { format!("This data is DELETED without being moved to another node:\n{list}") }
 }
 
 fn confirm() -> Result<()> {

@@ -189,7 +189,7 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
         StopReason::Broken(error) | StopReason::Removed(error) => Err(error),
         StopReason::Signal | StopReason::Down => Ok(()),
         // Clear the data directory last, because the node writes to it until it has stopped.
-        StopReason::Left => Ok(node.context().data_dir.clear()?),
+        StopReason::Left => Ok(actors::volumes::requests::evacuation::clear_data_dir(node.context())?),
     }
 }
 

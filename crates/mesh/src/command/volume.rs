@@ -2,24 +2,19 @@
 //!
 //! The leader does the work, so interrupting a command only stops the waiting.
 
+mod progress;
 mod render;
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use actors::volumes::requests::{Action, RestoreOptions, Selector, VolumeStatus, describe};
-use anyhow::{Result, bail, ensure};
+use actors::volumes::requests::adoption::Adoption;
+use actors::volumes::requests::{Listing, Selector, VolumeStatus};
+use anyhow::{Context, Result, bail};
+use api_json::json;
 use clap::{Args, Subcommand};
-use tokio::time::{Instant, sleep};
+use volume_plan::{Action, RestoreOptions};
 
 use crate::admin::{Request, client};
 use crate::cli::ClientArgs;
 use crate::text::printable;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// For how long the node or the quorum may be unavailable while a command waits.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Names a volume.
 #[derive(Debug, Args)]
@@ -36,9 +31,9 @@ pub(crate) struct VolumeArgs {
 /// The subcommands of `mesh volume`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
-    /// List the local volumes with their size, last backup and problems
+    /// List the local volumes with their size, last backup and problems, and data that belongs to no volume
     List(ClientArgs),
-    /// Back up a volume now, and wait for it
+    /// Back up a volume now, together with the other volumes of its pods, and wait for it
     Backup(VolumeArgs),
     /// List a volume's backups and repositories
     Backups(VolumeArgs),
@@ -55,10 +50,33 @@ pub(crate) enum VolumeCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Restore a volume, or all volumes of a dead node, from the latest backup
+    /// Restore a volume with the others of its pods, or all volumes of a dead node, from the latest backup
     Restore(RestoreArgs),
-    /// Abandon a move or restore. The volume stays as it was
+    /// Abandon a move or restore, for all of its volumes. They stay as they were
     Cancel(VolumeArgs),
+    /// Use data that `mesh volume list` shows as unclaimed: a directory as a volume, or a repository as its backups
+    Adopt(AdoptArgs),
+    /// Start the pods after a dump was restored, or dismiss a warning about a nearly empty volume or vanished backups
+    Accept(VolumeArgs),
+}
+
+/// The flags of `mesh volume adopt`.
+#[derive(Debug, Args)]
+pub(crate) struct AdoptArgs {
+    /// The data, as `mesh volume list` shows it
+    #[arg(value_name = "NODE:PATH")]
+    data: String,
+    /// The claim that gets the directory, as NAME or NAMESPACE/NAME [default: the volume that it is a copy of]
+    #[arg(long, value_name = "CLAIM")]
+    into: Option<String>,
+    /// The claim's namespace
+    #[arg(short, long, default_value = "default")]
+    namespace: String,
+    /// Replace a volume whose node still has it. Its pods are stopped, and its content is set aside
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    client_args: ClientArgs,
 }
 
 /// The flags of `mesh volume restore`.
@@ -71,7 +89,7 @@ pub(crate) struct RestoreArgs {
     #[arg(short, long, default_value = "default")]
     namespace: String,
     /// Restore every volume of this node, which must be unreachable
-    #[arg(long, conflicts_with_all = ["claim", "backup", "from", "force"])]
+    #[arg(long, conflicts_with_all = ["claim", "backup", "from", "force", "alone"])]
     node: Option<String>,
     /// The node to restore on [default: the volume's node if it is reachable, or else one where the pods can run]
     #[arg(long, value_name = "NODE")]
@@ -82,6 +100,9 @@ pub(crate) struct RestoreArgs {
     /// Use the backups of another claim or of a deleted volume, in the same namespace
     #[arg(long, value_name = "VOLUME")]
     from: Option<String>,
+    /// Do not restore the pod's other volumes. A database that spans several volumes does not survive this
+    #[arg(long)]
+    alone: bool,
     /// Replace a volume whose node still has it. Its pods are stopped, and its content is set aside
     #[arg(long)]
     force: bool,
@@ -97,10 +118,8 @@ fn claim(namespace: &str, name: &str) -> Selector {
 /// Runs a subcommand.
 pub(crate) async fn run(command: VolumeCommand) -> Result<()> {
     let (args, action) = match command {
-        VolumeCommand::List(args) => {
-            let volumes = call(&args, Selector::All, Action::List).await?;
-            return args.output.print(&volumes, render::volumes(&volumes));
-        }
+        VolumeCommand::List(args) => return list(&args).await,
+        VolumeCommand::Adopt(args) => return adopt(args).await,
         VolumeCommand::Backups(args) => {
             return list_backups(&args.client_args, claim(&args.namespace, &args.claim)).await;
         }
@@ -112,6 +131,7 @@ pub(crate) async fn run(command: VolumeCommand) -> Result<()> {
                 backup: args.backup.unwrap_or_default(),
                 from: args.from,
                 force: args.force,
+                alone: args.alone,
             };
             return act(&args.client_args, selector, Action::Restore(options)).await;
         }
@@ -119,7 +139,9 @@ pub(crate) async fn run(command: VolumeCommand) -> Result<()> {
         VolumeCommand::Verify(args) => (args, Action::Verify),
         VolumeCommand::Move { volume, to, force } => (volume, Action::Move { to, force }),
         VolumeCommand::Cancel(args) => (args, Action::Cancel),
+        VolumeCommand::Accept(args) => (args, Action::Accept),
     };
+
     act(&args.client_args, claim(&args.namespace, &args.claim), action).await
 }
 
@@ -131,6 +153,55 @@ pub(crate) async fn list_state_backups(args: &ClientArgs) -> Result<()> {
 /// `mesh backup now`.
 pub(crate) async fn back_up_state(args: &ClientArgs) -> Result<()> {
     act(args, Selector::Cluster, Action::BackUp).await
+}
+
+/// `mesh backup adopt`.
+pub(crate) async fn adopt_backups(args: &ClientArgs) -> Result<()> {
+    let count: usize = client::call(&args.at.data_dir, &Request::AdoptBackups).await?;
+
+    let message = match count {
+        0 => "this cluster already owns all of its backups".to_owned(),
+        _ => format!("adopted repositories: {count}; each is deleted once new backups have replaced it"),
+    };
+    args.output.print(&json!({ "repositories": count }), message)
+}
+
+async fn list(args: &ClientArgs) -> Result<()> {
+    let listing = match client::call::<Listing>(&args.at.data_dir, &Request::ListVolumes).await {
+        Ok(listing) => listing,
+        // The node may still be running release 0.2.0.
+        Err(error) => Listing {
+            volumes: call(args, Selector::All, Action::List).await?,
+            warnings: vec![format!("the nodes' disks were not checked: {error:#}")],
+        },
+    };
+
+    for warning in &listing.warnings {
+        eprintln!("warning: {}", printable(warning));
+    }
+    args.output.print(&listing.volumes, render::volumes(&listing.volumes))
+}
+
+async fn adopt(args: AdoptArgs) -> Result<()> {
+    let (node, path) =
+        args.data.split_once(':').context("name the data as NODE:PATH, as `mesh volume list` shows it")?;
+    let adoption = Adoption {
+        node: node.to_owned(),
+        path: path.trim_end_matches('/').to_owned(),
+        into: args.into.map(|name| claim(&args.namespace, &name)),
+        force: args.force,
+    };
+
+    let client_args = &args.client_args;
+    let volumes: Vec<VolumeStatus> = client::call(&client_args.at.data_dir, &Request::AdoptData(adoption)).await?;
+    if path.starts_with("backups/") {
+        let name = volumes.first().map_or("", |volume| &volume.name);
+        return client_args
+            .output
+            .print(&volumes, printable(&format!("adopted the repository; see `mesh volume backups {name}`")));
+    }
+
+    progress::wait(client_args, &volumes, &Action::Restore(RestoreOptions::default())).await
 }
 
 async fn call(args: &ClientArgs, selector: Selector, action: Action) -> Result<Vec<VolumeStatus>> {
@@ -145,43 +216,5 @@ async fn list_backups(args: &ClientArgs, selector: Selector) -> Result<()> {
 /// Requests an action, and waits until it has ended for every volume.
 async fn act(args: &ClientArgs, selector: Selector, action: Action) -> Result<()> {
     let requested = call(args, selector, action.clone()).await?;
-    let names: Vec<String> = requested.iter().map(|volume| volume.name.clone()).collect();
-    let (mut current, mut shown, mut last_response) = (requested.clone(), BTreeMap::new(), Instant::now());
-    let results = loop {
-        let outcome = |before: &VolumeStatus| match current.iter().find(|volume| volume.name == before.name) {
-            Some(now) => render::outcome(&action, before, now),
-            None => Some(Err("the volume was deleted".into())),
-        };
-        if let Some(results) = requested.iter().map(outcome).collect::<Option<Vec<_>>>() {
-            break results;
-        }
-        for (volume, operation) in
-            current.iter().filter_map(|volume| Some((volume, volume.record.operation.as_ref()?.to_string())))
-        {
-            if shown.insert(volume.name.clone(), operation.clone()).as_ref() != Some(&operation) {
-                eprintln!("{}: {}", describe(&volume.name, &volume.record), printable(&operation));
-            }
-        }
-        sleep(POLL_INTERVAL).await;
-        match call(args, Selector::Names(names.clone()), Action::List).await {
-            Ok(volumes) => (current, last_response) = (volumes, Instant::now()),
-            Err(error) => ensure!(
-                last_response.elapsed() < OUTAGE_TIMEOUT,
-                "{error:#}; the work continues, see `mesh volume list`"
-            ),
-        }
-    };
-    let (mut done, mut failed) = (Vec::new(), Vec::new());
-    for (volume, result) in requested.iter().zip(results) {
-        let (list, text) = match result {
-            Ok(text) => (&mut done, text),
-            Err(why) => (&mut failed, why),
-        };
-        list.push(printable(&format!("{}: {text}", describe(&volume.name, &volume.record))));
-    }
-    if !done.is_empty() {
-        args.output.print(&current, done.join("\n"))?;
-    }
-    ensure!(failed.is_empty(), "{}", failed.join("; "));
-    Ok(())
+    progress::wait(args, &requested, &action).await
 }

@@ -57,6 +57,13 @@ impl<F: Fn(bool) -> io::Result<()> + Send + Sync + 'static> Store for Hooked<F> 
     }
 }
 
+impl Repository {
+    /// Removes backups, as their expiry does.
+    fn forget(&self, ids: &[String]) -> io::Result<()> {
+        ids.iter().try_for_each(|id| self.backend.withdraw(&id.parse().unwrap()))
+    }
+}
+
 struct Fixture {
     dir: tempfile::TempDir,
     volume: PathBuf,

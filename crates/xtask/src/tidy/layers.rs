@@ -66,6 +66,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("project-quota", &[]),
     ("volume-data", &["malloc-tuning", "project-quota"]),
     ("volume-plan", &["api"]),
+    ("volume-tasks", &["project-quota", "volume-data", "volume-plan"]),
     ("tls-compat", &[]),
     ("tls-insecure", &["clock"]),
     ("scheduler", &["api", "api-views", "api-openapi", "api-cel"]),

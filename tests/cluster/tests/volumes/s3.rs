@@ -41,16 +41,10 @@ fn kill_during_transfers(site: &Site, server: &mut Option<S3Server>) -> Result<(
     begin(site, "b", "backup")?;
     *server = None;
     set_rate(site, "0")?;
-    let fails = |name: &str, part: &str| {
-        eventually("the failure is reported", LIMIT, || {
-            let status = site.volume(name)?[part].to_string();
-            ensure!(status.contains("cannot reach the S3 server"), "{status}");
-            Ok(())
-        })
-    };
-    fails("a", "operation")?;
-    site.mesh("volume cancel data-a-0").run()?.prints(&[])?;
-    fails("b", "targets")?;
+
+    // Both transfers wait for the server. The backup continues once it is back.
+    site.mesh("volume cancel data-a-0").run()?.prints(&["cancelled"])?;
+    site.mesh("volume restore data-a-0 --force").run()?.fails_with(&["cannot reach the S3 server"])?;
     ensure!(!site.volumes_dir("node-1").join(".set-aside").exists(), "a partial copy replaced the volume");
     is_intact(site, before)
 }
@@ -89,6 +83,14 @@ fn total_loss(site: &Site, url: &str) -> Result<()> {
     site.becomes("exec b-0 -- cat /data/log", &["1\n2\n"])?;
     eventually("backups continue", LIMIT, || site.mesh("volume backup data-a-0").run()?.prints(&["on S3"]))?;
     ensure!(site.mesh("backup key").run()?.stdout == key);
+
+    site.mesh("volume backups data-a-0").run()?.prints(&["Repository on S3, read-only"])?;
+    site.mesh("backup adopt").run()?.prints(&["adopted repositories"])?;
+    site.mesh("volume backups data-a-0").run()?.prints(&["!read-only"])?;
+
+    // The bucket now has the state of two incarnations.
+    site.mesh("backup now").run()?.prints(&["on S3"])?;
+    restore("key", SECRET_ACCESS_KEY)?.fails_with(&["--backup ID", "the original", "a restored copy"])?;
     Ok(())
 }
 

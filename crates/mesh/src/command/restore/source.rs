@@ -30,6 +30,9 @@ pub(crate) struct SourceArgs {
     /// Do not restore volumes from S3, because their nodes will rejoin with them
     #[arg(long)]
     no_volumes: bool,
+    /// Restore a test copy, which takes no backups and writes nothing to S3
+    #[arg(long)]
+    pub(super) drill: bool,
 }
 
 impl SourceArgs {

@@ -16,6 +16,7 @@ use ipnet::IpNet;
 use net_pod::cleanup;
 use net_pod::dataplane::DataplaneNode;
 use net_pod::pod::ADDRESSES;
+use volume_tasks::erase::Disposal;
 
 use super::report::UninstallReport;
 use crate::dev::{cgroups, mounts};
@@ -106,7 +107,7 @@ impl NodeResources {
     }
 
     /// Removes all resources and reports each. Returns a message for each kind that could not be removed.
-    pub(super) async fn remove(&self, report: &mut UninstallReport) -> Vec<String> {
+    pub(super) async fn remove(&self, disposal: &Disposal, report: &mut UninstallReport) -> Vec<String> {
         let mut failed = Vec::new();
         let mut note = |what: &str, removed: Result<Option<String>>| match removed {
             Ok(Some(detail)) => report.removed(what, detail),
@@ -120,7 +121,7 @@ impl NodeResources {
         note("logs", self.logs());
         note("sockets", self.sockets());
         note("state", self.state());
-        note("data", self.data());
+        note("data", self.data(disposal));
         failed
     }
 
@@ -246,12 +247,20 @@ impl NodeResources {
         })
     }
 
-    fn data(&self) -> Result<Option<String>> {
+    fn data(&self, disposal: &Disposal) -> Result<Option<String>> {
         NodeMarker::remove(&self.data_dir);
         if !self.data_dir.exists() {
             return Ok(None);
         }
-        DataDir::open(&self.data_dir)?.clear().map_err(|error| anyhow!(error))?;
+
+        let kept = DataDir::open(&self.data_dir)?.clear(disposal).map_err(|error| anyhow!(error))?;
+        if !kept.is_empty() {
+            return Ok(Some(format!(
+                "{}, except for data without a confirmed copy: {kept:?}",
+                self.data_dir.display()
+            )));
+        }
+
         // If the directory is a mount point, it stays behind, empty.
         remove_if_empty(&self.data_dir);
         remove_if_empty(Path::new(NOTES));

@@ -1,118 +1,128 @@
-//! The text output of `mesh volume`.
+//! The tables of `mesh volume`.
 
-use actors::volumes::requests::{Action, VolumeStatus, describe};
+use actors::volumes::requests::VolumeStatus;
 use indicatif::HumanBytes;
-use volume_plan::Target;
+use volume_plan::survey::{Item, Kind};
+use volume_plan::{Backup, Target, describe};
 
 use crate::text::{age, printable, table};
 
 /// restic also abbreviates IDs to this many digits.
-const ID_DIGITS: usize = 8;
+pub(super) const ID_DIGITS: usize = 8;
+
+pub(super) fn volumes(all: &[VolumeStatus]) -> String {
+    let mut rows: Vec<Vec<String>> = all.iter().filter(|volume| volume.unclaimed.is_none()).map(volume_row).collect();
+    rows.sort();
+
+    let mut text = match rows.is_empty() {
+        true => "There are no local volumes.".to_owned(),
+        false => table(&["CLAIM", "NODE", "SIZE", "USED", "BACKUP", "VERIFIED", "STATUS"], rows.into_iter()),
+    };
+
+    let unclaimed: Vec<Vec<String>> =
+        all.iter().filter_map(|volume| Some(unclaimed_row(&volume.name, volume.unclaimed.as_ref()?))).collect();
+    if !unclaimed.is_empty() {
+        text += "\n\nMesh keeps this data, which belongs to no volume. To use it, run `mesh volume adopt NODE:PATH`.\n";
+        text += &table(&["UNCLAIMED", "CONTENT", "LAST CLAIM"], unclaimed.into_iter());
+    }
+
+    text
+}
+
+fn volume_row(volume: &VolumeStatus) -> Vec<String> {
+    let record = &volume.record;
+    let usage = record.usage.filter(|_| volume.node.is_some());
+    let enforced = if usage.is_some_and(|usage| usage.is_enforced) { " (enforced)" } else { "" };
+
+    vec![
+        describe(&volume.name, record),
+        or_dash(volume.node.clone()),
+        or_dash(volume.node.as_ref().map(|_| format!("{}{enforced}", HumanBytes(volume.capacity)))),
+        or_dash(usage.map(|usage| HumanBytes(usage.bytes).to_string())),
+        ago(record.last_backup()),
+        ago(record.last_verified()),
+        state(volume),
+    ]
+}
+
+fn state(volume: &VolumeStatus) -> String {
+    let record = &volume.record;
+    let problems = volume.problems.join("; ");
+
+    if volume.node.is_none() {
+        let deleted = format!("deleted; restore with --from {}", volume.name);
+        return if problems.is_empty() { deleted } else { format!("{deleted}; {problems}") };
+    }
+    if let Some(operation) = &record.operation {
+        return operation.to_string();
+    }
+    if !problems.is_empty() {
+        return problems;
+    }
+    if record.has_all_first_backups() {
+        return "ok".into();
+    }
+
+    match record.active_targets().find(|target| target.backups.is_empty()) {
+        Some(target) => format!("waiting for the first backup to {}", target.location),
+        None => "no backups are set up".into(),
+    }
+}
+
+fn unclaimed_row(name: &str, item: &Item) -> Vec<String> {
+    let content = match item.kind {
+        Kind::Live => "a volume",
+        Kind::Detached => "a volume that was being moved",
+        Kind::SetAside => "a copy that was set aside",
+        Kind::Repository => "backups",
+    };
+    vec![name.to_owned(), content.to_owned(), or_dash(item.claim.clone())]
+}
+
+pub(super) fn backups(volume: &VolumeStatus) -> String {
+    let mut backups: Vec<(&Target, &Backup)> = volume.record.backups().collect();
+    backups.sort_by_key(|(_, backup)| backup.order());
+
+    let rows = backups.iter().map(|(target, backup)| backup_row(target, backup));
+    let mut lines = vec![match backups.is_empty() {
+        true => "There are no backups.".to_owned(),
+        false => table(&["ID", "TIME", "AGE", "SIZE", "LOCATION"], rows),
+    }];
+
+    for (index, (target, path)) in volume.record.targets.iter().zip(&volume.repositories).enumerate() {
+        let inherited = if volume.inherited.contains(&index) { ", read-only" } else { "" };
+        let unavailable = if volume.unavailable.contains(&index) { ", unavailable" } else { "" };
+        let verified = ago(target.verified_at);
+        lines.push(printable(&format!(
+            "Repository on {}{inherited}{unavailable}, verified {verified}: {path}",
+            target.location
+        )));
+    }
+
+    lines.extend(volume.problems.iter().map(|problem| format!("Problem: {}", printable(problem))));
+    lines.join("\n")
+}
+
+fn backup_row(target: &Target, backup: &Backup) -> Vec<String> {
+    let kind = match (&backup.pin, backup.is_dump) {
+        (Some(_), _) => " (VolumeSnapshot)",
+        (None, Some(true)) => " (dump)",
+        (None, _) => "",
+    };
+
+    vec![
+        format!("{:.ID_DIGITS$}", backup.id),
+        jiff::Timestamp::from_second(backup.time).unwrap_or_default().to_string(),
+        age(clock::unix_seconds() - backup.time),
+        HumanBytes(backup.bytes).to_string(),
+        format!("{}{kind}", target.location),
+    ]
+}
 
 fn ago(time: Option<i64>) -> String {
     time.map_or("never".into(), |time| format!("{} ago", age(clock::unix_seconds() - time)))
 }
 
-pub(super) fn volumes(volumes: &[VolumeStatus]) -> String {
-    if volumes.is_empty() {
-        return "There are no local volumes.".into();
-    }
-    let row = |volume: &VolumeStatus| {
-        let record = &volume.record;
-        let state = match (&volume.node, &record.operation) {
-            (None, _) => format!("deleted; restore with --from {}", volume.name),
-            (_, Some(operation)) => operation.to_string(),
-            _ if !volume.problems.is_empty() => volume.problems.join("; "),
-            _ if record.targets.iter().all(|target| target.is_retired) => "no backups are set up".into(),
-            _ => "ok".into(),
-        };
-        let enforced = if record.usage.is_some_and(|usage| usage.is_enforced) { " (enforced)" } else { "" };
-        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
-        vec![
-            describe(&volume.name, record),
-            or_dash(volume.node.clone()),
-            or_dash(volume.node.as_ref().map(|_| format!("{}{enforced}", HumanBytes(volume.capacity)))),
-            or_dash(record.usage.filter(|_| volume.node.is_some()).map(|usage| HumanBytes(usage.bytes).to_string())),
-            ago(record.last_backup()),
-            ago(record.last_verified()),
-            state,
-        ]
-    };
-    let mut rows: Vec<Vec<String>> = volumes.iter().map(row).collect();
-    rows.sort();
-    table(&["CLAIM", "NODE", "SIZE", "USED", "BACKUP", "VERIFIED", "STATUS"], rows.into_iter())
-}
-
-pub(super) fn backups(volume: &VolumeStatus) -> String {
-    let mut backups: Vec<_> = volume.record.backups().collect();
-    backups.sort_by_key(|(_, backup)| backup.time);
-    let rows = backups.iter().map(|(target, backup)| {
-        let time = jiff::Timestamp::from_second(backup.time).unwrap_or_default().to_string();
-        let kind = if backup.pin.is_some() { " (VolumeSnapshot)" } else { "" };
-        let (id, location) = (format!("{:.ID_DIGITS$}", backup.id), format!("{}{kind}", target.location));
-        vec![id, time, age(clock::unix_seconds() - backup.time), HumanBytes(backup.bytes).to_string(), location]
-    });
-    let mut lines = vec![if backups.is_empty() {
-        "There are no backups.".into()
-    } else {
-        table(&["ID", "TIME", "AGE", "SIZE", "LOCATION"], rows)
-    }];
-    let repositories = volume.record.targets.iter().zip(&volume.repositories);
-    lines.extend(repositories.map(|(target, path)| {
-        printable(&format!("Repository on {}, verified {}: {path}", target.location, ago(target.verified_at)))
-    }));
-    lines.extend(volume.problems.iter().map(|problem| format!("Problem: {}", printable(problem))));
-    lines.join("\n")
-}
-
-/// Returns how an action ended for a volume, or `None` while it continues. `before` is the state right after the request.
-pub(super) fn outcome(action: &Action, before: &VolumeStatus, now: &VolumeStatus) -> Option<Result<String, String>> {
-    if let Some(why) = &before.rejection {
-        return Some(Err(why.clone()));
-    }
-    let active = || now.record.targets.iter().filter(|target| !target.is_retired);
-    let each = |result: &dyn Fn(&Target) -> Option<Result<String, String>>, targets: Vec<&Target>| match targets
-        .into_iter()
-        .map(result)
-        .collect::<Option<Vec<_>>>()
-        .filter(|results| !results.is_empty())
-    {
-        Some(results) => {
-            Some(results.into_iter().collect::<Result<Vec<String>, String>>().map(|parts| parts.join("; ")))
-        }
-        None => now.obstacle.clone().map(Err),
-    };
-    match action {
-        Action::List | Action::Cancel => Some(Ok("cancelled".into())),
-        Action::BackUp => each(
-            &|target| (target.backup_requests >= before.record.backup_requests).then(|| backup_result(target)),
-            active().collect(),
-        ),
-        Action::Verify => {
-            let result = |target: &Target| match &target.verify_failure {
-                _ if target.verify_requests < before.record.verify_requests => None,
-                Some(why) => Some(Err(format!("verifying the backups on {} failed: {why}", target.location))),
-                None => Some(Ok(format!("the backups on {} are intact", target.location))),
-            };
-            each(&result, active().filter(|target| !target.backups.is_empty()).collect())
-        }
-        Action::Move { .. } | Action::Restore(_) => {
-            let number = before.record.operation.as_ref().map_or(0, |operation| operation.number);
-            let outcome = now.record.outcome.as_ref().filter(|outcome| outcome.number >= number)?;
-            Some(if outcome.is_success { Ok(outcome.message.clone()) } else { Err(outcome.message.clone()) })
-        }
-    }
-}
-
-fn backup_result(target: &Target) -> Result<String, String> {
-    if let Some(why) = &target.failure {
-        return Err(format!("the backup to {} failed: {why}", target.location));
-    }
-    let pause =
-        if target.pause_millis == 0 { String::new() } else { format!(", with a pause of {} ms", target.pause_millis) };
-    Ok(format!(
-        "saved backup {:.ID_DIGITS$} on {}{pause}",
-        target.backups.last().map_or("", |backup| &backup.id),
-        target.location
-    ))
+fn or_dash(text: Option<String>) -> String {
+    text.unwrap_or_else(|| "-".into())
 }

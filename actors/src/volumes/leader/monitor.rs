@@ -1,0 +1,129 @@
+//! Decides when volumes are measured and nodes are surveyed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use net_cluster::NodeId;
+use tokio::time::Instant;
+use volume_plan::{Cluster, Record, STATE, Volume};
+
+use super::tasks::Background;
+use crate::context::Context;
+use crate::volumes::inventory::member_id;
+use crate::volumes::survey::{self, Surveys};
+
+/// The least time between measurements of a volume, and between surveys of the nodes that store backups.
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// Measuring a volume takes at most this fraction of the time.
+const MEASURE_DIVISOR: u32 = 200;
+
+/// What a measurement depends on.
+#[derive(PartialEq, Eq)]
+struct Conditions {
+    /// A reinstalled node keeps its name, but not its ID.
+    node: Option<NodeId>,
+    capacity: u64,
+    is_initialized: bool,
+    last_operation: Option<u64>,
+}
+
+impl Conditions {
+    fn of(context: &Context, volume: &Volume, record: &Record) -> Self {
+        Self {
+            node: member_id(context, &volume.node),
+            capacity: volume.capacity,
+            is_initialized: volume.is_initialized,
+            last_operation: record.outcome.as_ref().map(|outcome| outcome.number),
+        }
+    }
+}
+
+/// The conditions of each volume's last measurement, and when the next one is due.
+#[derive(Default)]
+pub(super) struct Measurements(BTreeMap<String, (Conditions, Instant)>);
+
+impl Measurements {
+    /// Tells the planner which volumes are due.
+    pub(super) fn mark_due(&mut self, context: &Context, cluster: &mut Cluster) {
+        self.0.retain(|name, _| cluster.volumes.contains_key(name));
+
+        for (name, volume) in cluster.volumes.iter_mut().filter(|(name, _)| *name != STATE) {
+            let current = Conditions::of(context, volume, &cluster.records[name]);
+            volume.is_measurement_due =
+                self.0.get(name).is_none_or(|(conditions, due)| *conditions != current || Instant::now() >= *due);
+        }
+    }
+
+    pub(super) fn on_start(&mut self, context: &Context, cluster: &Cluster, name: &str) {
+        let conditions = Conditions::of(context, &cluster.volumes[name], &cluster.records[name]);
+        self.0.insert(name.to_owned(), (conditions, Instant::now()));
+    }
+
+    pub(super) fn on_end(&mut self, name: &str, duration: Duration) {
+        if let Some((_, due)) = self.0.get_mut(name) {
+            *due = Instant::now() + PERIOD.max(duration * MEASURE_DIVISOR);
+        }
+    }
+}
+
+/// Surveys the nodes that store backups. While any backups are on a former member, it also surveys each new member.
+#[derive(Default)]
+pub(super) struct Surveyor {
+    running: Option<Background<Surveys>>,
+    /// When each member was last surveyed.
+    surveyed: BTreeMap<NodeId, Instant>,
+}
+
+impl Surveyor {
+    /// Returns the surveys that have arrived, or starts those that are due.
+    pub(super) fn poll(&mut self, context: &Arc<Context>, cluster: &Cluster) -> Surveys {
+        if let Some(running) = &mut self.running {
+            let Some(surveys) = running.poll(Surveys::new) else { return Surveys::new() };
+            self.running = None;
+            return surveys;
+        }
+
+        let names = self.take_due(context, cluster);
+        if !names.is_empty() {
+            let shared = context.clone();
+            self.running =
+                Some(Background::spawn(context.clone(), async move { survey::of_nodes(&shared, names).await }));
+        }
+
+        Surveys::new()
+    }
+
+    fn take_due(&mut self, context: &Context, cluster: &Cluster) -> Vec<String> {
+        let targets = cluster.records.values().flat_map(|record| &record.targets);
+        let holders: BTreeSet<&str> = targets.filter_map(|target| target.location.peer()).collect();
+        let is_searching = holders.iter().any(|name| cluster.node(name).is_none());
+
+        let peers = context.peers.load();
+        self.surveyed.retain(|id, _| peers.get(*id).is_some());
+
+        let mut due = Vec::new();
+        for peer in peers.iter() {
+            let last = self.surveyed.get(&peer.id);
+            let is_due = match holders.contains(peer.name.as_str()) {
+                true => last.is_none_or(|last| last.elapsed() >= PERIOD),
+                false => is_searching && last.is_none(),
+            };
+
+            if is_due && cluster.is_up(&peer.name) {
+                self.surveyed.insert(peer.id, Instant::now());
+                due.push(peer.name.clone());
+            }
+        }
+
+        due
+    }
+
+    /// Repeats a node's survey in a later pass, because it failed or its result was not stored.
+    pub(super) fn retry(&mut self, context: &Context, name: &str) {
+        if let Some(id) = member_id(context, name) {
+            self.surveyed.remove(&id);
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The tasks that the leader has started, and the limits on starting more.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use volume_plan::{Assignment, Report, STATE, Task};
+
+use crate::context::Context;
+
+/// A backup that has run for this long no longer holds up those of other namespaces.
+const SLOW_BACKUP: Duration = Duration::from_secs(15);
+
+/// Work that runs beside the actor, and wakes it when it ends. Dropping it stops the work.
+pub(super) struct Background<T> {
+    result: oneshot::Receiver<T>,
+    _abort: AbortOnDropHandle<()>,
+}
+
+impl<T: Send + 'static> Background<T> {
+    pub(super) fn spawn(context: Arc<Context>, work: impl Future<Output = T> + Send + 'static) -> Self {
+        let (done, result) = oneshot::channel();
+        let task = tokio::spawn(async move {
+            // The receiver is gone if the work was stopped.
+            let _ = done.send(work.await);
+            context.volumes.task_ended.send_replace(());
+        });
+
+        Self { result, _abort: AbortOnDropHandle::new(task) }
+    }
+
+    /// Returns the result once the work has ended. Do not call it again afterwards.
+    pub(super) fn poll(&mut self, on_panic: impl FnOnce() -> T) -> Option<T> {
+        match self.result.try_recv() {
+            Ok(result) => Some(result),
+            Err(oneshot::error::TryRecvError::Empty) => None,
+            Err(oneshot::error::TryRecvError::Closed) => Some(on_panic()),
+        }
+    }
+}
+
+/// A task that a node is running.
+pub(super) struct Running {
+    pub(super) assignment: Assignment,
+    pub(super) started: Instant,
+    work: Background<Report>,
+    /// The result, until it is stored.
+    report: Option<Report>,
+}
+
+impl Running {
+    pub(super) fn new(assignment: Assignment, work: Background<Report>) -> Self {
+        Self { assignment, started: Instant::now(), work, report: None }
+    }
+
+    /// Returns the result if the task has ended.
+    pub(super) fn report(&mut self) -> Option<Report> {
+        if self.report.is_none() {
+            self.report = self.work.poll(|| Report::failed("internal error"));
+        }
+        self.report.clone()
+    }
+}
+
+/// Tasks that compete for a node's memory or disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TaskClass {
+    Backup,
+    Measurement,
+    Copy,
+    PeerUpkeep,
+    /// Separate from the peers', so that an outage of S3 does not hold those up.
+    BucketUpkeep,
+    Unlimited,
+}
+
+impl TaskClass {
+    fn of(assignment: &Assignment) -> Self {
+        let first = &assignment.parts[0];
+        let is_on_peer = first.repository.as_ref().is_some_and(|repository| repository.location.peer().is_some());
+
+        match assignment.task {
+            // The state is small, and must not wait for a large volume.
+            _ if first.name() == STATE => Self::Unlimited,
+            Task::Backup { .. } | Task::Verify { .. } => Self::Backup,
+            Task::Measure => Self::Measurement,
+            Task::Send { is_last: false, .. } | Task::Restore(..) | Task::HandOver => Self::Copy,
+            Task::List | Task::Forget(_) | Task::Destroy(_) if is_on_peer => Self::PeerUpkeep,
+            Task::List | Task::Forget(_) | Task::Destroy(_) => Self::BucketUpkeep,
+            _ => Self::Unlimited,
+        }
+    }
+
+    fn max_per_node(self) -> usize {
+        match self {
+            Self::Measurement => 1,
+            Self::Copy => 2,
+            Self::Backup | Self::PeerUpkeep | Self::BucketUpkeep => 4,
+            Self::Unlimited => usize::MAX,
+        }
+    }
+}
+
+/// Returns whether a task may start beside those that are running.
+pub(super) fn has_capacity(running: &[Running], new: &Assignment) -> bool {
+    let mut busy = running.iter().flat_map(|task| &task.assignment.parts);
+    if busy.any(|busy| new.parts.iter().any(|part| part.name() == busy.name())) {
+        return false;
+    }
+
+    let class = TaskClass::of(new);
+    let is_rival = |task: &&Running| task.assignment.node == new.node && TaskClass::of(&task.assignment) == class;
+    let rivals: Vec<&Running> = running.iter().filter(is_rival).collect();
+
+    // Backups take turns, which keeps a node small. A slow hook or link must not stop other users' backups, though.
+    let has_turn =
+        |task: &&Running| namespace(&task.assignment) == namespace(new) || task.started.elapsed() < SLOW_BACKUP;
+    if class == TaskClass::Backup && rivals.iter().any(has_turn) {
+        return false;
+    }
+
+    rivals.len() < class.max_per_node()
+}
+
+fn namespace(assignment: &Assignment) -> &str {
+    &assignment.parts[0].subject.volume.namespace
+}

@@ -1,0 +1,71 @@
+//! Adopts data that no record explains, and the repositories of earlier incarnations.
+
+use serde::{Deserialize, Serialize};
+use supervisor::Error;
+use volume_plan::ownership::Series;
+use volume_plan::{Changes, Rejection};
+
+use super::{Selector, VolumeStatus, change, load, select, status};
+use crate::context::Context;
+use crate::volumes::inventory::Inventory;
+use crate::volumes::{records, survey};
+
+/// The request of `mesh volume adopt`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Adoption {
+    /// The node that has the data.
+    pub node: String,
+    /// Its path, relative to that node's data directory.
+    pub path: String,
+    /// The claim that gets a directory.
+    pub into: Option<Selector>,
+    /// Whether to replace a volume that is in working order.
+    pub force: bool,
+}
+
+/// Adopts a directory or a repository, and returns the state of the volume that gets it.
+///
+/// # Errors
+/// Fails unless the node has such data and no record explains it.
+pub async fn adopt(context: &Context, adoption: &Adoption) -> Result<Vec<VolumeStatus>, Error> {
+    let Adoption { node, path, into, force } = adoption;
+
+    // Only a voter may survey other nodes, and this says so.
+    load(context).await?;
+    let survey = survey::of_node(context, node).await?;
+
+    let plan = |inventory: &Inventory<'_>| -> Result<Changes, Error> {
+        let cluster = &inventory.cluster;
+        let item = survey.items.iter().find(|item| item.path == *path && cluster.is_unexplained(node, item));
+        let item =
+            item.ok_or_else(|| format!("node {node} has no unclaimed data at {path:?}; see `mesh volume list`"))?;
+
+        let into = into.as_ref().map(|selector| select(inventory, selector)).transpose()?.unwrap_or_default();
+        Ok(cluster.adopt(node, item, into.first().map(String::as_str), *force)?)
+    };
+
+    let names: Vec<String> = change(context, &plan).await?.records.into_keys().collect();
+    Ok(status::of_all(&load(context).await?, &names))
+}
+
+/// Lets this cluster expire the repositories that it has inherited, and returns their number.
+///
+/// # Errors
+/// Fails in a drill, or if this node is not a voter.
+pub async fn adopt_inherited(context: &Context) -> Result<usize, Error> {
+    let inventory = load(context).await?;
+    let mut ownership = inventory.cluster.ownership.clone();
+    if ownership.is_drill {
+        return Err(Rejection::Drill.into());
+    }
+
+    let targets = inventory.cluster.records.values().flat_map(|record| &record.targets);
+    let owners: Vec<u64> = targets
+        .filter(|target| !ownership.owns(&target.path))
+        .map(|target| Series::of(&target.path).incarnation)
+        .collect();
+
+    ownership.adopted.extend(&owners);
+    inventory.writer().set(records::OWNERSHIP, &ownership).await?;
+    Ok(owners.len())
+}

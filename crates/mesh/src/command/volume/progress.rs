@@ -1,0 +1,161 @@
+//! Waits for the leader to carry out an action, and prints how it ended.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use actors::volumes::requests::{Selector, VolumeStatus};
+use anyhow::{Result, ensure};
+use tokio::time::{Instant, sleep};
+use volume_plan::{Action, Target, describe};
+
+use super::render::ID_DIGITS;
+use crate::cli::ClientArgs;
+use crate::text::printable;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// For how long the node or the quorum may be unavailable while a command waits.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How an action ended for a volume or a repository.
+struct Ending {
+    is_success: bool,
+    message: String,
+}
+
+impl Ending {
+    fn success(message: impl Into<String>) -> Self {
+        Self { is_success: true, message: message.into() }
+    }
+
+    fn failure(message: impl Into<String>) -> Self {
+        Self { is_success: false, message: message.into() }
+    }
+}
+
+/// `requested` is the state of the volumes right after the request.
+pub(super) async fn wait(args: &ClientArgs, requested: &[VolumeStatus], action: &Action) -> Result<()> {
+    let names: Vec<String> = requested.iter().map(|volume| volume.name.clone()).collect();
+    let mut current = requested.to_vec();
+    let mut shown = BTreeMap::new();
+    let mut last_response = Instant::now();
+
+    let endings: Vec<Ending> = loop {
+        if let Some(endings) = requested.iter().map(|before| ending(action, before, &current)).collect() {
+            break endings;
+        }
+
+        for volume in &current {
+            let Some(operation) = volume.record.operation.as_ref().map(ToString::to_string) else { continue };
+            if shown.insert(volume.name.clone(), operation.clone()).as_ref() != Some(&operation) {
+                eprintln!("{}", line(volume, &operation));
+            }
+        }
+
+        sleep(POLL_INTERVAL).await;
+        match super::call(args, Selector::Names(names.clone()), Action::List).await {
+            Ok(volumes) => {
+                current = volumes;
+                last_response = Instant::now();
+            }
+            Err(error) => ensure!(
+                last_response.elapsed() < OUTAGE_TIMEOUT,
+                "{error:#}; the work continues, see `mesh volume list`"
+            ),
+        }
+    };
+
+    let mut done = Vec::new();
+    let mut failed = Vec::new();
+    for (volume, ending) in requested.iter().zip(endings) {
+        let lines = if ending.is_success { &mut done } else { &mut failed };
+        lines.push(line(volume, &ending.message));
+    }
+
+    if !done.is_empty() {
+        args.output.print(&current, done.join("\n"))?;
+    }
+    if matches!(action, Action::BackUp) && failed.is_empty() {
+        for volume in &current {
+            volume.problems.iter().for_each(|problem| eprintln!("warning: {}", line(volume, problem)));
+        }
+    }
+
+    ensure!(failed.is_empty(), "{}", failed.join("; "));
+    Ok(())
+}
+
+fn line(volume: &VolumeStatus, text: &str) -> String {
+    printable(&format!("{}: {text}", describe(&volume.name, &volume.record)))
+}
+
+/// Returns `None` while the action continues.
+fn ending(action: &Action, before: &VolumeStatus, current: &[VolumeStatus]) -> Option<Ending> {
+    if let Some(why) = &before.rejection {
+        return Some(Ending::failure(why));
+    }
+    let Some(now) = current.iter().find(|volume| volume.name == before.name) else {
+        return Some(Ending::failure("the volume was deleted"));
+    };
+
+    let targets = now.record.active_targets();
+    match action {
+        Action::List | Action::Cancel => Some(Ending::success("cancelled")),
+        Action::Accept => Some(Ending::success("accepted")),
+        Action::BackUp => {
+            let endings = targets.map(|target| backup(target, before.record.backup_requests));
+            combine(endings).or_else(|| now.obstacle.as_ref().map(Ending::failure))
+        }
+        Action::Verify => {
+            let verifiable = targets.filter(|target| !target.backups.is_empty() || target.verify_failure.is_some());
+            let endings: Vec<_> =
+                verifiable.map(|target| verification(target, before.record.verify_requests)).collect();
+            if endings.is_empty() {
+                return Some(Ending::failure("its backups are gone"));
+            }
+            combine(endings).or_else(|| now.verify_obstacle.as_ref().map(Ending::failure))
+        }
+        Action::Move { .. } | Action::Restore(_) => {
+            let number = before.record.operation.as_ref().map_or(0, |operation| operation.number);
+            let outcome = now.record.outcome.as_ref().filter(|outcome| outcome.number >= number)?;
+            Some(Ending { is_success: outcome.is_success, message: outcome.message.clone() })
+        }
+    }
+}
+
+/// Returns `None` until the action has ended for every repository.
+fn combine(endings: impl IntoIterator<Item = Option<Ending>>) -> Option<Ending> {
+    let endings: Vec<Ending> = endings.into_iter().collect::<Option<_>>()?;
+    let is_success = endings.iter().all(|ending| ending.is_success);
+
+    let relevant = endings.into_iter().filter(|ending| ending.is_success == is_success);
+    let messages: Vec<String> = relevant.map(|ending| ending.message).collect();
+    (!messages.is_empty()).then(|| Ending { is_success, message: messages.join("; ") })
+}
+
+fn backup(target: &Target, requests: u64) -> Option<Ending> {
+    if target.backup_requests < requests {
+        return None;
+    }
+    if let Some(why) = &target.failure {
+        return Some(Ending::failure(format!("the backup to {} failed: {why}", target.location)));
+    }
+
+    let id = target.backups.last().map_or("", |backup| &backup.id);
+    let mut message = format!("saved backup {id:.ID_DIGITS$} on {}", target.location);
+    if target.pause_millis > 0 {
+        message += &format!(", with a pause of {} ms", target.pause_millis);
+    }
+    Some(Ending::success(message))
+}
+
+fn verification(target: &Target, requests: u64) -> Option<Ending> {
+    if target.verify_requests < requests && !target.backups.is_empty() {
+        return None;
+    }
+
+    Some(match &target.verify_failure {
+        Some(why) => Ending::failure(format!("verifying the backups on {} failed: {why}", target.location)),
+        None => Ending::success(format!("the backups on {} are intact", target.location)),
+    })
+}

@@ -1,0 +1,151 @@
+//! Chooses where a volume's backups go, and keeps track of the repositories that no longer get any.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use super::{expiry, schedule};
+use crate::changes::Changes;
+use crate::cluster::{Cluster, Node, STATE, Volume};
+use crate::record::{Location, Record, Repository, Target};
+use crate::step::Step;
+use crate::values::MINUTE;
+
+/// Seconds for which a member may be unreachable before another one takes over its backups.
+const PEER_TIMEOUT: i64 = 30 * MINUTE;
+
+pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
+    let mut changes = Changes::default();
+    let record = changes.edit(cluster, name);
+
+    let path = record.repository.clone();
+    let wanted = wanted_locations(cluster, name);
+    for location in &wanted {
+        record.ensure_target(&Repository { location: location.clone(), path: path.clone() }, cluster.now);
+    }
+
+    search_new_bucket(cluster, record);
+
+    // `keep-deleted` counts from the deletion, also for a repository that was retired earlier.
+    let is_deleted = !cluster.volumes.contains_key(name);
+    if std::mem::replace(&mut record.is_deleted, is_deleted) != is_deleted {
+        record.targets.iter_mut().for_each(|target| target.retired_uptime = None);
+    }
+
+    for target in &mut record.targets {
+        let is_wanted = target.path == path && wanted.contains(&target.location);
+        update(cluster, target, is_wanted);
+    }
+
+    record.targets.retain(|target| !is_forgotten(cluster, name, target));
+    record.targets.sort_by_key(|target| (target.path != path, target.location.is_s3()));
+
+    (*record != cluster.records[name]).then_some(Step::Save(changes))
+}
+
+fn update(cluster: &Cluster, target: &mut Target, is_wanted: bool) {
+    if target.is_retired == is_wanted {
+        target.is_retired = !is_wanted;
+        target.since = cluster.now;
+    }
+
+    if is_wanted || !cluster.ownership.owns(&target.path) {
+        target.retired_uptime = None;
+    } else if target.retired_uptime.is_none() {
+        target.retired_uptime = Some(cluster.uptime);
+        // A backup may have completed without being recorded.
+        target.request_listing();
+    }
+
+    // The next member of this name may have another disk.
+    if !cluster.knows(&target.location) {
+        target.request_listing();
+    }
+
+    // A handover that is no longer wanted has not failed.
+    if is_wanted && target.expired.is_empty() {
+        target.upkeep_failure = None;
+    }
+}
+
+/// A new S3 URL may be another address of the same data, so each repository is looked up there.
+pub(crate) fn search_new_bucket(cluster: &Cluster, record: &mut Record) {
+    let Some(bucket) = cluster.s3() else { return };
+
+    let mut paths = Vec::new();
+    for target in record.targets.iter_mut().filter(|target| target.location.is_s3() && target.location != bucket) {
+        if target.searched.replace(bucket.clone()).as_ref() != Some(&bucket) {
+            paths.push(target.path.clone());
+        }
+    }
+
+    for path in paths {
+        record.ensure_target(&Repository { location: bucket.clone(), path }, cluster.now).request_listing();
+    }
+}
+
+/// Returns whether to drop a target from the record. Its files, if any, stay where they are.
+fn is_forgotten(cluster: &Cluster, name: &str, target: &Target) -> bool {
+    if !target.is_retired {
+        return false;
+    }
+    if cluster.knows(&target.location) {
+        return !cluster.ownership.owns(&target.path) && target.backups.is_empty() && !target.needs_listing;
+    }
+    if target.backups.is_empty() && !target.location.is_s3() {
+        return true;
+    }
+
+    expiry::has_waited(cluster, target) && expiry::grounds(cluster, name, target).is_some()
+}
+
+fn wanted_locations(cluster: &Cluster, name: &str) -> Vec<Location> {
+    let Some(volume) = cluster.volumes.get(name).filter(|_| !cluster.ownership.is_drill) else { return Vec::new() };
+    let policy = cluster.policy(name);
+
+    let bucket = cluster.s3().filter(|_| policy.s3);
+    let for_snapshot = usize::from(bucket.is_none() && schedule::pending_pin(cluster, name).is_some());
+
+    let mut wanted = choose_peers(cluster, name, volume, policy.peers.max(for_snapshot));
+    wanted.extend(bucket);
+    wanted
+}
+
+/// Returns whether a node may get a volume's new backups. Its own node may only if it is the only member.
+pub(crate) fn may_store(cluster: &Cluster, name: &str, volume: &Volume, node: &Node) -> bool {
+    // The cluster's state is on every voter, so the leader is as good a place for a backup as any.
+    let is_elsewhere = node.name != volume.node || name == STATE || cluster.nodes.len() == 1;
+    node.stores_backups && !node.is_leaving && is_elsewhere
+}
+
+/// Keeps the current peers while they are suitable, and otherwise prefers other sites.
+fn choose_peers(cluster: &Cluster, name: &str, volume: &Volume, count: usize) -> Vec<Location> {
+    if count == 0 {
+        return Vec::new();
+    }
+
+    let record = &cluster.records[name];
+    let is_on = |target: &Target, node: &Node| target.location.peer() == Some(&node.name);
+    let is_current = |node: &Node| record.active_targets().any(|target| is_on(target, node));
+    let is_alive = |node: &Node| node.down_for.is_none_or(|down| down < PEER_TIMEOUT && is_current(node));
+
+    // A pod's volumes are only useful together, so they prefer the same peer.
+    let first_of_group = cluster.group(name).pop_first();
+    let spread = |node: &Node| {
+        let mut hasher = DefaultHasher::new();
+        (&first_of_group, &node.name).hash(&mut hasher);
+        hasher.finish()
+    };
+
+    let home = cluster.node(&volume.node).filter(|_| name != STATE);
+    let mut chosen: Vec<&Node> = Vec::new();
+    for _ in 0..count {
+        let candidates = cluster.nodes.iter().filter(|node| may_store(cluster, name, volume, node) && is_alive(node));
+        let best = candidates.filter(|node| !chosen.contains(node)).min_by_key(|node| {
+            let shares_site = home.iter().chain(&chosen).any(|other| other.site == node.site);
+            let is_new = record.targets.iter().all(|target| !is_on(target, node));
+            (shares_site, !is_current(node), is_new, spread(node))
+        });
+        chosen.extend(best);
+    }
+
+    chosen.into_iter().map(|node| Location::Peer(node.name.clone())).collect()
+}

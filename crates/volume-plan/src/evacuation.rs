@@ -1,0 +1,139 @@
+//! Decides whether a node may leave. It may once its own disk shows that it holds no data.
+
+use serde::{Deserialize, Serialize};
+
+use crate::backups::handover;
+use crate::cluster::{Cluster, STATE};
+use crate::record::Target;
+use crate::survey::{Explanation, Item, Kind, Survey};
+
+/// What is left on a node. It is sent as JSON, which may gain fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Evacuation {
+    /// The store's revision.
+    pub revision: u64,
+    /// A line for each volume that is still there.
+    pub volumes: Vec<String>,
+    /// A line for each repository that is still there.
+    pub backups: Vec<String>,
+    /// The reasons why waiting will not help.
+    pub errors: Vec<String>,
+    /// The handles of the volumes whose claims are deleted, or are deleted with their pods.
+    pub discarded: Vec<String>,
+    /// The volumes that need a move to be started.
+    #[serde(skip)]
+    pub to_move: Vec<String>,
+}
+
+impl Evacuation {
+    /// Returns everything that keeps the node from leaving.
+    #[must_use]
+    pub fn remaining(&self) -> Vec<&str> {
+        self.volumes.iter().chain(&self.backups).chain(&self.errors).map(String::as_str).collect()
+    }
+}
+
+impl Cluster {
+    /// Returns what is left on a node. A node of release 0.2.0 sends no survey, and is assumed to have all that the
+    /// records say.
+    #[must_use]
+    pub fn evacuation(&self, node: &str, survey: Option<&Survey>) -> Evacuation {
+        let mut evacuation = Evacuation { revision: self.revision, ..Evacuation::default() };
+        self.add_volumes(node, survey, &mut evacuation);
+
+        let Some(survey) = survey else {
+            for (name, record) in &self.records {
+                let stored = record.targets.iter().filter(|target| target.location.peer() == Some(node));
+                for target in stored.filter(|target| !target.backups.is_empty()) {
+                    self.add_repository(name, target, &mut evacuation);
+                }
+            }
+
+            // Such a node waits only for the lines about volumes.
+            evacuation.volumes.append(&mut evacuation.backups);
+            return evacuation;
+        };
+
+        for item in survey.items.iter().filter(|item| !item.is_empty) {
+            match self.explain(node, item) {
+                Some(Explanation::Backups(name, target)) => self.add_repository(name, target, &mut evacuation),
+                Some(Explanation::InTransit(name)) if self.records[name].operation.is_none() => {
+                    evacuation.volumes.push(format!("{}: waiting for the cleanup after a move", self.describe(name)));
+                }
+                Some(Explanation::InTransit(name) | Explanation::Current(name)) => {
+                    if self.is_disposable(name) {
+                        evacuation.discarded.push(item.name.clone());
+                    }
+                }
+                None => evacuation.errors.push(unexplained(node, item)),
+            }
+        }
+
+        evacuation
+    }
+
+    fn add_volumes(&self, node: &str, survey: Option<&Survey>, evacuation: &mut Evacuation) {
+        for (name, record) in self.records.iter().filter(|(name, _)| *name != STATE) {
+            let subject = self.describe(name);
+            let is_copy = |item: &Item| matches!(item.kind, Kind::Live | Kind::Detached) && item.name == record.handle;
+            let is_on_disk = survey.map(|survey| survey.items.iter().any(is_copy));
+
+            if let Some(operation) = &record.operation {
+                if operation.from == node || operation.to == node || is_on_disk == Some(true) {
+                    evacuation.volumes.push(format!("{subject}: {operation}"));
+                }
+                continue;
+            }
+
+            let Some(volume) = self.volumes.get(name).filter(|volume| volume.node == node) else { continue };
+            let is_lost = volume.is_initialized && is_on_disk == Some(false);
+            if !is_lost && !self.is_disposable(name) {
+                evacuation.volumes.push(format!("{subject}: on this node"));
+                evacuation.to_move.push(name.clone());
+            }
+        }
+    }
+
+    fn is_disposable(&self, name: &str) -> bool {
+        self.volumes.get(name).is_some_and(|volume| volume.is_ephemeral || volume.is_discarded)
+    }
+
+    fn add_repository(&self, name: &str, target: &Target, evacuation: &mut Evacuation) {
+        let subject = self.describe(name);
+        match self.handover_obstacle(name, target) {
+            Some(why) => evacuation.errors.push(format!("{subject}: this node stores its backups, and {why}")),
+            None => evacuation.backups.push(format!("{subject}: handing over its backups")),
+        }
+    }
+
+    fn handover_obstacle(&self, name: &str, target: &Target) -> Option<String> {
+        if !self.has_key(target) {
+            return Some("their recovery key is lost; supply it with `mesh backup key --import FILE`".into());
+        }
+        if handover::heir(self, name, target).is_none() {
+            return Some("no other node can; add a node, or label one local.mesh.dev/backup-target=true".into());
+        }
+
+        // Any failure so far is from before this handover.
+        if !self.is_leaving(&target.location) {
+            return None;
+        }
+        if target.is_retired && !target.needs_listing && target.backups.is_empty() {
+            return Some("they cannot be read".into());
+        }
+
+        let unlisted = target.listing_failure.as_ref().map(|why| format!("they cannot be listed: {why}"));
+        unlisted.or_else(|| target.upkeep_failure.clone())
+    }
+}
+
+fn unexplained(node: &str, item: &Item) -> String {
+    let what = match item.kind {
+        Kind::SetAside => "is a copy that was set aside",
+        Kind::Repository => "holds backups that the cluster does not know",
+        Kind::Live | Kind::Detached => "holds data that the cluster does not know",
+    };
+    let path = &item.path;
+    format!("{path} {what}; move it out of the data directory, or run `mesh volume adopt {node}:{path}`")
+}

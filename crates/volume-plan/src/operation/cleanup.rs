@@ -1,0 +1,113 @@
+//! The work that an operation leaves for its nodes. Each node runs its cleanups in order.
+
+use crate::changes::Changes;
+use crate::cluster::Cluster;
+use crate::deletion::{Grounds, Witness};
+use crate::record::{Cleanup, CleanupKind, Operation, Record};
+use crate::step::Step;
+use crate::task::{Assignment, Report, Task};
+
+/// Seconds before a failed cleanup is repeated.
+const RETRY_DELAY: i64 = 10;
+
+/// Maximum pending cleanups. Each operation adds up to two, which stay for as long as their node is away.
+const CLEANUPS_MAX: usize = 64;
+
+pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
+    let cleanup = ready(cluster, name).find(|cleanup| cluster.may_retry(cleanup.retry_at))?;
+    let assign = |kind| cluster.assign(Some(&cleanup.node), Task::Clean(cleanup.operation, kind), name, None);
+    let is_unwanted = cleanup.kind == CleanupKind::Discard && !cluster.volumes.contains_key(name);
+    if is_unwanted || !cleanup.needs_witness() {
+        return Some(assign(cleanup.kind).into());
+    }
+
+    let assignment = match holder(cluster, name) {
+        Some(holder) => {
+            Assignment { grounds: Some(Grounds::Redundant(Witness::Volume(holder.to_owned()))), ..assign(cleanup.kind) }
+        }
+        None => assign(CleanupKind::SetAside),
+    };
+    Some(assignment.into())
+}
+
+/// Returns whether a cleanup should interrupt a backup. One that keeps failing must not.
+pub(crate) fn is_urgent(cluster: &Cluster, name: &str) -> bool {
+    ready(cluster, name).any(|cleanup| cleanup.retry_at == 0)
+}
+
+/// Returns the member that should have the volume.
+fn holder<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a str> {
+    cluster.node(&cluster.volumes.get(name)?.node).map(|node| node.name.as_str())
+}
+
+fn ready<'a>(cluster: &'a Cluster, name: &'a str) -> impl Iterator<Item = &'a Cleanup> {
+    let cleanups = &cluster.records[name].cleanups;
+
+    cleanups.iter().filter(move |cleanup| {
+        let is_first = cleanups.iter().find(|other| other.node == cleanup.node) == Some(cleanup);
+        let waits_for_holder =
+            cleanup.needs_witness() && holder(cluster, name).is_some_and(|node| !cluster.is_up(node));
+        is_first && !waits_for_holder && cluster.is_up(&cleanup.node)
+    })
+}
+
+pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report, changes: &mut Changes) {
+    let (Some(node), Task::Clean(operation, _)) = (&assignment.node, &assignment.task) else { return };
+    let name = assignment.parts[0].name();
+
+    let cleanups = &mut changes.edit(cluster, name).cleanups;
+    let Some(index) = cleanups.iter().position(|cleanup| cleanup.node == *node && cleanup.operation == *operation)
+    else {
+        return;
+    };
+
+    let Some(error) = &report.error else {
+        cleanups.remove(index);
+        return;
+    };
+    if report.is_copy_missing {
+        cleanups[index].kind = CleanupKind::SetAside;
+    } else {
+        cleanups[index].retry_at = cluster.now + RETRY_DELAY;
+    }
+    changes.warn(name, "VolumeCleanupFailed", format!("Node {node} cannot finish a move or restore: {error}"));
+}
+
+impl Cleanup {
+    /// Returns whether it deletes a copy that is redundant only if the volume still exists.
+    fn needs_witness(&self) -> bool {
+        self.kind == CleanupKind::Moved || self.kind == CleanupKind::Discard && self.is_after_move
+    }
+}
+
+impl Record {
+    pub(crate) fn add_cleanup(&mut self, node: &str, operation: &Operation, kind: CleanupKind) {
+        let is_after_move = operation.origin.is_none();
+
+        // A later cleanup of the same kind also covers the earlier one, so repeated failures add nothing.
+        let last = self.cleanups.iter_mut().rfind(|cleanup| cleanup.node == node);
+        if let Some(last) = last.filter(|last| last.kind == kind && kind != CleanupKind::Moved) {
+            last.operation = operation.number;
+            last.is_after_move |= is_after_move;
+            return;
+        }
+
+        if self.cleanups.len() >= CLEANUPS_MAX {
+            self.cleanups.remove(0);
+        }
+        self.cleanups.push(Cleanup {
+            node: node.to_owned(),
+            operation: operation.number,
+            kind,
+            is_after_move,
+            retry_at: 0,
+        });
+    }
+
+    /// Keeps the copies that moves have left behind, because the current copy may no longer descend from them.
+    pub(crate) fn keep_moved_copies(&mut self) {
+        for cleanup in self.cleanups.iter_mut().filter(|cleanup| cleanup.needs_witness()) {
+            cleanup.kind = CleanupKind::SetAside;
+        }
+    }
+}

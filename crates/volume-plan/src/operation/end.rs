@@ -1,0 +1,97 @@
+//! Commits, finishes and abandons operations.
+
+use super::Member;
+use crate::changes::{Changes, Event};
+use crate::cluster::Cluster;
+use crate::health;
+use crate::record::{Block, CleanupKind, Operation, Origin, Outcome, Phase};
+use crate::values::age;
+
+/// Makes the new copies the current ones.
+pub(super) fn commit(cluster: &Cluster, members: &[Member<'_>]) -> Changes {
+    let mut changes = Changes::default();
+
+    for Member { name, operation } in members {
+        let record = changes.edit(cluster, name);
+        record.operation = Some(Operation { phase: Phase::Finishing, ..(*operation).clone() });
+
+        let Some(origin) = &operation.origin else { continue };
+        let was_only_dump = matches!(record.block, Some(Block::Dump(_)));
+        let lacks_files = operation.was_empty || operation.from != operation.to || was_only_dump;
+        record.block = origin.dump_directory().filter(|_| lacks_files).map(Block::Dump);
+    }
+
+    changes
+}
+
+pub(super) fn finish(cluster: &Cluster, name: &str, operation: &Operation) -> Changes {
+    let Operation { number, from, to, .. } = operation;
+    let mut changes = Changes::default();
+    let record = changes.edit(cluster, name);
+
+    let (reason, mut message) = match (&operation.adopts, &operation.origin) {
+        (Some(path), _) => ("VolumeAdopted", format!("Adopted {path} on node {to}")),
+        (None, None) => ("VolumeMoved", format!("Moved the volume from node {from} to node {to}")),
+        (None, Some(origin)) => {
+            ("VolumeRestored", format!("Restored the volume on node {to} from {}", describe(origin, cluster.now)))
+        }
+    };
+
+    let dump = operation.origin.as_ref().and_then(Origin::dump_directory);
+    let dump = dump.map(|directory| format!("the dump is in {directory}, and the other files are unchanged"));
+    for remark in record.block.as_ref().map(health::blocked).or(dump).iter().chain(&operation.caveat) {
+        message += &format!("; {remark}");
+    }
+
+    record.operation = None;
+    record.usage = None;
+    record.recovered = cluster.total_loss_at;
+    record.outcome = Some(Outcome { number: *number, at: cluster.now, is_success: true, message: message.clone() });
+    if from != to {
+        let kind = if operation.origin.is_none() { CleanupKind::Moved } else { CleanupKind::SetAside };
+        record.add_cleanup(from, operation, kind);
+    }
+
+    let is_warning = operation.is_failover || operation.caveat.is_some() || record.block.is_some();
+    changes.events.push(Event { volume: name.to_owned(), is_warning, reason, message });
+    changes
+}
+
+/// Abandons an operation for all of its volumes.
+pub(crate) fn abort(cluster: &Cluster, members: &[Member<'_>], why: &str) -> Changes {
+    let mut changes = Changes::default();
+    let may_be_installed = members.iter().all(|member| member.operation.phase >= Phase::Installing);
+
+    // A leader of release 0.2.0 commits each volume separately.
+    for Member { name, operation } in members.iter().filter(|member| member.operation.phase != Phase::Finishing) {
+        let Operation { number, from, to, origin, phase, .. } = operation;
+        let record = changes.edit(cluster, name);
+        let is_bare_dump = operation.was_empty && origin.as_ref().is_some_and(|origin| origin.is_dump);
+
+        record.add_cleanup(from, operation, CleanupKind::Reattach);
+        if to != from {
+            let kind = if *phase == Phase::Installing { CleanupKind::SetAside } else { CleanupKind::Discard };
+            record.add_cleanup(to, operation, kind);
+        } else if may_be_installed && is_bare_dump {
+            record.block = origin.as_ref().and_then(Origin::dump_directory).map(Block::Dump);
+        } else if may_be_installed && members.len() > 1 {
+            record.block.get_or_insert(Block::Interrupted);
+        }
+
+        let (reason, message) = match origin {
+            None => ("VolumeMoveFailed", format!("The volume stays on node {from}, and was not moved to {to}: {why}")),
+            Some(_) => ("VolumeRestoreFailed", format!("The volume was not restored on node {to}: {why}")),
+        };
+        record.operation = None;
+        record.outcome =
+            Some(Outcome { number: *number, at: cluster.now, is_success: false, message: message.clone() });
+        changes.warn(name, reason, message);
+    }
+
+    changes
+}
+
+pub(super) fn describe(origin: &Origin, now: i64) -> String {
+    let time = jiff::Timestamp::from_second(origin.time).unwrap_or_default();
+    format!("the backup of {time} ({} old) on {}", age(now - origin.time), origin.location)
+}

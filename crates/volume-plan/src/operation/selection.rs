@@ -1,0 +1,210 @@
+//! Selects the backups for a restore: the newest instant that is complete, from whichever locations work.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::{Member, end};
+use crate::backups;
+use crate::changes::Changes;
+use crate::cluster::Cluster;
+use crate::record::{Backup, Operation, Origin, Phase, Search, Target};
+use crate::rejection::Rejection;
+use crate::step::Step;
+
+/// A restore turns to another location after this many failures.
+const FAILURES_PER_LOCATION: u32 = 2;
+
+/// A backup and its repository.
+#[derive(Clone, Copy)]
+pub(crate) struct Candidate<'a> {
+    target: &'a Target,
+    backup: &'a Backup,
+}
+
+/// The backup for each searched volume.
+type Selection<'a> = BTreeMap<String, Candidate<'a>>;
+
+/// Returns the next step of a restore's search, or `None` if its origins stand.
+pub(super) fn next(cluster: &Cluster, name: &str, members: &[Member<'_>]) -> Option<Step> {
+    let mut searches: Vec<Search> = Vec::new();
+    let mut has_failed = false;
+    for operation in members.iter().map(|member| member.operation) {
+        let Some((mut search, origin)) = operation.search.clone().zip(operation.origin.as_ref()) else { continue };
+        let is_failing = operation.failures >= FAILURES_PER_LOCATION || !cluster.knows(&origin.location);
+        if search.is_done && operation.phase == Phase::Copying && is_failing {
+            search.failed.push(origin.repository());
+            has_failed = true;
+        }
+        searches.push(search);
+    }
+
+    if !has_failed && searches.iter().all(|search| search.is_done) {
+        return None;
+    }
+
+    let own = cluster.records[name].operation.as_ref()?.search.as_ref();
+    if let Some(listing) = own.and_then(|search| backups::requested_listing(cluster, &search.volume)) {
+        return Some(listing.into());
+    }
+    if searches.iter().any(|search| backups::requested_listing(cluster, &search.volume).is_some()) {
+        return Some(Step::Wait);
+    }
+
+    match select(cluster, &searches) {
+        Ok(selection) => Some(Step::Save(record(cluster, members, &searches, &selection))),
+        // The last location gets the remaining attempts.
+        Err(_) if has_failed => None,
+        Err(why) => Some(Step::Save(end::abort(cluster, members, &why.to_string()))),
+    }
+}
+
+/// Starts copying from the selected backups.
+fn record(cluster: &Cluster, members: &[Member<'_>], searches: &[Search], selection: &Selection<'_>) -> Changes {
+    let mut changes = Changes::default();
+    let is_fallback = searches.iter().any(|search| search.is_done);
+    let mut searches = searches.iter();
+
+    for member in members {
+        let mut operation = Operation { phase: Phase::Copying, failure: None, failures: 0, ..member.operation.clone() };
+        if is_fallback {
+            // A late request for the previous backup must not overwrite the new copy.
+            operation.number = cluster.revision;
+        }
+
+        if let Some(search) = member.operation.search.as_ref().and_then(|_| searches.next()) {
+            let Candidate { target, backup } = selection[&search.volume];
+            let origin = Origin { is_dump: is_dump(cluster, &search.volume, backup), ..Origin::of(target, backup) };
+            let message =
+                format!("Restoring the volume on node {} from {}", operation.to, end::describe(&origin, cluster.now));
+            changes.note(member.name, "RestoringVolume", message);
+
+            operation.origin = Some(origin);
+            operation.caveat = caveat(cluster, member.name, search, members, selection);
+            operation.search = Some(Search { is_done: true, ..search.clone() });
+        }
+
+        changes.edit(cluster, member.name).operation = Some(operation);
+    }
+
+    changes
+}
+
+/// Says how the result differs from what the operator would assume.
+fn caveat(
+    cluster: &Cluster,
+    name: &str,
+    search: &Search,
+    members: &[Member<'_>],
+    selection: &Selection<'_>,
+) -> Option<String> {
+    let backup = selection[&search.volume].backup;
+    let mut remarks = Vec::new();
+
+    let instant_of = |other: &str| {
+        let search = members.iter().find(|member| member.name == other)?.operation.search.as_ref()?;
+        selection[&search.volume].backup.instant.as_ref()
+    };
+    for other in cluster.group(name).iter().filter(|other| *other != name) {
+        if backup.instant.is_none() || instant_of(other) != backup.instant.as_ref() {
+            remarks.push(format!("{}, which the same pod uses, is from another instant", cluster.describe(other)));
+        }
+    }
+
+    let wants_newest =
+        members.iter().filter_map(|member| member.operation.search.as_ref()).all(|search| search.id.is_empty());
+    let source = &cluster.records[&search.volume];
+    if let Some(newest) = source.newest().filter(|newest| wants_newest && newest.order() > backup.order()) {
+        remarks.push(format!("the newer backup {:.8} is unavailable, damaged or incomplete", newest.id));
+    }
+    if let Some(full) = source.last_full.as_ref().filter(|full| full.order() < backup.order()) {
+        remarks.push(format!("this backup is nearly empty, and the last full one is {:.8}", full.id));
+    }
+
+    (!remarks.is_empty()).then(|| remarks.join("; "))
+}
+
+/// Selects a backup for each search. Volumes that were captured together get backups of one instant.
+pub(crate) fn select<'a>(cluster: &'a Cluster, searches: &[Search]) -> Result<Selection<'a>, Rejection> {
+    let mut candidates: BTreeMap<&str, Vec<Candidate<'a>>> = BTreeMap::new();
+    for search in searches {
+        candidates.insert(&search.volume, self::candidates(cluster, search, searches.len() > 1)?);
+    }
+
+    // The most constrained volume decides: the one with a requested ID, or else the one whose backups end first.
+    let mut order: Vec<&Search> = searches.iter().collect();
+    order.sort_by_key(|search| (search.id.is_empty(), candidates[search.volume.as_str()][0].backup.order()));
+
+    let mut selection = Selection::new();
+    for search in order {
+        if selection.contains_key(&search.volume) {
+            continue;
+        }
+
+        let with_companions = |candidate: &Candidate<'a>| {
+            let mut instant = Selection::from([(search.volume.clone(), *candidate)]);
+            for companion in &candidate.backup.companions {
+                let Some(others) = candidates.get(companion.as_str()) else { continue };
+                let same = others.iter().find(|other| other.backup.instant == candidate.backup.instant);
+                let same = same.filter(|_| !selection.contains_key(companion));
+                instant.insert(
+                    companion.clone(),
+                    *same.ok_or_else(|| Rejection::NoCommonInstant(cluster.describe(companion)))?,
+                );
+            }
+            Ok::<_, Rejection>(instant)
+        };
+
+        let attempts = candidates[search.volume.as_str()].iter().map(with_companions);
+        let instant = attempts.reduce(Result::or).unwrap_or(Err(Rejection::NoBackup))?;
+        selection.extend(instant);
+    }
+
+    Ok(selection)
+}
+
+/// Returns the usable backups, best first. There is at least one.
+fn candidates<'a>(cluster: &'a Cluster, search: &Search, is_in_group: bool) -> Result<Vec<Candidate<'a>>, Rejection> {
+    let record = cluster.records.get(&search.volume).ok_or(Rejection::NoBackup)?;
+
+    let matches = |backup: &Backup| {
+        if !search.id.is_empty() {
+            return backup.id.starts_with(&search.id);
+        }
+
+        // Release 0.2.0 saved an empty dump while no pod was running. A VolumeSnapshot is of one volume only.
+        let is_empty_dump = backup.bytes == 0 && is_dump(cluster, &search.volume, backup);
+        !is_empty_dump && (backup.pin.is_none() || !is_in_group)
+    };
+    let is_usable = |target: &Target| {
+        cluster.reaches(target)
+            && target.listing_failure.is_none()
+            && !search.failed.iter().any(|failed| target.is(failed))
+    };
+
+    let matching =
+        record.backups().filter(|(_, backup)| matches(backup)).map(|(target, backup)| Candidate { target, backup });
+    let (mut usable, unusable): (Vec<_>, Vec<_>) = matching.partition(|candidate| is_usable(candidate.target));
+
+    // A failed verification may concern other backups, and a restore checks all data that it reads.
+    usable.sort_by_key(|candidate| Reverse((candidate.backup.order(), candidate.target.verify_failure.is_none())));
+    if !usable.is_empty() {
+        return Ok(usable);
+    }
+
+    for target in &record.targets {
+        if let Some(why) = &target.listing_failure {
+            return Err(Rejection::Unlisted(target.location.clone(), why.clone()));
+        }
+    }
+
+    Err(match unusable.first() {
+        Some(candidate) if !cluster.has_key(candidate.target) => Rejection::LostKey,
+        Some(candidate) => Rejection::Unavailable(candidate.target.location.clone()),
+        None if search.id.is_empty() => Rejection::NoBackup,
+        None => Rejection::NoSuchBackup(search.id.clone()),
+    })
+}
+
+fn is_dump(cluster: &Cluster, name: &str, backup: &Backup) -> bool {
+    backup.is_dump.unwrap_or_else(|| backup.pin.is_none() && !cluster.policy(name).path.is_empty())
+}

@@ -1,0 +1,92 @@
+//! Copies into the records what must outlast pods, claims, classes and the settings' Secret.
+
+use std::collections::BTreeSet;
+
+use crate::cluster::{Cluster, Pod, STATE, Volume};
+use crate::ownership::Series;
+use crate::record::{LastSeen, Target};
+
+impl Cluster {
+    /// Brings the records up to date with the objects. The leader stores those that have changed before it plans.
+    pub fn refresh(&mut self) {
+        self.keep_settings();
+
+        let series = Series { incarnation: self.ownership.incarnation, key: self.keys.generation };
+        let companions: Vec<BTreeSet<String>> = self.records.keys().map(|name| self.companions(name)).collect();
+
+        for ((name, record), companions) in self.records.iter_mut().zip(companions) {
+            record.companions = companions;
+            if let Some(volume) = self.volumes.get(name) {
+                let had_hook = record.last_seen.has_hook;
+                record.last_seen.update(volume);
+
+                // The backups so far lack what a new hook prepares, and a mistake in it should show at once.
+                if record.last_seen.has_hook && !had_hook {
+                    record.targets.iter_mut().for_each(|target| target.attempted_at = 0);
+                }
+            }
+
+            let path = series.path(&record.repository);
+            if path != record.repository {
+                // A restored record is older than its repositories.
+                record.targets.iter_mut().for_each(Target::request_listing);
+                record.repository = path;
+            }
+
+            for target in record.targets.iter_mut().filter(|target| target.path != record.repository) {
+                target.is_retired = true;
+            }
+        }
+    }
+
+    /// Deleting the Secret, for example to create it again with new credentials, must not shorten the retention.
+    fn keep_settings(&mut self) {
+        let Some(seen) = self.records.get_mut(STATE).map(|record| &mut record.last_seen) else { return };
+        let settings = &mut self.settings;
+
+        if self.has_secret && settings.cluster.errors.is_empty() {
+            seen.retention = Some(settings.cluster.retention);
+            seen.keep_deleted = Some(settings.keep_deleted);
+            return;
+        }
+
+        let retention = &mut settings.cluster.retention;
+        let earlier = seen.retention.unwrap_or(*retention);
+        retention.last = retention.last.max(earlier.last);
+        retention.daily = retention.daily.max(earlier.daily);
+        retention.weekly = retention.weekly.max(earlier.weekly);
+        settings.keep_deleted = settings.keep_deleted.max(seen.keep_deleted.unwrap_or(0));
+    }
+
+    fn companions(&self, name: &str) -> BTreeSet<String> {
+        let Some(volume) = self.volumes.get(name).filter(|volume| !volume.is_ephemeral) else { return BTreeSet::new() };
+        let mut companions: BTreeSet<String> = volume.pods.iter().flat_map(|pod| pod.volumes.clone()).collect();
+
+        // Two volumes stay together while their application is scaled to zero, or is being inspected with a bare pod.
+        let is_idle = |volume: &Volume| volume.pods.iter().all(|pod| !pod.has_controller);
+        if is_idle(volume) {
+            let earlier = self.records[name].companions.iter();
+            companions.extend(earlier.filter(|other| self.volumes.get(*other).is_some_and(is_idle)).cloned());
+        }
+
+        companions.remove(name);
+        companions
+    }
+}
+
+impl LastSeen {
+    fn update(&mut self, volume: &Volume) {
+        if let Some(class) = &volume.class {
+            self.class.clone_from(class);
+        }
+        if volume.claim.is_some() {
+            self.claim.clone_from(&volume.claim);
+        }
+
+        // A bare pod without a hook may only be there to inspect the volume.
+        let is_application = |pod: &Pod| pod.has_hook || pod.has_controller;
+        if volume.pods.iter().any(is_application) {
+            self.has_hook = volume.pods.iter().any(|pod| pod.has_hook);
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! Work for a node, and its result. The serializable types are a **stable wire format**: JSON that only gains fields.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::Cluster;
+use crate::deletion::Grounds;
+use crate::record::{Backup, CleanupKind, Location, Origin, Repository, Usage};
+use crate::retention::Retention;
+use crate::survey::Survey;
+
+/// How long a backup pauses the pods at first, unless `max-pause` is set.
+const DEFAULT_PAUSE_MILLIS: u64 = 2000;
+
+/// Work for a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Task {
+    /// Back up all of the task's volumes at one instant.
+    Backup {
+        /// The first volume's repository.
+        location: Location,
+        /// The VolumeSnapshotContent that the backup is for.
+        pin: Option<String>,
+        /// The first volume's count of requested backups.
+        requests: u64,
+    },
+    /// Verify a repository, and prune it.
+    Verify {
+        /// The repository.
+        location: Location,
+        /// Whether to read all data rather than a sample.
+        is_full: bool,
+        /// The volume's count of requested verifications.
+        requests: u64,
+    },
+    /// List a repository's backups.
+    List,
+    /// Remove the backups with these IDs.
+    Forget(Vec<String>),
+    /// Add the backups of the first repository to the second one.
+    HandOver,
+    /// Delete a repository.
+    Destroy(Location),
+    /// Apply the volume's size limit, and measure its usage.
+    Measure,
+    /// List all volume data and repositories on the node.
+    Survey,
+    /// Copy the volume to another node.
+    Send {
+        /// The operation's number.
+        operation: u64,
+        /// The receiving node.
+        to: String,
+        /// Whether to detach the volume first, so that the copy is exact.
+        is_last: bool,
+    },
+    /// Restore a backup next to the volume's directory.
+    Restore(u64, Origin),
+    /// Make the copy that this operation received the volume's directory.
+    Install(u64),
+    /// Add the dump that this operation restored to the volume, as this directory.
+    InstallDump(u64, String),
+    /// Make this directory, which no record explains, the volume's directory.
+    Adopt(u64, String),
+    /// Finish an earlier operation.
+    Clean(u64, CleanupKind),
+}
+
+/// A task with its node and its volumes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// The node that runs it, or `None` for the leader.
+    pub node: Option<String>,
+    /// What to do.
+    pub task: Task,
+    /// What to do it with. There is at least one part, and only backups and handovers have more.
+    pub parts: Vec<Part>,
+    /// Why the task may delete data.
+    pub grounds: Option<Grounds>,
+}
+
+/// One volume of an assignment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Part {
+    /// What the node needs to know about it.
+    pub subject: Subject,
+    /// The repository that the task uses.
+    pub repository: Option<Repository>,
+    /// The volume's count of requested backups when the task was planned.
+    pub backup_requests: u64,
+}
+
+impl Part {
+    /// Returns the name of the volume's record.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.subject.volume.name
+    }
+}
+
+/// A volume and its settings, as its node gets them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subject {
+    /// The volume.
+    pub volume: VolumeRef,
+    /// How to back it up.
+    pub backup: BackupOptions,
+}
+
+/// Identifies a volume to a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct VolumeRef {
+    /// The name of its record. A leader of release 0.2.0 leaves it empty.
+    pub name: String,
+    /// The name of its directory, or empty for the cluster's state.
+    pub handle: String,
+    /// The namespace of its claim.
+    pub namespace: String,
+    /// The name of its claim.
+    pub claim: String,
+    /// Its size in bytes.
+    pub capacity: u64,
+    /// Whether a project quota should enforce the size.
+    pub is_limited: bool,
+    /// Whether it must have a directory.
+    pub is_initialized: bool,
+}
+
+/// How to take a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackupOptions {
+    /// The leader's time, in Unix seconds.
+    pub time: i64,
+    /// The cluster's uptime.
+    pub uptime: Option<i64>,
+    /// The least sequence number.
+    pub sequence: u64,
+    /// Keeps a node of release 0.2.0 from expiring backups by itself.
+    retention: Retention,
+    /// Keeps such a node from expiring VolumeSnapshots.
+    pins: Vec<String>,
+    /// How long the pods may be paused.
+    pub max_pause_millis: u64,
+    /// Whether that is only the default, which may be exceeded.
+    pub may_pause_longer: bool,
+    /// The directory to back up, or empty for the whole volume.
+    pub path: String,
+    /// Whether a hook must write that directory first.
+    pub needs_hook: bool,
+    /// Whether the last backup failed, perhaps for lack of space.
+    pub is_failing: bool,
+}
+
+/// The result of a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Report {
+    /// Why it failed.
+    pub error: Option<String>,
+    /// The backups in the first part's repository, oldest first, if they could be listed.
+    pub backups: Option<Vec<Backup>>,
+    /// The same for the other parts. A node of release 0.2.0 ignores those parts, and leaves this empty.
+    pub other_backups: Vec<Option<Vec<Backup>>>,
+    /// The backup that was restored.
+    pub restored: Option<Backup>,
+    /// Whether the restoring node has none of the volume's files.
+    pub is_volume_empty: bool,
+    /// Whether a deletion was refused because the other copy does not exist.
+    pub is_copy_missing: bool,
+    /// How long the pods were paused.
+    pub pause_millis: u64,
+    /// The measurement.
+    pub usage: Option<Usage>,
+    /// The data on the node.
+    pub survey: Option<Survey>,
+    /// The paths of the copies that were set aside.
+    pub set_aside: Vec<String>,
+}
+
+impl Report {
+    /// Creates the report of a task that could not run.
+    #[must_use]
+    pub fn failed(error: impl std::fmt::Display) -> Self {
+        Self { error: Some(error.to_string()), ..Self::default() }
+    }
+}
+
+impl Cluster {
+    /// Assigns a task about one volume.
+    pub(crate) fn assign(
+        &self,
+        node: Option<&str>,
+        task: Task,
+        name: &str,
+        repository: Option<Repository>,
+    ) -> Assignment {
+        Assignment { node: node.map(str::to_owned), task, parts: vec![self.part(name, repository)], grounds: None }
+    }
+
+    pub(crate) fn part(&self, name: &str, repository: Option<Repository>) -> Part {
+        let record = &self.records[name];
+        let policy = self.policy(name);
+        let state = self.volumes.get(name);
+        let target = repository.as_ref().and_then(|repository| record.target(repository));
+
+        let volume = VolumeRef {
+            name: name.to_owned(),
+            handle: record.handle.clone(),
+            namespace: record.namespace.clone(),
+            claim: record.claim.clone(),
+            capacity: state.map_or(0, |volume| volume.capacity),
+            is_limited: state.is_some_and(|volume| volume.is_limited),
+            is_initialized: state.is_none_or(|volume| volume.is_initialized),
+        };
+        let backup = BackupOptions {
+            time: self.now,
+            uptime: Some(self.uptime),
+            // A node raises the number past backups that were not recorded, which can take it past the revision.
+            sequence: record
+                .backups()
+                .map(|(_, backup)| backup.sequence.saturating_add(1))
+                .fold(self.revision, u64::max),
+            retention: Retention::ALL,
+            pins: self.pins(name).iter().map(|pin| pin.name.clone()).collect(),
+            max_pause_millis: policy.max_pause_millis.map_or(DEFAULT_PAUSE_MILLIS, i64::unsigned_abs),
+            may_pause_longer: policy.max_pause_millis.is_none(),
+            needs_hook: record.last_seen.has_hook && !policy.path.is_empty(),
+            path: policy.path,
+            is_failing: target.is_some_and(|target| target.failure.is_some()),
+        };
+
+        Part { subject: Subject { volume, backup }, repository, backup_requests: record.backup_requests }
+    }
+}

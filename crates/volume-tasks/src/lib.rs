@@ -1,0 +1,14 @@
+//! Runs the tasks of `volume-plan` on a node's disk, with the tools of `volume-data` (ADR 114).
+//!
+//! Everything here blocks. Pods, the network and the repositories' encoding are behind [`Host`], so the model test in
+//! `tests/model` runs this code and the planner together.
+
+mod backup;
+pub mod disk;
+pub mod erase;
+mod host;
+mod run;
+pub mod tags;
+
+pub use host::{Capture, Hook, Host, PauseLimit};
+pub use run::{Request, run};

@@ -1,0 +1,191 @@
+//! The machines, the bucket, a cluster on them, and what really happened.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::PathBuf;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use volume_plan::deletion::Permit;
+use volume_plan::settings::{S3, Settings};
+use volume_plan::{Assignment, Cluster, Keys, Location, Node, Repository};
+use volume_tasks::disk::Disk;
+
+use crate::checks::Census;
+use crate::pods::{App, Container, Content};
+
+pub(crate) const MACHINES: [&str; 3] = ["a", "b", "c"];
+pub(crate) const STEP_SECONDS: i64 = 5;
+pub(crate) const KEEP_DELETED: i64 = 200;
+
+/// What a backup of the cluster's state holds.
+#[derive(Clone)]
+pub(crate) struct State {
+    pub(crate) cluster: Cluster,
+    pub(crate) apps: Vec<App>,
+}
+
+/// What the checks know, and the cluster does not.
+#[derive(Clone, Default)]
+pub(crate) struct Truth {
+    /// Every content that an application has had.
+    pub(crate) history: BTreeSet<Content>,
+    /// The content that each application must start with, unless a restore has intervened.
+    pub(crate) latest: BTreeMap<String, Content>,
+    /// The applications whose operator was warned, or decided, that their volumes may not match.
+    pub(crate) excused: BTreeSet<String>,
+    /// When each volume was first deleted, in real seconds.
+    pub(crate) deleted_at: BTreeMap<String, i64>,
+    /// The incarnations whose backups the cluster may remove. The last one is the current one.
+    pub(crate) owned: Vec<u64>,
+}
+
+impl Truth {
+    pub(crate) fn has_written(&self, app: &App) -> bool {
+        self.history.iter().any(|content| content[0].starts_with(&app.volumes[0]))
+    }
+}
+
+pub(crate) struct World {
+    seed: u64,
+    pub(crate) rng: StdRng,
+    pub(crate) root: tempfile::TempDir,
+    pub(crate) state: State,
+    pub(crate) older_state: Option<State>,
+    pub(crate) truth: Truth,
+    pub(crate) census: Census,
+    pub(crate) containers: Vec<Container>,
+    pub(crate) running: Vec<Assignment>,
+    /// The steps of operations that were sent. A deposed leader's request can arrive at any later time.
+    pub(crate) sent: Vec<(Assignment, Option<Permit>)>,
+    pub(crate) real_time: i64,
+    pub(crate) clock_error: i64,
+    pub(crate) has_faults: bool,
+    /// Whether a record or a disk has changed since the backups were last checked.
+    pub(crate) has_changed: bool,
+    pub(crate) reached: BTreeMap<String, usize>,
+    pub(crate) log: Vec<String>,
+    counter: u64,
+}
+
+pub(crate) fn node(name: &str) -> Node {
+    Node { name: name.to_owned(), stores_backups: true, ..Node::default() }
+}
+
+impl World {
+    pub(crate) fn new(seed: u64) -> Self {
+        let cluster = Cluster {
+            id: "id".into(),
+            settings: Settings {
+                s3: S3::parse("https://s3.test/b").ok(),
+                keep_deleted: KEEP_DELETED,
+                ..Settings::default()
+            },
+            keys: Keys { is_redundant: true, ..Keys::default() },
+            nodes: MACHINES.map(node).into(),
+            revision: 1,
+            ..Cluster::default()
+        };
+
+        let mut world = Self {
+            seed,
+            rng: StdRng::seed_from_u64(seed),
+            // A memory file system makes the many syncs free.
+            root: tempfile::tempdir_in("/dev/shm").unwrap(),
+            state: State { cluster, apps: Vec::new() },
+            older_state: None,
+            truth: Truth { owned: vec![0], ..Truth::default() },
+            census: Census::default(),
+            containers: Vec::new(),
+            running: Vec::new(),
+            sent: Vec::new(),
+            real_time: 1_800_000_000,
+            clock_error: 0,
+            has_faults: true,
+            has_changed: false,
+            reached: BTreeMap::new(),
+            log: Vec::new(),
+            counter: 0,
+        };
+        world.create_app();
+        world
+    }
+
+    /// Lets time pass, the pods run and the leader work, and checks the result.
+    pub(crate) fn step(&mut self) {
+        self.real_time += STEP_SECONDS;
+        let cluster = &mut self.state.cluster;
+        cluster.now = self.real_time + self.clock_error;
+        cluster.uptime += STEP_SECONDS;
+        for down in cluster.nodes.iter_mut().filter_map(|node| node.down_for.as_mut()) {
+            *down += STEP_SECONDS;
+        }
+
+        self.run_pods();
+        for _ in 0..self.rng.random_range(1..4) {
+            self.lead();
+        }
+        self.continue_leaving();
+
+        if std::mem::take(&mut self.has_changed) {
+            self.check_backups();
+        }
+    }
+
+    /// Ends all faults.
+    pub(crate) fn heal(&mut self) {
+        self.has_faults = false;
+        self.state.cluster.nodes = MACHINES.map(node).into();
+    }
+
+    pub(crate) fn is_settled(&self) -> bool {
+        let cluster = &self.state.cluster;
+        cluster.records.iter().all(|(name, record)| {
+            let is_held = cluster.volumes.get(name).is_some_and(|volume| volume.hold.is_some());
+            record.operation.is_none() && record.cleanups.is_empty() && (!is_held || record.block.is_some())
+        })
+    }
+
+    /// Returns a number that is higher than all earlier ones.
+    pub(crate) fn unique(&mut self) -> u64 {
+        self.counter += 1;
+        self.counter
+    }
+
+    pub(crate) fn fault(&mut self, probability: f64) -> bool {
+        self.has_faults && self.rng.random_bool(probability)
+    }
+
+    pub(crate) fn note(&mut self, what: &str, detail: impl std::fmt::Display) {
+        *self.reached.entry(what.to_owned()).or_default() += 1;
+        self.log.push(format!("{what} {detail}"));
+    }
+
+    pub(crate) fn disk(&self, machine: &str) -> Disk {
+        Disk(self.root.path().join(machine))
+    }
+
+    /// Every S3 URL leads to the same bucket.
+    pub(crate) fn directory(&self, repository: &Repository) -> PathBuf {
+        let machine = if let Location::Peer(name) = &repository.location { name } else { "s3" };
+        self.disk(machine).repository(&format!("id/{}", repository.path)).unwrap().0
+    }
+
+    /// Destroys a machine's disk.
+    pub(crate) fn wipe(&mut self, machine: &str) {
+        self.containers.retain(|container| container.node != machine);
+        self.allow_loss(|world| {
+            if world.disk(machine).0.exists() {
+                fs::remove_dir_all(world.disk(machine).0).unwrap();
+            }
+        });
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}\n{:?}\nseed {}", self.log.join("\n"), self.state.cluster.records, self.seed);
+        }
+    }
+}
