@@ -163,6 +163,11 @@ impl Survivor {
         self.data_dir.path(recovery_key::FILE).exists()
     }
 
+    /// Adds a write to the recovered state.
+    pub fn add(&mut self, op: Op) {
+        self.recovery.command.ops.push(op);
+    }
+
     /// Makes this node the cluster's only voter. Blocks.
     ///
     /// # Errors
@@ -171,12 +176,6 @@ impl Survivor {
         if self.key.is_none() {
             self.renew_secrets()?;
         }
-
-        // The other voters may still be running, and writing to the existing repositories.
-        self.recovery
-            .command
-            .ops
-            .push(crate::volumes::recovery::start_incarnation(self.recovery.cluster.incarnation, false));
 
         let Self { data_dir, identity, mut known, media: old, recorded, recovery, .. } = self;
         let disk_key = data_dir.key(DISK_KEY)?.ok_or_else(|| RecoverError::NoNode(data_dir.path("")))?;

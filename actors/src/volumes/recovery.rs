@@ -128,7 +128,7 @@ fn select<'a>(histories: &'a [History], id: &str) -> io::Result<(&'a Repository,
         (Some(found), _) if !id.is_empty() || candidates.len() == 1 => return Ok(found),
         (_, [History { content: Err(error), .. }]) => return Err(io::Error::other(error.to_string())),
         (Some(_), _) => "the cluster has been restored before, and each copy has its own backups".to_owned(),
-        (None, _) if id.is_empty() => "the newest backups cannot be read with this recovery key".to_owned(),
+        (None, _) if id.is_empty() => "the newest backups cannot be read, and may need a later recovery key".to_owned(),
         (None, _) => format!("there is no backup {id}"),
     };
 

@@ -16,6 +16,9 @@ use crate::volume_dir::{create_private, remove, sync};
 /// Maximum size of a repository's file, in bytes. Packs are near 8 MiB, unless one directory has very many files.
 pub const FILE_BYTES_MAX: usize = 128 << 20;
 
+/// The size of the packs that a prune may need to write on a full disk (ADR 116).
+const TINY_PACK_BYTES: usize = 256;
+
 /// The name of a repository's configuration file.
 pub(crate) const CONFIG: &str = "config";
 
@@ -178,8 +181,8 @@ impl Store for Directory {
         create_private(&unfinished)?;
         create_private(parent)?;
         let mut file = tempfile::NamedTempFile::new_in(unfinished)?;
-        // Indexes may use the reserve, because freeing space starts with writing one.
-        if path.starts_with("data/") {
+        // Indexes and tiny packs may use the reserve, because a prune starts with writing them.
+        if path.starts_with("data/") && content.len() > TINY_PACK_BYTES {
             space::ensure(&file, content.len() as u64)?;
         }
         file.write_all(&content)?;

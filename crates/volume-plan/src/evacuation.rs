@@ -129,11 +129,16 @@ impl Cluster {
 }
 
 fn unexplained(node: &str, item: &Item) -> String {
-    let what = match item.kind {
-        Kind::SetAside => "is a copy that was set aside",
-        Kind::Repository => "holds backups that the cluster does not know",
-        Kind::Live | Kind::Detached => "holds data that the cluster does not know",
-    };
     let path = &item.path;
-    format!("{path} {what}; move it out of the data directory, or run `mesh volume adopt {node}:{path}`")
+    let what = match item.kind {
+        // Adopting such a copy would replace the volume's current content.
+        Kind::SetAside => return format!("{path} is a copy that was set aside; move it out of the data directory"),
+        Kind::Repository => "backups",
+        Kind::Live | Kind::Detached => "data",
+    };
+
+    format!(
+        "{path} holds {what} that the cluster does not know; move it out of the data directory, or run \
+         `mesh volume adopt {node}:{path}`"
+    )
 }

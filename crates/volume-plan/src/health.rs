@@ -33,7 +33,7 @@ impl Cluster {
         if let Some(vanished) =
             record.vanished.as_ref().filter(|vanished| self.uptime - vanished.uptime < VANISHED_PERIOD)
         {
-            let advice = if name == STATE { "" } else { "; `mesh volume accept` dismisses this" };
+            let advice = if name == STATE { "" } else { "; `mesh volume accept CLAIM` dismisses this" };
             problems.push(format!("{vanished}{advice}"));
         }
         problems.extend(
@@ -54,6 +54,7 @@ impl Cluster {
     fn check_data(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
         let record = &self.records[name];
         let fix = match record.last_backup() {
+            Some(_) if record.backups().all(|(target, _)| !self.reaches(target)) => "its backups are unavailable",
             Some(_) => "`mesh volume restore` restores the latest backup",
             None => "there is no backup",
         };
@@ -79,8 +80,13 @@ impl Cluster {
             problems.push(Rejection::NoBucket.to_string());
         }
 
+        if record.is_replaced && policy.has_backups() {
+            problems.push("its content was replaced, and has not been backed up since".to_owned());
+        }
+
         let is_elsewhere = |target: &Target| target.location.peer().is_some_and(|peer| peer != volume.node);
-        if policy.peers > 0 && name != STATE && !record.active_targets().any(is_elsewhere) {
+        let has_no_peer = || self.nodes.len() == 1 || self.check_locations(name) == Err(Rejection::NoPeer);
+        if policy.peers > 0 && name != STATE && !record.active_targets().any(is_elsewhere) && has_no_peer() {
             problems.push(Rejection::NoPeer.to_string());
         }
 
@@ -116,8 +122,13 @@ impl Cluster {
                 problems.push(format!("its pod also needs {subject}, which is on node {node}"));
             }
 
+            let other = self.policy(companion);
+            if policy.s3 && other.has_backups() && !other.s3 {
+                problems.push(format!("its pod also needs {subject}, which is not backed up to S3"));
+            }
+
             // A dump is complete by itself.
-            if policy.has_backups() && policy.path.is_empty() && !self.policy(companion).is_explicit {
+            if policy.has_backups() && policy.path.is_empty() && !other.is_explicit {
                 problems.push(format!(
                     "its pod also uses {subject}, which is not backed up; set local.mesh.dev/backup on that claim, \
                      to none if it is not needed"
@@ -154,18 +165,19 @@ impl Cluster {
 pub(crate) fn blocked(block: &Block) -> String {
     match block {
         Block::Dump(directory) => format!(
-            "the volume holds only a dump, in {directory}, so its pods wait; run `mesh volume accept` to start them, \
+            "the volume holds only a dump, in {directory}, so its pods wait; run `mesh volume accept CLAIM` to start them, \
              and then load the dump"
         ),
         Block::Interrupted => "a restore may have replaced only some of its pod's volumes, so the pod waits; restore \
-                               again, or run `mesh volume accept`"
+                               again, or run `mesh volume accept CLAIM`"
             .to_owned(),
     }
 }
 
 pub(crate) fn nearly_empty(full: &Backup) -> String {
     format!(
-        "the volume has become nearly empty, so backup {:.8} is kept; restore it, or run `mesh volume accept`",
+        "the volume has become nearly empty, so backup {0:.8} is kept; \
+         restore it with --backup {0:.8}, or run `mesh volume accept CLAIM`",
         full.id
     )
 }

@@ -42,6 +42,8 @@ pub struct Record {
     pub recovered: i64,
     /// Whether the PersistentVolume is gone.
     pub is_deleted: bool,
+    /// Whether its content was replaced after the newest backup, which therefore holds other data.
+    pub is_replaced: bool,
     /// The other volumes of its pods. They stay listed while no pod runs.
     pub companions: BTreeSet<String>,
     /// Stands in for the class, the claim and the pods once they are deleted.

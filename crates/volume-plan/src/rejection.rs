@@ -63,6 +63,8 @@ pub enum Rejection {
     LostKey,
     #[error("{0} has no available backup of the same instant; pass --alone to restore one volume without the others")]
     NoCommonInstant(String),
+    #[error("{0}: {1}; pass --alone to restore one of the pod's other volumes without it")]
+    Incomplete(String, Box<Self>),
     #[error("{0}")]
     Snapshot(String),
 

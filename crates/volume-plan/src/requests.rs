@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement};
 use crate::operation::{end, members, start};
-use crate::record::Phase;
+use crate::record::{Block, Phase};
 use crate::rejection::Rejection;
 
 /// What to do with a volume.
@@ -77,6 +77,15 @@ impl Cluster {
                 let record = changes.edit(self, name);
                 if record.operation.is_some() {
                     return Err(Rejection::Busy);
+                }
+
+                // The operator gets one interval to load the dump, before the empty application is backed up.
+                if matches!(record.block, Some(Block::Dump(_))) {
+                    for target in &mut record.targets {
+                        target.attempted_at = self.now;
+                        target.backup_requests = record.backup_requests;
+                        target.failures = 0;
+                    }
                 }
 
                 // Letting the pods start does not yet give up the last full backup.

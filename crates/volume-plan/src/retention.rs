@@ -47,7 +47,8 @@ impl Retention {
 
     /// Returns the IDs of the scheduled backups that the rules keep. `backups` is sorted oldest first.
     pub(crate) fn kept<'a>(&self, backups: impl IntoIterator<Item = &'a Backup>, uptime: i64) -> BTreeSet<&'a str> {
-        let mut scheduled: Vec<&Backup> = backups.into_iter().filter(|backup| backup.pin.is_none()).collect();
+        let mut scheduled: Vec<&Backup> =
+            backups.into_iter().filter(|backup| backup.pin.is_none() && !backup.is_interim).collect();
         scheduled.reverse();
 
         let rules = [

@@ -50,7 +50,7 @@ impl Cluster {
             .or_else(|| backups::next(self, name))
             .or_else(|| self.measurement(name));
 
-        // A node that has left keeps its directory. Only members can be told to set it aside.
+        // A node that has left keeps its directory. Only members can set it aside.
         let is_obsolete = !self.volumes.contains_key(name)
             && record.targets.is_empty()
             && record.cleanups.iter().all(|cleanup| self.node(&cleanup.node).is_none());

@@ -28,6 +28,8 @@ pub struct Item {
     pub name: String,
     /// The claim that last used it on this node, as `NAMESPACE/NAME`.
     pub claim: Option<String>,
+    /// When it was set aside, in Unix seconds.
+    pub set_aside_at: Option<i64>,
     /// Whether it has no files, or for a repository, no backups.
     pub is_empty: bool,
     /// The IDs of a repository's backups.

@@ -147,6 +147,8 @@ pub struct BackupOptions {
     pub may_pause_longer: bool,
     /// The directory to back up, or empty for the whole volume.
     pub path: String,
+    /// See [`Backup::is_interim`].
+    pub is_interim: bool,
     /// Whether a hook must write that directory first.
     pub needs_hook: bool,
     /// Whether the last backup failed, perhaps for lack of space.
@@ -227,6 +229,7 @@ impl Cluster {
             max_pause_millis: policy.max_pause_millis.map_or(DEFAULT_PAUSE_MILLIS, i64::unsigned_abs),
             may_pause_longer: policy.max_pause_millis.is_none(),
             needs_hook: record.last_seen.has_hook && !policy.path.is_empty(),
+            is_interim: false,
             path: policy.path,
             is_failing: target.is_some_and(|target| target.failure.is_some()),
         };

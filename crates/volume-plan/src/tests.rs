@@ -174,6 +174,7 @@ impl Fixture {
                         .map(|other| other.name().into())
                         .collect(),
                     is_dump: Some(!options.path.is_empty()),
+                    is_interim: assignment.parts[0].subject.backup.is_interim,
                 }),
                 Task::Forget(ids) => backups.retain(|backup| !ids.contains(&backup.id)),
                 Task::Destroy(_) => {

@@ -60,6 +60,7 @@ fn labels(host: &dyn Host, subjects: &[Subject], existing: &[Vec<Snapshot>], pin
         let backup = Backup {
             sequence,
             uptime: options.uptime,
+            is_interim: options.is_interim,
             instant: instant.clone(),
             companions: subjects
                 .iter()

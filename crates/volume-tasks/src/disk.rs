@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use volume_data::Store;
@@ -75,6 +76,8 @@ impl Disk {
             kind,
             name: handle.to_owned(),
             claim: self.volume(handle).ok().and_then(|dir| dir.claim()),
+            // A rename updates the change time.
+            set_aside_at: (kind == Kind::SetAside).then(|| path.metadata().ok()).flatten().map(|found| found.ctime()),
             is_empty: is_empty(path)?,
             backups: Vec::new(),
         })
@@ -88,6 +91,7 @@ impl Disk {
                 kind: Kind::Repository,
                 name: relative(dir, &self.0.join(BACKUPS)),
                 claim: None,
+                set_aside_at: None,
                 is_empty: files.is_empty(),
                 backups: files.iter().map(|(path, _)| file_name(Path::new(path))).collect(),
             });

@@ -9,6 +9,7 @@ const SEQUENCE: &str = "sequence";
 const UPTIME: &str = "uptime";
 const INSTANT: &str = "instant";
 const COMPANION: &str = "with";
+const INTERIM: &str = "interim";
 const DUMP: &str = "dump";
 
 /// The time of the newest backup without a sequence number that the repository had. Release 0.2.0 writes no numbers,
@@ -24,6 +25,7 @@ pub(crate) fn encode(backup: &Backup, existing: &[Snapshot]) -> Vec<String> {
     tags.extend(after.map(|time| format!("{AFTER}={time}")));
     tags.extend(backup.uptime.map(|uptime| format!("{UPTIME}={uptime}")));
     tags.extend(backup.is_dump.map(|is_dump| format!("{DUMP}={is_dump}")));
+    tags.extend(backup.is_interim.then(|| format!("{INTERIM}=true")));
     tags.extend(backup.instant.iter().map(|instant| format!("{INSTANT}={instant}")));
     tags.extend(backup.companions.iter().map(|name| format!("{COMPANION}={name}")));
     tags
@@ -43,6 +45,7 @@ pub fn decode(snapshots: &[Snapshot]) -> Vec<Backup> {
         instant: value(snapshot, INSTANT),
         companions: values(snapshot, COMPANION).map(str::to_owned).collect(),
         is_dump: value(snapshot, DUMP),
+        is_interim: value(snapshot, INTERIM).unwrap_or(false),
     };
 
     let mut backups: Vec<Backup> = snapshots.iter().map(decode_one).collect();
@@ -85,7 +88,8 @@ mod tests {
 
     #[test]
     fn reads_stored_tags() {
-        let tags = ["sequence=7", "uptime=60", "dump=true", "instant=ab", "with=x", "with=y"].map(str::to_owned);
+        let tags = ["sequence=7", "uptime=60", "dump=true", "interim=true", "instant=ab", "with=x", "with=y"]
+            .map(str::to_owned);
         let snapshot = Snapshot { id: "1".into(), time: 5, bytes: 1, pin: None, tags: tags.to_vec() };
 
         assert_eq!(encode(&decode(&[snapshot])[0], &[]), tags);

@@ -45,7 +45,7 @@ impl Conditions {
 pub(super) struct Measurements(BTreeMap<String, (Conditions, Instant)>);
 
 impl Measurements {
-    /// Tells the planner which volumes are due.
+    /// Marks the volumes that are due.
     pub(super) fn mark_due(&mut self, context: &Context, cluster: &mut Cluster) {
         self.0.retain(|name, _| cluster.volumes.contains_key(name));
 

@@ -72,7 +72,7 @@ pub fn set_disposal(context: &Context, disposal: Disposal) {
     *context.volumes.disposal.lock() = disposal;
 }
 
-/// Empties the data directory of a node that has left and stopped, except for data that nobody has given up.
+/// Empties the data directory of a node that has left and stopped, except for data that the operator has not given up.
 ///
 /// # Errors
 /// Fails on an I/O error.

@@ -86,7 +86,7 @@ pub async fn summary(context: &Context) -> Result<Option<Summary>, Error> {
         problems.extend(cluster.problems(name).iter().map(|problem| format!("{subject}: {problem}")));
     }
     if cluster.ownership.is_drill {
-        problems.push(volume_plan::Rejection::Drill.to_string());
+        problems.insert(0, volume_plan::Rejection::Drill.to_string());
     } else if cluster.settings.s3.is_some() && !recovery_key::is_exported(&inventory.view) {
         problems.push(
             "the backups in S3 are useless without the recovery key; save the output of `mesh backup key`".into(),

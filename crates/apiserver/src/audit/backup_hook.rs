@@ -41,7 +41,7 @@ pub(crate) async fn record(shared: &ServerState, mut request: Request) -> Result
     check(shared, &request, &report).await.inspect_err(|error| super::record_error(trail, error))?;
 
     trail.set_decision(&AuthzResult::allow("a node runs the backup hooks of its pods"));
-    trail.annotate(HOOK_ANNOTATION, || text(&report, "/hook").to_owned());
+    trail.annotate(HOOK_ANNOTATION, || report["hook"].as_str().unwrap_or_default().to_owned());
     super::record_code(trail, StatusCode::SWITCHING_PROTOCOLS.as_u16());
     trail.record(Stage::ResponseStarted);
 
@@ -49,9 +49,9 @@ pub(crate) async fn record(shared: &ServerState, mut request: Request) -> Result
 }
 
 /// Fails with 400 for an unknown hook, and with 404 unless the pod is on the reporting node. It never returns 403,
-/// because that tells the node that the voter's release has no such reports.
+/// because the node takes that to mean that the voter's release has no such reports.
 async fn check(shared: &ServerState, request: &Request, report: &Value) -> Result<(), ApiError> {
-    if ![backup_hook::PRE, backup_hook::POST].contains(&text(report, "/hook")) {
+    if ![backup_hook::PRE, backup_hook::POST].contains(&report["hook"].as_str().unwrap_or_default()) {
         return Err(ApiError::bad_request("a node can only report a backup hook"));
     }
 

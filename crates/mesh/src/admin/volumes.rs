@@ -49,9 +49,9 @@ pub(super) async fn prepare_leave(context: &Context, deletes_volumes: bool) -> R
     let left = evacuation::pass(context, evacuation::Request::default()).await.map_err(|error| anyhow!(error))?;
     ensure!(
         left.remaining().is_empty(),
-        "leaving would destroy the only copy of data ({}); move volumes with `mesh volume move`, or pass \
+        "leaving would destroy the only copy of data ({}); leave without --no-drain to move it, or pass \
          --delete-volume-data to delete all volumes and backups on this node",
-        left.remaining().join("; ")
+        if left.volumes.is_empty() { left.remaining().join("; ") } else { left.volumes.join("; ") }
     );
 
     evacuation::set_disposal(context, Disposal::Discarded(left.discarded));

@@ -41,6 +41,13 @@ pub(crate) async fn run(args: &DrainArgs, deletes_volumes: bool, client_args: &C
 
 /// Drains the node and removes it from the cluster, after which the node exits by itself. Returns the node's name.
 pub(super) async fn leave(args: &DrainArgs, deletes_volumes: bool, data_dir: &Path) -> Result<String> {
+    let is_member = data_dir.join(actors::data_dir::MEMBERSHIP).try_exists().unwrap_or(true);
+    ensure!(
+        is_member,
+        "no node is running on {}, and it holds no member of a cluster; the node may have left already",
+        data_dir.display()
+    );
+
     if !args.no_drain {
         if !deletes_volumes {
             evacuate(args, data_dir).await.context("this node has not left the cluster")?;
@@ -71,8 +78,8 @@ async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
             client::call_with_timeout(data_dir, &Request::Evacuate { request, options }, PASS_TIMEOUT).await?;
         ensure!(
             left.errors.is_empty(),
-            "{}; or pass --delete-volume-data to delete all volumes and backups on this node",
-            printable(&left.errors.join("; "))
+            "{}\nto delete all volumes and backups on this node instead, pass --delete-volume-data",
+            left.errors.iter().map(|error| printable(error)).collect::<Vec<_>>().join("\n")
         );
 
         // Moving a volume evicts its pods. Without a drain, the node rejects the leave and names the volumes.

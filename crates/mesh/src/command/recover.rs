@@ -18,11 +18,15 @@ const INPUT_MAX: u64 = 1024;
 pub(crate) fn run(confirmed: bool, client_args: &ClientArgs) -> Result<()> {
     // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let survivor = Survivor::open(&client_args.at.data_dir)?;
+    let mut survivor = Survivor::open(&client_args.at.data_dir)?;
     eprint!("{}", warning(&survivor));
     if !confirmed {
         confirm(survivor.name())?;
     }
+
+    // The other voters may still be running, and writing to the existing repositories.
+    survivor.add(actors::volumes::recovery::start_incarnation(survivor.recovery().cluster.incarnation, false));
+
     let name = survivor.name().to_owned();
     let recovered = survivor.recover()?;
     let message = format!(

@@ -19,7 +19,8 @@ pub(crate) async fn run(node: String, force: bool, client_args: &ClientArgs) -> 
     let message = format!(
         "node {} ({}) is removed and can never use its ID and key again; its Node object is deleted now, and \
          its pods within a minute\nto add the machine again and keep its volumes, delete member.json in its \
-         data directory and run `mesh join --replace`",
+         data directory and run `mesh join --replace`\nbefore you discard its disk, check `mesh volume list` for \
+         volumes and backups that were on it",
         removed.name, removed.id
     );
     client_args.output.print(&removed, message)

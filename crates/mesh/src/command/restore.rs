@@ -33,7 +33,7 @@ pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, ar
         done += bytes;
         progress.set_message(format!("reading {shown}, {} of {}", HumanBytes(done), HumanBytes(total)));
     })?;
-    eprint!("{}", summary(&restore, new_authorities));
+    eprint!("{}", summary(&restore, new_authorities, source.drill));
 
     restore.add(actors::volumes::recovery::start_incarnation(restore.recovery().cluster.incarnation, source.drill));
     if source.drill {
@@ -55,19 +55,28 @@ pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, ar
     let name = restore.recovery().voter.name.clone();
     let revision = restore.restore(new_authorities)?;
     progress.finish_and_clear();
+
+    let next = if source.drill {
+        "do not join any member of the real cluster to this copy"
+    } else {
+        "then run `mesh token create` here, and the printed command on each other machine. On a former member, first \
+         delete member.json in its data directory and add --replace, which keeps its volumes"
+    };
     let message = format!(
-        "node {name} is now the only member of its cluster, at revision {revision}\nstart it with `mesh up`; \
-         then run `mesh token create` here, and the printed command on each other machine. On a former \
-         member, first delete member.json in its data directory and add --replace, which keeps its volumes"
+        "node {name} is now the only member of its cluster, at revision {revision}\nstart it with `mesh up`; {next}"
     );
     output.print(&json!({ "name": name, "revision": revision }), message)
 }
 
 /// Describes the backup and the consequences of restoring it.
-fn summary(restore: &Restore, new_authorities: bool) -> String {
+fn summary(restore: &Restore, new_authorities: bool, is_drill: bool) -> String {
     let header = restore.header();
     let created = u64::try_from(header.created).unwrap_or(0);
     let age = clock::system().duration_since(SystemTime::UNIX_EPOCH + Duration::from_secs(created)).unwrap_or_default();
+    if is_drill {
+        return format!("Restoring a test copy of cluster {} as it was {} ago.\n", header.cluster, HumanDuration(age));
+    }
+
     let forgotten: Vec<_> = restore.recovery().forgotten.iter().map(|member| member.name.as_str()).collect();
     let credentials = match new_authorities {
         true => {

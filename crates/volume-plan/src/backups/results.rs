@@ -204,6 +204,8 @@ fn record_backup(cluster: &Cluster, part: &Part, is_snapshot: bool, report: &Rep
         target.first_saved_at = cluster.now;
     }
 
+    record.is_replaced &= is_snapshot;
+
     // The state has several locations, and replacing a machine routinely costs it one of them.
     if name == STATE {
         record.vanished = None;

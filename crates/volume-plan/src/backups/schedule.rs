@@ -54,6 +54,8 @@ fn backup(cluster: &Cluster, name: &str, volume: &Volume, target: &Target) -> Op
     let task = Task::Backup { location: target.location.clone(), pin: None, requests };
     let mut assignment = cluster.assign(Some(&volume.node), task, name, Some(target.repository()));
 
+    assignment.parts[0].subject.backup.is_interim = is_interim(cluster, name, target);
+
     for companion in companions(cluster, name, volume) {
         let record = &cluster.records[&companion];
         if record.operation.is_some() || cleanup::is_urgent(cluster, &companion) {
@@ -81,6 +83,15 @@ fn is_due(cluster: &Cluster, name: &str, target: &Target) -> bool {
     }
 
     cluster.has_passed(target.attempted_at, policy.interval) || name == STATE && is_state_outdated(cluster, target)
+}
+
+/// A recovery causes many backups in a short time. They must not push out those from before the accident.
+fn is_interim(cluster: &Cluster, name: &str, target: &Target) -> bool {
+    let is_requested = target.backup_requests < cluster.records[name].backup_requests;
+    let regular = target.backups.iter().rfind(|backup| backup.pin.is_none() && !backup.is_interim);
+
+    // Half an interval, so that a scheduled backup is a regular one even if the clocks of two leaders differ.
+    !is_requested && regular.is_some_and(|backup| !cluster.has_passed(backup.time, cluster.policy(name).interval / 2))
 }
 
 /// A restored cluster must know where each volume's data is.

@@ -43,6 +43,12 @@ pub(super) fn finish(cluster: &Cluster, name: &str, operation: &Operation) -> Ch
         message += &format!("; {remark}");
     }
 
+    let newest = record.newest().map(|backup| &backup.id);
+    if operation.origin.as_ref().is_some_and(|origin| !origin.is_dump && newest.is_some_and(|id| *id != origin.id)) {
+        record.is_replaced = true;
+        record.targets.iter_mut().for_each(|target| target.attempted_at = 0);
+    }
+
     record.operation = None;
     record.usage = None;
     record.recovered = cluster.total_loss_at;

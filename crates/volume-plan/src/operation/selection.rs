@@ -106,7 +106,10 @@ fn caveat(
     };
     for other in cluster.group(name).iter().filter(|other| *other != name) {
         if backup.instant.is_none() || instant_of(other) != backup.instant.as_ref() {
-            remarks.push(format!("{}, which the same pod uses, is from another instant", cluster.describe(other)));
+            remarks.push(format!(
+                "{}, which the same pod uses, was not restored to the same instant",
+                cluster.describe(other)
+            ));
         }
     }
 
@@ -127,7 +130,14 @@ fn caveat(
 pub(crate) fn select<'a>(cluster: &'a Cluster, searches: &[Search]) -> Result<Selection<'a>, Rejection> {
     let mut candidates: BTreeMap<&str, Vec<Candidate<'a>>> = BTreeMap::new();
     for search in searches {
-        candidates.insert(&search.volume, self::candidates(cluster, search, searches.len() > 1)?);
+        let is_in_group = searches.len() > 1;
+        let usable = self::candidates(cluster, search, is_in_group).map_err(|why| match why {
+            Rejection::Unavailable(_) | Rejection::NoBackup if is_in_group => {
+                Rejection::Incomplete(cluster.describe(&search.volume), why.into())
+            }
+            why => why,
+        })?;
+        candidates.insert(&search.volume, usable);
     }
 
     // The most constrained volume decides: the one with a requested ID, or else the one whose backups end first.

@@ -120,6 +120,10 @@ fn sources(cluster: &Cluster, name: &str, options: &RestoreOptions) -> Result<BT
         return Err(Rejection::OtherNamespace(source.to_owned()));
     }
 
+    if record.targets.is_empty() {
+        return Err(Rejection::NoBackup);
+    }
+
     let mut sources = BTreeMap::from([(name.to_owned(), source.to_owned())]);
     if options.alone {
         return Ok(sources);

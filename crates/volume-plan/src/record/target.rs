@@ -153,6 +153,9 @@ pub struct Backup {
     /// Whether it holds only the directory `backup-path`. Release 0.2.0 did not record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_dump: Option<bool>,
+    /// Whether Mesh took it between two regular ones. It then displaces no other, and lasts only until the next.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_interim: bool,
 }
 
 impl Backup {

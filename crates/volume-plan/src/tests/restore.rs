@@ -54,7 +54,10 @@ fn stopped_application_is_restored_from_its_newest_complete_instant() {
     let incomplete =
         RestoreOptions { backup: fixture.record().newest().unwrap().id.clone(), ..RestoreOptions::default() };
     assert_contains(&restore(&mut fixture, incomplete.clone()), "pass --alone");
-    assert_contains(&restore(&mut fixture, RestoreOptions { alone: true, ..incomplete }), "is from another instant");
+    assert_contains(
+        &restore(&mut fixture, RestoreOptions { alone: true, ..incomplete }),
+        "not restored to the same instant",
+    );
 }
 
 #[test]
@@ -85,4 +88,35 @@ fn total_loss_restores_only_volumes_whose_data_is_gone() {
 
         assert_eq!(fixture.after(0) == ["Restore S3"], is_restored, "{is_missing:?} {is_member}");
     }
+}
+
+#[test]
+fn rolled_back_content_is_backed_up_at_once_without_displacing_the_history() {
+    let mut fixture = Fixture::new("backup=peer keep-last=2 keep-daily=0 keep-weekly=0");
+    fixture.hours(2);
+    let history = fixture.record().targets[0].backups.clone();
+    let rollback = RestoreOptions { backup: history[0].id.clone(), ..RestoreOptions::default() };
+
+    for _ in 0..3 {
+        restore(&mut fixture, rollback.clone());
+        assert_eq!(fixture.record().targets[0].backups.split_last().unwrap().1, history);
+        assert_eq!(fixture.problems(), "");
+    }
+
+    fixture.failing = Some("Backup");
+    restore(&mut fixture, rollback);
+    assert_contains(&fixture.problems(), "has not been backed up since");
+}
+
+#[test]
+fn accepted_dump_is_not_replaced_by_one_of_the_empty_application() {
+    let mut fixture = Fixture::new("backup=peer backup-path=dump");
+    fixture.after(0);
+    restore(&mut fixture, RestoreOptions { to: Some("b".into()), ..RestoreOptions::default() });
+    fixture.hours(2);
+
+    fixture.request(&Action::Accept);
+    assert_eq!(fixture.after(HOUR - 1), NOTHING);
+    assert_eq!(fixture.volume().hold, None);
+    assert_eq!(fixture.after(1), ["Backup node c"]);
 }

@@ -118,7 +118,8 @@ impl World {
             self.census.backups.values().filter(|other| other.volume == saved.volume && other.serial > saved.serial);
         let is_given_up =
             self.truth.deleted_at.get(&saved.volume).is_some_and(|at| self.real_time - at >= KEEP_DELETED);
-        assert!(is_given_up || newer.count() >= KEEP_LAST, "a backup was deleted too early: {saved:?}");
+        let needed = if saved.tags.iter().any(|tag| tag == "interim=true") { 1 } else { KEEP_LAST };
+        assert!(is_given_up || newer.count() >= needed, "a backup was deleted too early: {saved:?}");
     }
 
     /// An application starts with its latest content, or after a restore, with one that it once had.

@@ -28,7 +28,7 @@ pub(crate) struct Saved {
     pub(crate) serial: u64,
     pub(crate) incarnation: u64,
     time: i64,
-    tags: Vec<String>,
+    pub(crate) tags: Vec<String>,
 }
 
 pub(crate) struct Machine<'a> {

@@ -100,7 +100,7 @@ impl World {
             {
                 self.truth.latest.remove(&app.name);
 
-                let is_warned = operation.caveat.as_ref().is_some_and(|caveat| caveat.contains("another instant"));
+                let is_warned = operation.caveat.as_ref().is_some_and(|caveat| caveat.contains("same instant"));
                 if is_warned || operation.adopts.is_some() {
                     self.truth.excused.insert(app.name.clone());
                 }

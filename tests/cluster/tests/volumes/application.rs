@@ -49,7 +49,7 @@ fn volumes_of_a_pod_stay_together_and_survive_leaving_nodes() {
         site.run("exec a-0 -- touch /data/late /wal/late")?;
 
         let restore = site.mesh(&format!("volume restore data-a-0 --force --to node-2 --backup {backup}")).run()?;
-        restore.prints(&["data-a-0: Restored", "wal-a-0: Restored", "!another instant"])?;
+        restore.prints(&["data-a-0: Restored", "wal-a-0: Restored", "!same instant"])?;
         is_consistent(&site, "!late")
     });
 

@@ -101,7 +101,7 @@ fn ending(action: &Action, before: &VolumeStatus, current: &[VolumeStatus]) -> O
     let targets = now.record.active_targets();
     match action {
         Action::List | Action::Cancel => Some(Ending::success("cancelled")),
-        Action::Accept => Some(Ending::success("accepted")),
+        Action::Accept => Some(Ending::success("accepted its current content; its pods can run")),
         Action::BackUp => {
             let endings = targets.map(|target| backup(target, before.record.backup_requests));
             combine(endings).or_else(|| now.obstacle.as_ref().map(Ending::failure))

@@ -65,6 +65,7 @@ fn state(volume: &VolumeStatus) -> String {
 
     match record.active_targets().find(|target| target.backups.is_empty()) {
         Some(target) => format!("waiting for the first backup to {}", target.location),
+        None if !volume.inherited.is_empty() => volume.obstacle.clone().unwrap_or_default(),
         None => "no backups are set up".into(),
     }
 }
@@ -76,7 +77,9 @@ fn unclaimed_row(name: &str, item: &Item) -> Vec<String> {
         Kind::SetAside => "a copy that was set aside",
         Kind::Repository => "backups",
     };
-    vec![name.to_owned(), content.to_owned(), or_dash(item.claim.clone())]
+    let since = item.set_aside_at.map(|time| format!(" {}", ago(Some(time)))).unwrap_or_default();
+
+    vec![name.to_owned(), format!("{content}{since}"), or_dash(item.claim.clone())]
 }
 
 pub(super) fn backups(volume: &VolumeStatus) -> String {
