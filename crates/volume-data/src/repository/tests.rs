@@ -104,7 +104,8 @@ impl Fixture {
     }
 
     fn back_up(&self, repository: &Repository) -> io::Result<Snapshot> {
-        let mut saved = crate::job::run(|| back_up(&[self.part(repository)], false, &self.lock))?;
+        // A job would lower its priority, and the tests beside this one would then starve it.
+        let mut saved = back_up(&[self.part(repository)], false, &self.lock)?;
         Ok(saved.snapshots.remove(0))
     }
 
