@@ -8,6 +8,7 @@ mod backend;
 mod backup;
 mod blobs;
 mod files;
+mod index_race;
 mod node;
 mod raw;
 mod read_ahead;
@@ -139,7 +140,8 @@ impl Repository {
         self.snapshot_files("")?.ensure_intact()?;
 
         let subset = if reads_all { ReadSubsetOption::All } else { ReadSubsetOption::Size(SAMPLE_BYTES) };
-        let results = self.run(self.inner.check(CheckOptions::default().read_data(true).read_data_subset(subset)))?;
+        let check = || self.inner.check(CheckOptions::default().read_data(true).read_data_subset(subset));
+        let results = self.run(index_race::guard(check))?;
         // A check reports a failed read as damage.
         if let Some(failure) = self.backend.take_failure() {
             return Err(failure);
