@@ -51,8 +51,10 @@ fn database_survives_its_node_and_the_procedures_work() {
         site.sandbox
             .on(&node, "leave --no-drain")
             .run()?
-            .fails_with(&["is a copy that was set aside", "--delete-volume-data"])
-            .map(drop)
+            .fails_with(&["is a copy that was set aside", "--delete-volume-data"])?;
+
+        site.mesh("volume list").run()?.prints(&["UNCLAIMED", "a copy that was set aside"])?;
+        Ok(fs::remove_dir_all(copy.path())?)
     });
     for page in ["backups", "moving", "recovery"] {
         let text = read(&format!("docs/storage/{page}.md"));
