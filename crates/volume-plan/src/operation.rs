@@ -15,6 +15,7 @@ use api::kinds::storage_class::{HOLD_MOVING, HOLD_RESTORING};
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement, Volume};
 use crate::record::{Operation, Origin, Phase};
+use crate::rejection::Rejection;
 use crate::step::Step;
 use crate::task::{Report, Task};
 
@@ -70,6 +71,13 @@ pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> 
     }
     if let Some(step) = selection::next(cluster, name, &members) {
         return Some(step);
+    }
+
+    // No other location has the backup, and tasks for an unknown one are stopped before they can count as failures.
+    let origin = operation.origin.as_ref().filter(|_| operation.phase == Phase::Copying);
+    if let Some(origin) = origin.filter(|origin| !cluster.knows(&origin.location)) {
+        let why = Rejection::Unavailable(origin.location.clone());
+        return Some(Step::Save(end::abort(cluster, &members, &why.to_string())));
     }
 
     // The volumes enter each phase together.

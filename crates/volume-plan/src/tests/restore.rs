@@ -120,3 +120,16 @@ fn accepted_dump_is_not_replaced_by_one_of_the_empty_application() {
     assert_eq!(fixture.volume().hold, None);
     assert_eq!(fixture.after(1), ["Backup node c"]);
 }
+
+#[test]
+fn restore_ends_if_its_only_location_is_removed() {
+    let mut fixture = Fixture::new("backup=s3");
+    fixture.after(0);
+    fixture.failing = Some("Restore");
+    fixture.request(&Action::Restore(RestoreOptions { force: true, ..RestoreOptions::default() }));
+    assert_eq!(fixture.after(0), ["Restore S3"]);
+
+    fixture.cluster.settings.s3 = None;
+    assert_eq!(fixture.after(10), NOTHING);
+    assert_contains(&fixture.record().outcome.as_ref().unwrap().message, "unavailable");
+}
