@@ -147,8 +147,24 @@ impl Cluster {
         let mut names = volume.map(|volume| schedule::companions(self, name, volume)).unwrap_or_default();
         names.push(name.to_owned());
         let searches: Vec<Search> = names.into_iter().map(|volume| Search { volume, ..Search::default() }).collect();
-        if let Err(why) = selection::select(self, &searches) {
-            problems.push(format!("no backup can be restored now: {why}"));
+
+        match selection::select(self, &searches) {
+            Err(why) => problems.push(format!("no backup can be restored now: {why}")),
+            // Volumes are captured separately while they are on different nodes, and by release 0.2.0.
+            Ok(selected) => {
+                let instant = &selected[name].backup.instant;
+                let mut others = selected.iter().filter(|(other, _)| *other != name);
+
+                if let Some((other, _)) =
+                    others.find(|(_, other)| instant.is_none() || other.backup.instant != *instant)
+                {
+                    problems.push(format!(
+                        "it was not backed up at the same instant as {}, which its pod also uses; run `mesh volume \
+                         backup CLAIM`",
+                        self.describe(other)
+                    ));
+                }
+            }
         }
 
         // The key is no greater risk than the backups if they are all on the only machine.

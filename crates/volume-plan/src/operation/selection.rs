@@ -18,7 +18,7 @@ const FAILURES_PER_LOCATION: u32 = 2;
 #[derive(Clone, Copy)]
 pub(crate) struct Candidate<'a> {
     target: &'a Target,
-    backup: &'a Backup,
+    pub(crate) backup: &'a Backup,
 }
 
 /// The backup for each searched volume.

@@ -207,13 +207,8 @@ impl World {
         let Some(older) = self.older_state.clone() else { return };
 
         // The older state cannot know of a restore that has replaced only some volumes, or that holds only a dump.
-        for State { cluster, apps } in [&older, &self.state] {
-            let is_unsettled = |name: &String| {
-                let record = &cluster.records[name];
-                let is_new = !cluster.volumes[name].is_initialized;
-                is_new || record.operation.is_some() || record.block.is_some() || !record.cleanups.is_empty()
-            };
-            let unsettled = apps.iter().filter(|app| app.volumes.iter().any(is_unsettled));
+        for state in [&older, &self.state] {
+            let unsettled = state.apps.iter().filter(|app| !state.is_settled(app));
             self.truth.excused.extend(unsettled.map(|app| app.name.clone()));
         }
 

@@ -126,13 +126,33 @@ impl World {
     pub(crate) fn check_start(&mut self, app: &App, content: &Content) {
         let truth = &mut self.truth;
 
-        if !truth.excused.contains(&app.name) {
+        if truth.excused.contains(&app.name) {
+            truth.tolerated.insert((app.name.clone(), content.clone()));
+            if self.state.is_settled(app) {
+                truth.excused.remove(&app.name);
+            }
+        } else {
             let has_written = truth.has_written(app);
-            assert!(!has_written || truth.history.contains(content), "{} started with {content:?}", app.name);
+            assert!(!has_written || truth.has_had(app, content), "{} started with {content:?}", app.name);
             assert!(truth.latest.get(&app.name).is_none_or(|latest| latest == content), "{} lost writes", app.name);
         }
 
         truth.latest.insert(app.name.clone(), content.clone());
+    }
+
+    /// Accepts the present content as a backup if the application is excused. So it does if the application has not
+    /// written yet: a volume that was moved before its first use is backed up while it is really empty.
+    pub(crate) fn tolerate_backup(&mut self, node: &str, volume: &str) {
+        let Some(app) = self.state.apps.iter().find(|app| app.volumes.iter().any(|name| name == volume)) else {
+            return;
+        };
+        if self.truth.has_written(app) && !self.truth.excused.contains(&app.name) {
+            return;
+        }
+
+        let rows = |name: &String| fs::read_to_string(self.disk(node).volume(name).unwrap().live().join(ROWS));
+        let content = app.volumes.iter().map(|name| rows(name).unwrap_or_default()).collect();
+        self.truth.tolerated.insert((app.name.clone(), content));
     }
 
     pub(crate) fn check_placement(&self) {
@@ -167,8 +187,7 @@ impl World {
             *self.reached.entry("ok".into()).or_default() += 1;
 
             let content: Content = backups.iter().map(|saved| saved.rows.clone()).collect();
-            let is_real = self.truth.history.contains(&content) || self.truth.excused.contains(&app.name);
-            assert!(is_real, "{name} is ok, but restores to {backups:?}");
+            assert!(self.truth.has_had(&app, &content), "{name} is ok, but restores to {backups:?}");
 
             let serials = |name: &String| -> BTreeSet<u64> {
                 let cluster = &self.state.cluster;

@@ -142,10 +142,8 @@ impl World {
         let calls = if self.fault(0.15) { self.rng.random_range(0..5) } else { usize::MAX };
         let serial = self.unique();
 
-        // A volume that was moved before its first use is backed up while it is really empty.
-        let app = self.state.apps.iter().find(|app| app.volumes.contains(&assignment.parts[0].subject.volume.name));
-        if let (Task::Backup { .. }, Some(app)) = (&assignment.task, app.filter(|app| !self.truth.has_written(app))) {
-            self.truth.excused.insert(app.name.clone());
+        if let (Task::Backup { .. }, Some(node)) = (&assignment.task, &assignment.node) {
+            self.tolerate_backup(node, assignment.parts[0].name());
         }
 
         let run = |world: &mut Self| {

@@ -21,6 +21,9 @@ use world::World;
 
 const DEFAULT_SEEDS: Range<u64> = 0..60;
 
+/// Later seeds that have found a fault.
+const REGRESSION_SEEDS: [u64; 2] = [206, 9004];
+
 /// Steps with faults, and steps in which the cluster must then settle.
 const STEPS: usize = 120;
 const SETTLING_STEPS: usize = 100;
@@ -41,10 +44,10 @@ const EXPECTED: [&str; 12] = [
     "ok",
 ];
 
-fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("MODEL_SEEDS") else { return DEFAULT_SEEDS };
+fn seeds() -> Vec<u64> {
+    let Ok(text) = std::env::var("MODEL_SEEDS") else { return DEFAULT_SEEDS.chain(REGRESSION_SEEDS).collect() };
     let (start, end) = text.split_once("..").expect("MODEL_SEEDS is START..END");
-    start.parse().unwrap()..end.parse().unwrap()
+    (start.parse().unwrap()..end.parse().unwrap()).collect()
 }
 
 #[test]

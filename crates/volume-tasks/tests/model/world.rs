@@ -32,15 +32,33 @@ pub(crate) struct Truth {
     pub(crate) history: BTreeSet<Content>,
     /// The content that each application must start with, unless a restore has intervened.
     pub(crate) latest: BTreeMap<String, Content>,
-    /// The applications whose operator was warned, or decided, that their volumes may not match.
+    /// The applications whose operator was warned, or decided, that their volumes may not match. The next
+    /// start on settled volumes ends that.
     pub(crate) excused: BTreeSet<String>,
+    /// The contents that an application started with or was backed up with while it was excused.
+    pub(crate) tolerated: BTreeSet<(String, Content)>,
     /// When each volume was first deleted, in real seconds.
     pub(crate) deleted_at: BTreeMap<String, i64>,
     /// The incarnations whose backups the cluster may remove. The last one is the current one.
     pub(crate) owned: Vec<u64>,
 }
 
+impl State {
+    /// Returns whether an application's volumes are in use, and no operation on them is unfinished.
+    pub(crate) fn is_settled(&self, app: &App) -> bool {
+        app.volumes.iter().all(|name| {
+            let record = &self.cluster.records[name];
+            let is_idle = record.operation.is_none() && record.block.is_none() && record.cleanups.is_empty();
+            is_idle && self.cluster.volumes[name].is_initialized
+        })
+    }
+}
+
 impl Truth {
+    pub(crate) fn has_had(&self, app: &App, content: &Content) -> bool {
+        self.history.contains(content) || self.tolerated.contains(&(app.name.clone(), content.clone()))
+    }
+
     pub(crate) fn has_written(&self, app: &App) -> bool {
         self.history.iter().any(|content| content[0].starts_with(&app.volumes[0]))
     }
