@@ -127,3 +127,59 @@ pub(super) fn has_capacity(running: &[Running], new: &Assignment) -> bool {
 fn namespace(assignment: &Assignment) -> &str {
     &assignment.parts[0].subject.volume.namespace
 }
+
+#[cfg(test)]
+mod tests {
+    use volume_plan::{Location, Part, Subject, VolumeRef};
+
+    use super::*;
+
+    /// Parses `TASK NODE NAMESPACE VOLUME...`.
+    fn assignment(text: &str) -> Assignment {
+        let words: Vec<&str> = text.split_whitespace().collect();
+        let task = match words[0] {
+            "backup" => Task::Backup { location: Location::Peer("peer".into()), pin: None, requests: 0 },
+            "measure" => Task::Measure,
+            "copy" => Task::HandOver,
+            other => panic!("unknown task {other}"),
+        };
+
+        let part = |name: &&str| {
+            let volume = VolumeRef { name: (*name).into(), namespace: words[2].into(), ..VolumeRef::default() };
+            Part { subject: Subject { volume, ..Subject::default() }, repository: None, backup_requests: 0 }
+        };
+        Assignment { node: Some(words[1].into()), task, parts: words[3..].iter().map(part).collect(), grounds: None }
+    }
+
+    fn start(text: &str) -> Running {
+        let task = tokio::spawn(std::future::pending());
+        Running::new(
+            assignment(text),
+            Background { result: oneshot::channel().1, _abort: AbortOnDropHandle::new(task) },
+        )
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tasks_wait_only_for_their_rivals() {
+        let state = format!("backup n1 a {STATE}");
+
+        for (running, elapsed, new, starts) in [
+            ("backup n1 a data wal", SLOW_BACKUP, "copy n2 a wal", false),
+            ("backup n1 a v", Duration::ZERO, "backup n2 a new", true),
+            ("backup n1 a v", Duration::ZERO, "copy n1 a new", true),
+            ("backup n1 a v", Duration::ZERO, &state, true),
+            ("backup n1 a v", Duration::ZERO, "backup n1 b new", false),
+            ("backup n1 a v", SLOW_BACKUP, "backup n1 b new", true),
+            ("backup n1 a v", SLOW_BACKUP, "backup n1 a new", false),
+            ("backup n1 a v, backup n1 b w, backup n1 c x, backup n1 d y", SLOW_BACKUP, "backup n1 e new", false),
+            ("measure n1 a v", SLOW_BACKUP, "measure n1 b new", false),
+            ("copy n1 a v", Duration::ZERO, "copy n1 a new", true),
+            ("copy n1 a v, copy n1 a w", SLOW_BACKUP, "copy n1 b new", false),
+        ] {
+            let tasks: Vec<Running> = running.split(',').map(start).collect();
+            tokio::time::advance(elapsed).await;
+
+            assert_eq!(has_capacity(&tasks, &assignment(new)), starts, "{new} beside {running} after {elapsed:?}");
+        }
+    }
+}
