@@ -37,6 +37,9 @@ pub const CLUSTER_KEY: &str = "cluster.key";
 /// File of the key that encrypts this node's Raft log and snapshots.
 pub const DISK_KEY: &str = "disk.key";
 
+/// File of the key that encrypts backups. The names of its copies start with this one.
+pub(crate) const RECOVERY_KEY: &str = "recovery.key";
+
 /// File of the last membership feed.
 pub const FEED: &str = "feed.json";
 
@@ -188,16 +191,24 @@ impl DataDir {
         self.write(name, key)
     }
 
-    /// Deletes the directory's contents and the node marker outside it, after the node has left. Volumes and backups
-    /// stay unless `disposal` covers them. Returns the paths of those that stayed.
+    /// Deletes the directory's contents and the node marker outside it, after the node has left. Volumes, backups
+    /// and recovery keys stay unless `disposal` covers them. Returns the paths of those that stayed.
     ///
     /// # Errors
     /// Fails on an I/O error.
     pub fn clear(&self, disposal: &Disposal) -> Result<Vec<PathBuf>, DataDirError> {
         let io = |path: &Path, source| DataDirError::Io { path: path.into(), source };
+        let mut kept = Vec::new();
+
         for entry in std::fs::read_dir(&self.0).map_err(|source| io(&self.0, source))? {
             let path = entry.map_err(|source| io(&self.0, source))?.path();
             if PROTECTED.iter().any(|name| path.ends_with(name)) {
+                continue;
+            }
+
+            let is_key = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(RECOVERY_KEY));
+            if is_key && *disposal != Disposal::Everything {
+                kept.push(path);
                 continue;
             }
 
@@ -216,8 +227,9 @@ impl DataDir {
         }
         marker::NodeMarker::remove(&self.0);
 
-        let kept = vacate(&Disk(self.0.clone()), disposal).map_err(|source| io(&self.0, source))?;
-        Ok(kept.iter().map(|item| self.path(&item.path)).collect())
+        let items = vacate(&Disk(self.0.clone()), disposal).map_err(|source| io(&self.0, source))?;
+        kept.extend(items.iter().map(|item| self.path(&item.path)));
+        Ok(kept)
     }
 
     /// Reads a file if it exists.

@@ -41,6 +41,8 @@ pub(crate) struct LocalVolumes {
     pub(crate) freezing: Mutex<()>,
     /// What this node may delete once it has left the cluster.
     pub(crate) disposal: Mutex<Disposal>,
+    /// The fingerprints of the recovery keys that this node may then delete, because the cluster has them.
+    pub(crate) redundant_keys: Mutex<Vec<String>>,
     /// When [`Self::running_for`] was first called.
     started: OnceLock<Instant>,
     /// The lock of each volume in use.

@@ -23,6 +23,7 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 use volume_data::key::RecoveryKey;
 
+pub(crate) use self::files::remove_files;
 pub use self::files::{FILE, preserve_file};
 use self::plan::{KeyError, Keyring, Order, Voter};
 use crate::context::{Context, WriteRejected};
@@ -85,6 +86,19 @@ pub(crate) fn open(view: &View, cluster_key: &SealKey) -> Option<RecoveryKey> {
     record::decrypt(&record::read(view, generation(view)).ok()?.sealed, cluster_key)
 }
 
+/// Returns the fingerprints of the keys that this voter can decrypt without its files.
+pub(crate) fn stored_fingerprints(context: &Context, view: &View) -> Vec<String> {
+    let Some(cluster_key) = cluster_key(context, view) else { return Vec::new() };
+
+    let records = record::read_all(view).unwrap_or_default();
+    let keys = records.iter().filter_map(|record| record::decrypt(&record.sealed, &cluster_key));
+    keys.map(|key| key.fingerprint()).collect()
+}
+
+fn cluster_key(context: &Context, view: &View) -> Option<SealKey> {
+    context.cluster_key.borrow().as_ref().and_then(|held| Secrets::key_of(view, held))
+}
+
 /// Returns the current key, and creates it on first use. With `is_export`, records that an operator has it.
 ///
 /// Like the functions below, it also repairs the records and this voter's files, and replaces a lost current key.
@@ -140,12 +154,11 @@ async fn reconcile(context: &Context, order: &Order) -> Result<Keyring, Error> {
 
 async fn reconcile_once(context: &Context, order: &Order) -> Result<Keyring, Error> {
     let view = context.view().await?;
-    let cluster_key = context.cluster_key.borrow().as_ref().and_then(|held| Secrets::key_of(&view, held));
     let data_dir = context.data_dir.clone();
     let voter = Voter {
         id: context.id(),
         cluster: member::cluster(&view).ok_or(KeyError::NotVoter)?.id,
-        cluster_key: cluster_key.ok_or(KeyError::NotVoter)?,
+        cluster_key: cluster_key(context, &view).ok_or(KeyError::NotVoter)?,
         members: context.members(&view),
         files: spawn_blocking(move || files::read(&data_dir)).await??,
     };

@@ -21,6 +21,8 @@ pub struct Evacuation {
     pub errors: Vec<String>,
     /// The handles of the volumes whose claims are deleted, or are deleted with their pods.
     pub discarded: Vec<String>,
+    /// The fingerprints of the recovery keys that the voter has just decrypted from the store.
+    pub stored_keys: Vec<String>,
     /// The volumes that need a move to be started.
     #[serde(skip)]
     pub to_move: Vec<String>,

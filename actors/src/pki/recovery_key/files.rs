@@ -7,10 +7,10 @@ use std::{fs, io};
 use ring::digest::{SHA256, digest};
 use volume_data::key::RecoveryKey;
 
-use crate::data_dir::{DataDir, DataDirError};
+use crate::data_dir::{DataDir, DataDirError, RECOVERY_KEY};
 
 /// The name of the file with the current key in a voter's data directory.
-pub const FILE: &str = "recovery.key";
+pub const FILE: &str = RECOVERY_KEY;
 
 /// The name of the archive in the data directory. It starts with [`FILE`], so it stays in place when the node rejoins.
 const ARCHIVE: &str = "recovery.keys";
@@ -30,19 +30,45 @@ pub(super) struct KeyFiles {
 pub(super) fn read(data_dir: &DataDir) -> Result<KeyFiles, DataDirError> {
     let mut files = KeyFiles { main: read_keys(data_dir, FILE)?, archived: Vec::new() };
 
+    for name in archived_files(data_dir)? {
+        files.archived.extend(read_keys(data_dir, &name)?);
+    }
+    Ok(files)
+}
+
+/// Deletes the files that hold only keys with these fingerprints. Any other file may be the last copy of a key, such
+/// as one that is newer than a restored state. Blocks.
+pub(crate) fn remove_files(data_dir: &DataDir, redundant: &[String]) -> Result<(), DataDirError> {
+    for name in archived_files(data_dir)?.into_iter().chain([FILE.to_owned()]) {
+        let keys = read_keys(data_dir, &name)?;
+
+        if !keys.is_empty() && keys.iter().all(|key| redundant.contains(&key.fingerprint())) {
+            let path = data_dir.path(&name);
+            fs::remove_file(&path).map_err(|source| DataDirError::Io { path, source })?;
+        }
+    }
+
+    // This fails if the archive is missing or still has files.
+    let _ = fs::remove_dir(data_dir.path(ARCHIVE));
+    Ok(())
+}
+
+/// Returns the paths of the archived files, relative to the data directory.
+fn archived_files(data_dir: &DataDir) -> Result<Vec<String>, DataDirError> {
     let failed = |source| DataDirError::Io { path: data_dir.path(ARCHIVE), source };
     let entries = match fs::read_dir(data_dir.path(ARCHIVE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(files),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(failed)?,
     };
 
+    let mut names = Vec::new();
     for entry in entries {
         let entry = entry.map_err(failed)?;
         if entry.path().is_file() {
-            files.archived.extend(read_keys(data_dir, &format!("{ARCHIVE}/{}", entry.file_name().display()))?);
+            names.push(format!("{ARCHIVE}/{}", entry.file_name().display()));
         }
     }
-    Ok(files)
+    Ok(names)
 }
 
 fn read_keys(data_dir: &DataDir, name: &str) -> Result<Vec<RecoveryKey>, DataDirError> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use membership::{KeyFingerprint, Member, NodeId, Role};
 use net_cluster::seal::SealKey;
 use volume_data::key::RecoveryKey;
+use volume_tasks::erase::Disposal;
 
 use super::files::{self, FILE, KeyFiles};
 use super::plan::{KeyError, Keyring, Order, Voter, plan};
@@ -141,4 +142,27 @@ fn replacing_the_key_file_keeps_its_previous_key() {
     let saved = files::read(&data_dir).unwrap();
     assert_eq!(saved.main, keys);
     assert!(saved.archived.contains(&foreign) && saved.archived.contains(&keys[0]));
+}
+
+#[test]
+fn leaving_keeps_the_keys_that_the_cluster_lacks() {
+    let keys = three_generations().keys();
+
+    for (stored, kept_paths) in [(0, 2), (2, 2), (3, 0)] {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::open(dir.path()).unwrap();
+        files::save(&data_dir, &keys, keys.last()).unwrap();
+
+        let redundant: Vec<String> = keys[..stored].iter().map(RecoveryKey::fingerprint).collect();
+        files::remove_files(&data_dir, &redundant).unwrap();
+        assert_eq!(data_dir.clear(&Disposal::default()).unwrap().len(), kept_paths);
+
+        let archived = files::read(&data_dir).unwrap().archived;
+        for (generation, key) in keys.iter().enumerate() {
+            assert_eq!(archived.contains(key), generation >= stored, "generation {generation} of {stored}");
+        }
+
+        data_dir.clear(&Disposal::Everything).unwrap();
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
 }

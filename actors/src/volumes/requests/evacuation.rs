@@ -16,6 +16,7 @@ use volume_tasks::erase::Disposal;
 use super::{change, load};
 use crate::context::{Context, WriteRejected};
 use crate::data_dir::DataDirError;
+use crate::pki::recovery_key;
 use crate::volumes::inventory::{Inventory, LEAVING_TIMEOUT};
 use crate::volumes::records::{self, Departures};
 use crate::volumes::{node, wire};
@@ -61,6 +62,7 @@ pub async fn pass(context: &Context, request: Request) -> Result<Evacuation, Err
         // If a task changed the disk in the meantime, the voter compared the survey with later records.
         let latest = node::survey(context).await?;
         if latest == survey {
+            context.volumes.redundant_keys.lock().clone_from(&evacuation.stored_keys);
             return Ok(evacuation);
         }
         survey = latest;
@@ -77,6 +79,8 @@ pub fn set_disposal(context: &Context, disposal: Disposal) {
 /// # Errors
 /// Fails on an I/O error.
 pub fn clear_data_dir(context: &Context) -> Result<(), DataDirError> {
+    recovery_key::remove_files(&context.data_dir, &context.volumes.redundant_keys.lock())?;
+
     for path in context.data_dir.clear(&context.volumes.disposal.lock())? {
         warn!(path = %path.display(), "kept data that has no confirmed copy in the cluster");
     }
@@ -122,6 +126,7 @@ async fn evacuate(context: &Context, id: NodeId, call: &Call) -> Result<Evacuati
 
     let inventory = load(context).await?;
     let mut evacuation = inventory.cluster.evacuation(&node, call.survey.as_ref());
+    evacuation.stored_keys = recovery_key::stored_fingerprints(context, &inventory.view);
     if !evacuation.errors.is_empty() || evacuation.remaining().is_empty() {
         return Ok(evacuation);
     }
