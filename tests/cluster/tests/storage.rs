@@ -2,6 +2,7 @@
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>,
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#stable-storage>.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -95,11 +96,19 @@ fn all(rows: &[KubectlCase], kubectl: &Kubectl) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, ""))
 }
 
-/// Returns the volume directories on all nodes.
+/// Returns the volumes that have data or work files, once for each node.
 fn dirs(sandbox: &Sandbox) -> Vec<String> {
-    let names = sandbox.names().into_iter().map(|node| sandbox.node_dir(&node).join("data/volumes"));
-    let entries = names.flat_map(std::fs::read_dir).flatten().flatten();
-    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+    let mut handles = Vec::new();
+
+    for node in sandbox.names() {
+        let volumes = sandbox.node_dir(&node).join("data/volumes");
+        let entries = [volumes.join(".work"), volumes].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+
+        let names: BTreeSet<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+        handles.extend(names.into_iter().filter(|name| name != ".work"));
+    }
+
+    handles
 }
 
 fn has_dirs(sandbox: &Sandbox, count: usize) -> Result<()> {
