@@ -90,6 +90,11 @@ impl Node {
         })
     }
 
+    /// Returns the checks of whether this host can run a pod, or `None` if the node runs no pods.
+    pub fn host_checks(&self) -> Option<&kubelet::HostChecks> {
+        self.kubelet.as_ref().map(|kubelet| &kubelet.context.host_checks)
+    }
+
     fn start_actors(&mut self, system: &ActorSystem) {
         let (context, tasks) = (&self.context, self.tasks.get_mut());
         let parts = actors::Parts { system, context, queues: &self.controllers };

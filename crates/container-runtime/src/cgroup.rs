@@ -5,6 +5,7 @@
 //! <https://docs.kernel.org/admin-guide/cgroup-v1/memory.html>.
 
 pub(crate) mod huge_pages;
+mod support;
 
 use std::borrow::Cow;
 use std::io::{self, Read};
@@ -39,9 +40,6 @@ const REMOVE_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Maximum bytes read from a stats file. The largest, `memory.stat`, is a quarter of this.
 const COUNTS_BYTES_MAX: usize = 8192;
-
-/// The error for writing a file that a cgroup does not have.
-const EPERM: i32 = 1;
 
 /// The cgroup hierarchies of this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,11 +124,8 @@ impl Cgroups {
         let cgroup = relative(cgroup);
         match self {
             Self::Unified(root) => set_all(&create_nested(root, cgroup, &CONTROLLERS)?, &unified(resources)),
-            Self::PerController(root) => CONTROLLERS.iter().try_for_each(|controller| {
-                let hierarchy = root.join(controller);
-                if !hierarchy.exists() {
-                    return Ok(());
-                }
+            Self::PerController(_) => CONTROLLERS.iter().try_for_each(|controller| {
+                let Some(hierarchy) = self.hierarchy(controller) else { return Ok(()) };
                 set_all(&create_nested(&hierarchy, cgroup, &[])?, &of_controller(controller, resources))
             }),
         }?;
@@ -255,8 +250,8 @@ fn set_all(cgroup: &Path, settings: &Settings) -> io::Result<()> {
     for (name, value) in settings {
         let path = cgroup.join(name.as_ref());
         match fs::write(&path, value) {
-            // Ignore a missing controller or a cgroup that has disappeared.
-            Err(error) if error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(EPERM) => {}
+            // The controller is missing, which the host check reports, or the cgroup has disappeared.
+            Err(_) if !path.exists() => {}
             Err(error) => return Err(io::Error::new(error.kind(), format!("{}: {value}: {error}", path.display()))),
             Ok(()) => {}
         }
@@ -362,6 +357,7 @@ mod tests {
         let read = |file: &str| fs::read_to_string(root.path().join(file)).unwrap_or_default();
         for controller in CONTROLLERS {
             fs::create_dir(root.path().join(controller)).expect("creates the directory");
+            fs::write(root.path().join(controller).join("tasks"), "").expect("writes");
         }
         Cgroups::at(root.path()).set_limits(Path::new("/pods/a"), &resources).expect("bound");
         assert_eq!(

@@ -11,8 +11,9 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::{
-    CgroupUsage, Container, ContainerEvent, ContainerId, ContainerSpec, Credentials, Exec, ExecSpec, Features, Image,
-    NamespaceHolder, PullError, Resources, RuntimeError, Sandbox, SandboxId, SandboxSpec, UserNamespaceSpec, Version,
+    CgroupUsage, Container, ContainerEvent, ContainerId, ContainerSpec, Credentials, Exec, ExecSpec, Features,
+    HostReport, Image, NamespaceHolder, PullError, Resources, RuntimeError, Sandbox, SandboxId, SandboxSpec,
+    UserNamespaceSpec, Version,
 };
 
 /// A stream of container events. When it ends, subscribe again and relist.
@@ -134,6 +135,11 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
         Ok(BTreeMap::from([(String::new(), true)]))
     }
 
+    /// Tries the operations that every container needs from the host. Calls must not overlap.
+    async fn check_host(&self) -> HostReport {
+        HostReport::default()
+    }
+
     /// Returns the supported features.
     async fn features(&self) -> Result<Features, RuntimeError> {
         Ok(Features::default())
@@ -212,6 +218,11 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
 
     /// Kills and removes a container. Its log is kept.
     async fn remove(&self, id: &ContainerId) -> Result<(), RuntimeError>;
+
+    /// Removes the processes and mounts that interrupted operations left behind. Call it periodically.
+    async fn collect_leaks(&self) -> Result<(), RuntimeError> {
+        Ok(())
+    }
 
     /// Lists all containers.
     async fn containers(&self) -> Result<Vec<Container>, RuntimeError>;

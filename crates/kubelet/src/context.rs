@@ -24,6 +24,7 @@ use super::csi::Csi;
 use super::devices::DeviceManager;
 use super::dra::DraManager;
 use super::events::Recorder;
+use super::host_checks::HostChecks;
 use super::network::Network;
 use super::node_status::Registration;
 use super::pod_manager::PodManager;
@@ -101,6 +102,8 @@ pub struct KubeletContext {
     pub cni: crate::cni::Cni,
     /// The error, if the pod network could not be opened.
     pub network_error: RwLock<Option<String>>,
+    /// Whether the host can run a pod.
+    pub host_checks: HostChecks,
     /// The cached state of the runtime.
     pub cache: RuntimeCache,
     /// Records of which credentials pulled each image.
@@ -211,6 +214,7 @@ impl KubeletContext {
             eviction_thresholds: node_info.config.eviction_thresholds.clone(),
             reserved: node_info.config.reserved.list(host.memory_bytes),
             memory_bytes_free: host.memory_bytes_free.min(below_limit),
+            health: self.host_checks.health(),
             shutting_down: *self.shutting_down.borrow(),
             ..host
         }

@@ -42,6 +42,9 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// How often an unchanged status is written, with up to 20% jitter. Upstream's `nodeStatusReportFrequency`.
 const HEARTBEAT: Duration = Duration::from_secs(300);
 
+/// How long the first status waits for the host checks, so that a healthy node does not report NotReady first.
+const HOST_CHECKS_WAIT: Duration = Duration::from_secs(5);
+
 /// Maximum number of reported images. Upstream's `nodeStatusMaxImages`.
 const IMAGES_MAX: usize = 50;
 
@@ -59,6 +62,7 @@ pub struct NodeStatusManager {
     written: Mutex<Option<LastWrite>>,
     leased: Mutex<Option<Instant>>,
     ignored_label_warning: Once,
+    started: Instant,
 }
 
 /// The last written status, without heartbeat times.
@@ -91,6 +95,7 @@ impl NodeStatusManager {
             written: Mutex::default(),
             leased: Mutex::default(),
             ignored_label_warning: Once::new(),
+            started: Instant::now(),
         }
     }
 
@@ -165,7 +170,14 @@ impl NodeStatusManager {
     }
 
     async fn write_status(&self, registration: &Registration, node: &Value) -> Result<Option<Timestamp>, Error> {
+        let is_checking = self.kubelet.host_checks.report().is_none() && self.started.elapsed() < HOST_CHECKS_WAIT;
+
+        // Pods need the allocatable resources that this publishes, even if the status is not written yet.
         let (status, wake_at) = self.status(registration, node).await;
+        if is_checking {
+            return Ok(wake_at);
+        }
+
         let old = node.get("status").cloned().unwrap_or_default();
         let (computed, stored) = (without_heartbeats(&status), without_heartbeats(&old));
         let rest = HEARTBEAT.mul_f64(0.8 + rand::random::<f64>() / 5.0);
@@ -294,7 +306,7 @@ impl NodeStatusManager {
 
 /// Returns `status.runtimeHandlers`, the features of each runtime handler.
 fn runtime_handlers(handlers: &BTreeMap<String, bool>, features: &Features) -> Value {
-    let can = |users: bool| json!({ "recursiveReadOnlyMounts": false, "userNamespaces": users && features.userns_error.is_none() });
+    let can = |users: bool| json!({ "recursiveReadOnlyMounts": true, "userNamespaces": users && features.userns_error.is_none() });
     handlers.iter().map(|(name, users)| json!({ "name": name, "features": can(*users) })).collect()
 }
 

@@ -31,6 +31,7 @@ use super::devices::{self, DeviceManager};
 use super::dra::{self, DraManager};
 use super::events::Recorder;
 use super::eviction::{self, EvictionManager};
+use super::host_checks::{self, HostChecks};
 use super::network::{Network, error_chain};
 use super::node_status::{self, NodeStatusManager, Registration};
 use super::pod_manager::PodManager;
@@ -121,8 +122,12 @@ impl Running {
 pub fn start(system: &ActorSystem, setup: Setup, tasks: &mut JoinSet<()>) -> Running {
     let (state_dir, static_pods) = (setup.state_dir.clone(), setup.static_pods.clone());
     let dir = setup.device_plugins.parent().unwrap_or(&setup.device_plugins).to_owned();
+    let uses_host_network = setup.network.is_none();
     let kubelet = Arc::new(kubelet_context(setup));
+    tasks.spawn(host_checks::run(kubelet.clone(), uses_host_network));
+
     kubelet.cni.install();
+    crate::volumes::export::adopt_pods(&kubelet.node_info());
     host_files::refresh(&kubelet.node_info);
     log_links::repair_modes(&kubelet.paths.collected, &kubelet.paths.logs);
     let made = kubelet.clone();
@@ -182,6 +187,7 @@ fn kubelet_context(setup: Setup) -> KubeletContext {
         runtime,
         network: watch::Sender::new(setup.network),
         network_error: RwLock::default(),
+        host_checks: HostChecks::default(),
         pods,
         references: ReferenceCache::new(api.clone(), services, last_known.clone()),
         last_known,
@@ -355,35 +361,21 @@ async fn wake_node(kubelet: Arc<KubeletContext>, own: Informer, node: Handle<()>
             node.refresh(());
         }
     };
-    let network = async {
-        let mut network = kubelet.network.subscribe();
-        while network.changed().await.is_ok() {
-            node.refresh(());
-        }
-    };
-    let runtime = async {
-        let mut updates = kubelet.cache.watch_outage();
-        while updates.changed().await.is_ok() {
-            node.refresh(());
-        }
-    };
-    let devices = async {
-        let mut offered = kubelet.devices.changes();
-        while offered.changed().await.is_ok() {
-            node.refresh(());
-        }
-    };
-    let volumes = async {
-        let mut mounted = kubelet.csi.changes();
-        while mounted.changed().await.is_ok() {
-            node.refresh(());
-        }
-    };
-    let shutdown = async {
-        let mut updates = kubelet.shutting_down.subscribe();
-        while updates.changed().await.is_ok() {
-            node.refresh(());
-        }
-    };
-    tokio::join!(synced, changes, network, runtime, devices, volumes, shutdown);
+
+    tokio::join!(
+        synced,
+        changes,
+        wake_on_change(kubelet.network.subscribe(), &node),
+        wake_on_change(kubelet.cache.watch_outage(), &node),
+        wake_on_change(kubelet.host_checks.changes(), &node),
+        wake_on_change(kubelet.devices.changes(), &node),
+        wake_on_change(kubelet.csi.changes(), &node),
+        wake_on_change(kubelet.shutting_down.subscribe(), &node),
+    );
+}
+
+async fn wake_on_change<T>(mut changes: watch::Receiver<T>, node: &Handle<()>) {
+    while changes.changed().await.is_ok() {
+        node.refresh(());
+    }
 }

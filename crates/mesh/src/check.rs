@@ -1,7 +1,7 @@
 //! Health checks and preflight checks, with suggested fixes.
 //!
 //! State is collected first, either by the running node ([`gather`]) or from a machine that is not yet a node
-//! ([`machine`]). Tables of pure functions then turn it into one [`Finding`] per check. Checks never change anything.
+//! ([`machine`]). Tables of pure functions then turn it into one [`Finding`] per check. Checks leave nothing behind.
 
 mod api;
 pub(crate) mod backups;
@@ -9,6 +9,7 @@ mod consensus;
 pub(crate) mod diagnostics;
 pub(crate) mod firewall;
 pub(crate) mod gather;
+mod host;
 pub(crate) mod machine;
 mod packages;
 mod pods;
@@ -73,7 +74,8 @@ const GROUPS: &[&[Check<Diagnostics>]] =
 
 /// Runs all checks for a running node.
 pub(crate) fn running(diagnostics: &Diagnostics) -> Vec<Finding> {
-    GROUPS.iter().flat_map(|checks| evaluate_all(checks, diagnostics)).collect()
+    let of_host = diagnostics.status.host.iter().flat_map(host::findings);
+    GROUPS.iter().flat_map(|checks| evaluate_all(checks, diagnostics)).chain(of_host).collect()
 }
 
 /// Runs these checks.

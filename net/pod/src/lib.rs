@@ -9,6 +9,7 @@ pub mod cleanup;
 pub mod dataplane;
 #[doc(hidden)]
 pub mod fuzz;
+pub mod host_check;
 mod netlink;
 mod netns;
 pub mod overlay;

@@ -30,11 +30,15 @@ impl Containerd {
     pub fn purge(&self) -> BoxFuture<'_, Result<PurgeSummary, RuntimeError>> {
         // Boxed, so that it is compiled in this crate (ADR 112).
         Box::pin(async move {
+            self.remove_test_containers().await?;
+
             let mut summary = PurgeSummary::default();
             for sandbox in self.sandboxes().await? {
                 self.remove_sandbox(&sandbox.id).await?;
                 summary.pods += 1;
             }
+            self.collect_leaks().await?;
+
             let request = self.request(ListImagesRequest { filters: Vec::new() });
             let images =
                 ImagesClient::new(self.channel()).list(request).await.map_err(self.call_error("list images"))?;

@@ -9,7 +9,7 @@ use api::{condition, meta};
 use api_json::{Value, json};
 use jiff::Timestamp;
 
-use super::host_info::HostInfo;
+use super::host_info::{HostHealth, HostInfo};
 use super::{ResourceList, resources};
 use crate::eviction_thresholds::{Shortage, Signal};
 use crate::text::later;
@@ -20,6 +20,9 @@ const PRESSURE_MIN: Duration = Duration::from_secs(300);
 /// How long a runtime may be unresponsive, for example during an upgrade, before the node is NotReady. Same as
 /// upstream.
 const RUNTIME_GRACE_PERIOD: Duration = Duration::from_secs(30);
+
+/// How long the host checks must fail before a Ready node is NotReady. They are repeated three times meanwhile.
+const HOST_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The desired Node status.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -51,10 +54,28 @@ pub fn plan(host: &HostInfo, status: &Value, now: Timestamp) -> NodePlan {
         let (reason, message) = if holds { pressure.bad } else { pressure.good };
         found.conditions.push(condition(stored, pressure.kind, holds, (reason, message), now));
     }
+
     let stored = condition::find(old, "Ready");
-    let grace_deadline = grace_deadline(host, stored, now);
+    let was_ready = stored.is_some_and(|ready| ready["status"] == "True");
+    let grace_deadline = grace_deadline(host, was_ready, now);
+    let mut errors = errors(host, grace_deadline.is_some());
     found.wake_at = [found.wake_at, grace_deadline].into_iter().flatten().min();
-    let errors = errors(host, grace_deadline.is_some());
+
+    match &host.health {
+        HostHealth::Working => {}
+        // A restart of the kubelet must not make the node NotReady.
+        HostHealth::Unknown if was_ready || !errors.is_empty() => {}
+        HostHealth::Unknown => errors.push("the host checks have not completed; run `mesh check`".to_owned()),
+        HostHealth::Broken { problems, since } => {
+            let deadline = later(*since, HOST_GRACE_PERIOD);
+            if was_ready && deadline > now {
+                found.wake_at = found.wake_at.into_iter().chain([deadline]).min();
+            } else {
+                errors.extend_from_slice(problems);
+            }
+        }
+    }
+
     let reason_and_message = match errors.as_slice() {
         [] => ("KubeletReady", "kubelet is posting ready status".to_owned()),
         [one] => ("KubeletNotReady", one.clone()),
@@ -87,8 +108,7 @@ fn condition(
 }
 
 /// Returns until when a Ready node stays Ready while its runtime is unresponsive. Containers keep running meanwhile.
-fn grace_deadline(host: &HostInfo, ready: Option<&Value>, now: Timestamp) -> Option<Timestamp> {
-    let was_ready = ready.is_some_and(|one| one["status"] == "True");
+fn grace_deadline(host: &HostInfo, was_ready: bool, now: Timestamp) -> Option<Timestamp> {
     let until = host.runtime_outage.as_ref().map(|outage| later(outage.since, RUNTIME_GRACE_PERIOD))?;
     (was_ready && until > now).then_some(until)
 }
@@ -134,4 +154,32 @@ fn pressures(host: &HostInfo) -> [Pressure; 3] {
             bad: ("KubeletHasInsufficientPID", "kubelet has insufficient PID available"),
         },
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ready_follows_the_host_checks_without_flapping() {
+        let since = Timestamp::UNIX_EPOCH;
+        let broken = HostHealth::Broken { problems: vec!["install runc".to_owned()], since };
+
+        for (health, stored, seconds, expected, message) in [
+            (HostHealth::Unknown, "Unknown", 0, "False", "have not completed"),
+            (HostHealth::Unknown, "True", 60, "True", "ready status"),
+            (broken.clone(), "False", 0, "False", "install runc"),
+            (broken.clone(), "True", 9, "True", "ready status"),
+            (broken, "True", 10, "False", "install runc"),
+            (HostHealth::Working, "False", 0, "True", "ready status"),
+        ] {
+            let host = HostInfo { health, ..HostInfo::default() };
+            let status = json!({ "conditions": [{ "type": "Ready", "status": stored }] });
+            let plan = plan(&host, &status, later(since, Duration::from_secs(seconds)));
+
+            let ready = condition::find(&plan.conditions, "Ready").unwrap();
+            assert_eq!(ready["status"], expected, "{:?} after {seconds} s", host.health);
+            assert!(ready["message"].as_str().unwrap().contains(message), "{ready}");
+        }
+    }
 }

@@ -36,8 +36,27 @@ pub struct HostInfo {
     pub runtime_outage: Option<RuntimeOutage>,
     /// The error, if pod networking is not working.
     pub network_error: Option<String>,
+    /// The result of the host checks.
+    pub health: HostHealth,
     /// Whether the node is shutting down.
     pub shutting_down: bool,
+}
+
+/// Whether the host can run a pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum HostHealth {
+    /// No check has had a result since the kubelet started.
+    Unknown,
+    /// Every operation that pods require has succeeded.
+    #[default]
+    Working,
+    /// A required operation fails.
+    Broken {
+        /// Each failure with its fix.
+        problems: Vec<String>,
+        /// When the checks began to fail.
+        since: Timestamp,
+    },
 }
 
 /// The capacity and free space of a filesystem.

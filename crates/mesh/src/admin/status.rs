@@ -7,6 +7,7 @@ use actors::Node;
 use actors::context::Context;
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, anyhow};
+use container_runtime::HostReport;
 use membership::reachability::Reachability;
 use membership::{Member, NodeId, Role, features, member, sites};
 use net_pod::dataplane::{DataplaneCommand, Report};
@@ -57,6 +58,9 @@ pub(crate) struct Status {
     /// The error from contacting containerd. `None` if it responds or the node runs no pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) containerd_down: Option<String>,
+    /// The latest result of the host checks. `None` before the first, or if the node runs no pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) host: Option<HostReport>,
     /// The state of local volumes and scheduled backups. Only voters know it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) backups: Option<actors::volumes::requests::Summary>,
@@ -198,6 +202,7 @@ async fn now(node: &Node) -> Result<Status> {
         members: members.collect(),
         dataplane: dataplane(context).await,
         containerd_down: containerd_down(context).await,
+        host: node.host_checks().and_then(|checks| checks.report()),
         backups: actors::volumes::requests::summary(context).await.unwrap_or_else(|error| {
             Some(actors::volumes::requests::Summary { problems: vec![error.to_string()], ..Default::default() })
         }),

@@ -40,6 +40,11 @@ const DNS_RESPONSE_MAX: usize = 512;
 
 /// Runs all probes concurrently and returns when the slowest has finished.
 pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
+    if let Some(checks) = node.host_checks() {
+        // After a timeout, the status has the previous result, which the Node also reports.
+        let _ = timeout(PROBE_TIMEOUT, checks.refresh()).await;
+    }
+
     let context = node.context();
     let status = status::of(node, None).await?;
     let votes = status.members.iter().any(|member| member.id == status.id && member.role == Role::Voter);

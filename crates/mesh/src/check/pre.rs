@@ -7,16 +7,19 @@ mod environment;
 mod inspect;
 mod kernel;
 mod programs;
+mod trial;
 
 use actors::Config;
+use anyhow::Result;
+use container_runtime::{HostPart, HostReport};
 
 use super::firewall::Firewall;
 use super::machine::Machine;
 use super::packages::native;
-use super::{Check, Finding, evaluate_all};
+use super::{Check, CheckResult, Finding, evaluate_all};
 
 /// The inspected properties of the machine.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Host {
     /// Whether the node will run pods. Without pods, fewer checks apply.
     runs_pods: bool,
@@ -24,12 +27,8 @@ pub(super) struct Host {
     root: bool,
     /// The kernel's release.
     kernel: String,
-    /// The required cgroup controllers, each with the cgroup version that provides it.
-    controllers: Vec<(&'static str, Option<u8>)>,
-    /// The result of a dry run of an nftables table like the data plane's.
-    filter: Result<(), String>,
-    /// The result of opening `/dev/net/tun`.
-    tun: Result<(), String>,
+    /// The result of trying what a pod needs, or why nothing was tried.
+    trial: Result<HostReport>,
     /// Whether overlayfs is built in or available as a module.
     overlay: bool,
     /// Whether `CAP_SYS_RESOURCE` is held.
@@ -58,12 +57,19 @@ pub(super) struct Host {
     machine: Machine,
 }
 
+impl Host {
+    /// Returns the result of trying a part, or `None` if it was not tried.
+    fn tried(&self, part: HostPart) -> Option<CheckResult> {
+        super::host::evaluate(self.trial.as_ref().ok()?, part)
+    }
+}
+
 /// The preflight checks, in output order.
 const GROUPS: &[&[Check<Host>]] = &[kernel::CHECKS, programs::CHECKS, environment::CHECKS];
 
 /// Runs all preflight checks on this machine.
-pub(crate) fn run(config: &Config) -> Vec<Finding> {
-    let mut found = all(&Host::inspect(config));
+pub(crate) async fn run(config: &Config) -> Vec<Finding> {
+    let mut found = all(&Host::inspect(config, trial::run(config).await));
     for Finding { result, .. } in &mut found {
         result.suggested_fix = native(std::mem::take(&mut result.suggested_fix));
     }

@@ -5,7 +5,8 @@ use membership::Role;
 
 use super::machine::Machine;
 use super::{
-    Check, CheckResult, Finding, State, api, backups, consensus, evaluate_all, pods, reachability, resources, warn,
+    Check, CheckResult, Finding, State, api, backups, consensus, evaluate_all, host, pods, reachability, resources,
+    warn,
 };
 use crate::admin::api_probe::ApiProbes;
 use crate::admin::status::Status;
@@ -43,6 +44,7 @@ const CHECKS: &[Check<HealthInput>] = &[
 /// Returns the checks that warn or fail.
 pub(crate) fn problems(input: &HealthInput) -> Vec<Finding> {
     let mut found = evaluate_all(CHECKS, input);
+    found.extend(input.status.host.iter().flat_map(host::findings));
     found.retain(|one| one.result.state != State::Ok);
     found
 }

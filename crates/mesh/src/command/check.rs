@@ -28,7 +28,7 @@ pub(crate) async fn run(preflight: bool, output: Output, node: &NodeArgs) -> Res
         if !preflight {
             eprintln!("There is no node on this machine yet. Running the preflight checks (--pre).");
         }
-        pre::run(&config)
+        pre::run(&config).await
     } else {
         let diagnostics: Diagnostics =
             client::call_with_timeout(&config.data_dir, &Request::Check, RESPONSE_TIMEOUT).await?;

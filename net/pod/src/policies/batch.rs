@@ -63,7 +63,7 @@ impl Batch {
     }
 
     /// Like [`Batch::text`], but atomically recreates the table.
-    pub(super) fn rebuild_text(&self, node_network: &NodeNetwork) -> String {
+    pub(crate) fn rebuild_text(&self, node_network: &NodeNetwork) -> String {
         let (version, fixed) = (version_chain(node_network), text(node_network));
         format!("{REMOVE}table {TABLE}\n{fixed}chain {TABLE} {version} {{ }}\n{}", self.text())
     }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::SocketAddr;
 
-use super::chain::Chain;
-use super::frontend::Frontend;
+use super::chain::{Chain, Serve};
+use super::frontend::{Family, Frontend};
 use super::frontend_state::Element;
 use super::skeleton::{self, NodeNetwork, TABLE};
 
@@ -28,6 +28,20 @@ pub struct Withdrawn {
 }
 
 impl Batch {
+    /// Returns a batch with the chains of a NodePort Service, for a dry run.
+    pub(crate) fn sample(node_network: &NodeNetwork, affinity_seconds: Option<u32>) -> Self {
+        let chains = node_network.own_pods.iter().map(|range| Serve {
+            family: Family::of(&range.addr()),
+            node_port: true,
+            masquerade: true,
+            inside: false,
+            affinity_seconds,
+            endpoints: 2,
+        });
+
+        Self { chains: chains.map(Chain::Serve).collect(), ..Self::default() }
+    }
+
     /// Whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
         self.chains.is_empty() && self.delete.is_empty() && self.add.is_empty() && self.withdrawn.is_empty()
@@ -79,7 +93,7 @@ impl Batch {
     }
 
     /// Like [`Batch::text`], but atomically recreates the table.
-    pub(super) fn rebuild_text(&self, node_network: &NodeNetwork) -> String {
+    pub(crate) fn rebuild_text(&self, node_network: &NodeNetwork) -> String {
         let version = skeleton::version_chain(node_network);
         let fixed = skeleton::text(node_network);
         format!(

@@ -140,8 +140,22 @@ impl Nft {
     pub async fn supports_socket_match(&self) -> bool {
         let rule = format!("type filter hook prerouting priority 0;\n{} accept", listener_match());
         let probe = format!("table inet mesh_probe {{\nchain probe {{\n{rule}\n}}\n}}\n");
-        // With `-c` the kernel checks the rule without applying it.
-        self.start(&["-c", "-f", "-"], &probe).await.is_ok()
+        self.dry_run(&probe).await.is_ok()
+    }
+
+    /// Has the kernel check a transaction without applying it. An error quotes the rejected line.
+    pub(crate) async fn dry_run(&self, text: &str) -> Result<(), NftError> {
+        let message = match self.start(&["-c", "-f", "-"], text).await {
+            Err(NftError::Failed(message)) => message,
+            other => return other.map(drop),
+        };
+
+        // For a missing module, nft reports only a position and "No such file or directory".
+        let rejected = text.lines().zip(1..).find(|(_, number)| message.starts_with(&format!("/dev/stdin:{number}:")));
+        Err(NftError::Failed(match rejected {
+            Some((line, _)) => format!("{message}, in `{line}`"),
+            None => message,
+        }))
     }
 
     /// Allows pod traffic on hosts where Docker drops all other forwarded traffic, by adding rules to the `DOCKER-USER`

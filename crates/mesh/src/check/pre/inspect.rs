@@ -4,10 +4,10 @@
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use actors::Config;
+use container_runtime::HostReport;
 
 use super::Host;
 use crate::check::firewall::Firewall;
@@ -15,24 +15,16 @@ use crate::check::machine::{self, Machine};
 use crate::check::program::output_of;
 use crate::check::sync;
 
-/// A table that uses the nftables features the data plane needs. `nft -c` has the kernel validate it without applying
-/// it.
-const TABLE: &str = "table inet mesh-check { map m { type ipv4_addr . inet_service : verdict; }; chain c { type nat hook \
-                     prerouting priority -100; numgen random mod 2 0 counter; }; }";
-
 impl Host {
     /// Inspects this machine.
-    pub(super) fn inspect(config: &Config) -> Self {
+    pub(super) fn inspect(config: &Config, trial: anyhow::Result<HostReport>) -> Self {
         let number = |path| fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());
-        let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
         let own = fs::read_to_string("/proc/self/status").unwrap_or_default();
         Self {
             runs_pods: config.pods,
             root: nix::unistd::geteuid().is_root(),
             kernel: fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned(),
-            controllers: ["memory", "cpu", "pids"].map(|name| (name, controller(&mounts, name))).to_vec(),
-            filter: output_of("nft", &["-c", TABLE]).map(drop),
-            tun: opens(Path::new("/dev/net/tun")),
+            trial,
             overlay: fs::read_to_string("/proc/filesystems").is_ok_and(|text| text.contains("\toverlay\n"))
                 || output_of("modinfo", &["overlay"]).is_ok(),
             sys_resource: has_sys_resource(&own),
@@ -41,7 +33,7 @@ impl Host {
                 .is_ok_and(|text| text.contains("policy drop")),
             firewall: Firewall::detect(config, &config.pod_ranges),
             device: device(&fs::read_to_string("/proc/net/route").unwrap_or_default()),
-            programs: ["runc", "containerd", "nft"].map(|name| (name, first_line(name))).to_vec(),
+            programs: ["runc", "containerd"].map(|name| (name, first_line(name))).to_vec(),
             containerd: UnixStream::connect(&config.containerd.socket)
                 .map(drop)
                 .map_err(|error| format!("{}: {error}", config.containerd.socket.display())),
@@ -61,25 +53,6 @@ impl Host {
 
 fn first_line(program: &str) -> Option<String> {
     output_of(program, &["--version"]).ok()?.lines().next().map(str::to_owned)
-}
-
-/// Returns the cgroup version that provides this controller, according to `/proc/mounts`.
-fn controller(mounts: &str, name: &str) -> Option<u8> {
-    mounts.lines().find_map(|mount| {
-        let fields: Vec<&str> = mount.split(' ').collect();
-        let [_, point, kind, options, ..] = fields.as_slice() else { return None };
-        let offered = || fs::read_to_string(PathBuf::from(point).join("cgroup.controllers")).unwrap_or_default();
-        match *kind {
-            "cgroup" => options.split(',').any(|option| option == name).then_some(1),
-            "cgroup2" => offered().split_whitespace().any(|word| word == name).then_some(2),
-            _ => None,
-        }
-    })
-}
-
-fn opens(device: &Path) -> Result<(), String> {
-    let opened = fs::OpenOptions::new().read(true).write(true).open(device);
-    opened.map(drop).map_err(|error| format!("{}: {error}", device.display()))
 }
 
 /// `CAP_SYS_RESOURCE` is bit 24 of the effective capabilities. See capabilities(7).
@@ -161,11 +134,9 @@ mod tests {
     }
 
     #[test]
-    fn parses_capabilities_controllers_and_routes() {
+    fn parses_capabilities_and_routes() {
         assert!(has_sys_resource("CapEff:\t000001ffffffffff\n") && !has_sys_resource("CapEff:\t000001fffeffffff\n"));
         assert!(!has_sys_resource(""));
-        let mounts = "cgroup /sys/fs/cgroup/memory cgroup rw,nosuid,memory 0 0\nx /y ext4 rw,cpu 0 0\n";
-        assert_eq!([controller(mounts, "memory"), controller(mounts, "cpu")], [Some(1), None]);
         let routes = "Iface\tDestination\tGateway\nother\t000011AC\t0\nlo\t00000000\t010200C0\n";
         assert_eq!(device(routes).map(|(name, mtu)| (name, mtu > 0)), Some(("lo".into(), true)));
         assert_eq!(device("Iface\tDestination\nlo\t000011AC\t0\n"), None);

@@ -1,5 +1,7 @@
 //! Preflight checks of kernel features and of this process's privileges.
 
+use container_runtime::HostPart;
+
 use super::inspect::version;
 use super::{Check, Host};
 use crate::check::{CheckResult, fail, ok, warn};
@@ -21,10 +23,11 @@ const MTU_MIN: u32 = 1248;
 pub(super) const CHECKS: &[Check<Host>] = &[
     Check { name: "user", evaluate: user },
     Check { name: "kernel", evaluate: kernel },
-    Check { name: "control groups", evaluate: cgroups },
-    Check { name: "packet filter", evaluate: filter },
-    Check { name: "tun", evaluate: tun },
-    Check { name: "overlay", evaluate: overlay },
+    Check { name: "control groups", evaluate: |host| needs_trial(host, HostPart::Cgroups) },
+    Check { name: "packet filter", evaluate: |host| needs_trial(host, HostPart::Nftables) },
+    Check { name: "veth", evaluate: |host| needs_trial(host, HostPart::Veth) },
+    Check { name: "tun", evaluate: |host| needs_trial(host, HostPart::Tun) },
+    Check { name: "overlay", evaluate: |host| host.tried(HostPart::Snapshotter).or_else(|| overlay(host)) },
     Check { name: "capabilities", evaluate: capabilities },
     Check { name: "inotify", evaluate: inotify },
     Check { name: "firewall", evaluate: |host| host.firewall.as_ref()?.evaluate() },
@@ -47,45 +50,14 @@ fn kernel(host: &Host) -> Option<CheckResult> {
     }
 }
 
-fn cgroups(host: &Host) -> Option<CheckResult> {
-    if !host.runs_pods {
-        return None;
-    }
-    let descriptions = host.controllers.iter().map(|(name, version)| match version {
-        Some(version) => format!("{name} v{version}"),
-        None => format!("no {name}"),
-    });
-    let message = descriptions.collect::<Vec<_>>().join(", ");
-    match host.controllers.iter().all(|(_, version)| version.is_some()) {
-        true => ok(message),
-        false => fail(
-            message,
-            "pod resource limits need these cgroup controllers: mount -t cgroup2 none /sys/fs/cgroup, or boot \
-             with cgroup_enable=memory swapaccount=1",
-        ),
-    }
-}
+/// Returns the result for a part that can only be checked by trying it.
+fn needs_trial(host: &Host, part: HostPart) -> Option<CheckResult> {
+    let fix = if host.root { "run this check again" } else { "run this check again as root" };
 
-fn filter(host: &Host) -> Option<CheckResult> {
-    match &host.filter {
+    match &host.trial {
         _ if !host.runs_pods => None,
-        Ok(()) => ok(host.program("nft").unwrap_or("nft")),
-        Err(why) => {
-            let fix =
-                "Services need nftables: apt-get install -y nftables; modprobe nf_tables nft_chain_nat nft_numgen";
-            fail(why.clone(), if host.root { fix } else { "run this check again as root" })
-        }
-    }
-}
-
-fn tun(host: &Host) -> Option<CheckResult> {
-    match &host.tun {
-        _ if !host.runs_pods => None,
-        Ok(()) => ok("/dev/net/tun is available"),
-        Err(why) => fail(
-            why.clone(),
-            "pod traffic between nodes needs TUN: modprobe tun; in a container, add --device /dev/net/tun",
-        ),
+        Ok(_) => host.tried(part).or_else(|| fail("not checked: timed out", fix)),
+        Err(error) => fail(format!("not checked: {error:#}"), fix),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Preflight checks of containerd and runc.
 
+use container_runtime::HostPart;
+
 use super::inspect::version;
 use super::{Check, Host};
 use crate::check::{CheckResult, fail, ok};
@@ -8,8 +10,10 @@ use crate::check::{CheckResult, fail, ok};
 const CONTAINERD_OLDEST: (u64, u64) = (1, 6);
 
 /// The checks, in output order.
-pub(super) const CHECKS: &[Check<Host>] =
-    &[Check { name: "containerd", evaluate: containerd }, Check { name: "runc", evaluate: runc }];
+pub(super) const CHECKS: &[Check<Host>] = &[
+    Check { name: "containerd", evaluate: containerd },
+    Check { name: "runc", evaluate: |host| host.tried(HostPart::OciRuntime).or_else(|| runc(host)) },
+];
 
 fn containerd(host: &Host) -> Option<CheckResult> {
     if !host.runs_pods {

@@ -1,5 +1,7 @@
 //! Tests each preflight check on a host that has exactly one defect.
 
+use container_runtime::HostProblem;
+
 use super::*;
 use crate::check::State;
 
@@ -9,9 +11,7 @@ fn healthy() -> Host {
         runs_pods: true,
         root: true,
         kernel: "6.1.0-13-amd64".into(),
-        controllers: vec![("memory", Some(2)), ("cpu", Some(2)), ("pids", Some(2))],
-        filter: Ok(()),
-        tun: Ok(()),
+        trial: Ok(HostReport { problems: Vec::new(), untested: vec![HostPart::Snapshotter, HostPart::OciRuntime] }),
         overlay: true,
         sys_resource: true,
         inotify: 8192,
@@ -21,7 +21,6 @@ fn healthy() -> Host {
         programs: vec![
             ("runc", Some("runc version 1.1.5".into())),
             ("containerd", Some("containerd github.com/containerd/containerd 1.6.20".into())),
-            ("nft", Some("nftables v1.0.6".into())),
         ],
         containerd: Ok(()),
         ports: vec![("TCP 6443".into(), None), ("UDP 7443".into(), None), ("UDP 7444".into(), None)],
@@ -63,9 +62,6 @@ fn detects_each_defect_and_suggests_a_fix() {
     check(|_| (), &[]);
     check(|host| host.root = false, &[("user", Fail, "sudo")]);
     check(|host| host.kernel = "4.19.0-26-amd64".into(), &[("kernel", Warn, "linux-image")]);
-    check(|host| host.controllers[0].1 = None, &[("control groups", Fail, "cgroup_enable=memory")]);
-    check(|host| host.filter = refused(), &[("packet filter", Fail, "apt-get install -y nftables")]);
-    check(|host| host.tun = refused(), &[("tun", Fail, "modprobe tun")]);
     check(|host| host.overlay = false, &[("overlay", Fail, "modprobe overlay")]);
     check(|host| host.sys_resource = false, &[("capabilities", Warn, "SYS_RESOURCE")]);
     check(|host| host.inotify = 128, &[("inotify", Warn, "sysctl -w fs.inotify")]);
@@ -108,17 +104,44 @@ fn node_without_pods_needs_neither_root_nor_runtime() {
         host.root = false;
         host.programs.clear();
         host.containerd = Err("no such file".into());
-        host.filter = Err("no nft".into());
-        host.tun = Err("no such file".into());
-        host.controllers.clear();
+        host.trial = Err(anyhow::anyhow!("not root"));
         host.inotify = 1;
     };
     check(bare, &[]);
 }
 
 #[test]
-fn inspects_this_machine() {
-    let found = run(&Config { data_dir: "/none/such".into(), ..Config::default() });
+fn trial_overrides_what_is_installed() {
+    for (part, name) in [
+        (HostPart::Cgroups, "control groups"),
+        (HostPart::Nftables, "packet filter"),
+        (HostPart::Veth, "veth"),
+        (HostPart::Tun, "tun"),
+        (HostPart::Snapshotter, "overlay"),
+        (HostPart::OciRuntime, "runc"),
+    ] {
+        for (blocks_pods, state) in [(true, State::Fail), (false, State::Warn)] {
+            let problem = HostProblem { part, blocks_pods, message: "missing".into(), fix: "install it".into() };
+            let report = HostReport { problems: vec![problem], untested: Vec::new() };
+
+            check(|host| host.trial = Ok(report), &[(name, state, "install it")]);
+        }
+    }
+
+    let with_native_snapshotter_and_crun = |host: &mut Host| {
+        without(host, "runc");
+        host.overlay = false;
+        host.trial = Ok(HostReport::default());
+    };
+    check(with_native_snapshotter_and_crun, &[]);
+}
+
+#[tokio::test]
+async fn inspects_this_machine() {
+    let mut config = Config { data_dir: "/none/such".into(), ..Config::default() };
+    config.containerd.socket = "/none/such/containerd.sock".into();
+
+    let found = run(&config).await;
     assert!(found.len() >= 15, "{found:?}");
     for finding in found {
         assert_eq!(finding.result.suggested_fix.is_empty(), finding.result.state == State::Ok, "{finding:?}");
