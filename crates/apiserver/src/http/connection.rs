@@ -52,7 +52,7 @@ const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(2);
 const POLLS_TO_FLUSH: usize = 2;
 
 /// Maximum size of the request headers, as in Go's `net/http`.
-const MAX_HEAD_BYTES: usize = 1 << 20;
+const MAX_HEAD_BYTES: u32 = 1 << 20;
 
 /// What is known about the client before its first request.
 #[derive(Clone, Debug, Default)]
@@ -199,10 +199,11 @@ async fn first_request_timeout(timeout: Duration, got_request: &CancellationToke
 
 fn builder(header_timeout: Duration) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(header_timeout).max_buf_size(MAX_HEAD_BYTES);
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(header_timeout).max_buf_size(MAX_HEAD_BYTES as usize);
     builder
         .http2()
         .timer(TokioTimer::new())
+        .max_header_list_size(MAX_HEAD_BYTES)
         .max_concurrent_streams(MAX_STREAMS)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)

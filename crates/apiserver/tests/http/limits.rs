@@ -48,6 +48,16 @@ async fn rejects_body_over_three_mebibytes() {
     assert!(first_line(&mut stream).await.starts_with("HTTP/1.1 413 "));
 }
 
+#[tokio::test]
+async fn accepts_headers_as_large_as_a_token_with_many_groups() {
+    let cluster = Cluster::new().await;
+
+    for protocol in [Protocol::H1, Protocol::H2] {
+        let request = http_request(&format!("GET {MAPS}")).with("x-large", &"g".repeat(120 << 10));
+        check(&mut cluster.admin(protocol).await, request, 200, "").await;
+    }
+}
+
 async fn first_line(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> String {
     let mut reply = [0; 64];
     let read = tokio::time::timeout(TEST_TIMEOUT, stream.read(&mut reply)).await.unwrap().unwrap();
