@@ -56,6 +56,8 @@ pub(crate) enum Kind {
         /// Kill only this process.
         only: Option<Component>,
     },
+    /// The whole node is killed, and its unsynced writes are lost.
+    PowerCut,
     /// Processes are stopped with SIGSTOP.
     Pause {
         /// Stop only this process. `None` stops every process of the node.
@@ -137,9 +139,14 @@ struct FaultHandler {
 
 /// One entry per kind of fault.
 const HANDLERS: &[FaultHandler] = &[
-    // Simulates power loss: removes all processes and all state that a reboot would clear. Healing starts whatever is
-    // not running.
+    // Removes all processes and all state that a reboot would clear. Healing starts whatever is not running.
     FaultHandler { name: "kill", is: |kind| matches!(kind, Kind::Kill { .. }), begin: power_off, end: power_on },
+    FaultHandler {
+        name: "power-cut",
+        is: |kind| *kind == Kind::PowerCut,
+        begin: |target, fault| target.cut_power(&fault.node),
+        end: power_on,
+    },
     // Sends SIGSTOP, and SIGCONT to heal. Sockets stay open but nothing responds.
     FaultHandler { name: "pause", is: |kind| matches!(kind, Kind::Pause { .. }), begin: stop, end: resume },
     // Packet filter rules in the nodes' network namespaces. Healing rebuilds the rules from the remaining faults.
@@ -231,7 +238,7 @@ impl fmt::Display for Kind {
             Self::Loss { cut, per_mille } => write!(f, " of {} %{cut}", f64::from(*per_mille) / 10.0),
             Self::Delay { cut, delay_millis } => write!(f, " of {delay_millis} ms{cut}"),
             Self::Bandwidth { cut, bits_per_second } => write!(f, " of {} kbit/s{cut}", bits_per_second / 1000),
-            Self::Readdress | Self::ResetNat => Ok(()),
+            Self::PowerCut | Self::Readdress | Self::ResetNat => Ok(()),
             Self::SlowDisk { delay_millis } => write!(f, " by {delay_millis} ms per sync"),
             Self::Clock { ahead_millis } => {
                 let direction = if *ahead_millis < 0 { "behind" } else { "ahead" };

@@ -6,6 +6,7 @@
 
 pub(crate) mod cgroups;
 mod containerd;
+mod disk;
 pub(crate) mod mounts;
 mod netns;
 mod network;
@@ -141,6 +142,28 @@ impl Sandbox {
         Path::new(PERSISTENT_DIR).join(&self.name)
     }
 
+    /// Returns the directory of the disk images. It exists only if the nodes have their own disks.
+    fn disks_dir(&self) -> PathBuf {
+        self.persistent_dir().join("disks")
+    }
+
+    /// Returns whether each node has its own disk.
+    pub(crate) fn has_disks(&self) -> bool {
+        self.disks_dir().exists()
+    }
+
+    /// Gives each node of a new sandbox its own disk.
+    pub(crate) fn enable_disks(&self) -> Result<()> {
+        let name = &self.name;
+        ensure!(
+            self.has_disks() || !self.nodes().any(|node| node.data_dir().exists()),
+            "{name} was created without --disks: run `mesh dev down --name {name}` first"
+        );
+        ensure!(is_installed("mkfs.ext4"), "mkfs.ext4 missing; run: apt-get install -y e2fsprogs");
+
+        Ok(fs::create_dir_all(self.disks_dir())?)
+    }
+
     /// Returns the directory for runtime state.
     pub(crate) fn run(&self) -> PathBuf {
         Path::new(RUN).join(&self.name)
@@ -179,8 +202,9 @@ impl Sandbox {
         self.persistent_dir().join("kubeconfig")
     }
 
-    /// Creates any missing network namespaces and links.
+    /// Creates any missing network namespaces and links, and mounts the nodes' disks.
     pub(crate) fn wire(&self) -> Result<()> {
+        self.nodes().try_for_each(|node| node.mount_disk())?;
         network::wire(self)
     }
 

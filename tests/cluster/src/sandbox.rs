@@ -47,6 +47,14 @@ impl Sandbox {
         Self::start_as(mesh(), name, &format!("--nodes {nodes} --dual-stack"))
     }
 
+    /// Like [`Sandbox::start`], with disks that lose unsynced writes in a power cut.
+    ///
+    /// # Errors
+    /// See [`Sandbox::start`].
+    pub fn with_disks(name: &str, nodes: usize) -> Result<Self> {
+        Self::start_as(mesh(), name, &format!("--nodes {nodes} --disks"))
+    }
+
     /// Like [`Sandbox::start`], with the nodes at sites such as `public:1,home:2`.
     ///
     /// # Errors

@@ -71,11 +71,16 @@ pub(crate) enum ChaosCommand {
 /// The subcommands that inject a fault.
 #[derive(Debug, Subcommand)]
 pub(crate) enum FaultCommand {
-    /// Kill all of a node's processes, as in a power failure
+    /// Kill all of a node's processes. Unlike with `power-cut`, unsynced writes survive
     Kill {
         /// Kill only this process
         #[arg(long, value_enum)]
         only: Option<Component>,
+        #[command(flatten)]
+        at: FaultTarget,
+    },
+    /// Kill a node and discard the writes that it has not synced. Needs `mesh dev up --disks`
+    PowerCut {
         #[command(flatten)]
         at: FaultTarget,
     },
@@ -214,6 +219,7 @@ impl FaultCommand {
     pub(crate) fn fault(self) -> (Kind, FaultTarget) {
         match self {
             Self::Kill { only, at } => (Kind::Kill { only }, at),
+            Self::PowerCut { at } => (Kind::PowerCut, at),
             Self::Pause { only, all, at } => (Kind::Pause { only: (!all).then_some(only) }, at),
             Self::Partition { cut, at } => (Kind::Partition(cut.into()), at),
             Self::Loss { percent, cut, at } => (Kind::Loss { cut: cut.into(), per_mille: percent }, at),

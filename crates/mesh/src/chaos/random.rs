@@ -118,6 +118,10 @@ async fn storm(chaos: &Chaos, names: &[String], period: Duration, report: &mut R
                 false => (chaos.target().relay_of(chosen, None).await?, Kind::Kill { only: None }),
             };
         }
+        if matches!(kind, Kind::Kill { only: None }) && chaos.target().can_cut_power() {
+            kind = Kind::PowerCut;
+        }
+
         let fault = Fault { node, kind, since: unix_now(), until: None };
         let episode = run_episode(chaos, names, fault, Duration::from_secs(seconds), started).await?;
         report.survived = episode.recovery_seconds.is_some();

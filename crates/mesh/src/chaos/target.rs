@@ -109,6 +109,19 @@ impl Target {
         }
     }
 
+    /// Returns whether the nodes have disks that can lose unsynced writes.
+    pub(super) fn can_cut_power(&self) -> bool {
+        matches!(self, Self::Dev(sandbox) if sandbox.has_disks())
+    }
+
+    /// Kills a node and discards its unsynced writes.
+    pub(super) fn cut_power(&self, node: &str) -> Result<()> {
+        match self {
+            Self::Dev(sandbox) => sandbox.node(node)?.cut_power(),
+            Self::Compose(_) => bail!("power-cut works only with `mesh dev up --disks`"),
+        }
+    }
+
     /// Starts those of a node's processes that are not running.
     pub(super) fn power_on(&self, node: &str) -> Result<()> {
         match self {

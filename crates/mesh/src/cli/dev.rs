@@ -24,6 +24,9 @@ pub(crate) enum DevCommand {
         /// Create a dual-stack cluster, with IPv4 and IPv6 for nodes, pods and Services
         #[arg(long, conflicts_with = "sites")]
         dual_stack: bool,
+        /// Give each node its own disk on a loop device, which `mesh chaos power-cut` needs
+        #[arg(long)]
+        disks: bool,
         #[command(flatten)]
         name: DevName,
     },

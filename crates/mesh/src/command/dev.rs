@@ -26,8 +26,11 @@ const SHOWN_LINES: usize = 12;
 /// Runs a `mesh dev` subcommand.
 pub(crate) async fn run(command: DevCommand) -> Result<()> {
     match command {
-        DevCommand::Up { nodes, sites, config, dual_stack, name } => {
+        DevCommand::Up { nodes, sites, config, dual_stack, disks, name } => {
             let sandbox = Sandbox::make(&name.name, nodes, dual_stack, sites.into())?;
+            if disks {
+                sandbox.enable_disks()?;
+            }
             if let Some(config) = config {
                 fs::copy(&config, sandbox.config()).with_context(|| config.display().to_string())?;
             }

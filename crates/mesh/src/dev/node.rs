@@ -10,8 +10,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
+use super::disk::Disk;
 use super::netns::namespace_path;
 use super::processes::{self, NamespaceId, Process};
 use super::sites::{Site, SiteKind};
@@ -221,9 +223,38 @@ impl Node<'_> {
         let killed = processes::kill_until_gone(|| processes::within(&namespaces))?;
         containerd::remove_shim_sockets(&self.containerd_state());
         mounts::remove_all(&self.run())?;
-        mounts::unmount_below(&self.persistent_dir())?;
+        match self.disk() {
+            Some(disk) => disk.unmount_nested()?,
+            None => mounts::unmount_below(&self.persistent_dir())?,
+        }
         cgroups::remove(&self.pods());
         Ok(killed)
+    }
+
+    /// Like [`Self::kill_all`], and also discards the writes that have not reached the node's disk.
+    pub(crate) fn cut_power(&self) -> Result<()> {
+        let disk = self.disk().context("power-cut needs a cluster that was created with `mesh dev up --disks`")?;
+        if self.namespace_file().exists() {
+            network::plug(self.sandbox, self, false)?;
+        }
+
+        // Killing comes second, because unmounting a container's overlay syncs the whole disk.
+        processes::signal(&self.processes()?, Signal::SIGSTOP);
+        let captured = disk.capture();
+        self.kill_all()?;
+
+        captured?;
+        disk.revert_to_capture()
+    }
+
+    fn disk(&self) -> Option<Disk> {
+        let image = self.sandbox.disks_dir().join(self.name());
+        self.sandbox.has_disks().then(|| Disk { image, mount_point: self.persistent_dir() })
+    }
+
+    /// Mounts the node's disk, if it has one.
+    pub(super) fn mount_disk(&self) -> Result<()> {
+        self.disk().map_or(Ok(()), |disk| disk.mount())
     }
 
     /// Returns the UIDs of the pods that have a directory on this node.
@@ -234,6 +265,7 @@ impl Node<'_> {
 
     /// Starts whatever is not running: containerd, then `mesh up` or the given `mesh join` command line.
     pub(crate) fn start(&self, join: Option<&str>) -> Result<()> {
+        self.mount_disk()?;
         network::plug(self.sandbox, self, true)?;
         for dir in [self.persistent_dir(), self.run()] {
             fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
