@@ -219,6 +219,10 @@ async fn assemble(
     if let Some(feed) = &feed {
         crate::membership::peers::report_role(&raft, feed);
     }
+
+    let feed = watch::Sender::new(feed);
+    crate::context::cluster_hosts::exempt_from_proxy(feed.subscribe());
+
     Ok(Context {
         config,
         data_dir,
@@ -235,7 +239,7 @@ async fn assemble(
         leaving: AtomicBool::new(false),
         duplicate: watch::Sender::new(None),
         api: watch::Sender::new(None),
-        feed: watch::Sender::new(feed),
+        feed,
         paths: watch::Sender::new(None),
         dataplane: Default::default(),
         routes: watch::Sender::new(None),

@@ -1,6 +1,7 @@
 //! State shared by the actors of one node: the membership feed, member liveness, counters, Events, pod streams and
 //! extra Tokio runtimes.
 
+pub(crate) mod cluster_hosts;
 pub mod counters;
 pub mod events;
 pub mod feed;

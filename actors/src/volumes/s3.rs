@@ -5,12 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use container_runtime::Http;
 use http::{Request, Response};
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use http_client::{Client, Route, Trust};
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use volume_data::Store;
 use volume_data::job::Job;
@@ -23,9 +20,6 @@ const UPLOAD_RATE_MIN: u64 = 16 << 10;
 
 /// The timeout for reading a response's body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(600);
-
-/// The longest pause within a response's body. A server that loses power does not close its connections.
-const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Lets a blocking job wait for futures until it is stopped.
 #[derive(Clone, Debug)]
@@ -59,7 +53,8 @@ pub(super) fn repositories(s3: &settings::S3, prefix: &str, bridge: Bridge, job:
 }
 
 fn client(s3: &settings::S3, path: &str, outage: Outage, bridge: Bridge, job: &Job) -> io::Result<S3> {
-    let transport = HttpTransport { http: Http::trusting(&s3.ca)?, bridge };
+    let trust = Trust::system_and(s3.ca.as_bytes()).map_err(io::Error::other)?;
+    let transport = HttpTransport { http: Client::new(trust, Route::EnvironmentWithAllProxy), bridge };
     let account = Account {
         endpoint: &s3.endpoint,
         bucket: &s3.bucket,
@@ -74,19 +69,18 @@ fn client(s3: &settings::S3, path: &str, outage: Outage, bridge: Bridge, job: &J
 }
 
 struct HttpTransport {
-    http: Http,
+    http: Client,
     bridge: Bridge,
 }
 
 impl Transport for HttpTransport {
     fn send(&self, request: Request<Bytes>, response_timeout: Duration) -> Result<Response<Bytes>, TransportError> {
-        let uri = request.uri().clone();
         let limit = response_timeout + Duration::from_secs(request.body().len() as u64 / UPLOAD_RATE_MIN);
 
         let exchange = async {
-            let response = self.http.send_within(&uri, request.map(Full::new), limit).await.map_err(classify)?;
+            let response = self.http.clone().with_timeout(limit).send(request).await.map_err(classify)?;
             let (head, body) = response.into_parts();
-            Ok(Response::from_parts(head, read_body(body).await?))
+            Ok(Response::from_parts(head, body.read_within(FILE_BYTES_MAX, BODY_TIMEOUT).await.map_err(classify)?))
         };
 
         self.bridge.block_on(async { Ok(exchange.await) }).unwrap_or(Err(TransportError::Cancelled))
@@ -94,33 +88,10 @@ impl Transport for HttpTransport {
 }
 
 /// Separates the TLS failures that a wrong setting causes from the failures that an outage can cause.
-fn classify(error: io::Error) -> TransportError {
-    use rustls::Error::{InvalidCertificate, InvalidMessage, PeerIncompatible};
-
-    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(InvalidCertificate(_) | InvalidMessage(_) | PeerIncompatible(_)) => TransportError::Tls(error),
-        _ => TransportError::Network(error),
-    }
-}
-
-async fn read_body(mut body: Incoming) -> Result<Bytes, TransportError> {
-    let deadline = Instant::now() + BODY_TIMEOUT;
-    let timed_out = |_| TransportError::Network(io::Error::other("timed out reading the response body"));
-
-    let mut content = Vec::new();
-    loop {
-        let frame_deadline = deadline.min(Instant::now() + BODY_IDLE_TIMEOUT);
-        let Some(frame) = timeout_at(frame_deadline, body.frame()).await.map_err(timed_out)? else {
-            return Ok(content.into());
-        };
-
-        // hyper fails here if the connection closes before the announced end of the body.
-        let frame = frame.map_err(|error| TransportError::Network(io::Error::other(error)))?;
-        let data = frame.into_data().unwrap_or_default();
-        if content.len() + data.len() > FILE_BYTES_MAX {
-            return Err(TransportError::TooLarge);
-        }
-
-        content.extend_from_slice(&data);
+fn classify(error: http_client::Error) -> TransportError {
+    match error {
+        http_client::Error::TooLarge(_) => TransportError::TooLarge,
+        error if error.is_tls_mismatch() => TransportError::Tls(io::Error::other(error)),
+        error => TransportError::Network(io::Error::other(error)),
     }
 }

@@ -19,7 +19,7 @@ use http_body_util::Full;
 use tokio::time::timeout;
 
 use crate::egress::dial::unreachable;
-use crate::egress::{Connection, ExternalServer, TlsOptions, exchange, send};
+use crate::egress::{Connection, EgressError, ServicePort, TlsOptions, exchange, send};
 use crate::state::ServerState;
 use crate::state::api_services::ExtensionServer;
 use crate::state::documents::Document;
@@ -33,9 +33,13 @@ const DISCOVERY_IDENTITY: (&str, &str) = ("system:kube-aggregator", "system:mast
 
 impl ExtensionServer {
     /// The Service behind this APIService.
-    fn server(&self) -> ExternalServer {
+    fn server(&self) -> ServicePort {
         let port = u16::try_from(count(&self.spec, "/service/port")).unwrap_or(443);
-        ExternalServer::for_service(text(&self.spec, "/service/namespace"), text(&self.spec, "/service/name"), port)
+        ServicePort {
+            namespace: text(&self.spec, "/service/namespace").to_owned(),
+            name: text(&self.spec, "/service/name").to_owned(),
+            port,
+        }
     }
 
     /// Returns the value for the `Host` header.
@@ -47,7 +51,7 @@ impl ExtensionServer {
     ///
     /// # Errors
     /// The reason that the connection failed.
-    pub(crate) async fn connect(&self, shared: &ServerState) -> Result<Connection, String> {
+    pub(crate) async fn connect(&self, shared: &ServerState) -> Result<Connection, EgressError> {
         let identity = shared.front_proxy.load_full();
         let skip_verify = is_true(&self.spec, "/insecureSkipTLSVerify");
         let trust = TlsOptions { ca_bundle: &self.ca_bundle, skip_verify, identity: identity.as_deref() };

@@ -131,7 +131,7 @@ async fn convert(shared: &ServerState, kind: &Kind, objects: Vec<Value>) -> Resu
     });
     let ca_bundle = STANDARD.decode(text(webhook, "/clientConfig/caBundle")).unwrap_or_default();
     let trust = TlsOptions { ca_bundle: &ca_bundle, ..TlsOptions::default() };
-    let server = ExternalServer::of(&webhook["clientConfig"]).map_err(failed)?;
+    let server = ExternalServer::of(&webhook["clientConfig"]);
     let body = server.post_json(shared, trust, TIMEOUT_SECONDS, &review_request).await.map_err(failed)?;
     read(&body, &uid, kind, objects).map_err(failed)
 }

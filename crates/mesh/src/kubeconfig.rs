@@ -1,7 +1,7 @@
 //! A minimal API client that reads its server and credentials from a kubeconfig, as kubectl does. See
 //! <https://kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig/>.
 //!
-//! `proxy-url` and impersonation are not supported, and are rejected with an error that names them.
+//! Impersonation is not supported, and is rejected with an error that names it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,20 +12,17 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use api_json::{Value, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use http::{Method, Request, Response, Uri, header};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::{Body, Incoming};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http_client::{Body, Client, Error, Proxy, Route, Tls, Trust};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// Timeout for the TCP and TLS handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeout for the response headers. It must cover the upload of a large layer over a thin link.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Maximum size of an error response that is read, in bytes.
 const ERROR_BODY_MAX: usize = 1 << 20;
@@ -33,8 +30,8 @@ const ERROR_BODY_MAX: usize = 1 << 20;
 /// An API server and the credentials for it.
 pub(crate) struct Server {
     uri: Uri,
-    name: ServerName<'static>,
-    tls: Arc<ClientConfig>,
+    tls: Tls,
+    route: Route,
     token: Option<String>,
     /// The context's default namespace.
     pub(crate) namespace: String,
@@ -104,70 +101,85 @@ impl Server {
             Some(name) => find("users", "user", name)?,
             None => Value::Null,
         };
-        for (part, name) in [(&cluster, "proxy-url"), (&user, "as"), (&user, "username")] {
-            ensure!(part[name].is_null(), "the kubeconfig uses {name:?}, which mesh does not support");
+        for name in ["as", "username"] {
+            ensure!(user[name].is_null(), "the kubeconfig uses {name:?}, which mesh does not support");
         }
         if let Some(exec) = user.get("exec") {
             user = credentials(exec)?;
         }
         let uri: Uri = cluster["server"].as_str().unwrap_or_default().parse().context("clusters.cluster.server")?;
         ensure!(uri.scheme_str() == Some("https"), "clusters.cluster.server: {uri} is not an https:// URL");
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let name = cluster["tls-server-name"].as_str().unwrap_or(host).to_owned();
         let namespace = context["namespace"].as_str().filter(|name| !name.is_empty()).unwrap_or("default").to_owned();
         let token = match (user["token"].as_str(), user["tokenFile"].as_str()) {
             (_, Some(file)) => Some(std::fs::read_to_string(file).with_context(|| file.to_owned())?.trim().to_owned()),
             (token, None) => token.map(ToOwned::to_owned),
         };
-        Ok(Self { tls: tls(&cluster, &user)?, name: name.try_into()?, uri, token, namespace })
+
+        let route = match cluster["proxy-url"].as_str().filter(|url| !url.is_empty()) {
+            Some(url) => Route::Through(Proxy::parse("clusters.cluster.proxy-url", url)?),
+            None => Route::Environment,
+        };
+
+        Ok(Self { tls: tls(&cluster, &user)?, route, uri, token, namespace })
+    }
+
+    /// Ignores the proxy variables, for a server that is known to be on this machine.
+    pub(crate) fn without_proxy(self) -> Self {
+        Self { route: Route::Direct, ..self }
     }
 
     /// Sends a GET request and returns the streaming response.
-    pub(crate) async fn get(&self, path: &str) -> Result<Response<Incoming>> {
-        self.send(Method::GET, path, 0, Empty::new()).await
+    pub(crate) async fn get(&self, path: &str) -> Result<Response<Body>> {
+        let request = self.request(path).body(Bytes::new())?;
+        self.require_success(self.client().send(request).await).await
     }
 
     /// Sends a request with a body of `size` bytes, and returns the streaming response.
-    pub(crate) async fn send<B>(&self, method: Method, path: &str, size: u64, body: B) -> Result<Response<Incoming>>
+    pub(crate) async fn send<B>(&self, method: Method, path: &str, size: u64, body: B) -> Result<Response<Body>>
     where
-        B: Body<Data = bytes::Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
+        B: hyper::body::Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
     {
+        let request = self.request(path).method(method).header(header::CONTENT_LENGTH, size).body(body)?;
+        self.require_success(self.client().send_once(request).await).await
+    }
+
+    fn client(&self) -> Client {
+        Client::new(self.tls.clone(), self.route.clone())
+            .with_connect_timeout(CONNECT_TIMEOUT)
+            .with_timeout(RESPONSE_TIMEOUT)
+    }
+
+    fn request(&self, path: &str) -> http::request::Builder {
+        let url = format!("{}{path}", self.uri.to_string().trim_end_matches('/'));
+        let request = Request::get(url).header(header::ACCEPT, "*/*");
+
+        match &self.token {
+            Some(token) => request.header(header::AUTHORIZATION, format!("Bearer {token}")),
+            None => request,
+        }
+    }
+
+    async fn require_success(&self, response: Result<Response<Body>, Error>) -> Result<Response<Body>> {
         let authority = self.uri.authority().map(ToString::to_string).unwrap_or_default();
-        let connecting = async {
-            let (host, port) = (self.uri.host().unwrap_or_default().trim_matches(['[', ']']), self.uri.port_u16());
-            let stream = TcpStream::connect((host, port.unwrap_or(443))).await?;
-            TlsConnector::from(self.tls.clone()).connect(self.name.clone(), stream).await
-        };
-        let connected = timeout(CONNECT_TIMEOUT, connecting).await;
-        let connected = connected.map_err(|_| anyhow!("no response within {CONNECT_TIMEOUT:?}"));
-        let stream = connected.and_then(|connected| Ok(connected?)).with_context(|| {
-            format!(
+        let response = response.map_err(|error| match error {
+            Error::Http(_) => anyhow!(error),
+            _ => anyhow!(error).context(format!(
                 "cannot connect to {authority} (every node serves the API: choose another with --context, or use \
-             its kubeconfig)"
-            )
+                 its kubeconfig)"
+            )),
         })?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        let path = format!("{}{path}", self.uri.path().trim_end_matches('/'));
-        let mut request = Request::builder().uri(path).header(header::HOST, &authority).header(header::ACCEPT, "*/*");
-        if method != Method::GET {
-            request = request.method(method).header(header::CONTENT_LENGTH, size);
-        }
-        if let Some(token) = &self.token {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
-        }
-        let response = sender.send_request(request.body(body)?).await?;
-        if response.status().is_success() {
+
+        let code = response.status();
+        if code.is_success() {
             return Ok(response);
         }
-        let code = response.status();
-        let body =
-            Limited::new(response.into_body(), ERROR_BODY_MAX).collect().await.map_err(|error| anyhow!(error))?;
-        let status: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
-        bail!(
-            "{}",
-            status["message"].as_str().map_or_else(|| format!("{authority} returned {code}"), ToOwned::to_owned)
-        )
+
+        let body = response.into_body().read(ERROR_BODY_MAX).await?;
+        let status: Value = serde_json::from_slice(&body).unwrap_or_default();
+        match status["message"].as_str() {
+            Some(message) => bail!("{message}"),
+            None => bail!("{authority} returned {code}"),
+        }
     }
 }
 
@@ -179,29 +191,28 @@ fn bytes(of: &Value, name: &str) -> Result<Option<Vec<u8>>> {
     of[name].as_str().map(|file| std::fs::read(file).with_context(|| file.to_owned())).transpose()
 }
 
-fn tls(cluster: &Value, user: &Value) -> Result<Arc<ClientConfig>> {
+fn tls(cluster: &Value, user: &Value) -> Result<Tls> {
     if cluster["insecure-skip-tls-verify"] == true {
         bail!(
             "the kubeconfig uses \"insecure-skip-tls-verify\", which mesh does not support: set \
          certificate-authority instead"
         );
     }
-    let authority = bytes(cluster, "certificate-authority")?;
-    let authority = authority.context("the kubeconfig has no certificate-authority for its cluster")?;
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(&authority) {
-        roots.add(certificate?)?;
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let tls = tls.with_root_certificates(roots);
-    Ok(Arc::new(match (bytes(user, "client-certificate")?, bytes(user, "client-key")?) {
+
+    let trust = match bytes(cluster, "certificate-authority")? {
+        Some(bundle) => Trust::only(&bundle)?,
+        None => Trust::System,
+    };
+
+    let identity = match (bytes(user, "client-certificate")?, bytes(user, "client-key")?) {
         (Some(chain), Some(key)) => {
             let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<Vec<_>, _>>()?;
-            tls.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(&key)?)?
+            Some(Arc::new(tls_compat::certified_key(chain, PrivateKeyDer::from_pem_slice(&key)?)?))
         }
-        _ => tls.with_no_client_auth(),
-    }))
+        _ => None,
+    };
+
+    Ok(Tls { trust, identity, server_name: cluster["tls-server-name"].as_str().map(str::to_owned) })
 }
 
 /// Runs an exec credential plugin. See
@@ -264,7 +275,7 @@ mod tests {
             let error = Server::of(&config, None).err().expect("refused").to_string();
             assert!(error.contains(expect), "{error}");
         };
-        check(json!({ "proxy-url": "http://p" }), json!({}), "proxy-url");
+        check(json!({ "server": "https://h", "proxy-url": "ftp://p" }), json!({}), "proxy-url");
         check(json!({ "server": "http://h" }), json!({}), "not an https://");
         check(
             json!({ "server": "https://h", "insecure-skip-tls-verify": true }),

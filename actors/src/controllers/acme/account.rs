@@ -2,16 +2,15 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 
 use api::kinds::secret::{SECRET, decoded};
 use api::meta;
 use api_json::json;
 use apiserver::{Client, object};
 use bytes::Bytes;
-use container_runtime::Http;
 use http::Request;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
+use http_client::{Route, Trust};
 use ingress_routes::acme::DIRECTORY;
 use ingress_routes::acme::settings::Settings;
 use instant_acme::{Account, AccountCredentials, BodyWrapper, BytesResponse, HttpClient, NewAccount};
@@ -27,7 +26,7 @@ pub(crate) const ACCOUNT: &str = "mesh-acme-account";
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// Adapts this node's HTTP client for `instant_acme`.
-pub(super) struct AcmeHttpClient(pub(super) Arc<Http>);
+pub(super) struct AcmeHttpClient(pub(super) http_client::Client);
 
 impl HttpClient for AcmeHttpClient {
     fn request(
@@ -41,8 +40,8 @@ impl HttpClient for AcmeHttpClient {
                 Ok(body) => body.to_bytes(),
                 Err(never) => match never {},
             };
-            let uri = head.uri.clone();
-            let response = http.send(&uri, Request::from_parts(head, Full::new(body))).await;
+
+            let response = http.send(Request::from_parts(head, body)).await;
             let response = response.map_err(|error| instant_acme::Error::Other(error.into()))?;
             Ok(BytesResponse::from(response.map(|body| Limited::new(body, MAX_RESPONSE_BYTES))))
         })
@@ -51,8 +50,10 @@ impl HttpClient for AcmeHttpClient {
 
 /// Returns the stored account for the configured CA, or registers a new one.
 pub(super) async fn load_or_register(client: &Client, view: &View, settings: &Settings) -> Result<Account, IssueError> {
-    let http = Http::trusting(&settings.authority).map_err(|error| IssueError::new(format!("ca.crt: {error}")))?;
-    let http_client = || Box::new(AcmeHttpClient(Arc::new(http)));
+    let trust = Trust::system_and(settings.authority.as_bytes());
+    let trust = trust.map_err(|error| IssueError::new(format!("ca.crt: {error}")))?;
+    let http_client = || Box::new(AcmeHttpClient(http_client::Client::new(trust, Route::EnvironmentWithAllProxy)));
+
     let secret = view.get(&object::key(&SECRET, NAMESPACE, ACCOUNT)).map(|record| object::decode(record));
     let of_this = secret.as_ref().filter(|one| meta::annotation(one, DIRECTORY) == Some(&settings.directory));
     let stored = of_this.and_then(|secret| serde_json::from_slice(&decoded(secret, "account")?).ok());

@@ -11,12 +11,10 @@ use apiserver::object;
 use bytes::Bytes;
 use futures::future::join_all;
 use http::{Request, header};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper_util::rt::TokioIo;
+use http_client::{Client, Route, Trust};
 use imbl::OrdSet;
 use ingress_routes::acme::{DesiredCertificate, HTTP};
 use store::View;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{BACKOFF_UNREACHABLE, IssueError};
@@ -85,11 +83,9 @@ async fn serves_challenge(node: SocketAddr, host: &str, thumbprint: &str, until:
 }
 
 async fn fetch_challenge(node: SocketAddr, host: &str, token: &str) -> Option<Bytes> {
-    let stream = TcpStream::connect(node).await.ok()?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
-    // The task exits after the response.
-    tokio::spawn(connection);
-    let request = Request::get(format!("/.well-known/acme-challenge/{token}")).header(header::HOST, host);
-    let response = sender.send_request(request.body(Empty::<Bytes>::new()).ok()?).await.ok()?;
-    Some(Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.ok()?.to_bytes())
+    let url = format!("http://{node}/.well-known/acme-challenge/{token}");
+    let request = Request::get(url).header(header::HOST, host).body(Bytes::new()).ok()?;
+
+    let response = Client::new(Trust::System, Route::Direct).send(request).await.ok()?;
+    response.into_body().read(MAX_RESPONSE_BYTES).await.ok()
 }

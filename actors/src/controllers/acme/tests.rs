@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use container_runtime::Http;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
+use http_client::{Route, Trust};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -136,7 +136,7 @@ fn sign(request: &str) -> String {
 #[tokio::test]
 async fn order_returns_certificate_or_explains_failure() {
     let authority = FakeCa::start().await;
-    let http_client = Box::new(account::AcmeHttpClient(Arc::new(Http::trusting("").unwrap())));
+    let http_client = Box::new(account::AcmeHttpClient(http_client::Client::new(Trust::System, Route::Direct)));
     let new = NewAccount { contact: &[], terms_of_service_agreed: true, only_return_existing: false };
     let made = Account::builder_with_http(http_client).create(&new, format!("{}/directory", authority.url), None).await;
     let (account, _) = made.unwrap();

@@ -9,7 +9,7 @@ use api_json::{Value, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, Request, Response, header};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use tokio::sync::Semaphore;
 use tracing::debug;
@@ -81,7 +81,7 @@ async fn redeem(shared: &ServerState, client: &DashboardClient, body: Incoming) 
         let credentials = STANDARD.encode(format!("{}:{}", encode(&client.id), encode(secret)));
         request = request.header(header::AUTHORIZATION, format!("Basic {credentials}"));
     }
-    let request = request.body(Full::new(form.into())).map_err(ApiError::internal)?;
+    let request = request.body(form.into()).map_err(ApiError::internal)?;
     let _permit = CALLS.try_acquire().map_err(|_| ApiError::too_many_requests())?;
     let url = endpoint(shared, client, "token_endpoint").await?;
     let (status, response) = provider::call(shared, &client.provider, &url, request).await.map_err(unreachable)?;

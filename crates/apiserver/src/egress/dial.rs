@@ -1,14 +1,15 @@
 //! Opens a connection to a pod, a node or a Service.
 
+use std::io;
 use std::time::Duration;
 
 use api::status::Status;
-use tokio::net::TcpStream;
+use futures::future::BoxFuture;
+use http_client::{Dialer, Stream, Tls, Trust, connect_tcp};
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
+use super::ServicePort;
 use super::backend::{self, Backend, Server};
-use crate::node_client::kubelet::Duplex;
 use crate::state::ServerState;
 use crate::status::ApiError;
 
@@ -19,36 +20,41 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 const TLS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects to a Service port, through one of its pods on any node or through an external endpoint.
-///
-/// # Errors
-/// Fails if there is no ready endpoint or it is unreachable.
-pub(crate) async fn service(
-    shared: &ServerState,
-    namespace: &str,
-    name: &str,
-    port: u16,
-) -> Result<Box<dyn Duplex>, ApiError> {
-    match backend::of_port(shared, namespace, name, port).await? {
-        Server::Pod(backend) => connect(shared, &backend).await,
-        Server::External(host, port) => {
-            let opened = timeout(DIAL_TIMEOUT, TcpStream::connect((host.as_str(), port))).await;
-            let opened = opened.map_err(|_| unreachable(format_args!("dial tcp {host}:{port}: i/o timeout")))?;
-            let opened = opened.map_err(|error| unreachable(format_args!("dial tcp {host}:{port}: {error}")))?;
-            Ok(Box::new(opened))
+pub(super) struct ServiceDialer<'a> {
+    pub(super) shared: &'a ServerState,
+    pub(super) service: &'a ServicePort,
+}
+
+impl Dialer for ServiceDialer<'_> {
+    fn dial(&self) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
+        Box::pin(async { self.connect_endpoint().await.map_err(|error| io::Error::other(error.to_string())) })
+    }
+}
+
+impl ServiceDialer<'_> {
+    async fn connect_endpoint(&self) -> Result<Box<dyn Stream>, ApiError> {
+        let ServicePort { namespace, name, port } = self.service;
+
+        match backend::of_port(self.shared, namespace, name, *port).await? {
+            Server::Pod(backend) => connect(self.shared, &backend).await,
+            Server::External(host, port) => {
+                Ok(Box::new(connect_tcp(&host, port, DIAL_TIMEOUT).await.map_err(unreachable)?))
+            }
         }
     }
 }
 
-pub(crate) async fn connect(shared: &ServerState, backend: &Backend) -> Result<Box<dyn Duplex>, ApiError> {
+pub(crate) async fn connect(shared: &ServerState, backend: &Backend) -> Result<Box<dyn Stream>, ApiError> {
     let kubelets = shared.streams.kubelets()?;
-    let opened = kubelets.port_forward(&backend.destination, backend.port).await.map_err(unreachable)?;
+    let stream = Box::new(kubelets.port_forward(&backend.destination, backend.port).await.map_err(unreachable)?);
     if !backend.tls {
-        return Ok(opened);
+        return Ok(stream);
     }
-    let handshake =
-        timeout(TLS_TIMEOUT, TlsConnector::from(tls_insecure::client()).connect(backend.ip.into(), opened)).await;
-    let handshake = handshake.map_err(|_| unreachable("net/http: TLS handshake timeout"))?;
-    Ok(Box::new(handshake.map_err(|error| unreachable(format!("tls: {error}")))?))
+
+    // No known CA signs the certificates of pods.
+    let tls = Tls::from(Trust::Unverified);
+    let handshake = timeout(TLS_TIMEOUT, tls.handshake(&backend.ip.to_string(), stream)).await;
+    handshake.map_err(|_| unreachable("net/http: TLS handshake timeout"))?.map_err(unreachable)
 }
 
 /// Returns the 503 error for an unreachable backend.

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use auth::webhook::Connection;
 use bytes::Bytes;
-use http::{Request, StatusCode, Uri, header};
-use http_body_util::Full;
+use http::{Request, StatusCode, header};
+use http_client::Origin;
 
-use super::{ExternalServer, TlsOptions, send};
+use super::{ServicePort, TlsOptions, call, require_success};
 use crate::credentials::secrets::FrontProxy;
 use crate::state::ServerState;
 
@@ -24,27 +24,17 @@ pub(crate) fn service_of(host: &str) -> Option<(String, String)> {
 pub(crate) async fn fetch(
     shared: &ServerState,
     trust: TlsOptions<'_>,
-    mut request: Request<Full<Bytes>>,
+    mut request: Request<Bytes>,
     limit: Duration,
 ) -> Result<(StatusCode, Bytes), String> {
-    let url = request.uri().clone();
-    let (authority, is_plain) = (url.authority().ok_or("the URL has no host")?, url.scheme_str() == Some("http"));
-    let host = authority.host().trim_matches(['[', ']']).to_owned();
-    let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
-    let server = ExternalServer { service: service_of(&host), host, port, path: String::new() };
-    let described = format!("{} {}{}", request.method(), server.authority(), url.path());
-    *request.uri_mut() = url.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-    request.headers_mut().insert(header::HOST, crate::response::header_value(authority.as_str()));
+    let origin = Origin::of(request.uri()).map_err(|error| error.to_string())?;
+    let service = service_of(&origin.host).map(|(namespace, name)| ServicePort { namespace, name, port: origin.port });
+    let described = format!("{} {}{}", request.method(), origin.address(), request.uri().path());
+
     request.headers_mut().insert(header::ACCEPT, header::HeaderValue::from_static("application/json"));
     request.headers_mut().insert(header::USER_AGENT, header::HeaderValue::from_static("kube-apiserver"));
-    let sending = async {
-        match is_plain {
-            true => send(server.dial(shared).await?, request).await,
-            false => send(server.connect(shared, trust).await?, request).await,
-        }
-    };
-    let response = tokio::time::timeout(limit, sending).await.unwrap_or_else(|_| Err("timed out".to_owned()));
-    response.map_err(|why| format!("{described}: {why}"))
+
+    call(shared, service.as_ref(), trust, request, limit).await.map_err(|error| format!("{described}: {error}"))
 }
 
 /// Posts JSON to a webhook, and returns the response whatever its status.
@@ -61,12 +51,12 @@ pub(crate) async fn post(
     if !webhook.authorization.is_empty() {
         request = request.header(header::AUTHORIZATION, &webhook.authorization);
     }
-    fetch(shared, trust, request.body(Full::new(body)).map_err(|error| error.to_string())?, limit).await
+    fetch(shared, trust, request.body(body).map_err(|error| error.to_string())?, limit).await
 }
 
 /// Returns the body of a successful response.
-pub(crate) fn successful((status, body): (StatusCode, Bytes)) -> Result<Bytes, String> {
-    if status.is_success() { Ok(body) } else { Err(format!("the server responded with {status}")) }
+pub(crate) fn successful(response: (StatusCode, Bytes)) -> Result<Bytes, String> {
+    require_success(response).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use auth::User;
 use auth::oidc::{Jwt, KeySet, SignatureError};
 use bytes::Bytes;
 use http::{Request, StatusCode, Uri};
-use http_body_util::Full;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -92,7 +91,7 @@ async fn refresh(shared: &ServerState, provider: &Provider) -> Result<Arc<Issuer
 
 async fn fetch(shared: &ServerState, provider: &Provider) -> Result<IssuerKeys, String> {
     let get = async |url: &str| {
-        let response = call(shared, provider, url, Request::new(Full::default())).await?;
+        let response = call(shared, provider, url, Request::default()).await?;
         webhook::successful(response).map_err(|why| format!("{url}: {why}"))
     };
     let url = &provider.issuer.discovery_url;
@@ -114,7 +113,7 @@ pub(crate) async fn call(
     shared: &ServerState,
     provider: &Provider,
     url: &str,
-    mut request: Request<Full<Bytes>>,
+    mut request: Request<Bytes>,
 ) -> Result<(StatusCode, Bytes), String> {
     let issuer = &provider.issuer;
     *request.uri_mut() = reachable(url, &issuer.url, &issuer.discovery_url)?;

@@ -69,7 +69,8 @@ async fn fetch_node(kubelets: &dyn Kubelets, node: &str) -> Result<NodeUsage, St
     let target = PodTarget { node: node.to_owned(), ..PodTarget::default() };
     let connection = kubelets.port_forward(&target, 0).await.map_err(|error| error.to_string())?;
     let request = Request::get(PATH).header(header::HOST, node).body(Full::new(Bytes::new()));
-    let usage = exchange(connection, request.map_err(|error| error.to_string())?).await?;
+    let usage = exchange(connection, request.map_err(|error| error.to_string())?).await;
+    let usage = usage.map_err(|error| error.to_string())?;
     let mut usage: Value = serde_json::from_slice(&usage).map_err(|error| error.to_string())?;
     let named = |pod: &Value| (format!("{}/{}", meta::namespace(pod), meta::name(pod)), pod.clone());
     Ok(NodeUsage { pods: items(&usage, "/pods").iter().map(named).collect(), node: usage["node"].take() })

@@ -4,27 +4,21 @@
 //! or relays the API, and that the server behind it has a quorum.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use actors::Node;
 use actors::context::Context;
 use actors::pki::secrets::Secrets;
 use anyhow::{Context as _, Result, anyhow, ensure};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use http::{Request, StatusCode, header};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::{Request, StatusCode};
+use http_body_util::Empty;
+use http_client::{Client, Route, Trust};
 use membership::{Member, Role};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_rustls::TlsConnector;
 
 use super::addresses::AddressView;
 use super::ping;
@@ -74,15 +68,16 @@ pub(crate) async fn probe_members(node: &Node, only_here: bool, limit: Duration)
     let live = node.live().borrow().clone();
     let mut members = ping::members(context);
     members.sort_by_key(|member| (member.id != context.id(), member.role != Role::Voter));
-    let tls = verifying_client(context).await.unwrap_or_else(tls_insecure::client);
+    let client = Client::new(api_trust(context).await.unwrap_or(Trust::Unverified), Route::Direct);
     let view = AddressView::of(context.id(), &members);
     let should_probe = |member: &Member| !only_here && live.contains(&member.id) && !has_private_api(member);
     let probe_one = |member: &Member| {
         let address = view.as_ref()?.api_address(member);
         let is_at_other_site = address.is_none() && !member.api_addresses.is_empty();
-        let (name, tls) = (member.name.clone(), tls.clone());
+        let name = member.name.clone();
+        let client = client.clone();
         let is_probed = member.id == context.id() || should_probe(member) && !is_at_other_site;
-        is_probed.then(|| async move { (name, probe(tls, address).await) }.boxed())
+        is_probed.then(|| async move { (name, probe(&client, address).await) }.boxed())
     };
     let probes = members.iter().filter_map(probe_one).collect();
     collect(probes, deadline).await
@@ -109,44 +104,33 @@ fn has_private_api(member: &Member) -> bool {
     on_loopback(&member.api_addresses) && !on_loopback(&member.addresses)
 }
 
-/// A client that checks the server's certificate against the API's CA, which only voters hold. Other members probe
-/// without verification; the probe sends no credentials.
-async fn verifying_client(context: &Context) -> Option<Arc<ClientConfig>> {
+/// Returns the API's CA, which only voters hold. Other members probe without verification; the probe sends no
+/// credentials.
+async fn api_trust(context: &Context) -> Option<Trust> {
     let key = context.cluster_key.borrow().clone()?;
     // A former voter still has the key, but its copy of the CA may be out of date.
     context.api.borrow().as_ref()?;
     let authorities = Secrets::open(&context.view().await.ok()?, &key).ok()?.api_authority_pem();
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(authorities.as_bytes()).flatten());
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().ok()?;
-    Some(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
+    Trust::only(authorities.as_bytes()).ok()
 }
 
-async fn probe(tls: Arc<ClientConfig>, address: Option<SocketAddr>) -> Result<StatusCode> {
+async fn probe(client: &Client, address: Option<SocketAddr>) -> Result<StatusCode> {
     let address = address.context("no API address is recorded")?;
-    let outcome = timeout(PROBE_TIMEOUT, get_readyz(tls, address)).await;
+    let outcome = timeout(PROBE_TIMEOUT, get_readyz(client, address)).await;
     outcome.unwrap_or_else(|_| Err(anyhow!("no response within {PROBE_TIMEOUT:?}"))).context(address)
 }
 
-async fn get_readyz(tls: Arc<ClientConfig>, address: SocketAddr) -> Result<StatusCode> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    let stream = TlsConnector::from(tls).connect(address.ip().into(), stream).await?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let exchange = async move {
-        let request = Request::get("/readyz").header(header::HOST, address.to_string());
-        let response = sender.send_request(request.body(Empty::<bytes::Bytes>::new())?).await?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), RESPONSE_MAX).collect().await.map_err(|error| anyhow!(error))?;
-        // The body is not shown, because any host at that address could have written it.
-        let lacks_quorum = String::from_utf8_lossy(&body.to_bytes()).contains("[-]storage");
-        ensure!(!lacks_quorum, "its API server cannot confirm a read with a quorum");
-        ensure!(status.is_success() || status == StatusCode::UNAUTHORIZED, "/readyz returned {status}");
-        Ok(status)
-    };
-    // The connection ends when the exchange drops its sender.
-    tokio::join!(exchange, connection).0
+async fn get_readyz(client: &Client, address: SocketAddr) -> Result<StatusCode> {
+    let request = Request::get(format!("https://{address}/readyz")).body(Empty::<Bytes>::new())?;
+    let response = client.send_once(request).await?;
+    let status = response.status();
+    let body = response.into_body().read(RESPONSE_MAX).await?;
+
+    // The body is not shown, because any host at that address could have written it.
+    let lacks_quorum = String::from_utf8_lossy(&body).contains("[-]storage");
+    ensure!(!lacks_quorum, "its API server cannot confirm a read with a quorum");
+    ensure!(status.is_success() || status == StatusCode::UNAUTHORIZED, "/readyz returned {status}");
+    Ok(status)
 }
 
 #[cfg(test)]

@@ -113,7 +113,7 @@ pub(super) async fn server(args: &ReaderArgs) -> Result<Server> {
     let text = text.map_err(|error| {
         anyhow!("no kubeconfig found (KUBECONFIG, ~/.kube/config), and the local node cannot issue one: {error:#}")
     })?;
-    Server::of(&kubeconfig::parse(&text)?, None)
+    Server::of(&kubeconfig::parse(&text)?, None).map(Server::without_proxy)
 }
 
 fn path(args: &LogsArgs, namespace: &str) -> String {

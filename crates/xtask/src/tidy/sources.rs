@@ -10,6 +10,15 @@ use super::{PURE, Rule};
 /// Maximum directory depth, which only guards against symlink loops. The repository is six levels deep.
 const DIR_DEPTH: usize = 12;
 
+/// The code that may use hyper's client. Except for the first, it connects only to pods and Service endpoints, and
+/// needs HTTP/2, upgrades or a pool.
+const HTTP_CLIENTS: &[&str] = &[
+    "crates/http-client/",
+    "crates/apiserver/src/streams/proxy.rs",
+    "crates/ingress-proxy/src/pool",
+    "crates/kubelet/src/prober",
+];
+
 /// A file in the repository.
 #[derive(Debug)]
 pub(super) struct Source {
@@ -75,6 +84,19 @@ pub(super) const RULES: &[Rule] = &[
         find: |_, sources| {
             lines(sources, |source, line, before| {
                 source.is_product(before) && !source.path.starts_with("crates/clock/") && reads_wall_clock(code(line))
+            })
+        },
+    },
+    Rule {
+        name: "one HTTP client",
+        reason: "a second client would differ in proxies, CAs and address fallback (ADR 123)",
+        remedy: "use `http_client::Client`, or `http_client::send_over` for an open connection",
+        is_error: true,
+        find: |_, sources| {
+            lines(sources, |source, line, before| {
+                builds_http_client(code(line))
+                    && source.is_product(before)
+                    && !HTTP_CLIENTS.iter().any(|path| source.path.starts_with(path))
             })
         },
     },
@@ -149,6 +171,10 @@ fn impure(code: &str) -> bool {
 
 fn reads_wall_clock(code: &str) -> bool {
     ["SystemTime::now", "Timestamp::now", "Zoned::now", "Utc::now"].iter().any(|word| code.contains(word))
+}
+
+fn builds_http_client(code: &str) -> bool {
+    ["hyper::client", "hyper_util::client", "client::conn::", "client::legacy"].iter().any(|path| code.contains(path))
 }
 
 fn machine_path(line: &str) -> bool {
@@ -238,6 +264,14 @@ mod tests {
         check("net/src/a.rs", &sleeping(""), &["sleeping tests"]);
         check("net/src/a.rs", &sleeping("// awaited: the kernel tells no event"), &[]);
         check("net/src/a.rs", "//! Duty.\nfn product() { sleep(1); }\n", &[]);
+    }
+
+    #[test]
+    fn one_crate_sends_http_requests() {
+        let client = "//! Duty.\nuse hyper::client::conn::http1;\n";
+        check("actors/src/a.rs", client, &["one HTTP client"]);
+        check("actors/src/tests.rs", client, &[]);
+        check("crates/http-client/src/a.rs", client, &[]);
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub(super) async fn invoke(
     uid: &str,
 ) -> Result<AdmissionResponse, String> {
     let trust = TlsOptions { ca_bundle: &webhook.ca_bundle, ..TlsOptions::default() };
-    let body = ExternalServer::of(&webhook.client)?.post_json(shared, trust, webhook.seconds, review).await?;
+    let body = ExternalServer::of(&webhook.client).post_json(shared, trust, webhook.seconds, review).await?;
     read(&body, uid)
 }
 

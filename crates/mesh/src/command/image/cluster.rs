@@ -15,7 +15,7 @@ use container_runtime::{ArchiveImages, PlatformImage, read_archive};
 use futures::stream;
 use http::Method;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -225,7 +225,7 @@ async fn call<T: DeserializeOwned>(server: &Server, method: Method, path: &str, 
     decode(server.send(method, path, body.len() as u64, Full::new(body)).await?).await
 }
 
-async fn decode<T: DeserializeOwned>(response: http::Response<Incoming>) -> Result<T> {
+async fn decode<T: DeserializeOwned>(response: http::Response<http_client::Body>) -> Result<T> {
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
     serde_json::from_slice(&body.map_err(|error| anyhow!(error))?.to_bytes()).context("invalid response")
 }
