@@ -10,10 +10,12 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use container_types::hex;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 pub use self::push::{ArchiveImages, PlatformImage, read_archive};
+use crate::go_json;
+use crate::image_spec::{Descriptor, Index, MANIFEST, Manifest, architecture, has_digest, sha256};
 use crate::pushed::Invalid;
 
 /// Maximum entries in an archive. An image has about two per layer.
@@ -29,7 +31,6 @@ const IMAGES_MAX: usize = 256;
 const DEPTH_MAX: usize = 4;
 
 /// Media types for the manifests generated here.
-pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
@@ -80,67 +81,6 @@ pub enum ArchiveError {
     Platform(&'static str),
 }
 
-/// An OCI content descriptor.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Descriptor {
-    #[serde(default)]
-    pub(crate) media_type: String,
-    pub(crate) digest: String,
-    pub(crate) size: u64,
-    #[serde(default, skip_serializing)]
-    platform: Option<Platform>,
-    #[serde(default, skip_serializing)]
-    annotations: HashMap<String, String>,
-}
-
-impl Descriptor {
-    /// Creates a descriptor with no platform or annotations.
-    pub(crate) fn new(media_type: &str, digest: String, size: u64) -> Self {
-        Self { media_type: media_type.to_owned(), digest, size, platform: None, annotations: HashMap::new() }
-    }
-
-    /// Returns the image name of an entry in `index.json`.
-    fn image_name(&self) -> Option<String> {
-        let full = self.annotations.get("io.containerd.image.name");
-        // A bare tag is not an image name.
-        let reference =
-            self.annotations.get("org.opencontainers.image.ref.name").filter(|name| name.contains([':', '/']));
-        full.or(reference).cloned()
-    }
-
-    fn is_index(&self) -> bool {
-        self.media_type.ends_with("index.v1+json") || self.media_type.ends_with("manifest.list.v2+json")
-    }
-
-    /// Returns whether the descriptor has no platform or matches this host's.
-    pub(crate) fn matches_platform(&self) -> bool {
-        self.platform.as_ref().is_none_or(|platform| platform.os == "linux" && platform.architecture == architecture())
-    }
-}
-
-#[derive(Clone, Debug, Deserialize)]
-struct Platform {
-    architecture: String,
-    os: String,
-}
-
-#[derive(Deserialize)]
-struct Index {
-    manifests: Vec<Descriptor>,
-}
-
-/// An image manifest.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Manifest {
-    schema_version: u32,
-    #[serde(default)]
-    pub(crate) media_type: String,
-    pub(crate) config: Descriptor,
-    pub(crate) layers: Vec<Descriptor>,
-}
-
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct DockerSaveEntry {
@@ -155,6 +95,8 @@ struct DockerSaveEntry {
 pub(crate) struct ArchivedImage {
     /// The image's names as given in the archive.
     pub(crate) names: Vec<String>,
+    /// The digest that the names refer to: that of an index, or else of the manifest.
+    pub(crate) repo_digest: String,
     pub(crate) target: Descriptor,
     pub(crate) manifest: Manifest,
     pub(crate) manifest_bytes: Vec<u8>,
@@ -167,7 +109,7 @@ pub(crate) struct ArchivedImage {
 pub(crate) fn read(path: &Path) -> Result<Vec<ArchivedImage>, ArchiveError> {
     let mut tar = Tar::new(File::open(path)?)?;
     let images = if let Some(index) = tar.json::<Index>("index.json")? {
-        let named = index.manifests.iter().take(IMAGES_MAX).map(|entry| layout(&mut tar, entry));
+        let named = best_entries(&index).map(|entry| layout(&mut tar, entry));
         merge(named.collect::<Result<Vec<_>, _>>()?.into_iter().flatten())
     } else if let Some(saved) = tar.json::<Vec<DockerSaveEntry>>("manifest.json")? {
         saved.iter().take(IMAGES_MAX).map(|entry| docker(&mut tar, entry)).collect::<Result<Vec<_>, _>>()?
@@ -181,26 +123,20 @@ pub(crate) fn read(path: &Path) -> Result<Vec<ArchivedImage>, ArchiveError> {
     }
 }
 
-/// Returns whether an image configuration matches this host's platform.
-pub(crate) fn is_for_this_platform(config: &[u8]) -> bool {
-    let platform: Result<Platform, _> = serde_json::from_slice(config);
-    platform.is_ok_and(|platform| platform.os == "linux" && platform.architecture == architecture())
-}
+/// Returns the entries of `index.json`, except those whose name has another entry that suits this host better.
+fn best_entries(index: &Index) -> impl Iterator<Item = &Descriptor> {
+    let usable = || index.manifests.iter().take(IMAGES_MAX).filter(|entry| entry.rank().is_some());
 
-/// Returns the OCI name of this host's architecture.
-pub fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
+    usable().filter(move |entry| {
+        !usable().any(|other| other.rank() < entry.rank() && other.image_name() == entry.image_name())
+    })
 }
 
 /// Merges images with the same digest. An index lists an image once per name.
 fn merge(images: impl Iterator<Item = ArchivedImage>) -> Vec<ArchivedImage> {
     let mut merged: Vec<ArchivedImage> = Vec::new();
     for image in images {
-        match merged.iter_mut().find(|known| known.target.digest == image.target.digest) {
+        match merged.iter_mut().find(|known| known.repo_digest == image.repo_digest) {
             Some(known) => known.names.extend(image.names),
             None => merged.push(image),
         }
@@ -219,7 +155,15 @@ fn layout(tar: &mut Tar<impl Read + Seek>, entry: &Descriptor) -> Result<Option<
         if size == layer.size { Ok(offset) } else { Err(damaged(&layer.digest, "has the wrong size")) }
     });
     let layers = layers.collect::<Result<_, _>>()?;
-    Ok(Some(ArchivedImage { names, target, manifest, manifest_bytes, config_bytes, layers }))
+    Ok(Some(ArchivedImage {
+        names,
+        repo_digest: entry.digest.clone(),
+        target,
+        manifest,
+        manifest_bytes,
+        config_bytes,
+        layers,
+    }))
 }
 
 /// Resolves an entry through any indexes to its manifest.
@@ -229,15 +173,15 @@ fn manifest(
 ) -> Result<Option<(Descriptor, Vec<u8>)>, ArchiveError> {
     let mut entry = entry.clone();
     for _ in 0..DEPTH_MAX {
-        if !entry.matches_platform() {
-            return Ok(None);
-        }
         let bytes = tar.blob(&entry.digest)?;
         if !entry.is_index() {
             return Ok(Some((entry, bytes)));
         }
-        let index: Index = parse(&entry.digest, &bytes)?;
-        match index.manifests.into_iter().find(Descriptor::matches_platform) {
+
+        // `docker save` keeps the whole index of an image, but only the platforms that it has.
+        let mut index: Index = parse(&entry.digest, &bytes)?;
+        index.manifests.retain(|entry| tar.find(&blob_path(&entry.digest)).is_some());
+        match index.select() {
             Some(found) => entry = found,
             None => return Ok(None),
         }
@@ -260,17 +204,15 @@ fn docker(tar: &mut Tar<impl Read + Seek>, saved: &DockerSaveEntry) -> Result<Ar
     let manifest_bytes = serde_json::to_vec(&manifest).map_err(io::Error::from)?;
     let target = Descriptor::new(MANIFEST, sha256(&manifest_bytes), manifest_bytes.len() as u64);
     let names = saved.repo_tags.clone().unwrap_or_default();
-    Ok(ArchivedImage { names, target, manifest, manifest_bytes, config_bytes, layers: offsets })
-}
-
-/// Returns the entries of an index, or `None` if `bytes` is not an index.
-pub(crate) fn index(bytes: &[u8]) -> Option<Vec<Descriptor>> {
-    serde_json::from_slice(bytes).ok().map(|index: Index| index.manifests)
-}
-
-/// Returns the `sha256:` digest of `bytes`.
-pub(crate) fn sha256(bytes: &[u8]) -> String {
-    format!("sha256:{}", hex(&Sha256::digest(bytes)))
+    Ok(ArchivedImage {
+        names,
+        repo_digest: target.digest.clone(),
+        target,
+        manifest,
+        manifest_bytes,
+        config_bytes,
+        layers: offsets,
+    })
 }
 
 fn damaged(part: &str, problem: &'static str) -> ArchiveError {
@@ -278,7 +220,7 @@ fn damaged(part: &str, problem: &'static str) -> ArchiveError {
 }
 
 fn parse<T: serde::de::DeserializeOwned>(part: &str, bytes: &[u8]) -> Result<T, ArchiveError> {
-    serde_json::from_slice(bytes).map_err(|_| damaged(part, "is malformed"))
+    go_json::from_slice(bytes).map_err(|_| damaged(part, "is malformed"))
 }
 
 fn blob_path(digest: &str) -> String {
@@ -363,7 +305,7 @@ impl<R: Read + Seek> Tar<R> {
 
     fn blob(&mut self, digest: &str) -> Result<Vec<u8>, ArchiveError> {
         let bytes = self.small(&blob_path(digest))?.ok_or_else(|| damaged(digest, "is missing"))?;
-        if sha256(&bytes) == digest { Ok(bytes) } else { Err(damaged(digest, "does not match its digest")) }
+        if has_digest(&bytes, digest) { Ok(bytes) } else { Err(damaged(digest, "does not match its digest")) }
     }
 
     /// Returns a layer's digest and whether it is gzip-compressed.

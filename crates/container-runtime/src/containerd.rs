@@ -6,51 +6,60 @@
 //!
 //! See <https://github.com/containerd/containerd/tree/main/api>.
 
+mod anonymous_volumes;
 mod attach;
 mod container;
+mod create;
+mod durability;
 mod exec;
 mod handlers;
+mod host_check;
 mod idmapped_mounts;
 mod image_volumes;
 mod images;
 mod import;
+mod inherited;
+mod leaks;
 mod peer_transfer;
 mod pull;
 mod purge;
 mod sandbox;
 mod sandbox_container;
+mod selinux;
 mod shim_groups;
+mod shim_processes;
 mod stdin;
 mod stdio;
 mod store;
 mod tasks;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use containerd_client::services::v1::containers_client::ContainersClient;
 use containerd_client::services::v1::events_client::EventsClient;
-use containerd_client::services::v1::introspection_client::IntrospectionClient;
 use containerd_client::services::v1::namespaces_client::NamespacesClient;
 use containerd_client::services::v1::version_client::VersionClient;
 use containerd_client::services::v1::{
-    Container as Record, CreateNamespaceRequest, GetContainerRequest, ListContainersRequest, Namespace, PluginsRequest,
-    PublishRequest, SubscribeRequest, UpdateContainerRequest,
+    Container as Record, CreateNamespaceRequest, GetContainerRequest, ListContainersRequest, Namespace, PublishRequest,
+    SubscribeRequest, UpdateContainerRequest,
 };
 use futures::StreamExt;
 use handlers::InstalledHandlers;
 use hyper_util::rt::TokioIo;
-pub(crate) use images::{configuration, full};
+pub(crate) use images::full;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 pub use purge::PurgeSummary;
 use shim_groups::ShimGroups;
+pub(crate) use shim_processes::ShimProcess;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
@@ -63,8 +72,8 @@ use crate::log::LogJobs;
 use crate::pinned_namespaces::PinnedNamespaces;
 use crate::{
     BlobSource, BlobStream, CgroupUsage, Container, ContainerId, ContainerRuntime, ContainerSpec, Credentials, Events,
-    Exec, ExecSpec, Features, Image, LayerFetcher, NamespaceHolder, PullError, Resources, RuntimeError, Sandbox,
-    SandboxId, SandboxSpec, UserNamespaceSpec, Version, labels,
+    Exec, ExecSpec, Features, HostReport, Image, LayerFetcher, NamespaceHolder, PullError, Resources, RuntimeError,
+    Sandbox, SandboxId, SandboxSpec, UserNamespaceSpec, Version, labels,
 };
 
 /// The timeout of a call. Calls that wait for a container have none.
@@ -80,6 +89,9 @@ const SUBSCRIBED_TYPE: &str = "containerd.events.TaskPaused";
 /// The interval and number of tries for confirming a subscription, about 30 s in total.
 const SUBSCRIBE_PERIOD: Duration = Duration::from_millis(10);
 const SUBSCRIBE_TRIES: usize = 3000;
+
+/// The directory under the state directory that has the pinned namespaces of each sandbox.
+const SANDBOXES: &str = "sandboxes";
 
 /// The default OCI runtime: runc, through containerd's shim.
 const SHIM: &str = "io.containerd.runc.v2";
@@ -118,6 +130,15 @@ struct Shared {
     installed: InstalledHandlers,
     logs: Arc<LogJobs>,
     shims: ShimGroups,
+    /// Locks by sandbox ID for creating it or its containers, and by container ID for starting or signalling it. A
+    /// sandbox's lock is taken first.
+    operations: KeyedMutex,
+    /// Whether this process has started, or has removed a container, since the last search for leaks.
+    may_have_leaks: AtomicBool,
+    /// The containers that have received their stop signal.
+    signalled: Mutex<HashSet<ContainerId>>,
+    /// Serializes the allocation of SELinux levels.
+    selinux_levels: tokio::sync::Mutex<()>,
     images: Mutex<images::Cache>,
     /// Serializes imports, which are disk-intensive.
     import: tokio::sync::Mutex<()>,
@@ -155,17 +176,27 @@ impl Containerd {
             .mode(0o700)
             .create(&config.state)
             .map_err(RuntimeError::host(format!("create {}", config.state.display())))?;
-        let host = Host::read().map_err(RuntimeError::host("read the host's capabilities and limits"))?;
-        let pins = PinnedNamespaces::new(config.state.join("sandboxes"), config.helper.clone());
-        let (images, import) = (Mutex::default(), tokio::sync::Mutex::default());
-        let channel = channel(config.socket.clone());
-        let (pulls, storing) = (tokio::sync::Semaphore::new(PULLS_MAX), KeyedMutex::default());
+
         let cgroups = Cgroups::detect();
-        let installed = InstalledHandlers::here(cgroups.is_unified());
-        let (logs, shims) =
-            (LogJobs::new(config.helper.clone(), config.state.join(stdio::ROOT)), ShimGroups::default());
-        let shared =
-            Shared { logs, shims, pulls, storing, config, channel, host, cgroups, pins, installed, images, import };
+        let shared = Shared {
+            channel: channel(config.socket.clone()),
+            host: Host::read().map_err(RuntimeError::host("read the host's capabilities and limits"))?,
+            pins: PinnedNamespaces::new(config.state.join(SANDBOXES), config.helper.clone()),
+            installed: InstalledHandlers::here(cgroups.is_unified()),
+            logs: LogJobs::new(config.helper.clone(), config.state.join(stdio::ROOT)),
+            shims: ShimGroups::default(),
+            operations: KeyedMutex::default(),
+            may_have_leaks: AtomicBool::new(true),
+            signalled: Mutex::default(),
+            selinux_levels: tokio::sync::Mutex::default(),
+            images: Mutex::default(),
+            import: tokio::sync::Mutex::default(),
+            pulls: tokio::sync::Semaphore::new(PULLS_MAX),
+            storing: KeyedMutex::default(),
+            cgroups,
+            config,
+        };
+
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -233,7 +264,11 @@ impl Containerd {
         let selectors = [(labels::KIND, kind)].into_iter().chain(label);
         let selectors: Vec<_> =
             selectors.map(|(key, value)| format!("labels.{}=={}", quoted(key), quoted(value))).collect();
-        let filters = vec![selectors.join(",")];
+        self.list_records(vec![selectors.join(",")]).await
+    }
+
+    /// Lists the records that match any filter. Without filters, it includes those that Mesh did not create.
+    async fn list_records(&self, filters: Vec<String>) -> Result<Vec<Record>, RuntimeError> {
         // Stream the list, because one message could exceed gRPC's size limit.
         let request = self.request(ListContainersRequest { filters });
         let mut client = ContainersClient::new(self.channel());
@@ -329,12 +364,18 @@ impl ContainerRuntime for Containerd {
         sandbox::blocking("list the runtime handlers", all).await
     }
 
+    async fn check_host(&self) -> HostReport {
+        self.try_host().await
+    }
+
     async fn features(&self) -> Result<Features, RuntimeError> {
         self.find_features().await
     }
 
     async fn run_sandbox(&self, spec: &SandboxSpec) -> Result<SandboxId, RuntimeError> {
-        self.create_sandbox(spec).await
+        let id = SandboxId::of(&spec.pod.uid, spec.attempt);
+        let spec = spec.clone();
+        self.run_to_completion(id.as_str(), |this| async move { this.create_sandbox(&spec).await }).await
     }
 
     async fn stop_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError> {
@@ -354,11 +395,14 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn create(&self, spec: &ContainerSpec) -> Result<ContainerId, RuntimeError> {
-        self.create_container(spec).await
+        let sandbox = spec.sandbox.as_str();
+        let spec = spec.clone();
+        self.run_to_completion(sandbox, |this| async move { this.create_container(spec).await }).await
     }
 
     async fn start(&self, id: &ContainerId) -> Result<(), RuntimeError> {
-        self.start_container(id).await
+        let container = id.clone();
+        self.run_to_completion(id.as_str(), |this| async move { this.start_container(&container).await }).await
     }
 
     async fn stop(&self, id: &ContainerId, grace: Duration) -> Result<(), RuntimeError> {
@@ -400,14 +444,15 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn images_dir(&self) -> Result<Option<PathBuf>, RuntimeError> {
-        let filters = vec![format!("type==io.containerd.snapshotter.v1,id=={}", self.snapshotter())];
-        let response = IntrospectionClient::new(self.channel()).plugins(self.request(PluginsRequest { filters })).await;
-        let plugins = response.map_err(self.call_error("report the image directory"))?.into_inner().plugins;
-        Ok(plugins.into_iter().find_map(|plugin| plugin.exports.get("root").map(PathBuf::from)))
+        self.snapshots_dir().await
     }
 
     async fn remove(&self, id: &ContainerId) -> Result<(), RuntimeError> {
         self.remove_container(id).await
+    }
+
+    async fn collect_leaks(&self) -> Result<(), RuntimeError> {
+        self.collect_suspected_leaks().await
     }
 
     async fn containers(&self) -> Result<Vec<Container>, RuntimeError> {
@@ -454,6 +499,11 @@ impl ContainerRuntime for Containerd {
         });
         Ok(events.boxed())
     }
+}
+
+/// Returns a record's OCI spec, or null if it has none.
+fn stored_spec(record: &Record) -> serde_json::Value {
+    record.spec.as_ref().and_then(|spec| serde_json::from_slice(&spec.value).ok()).unwrap_or_default()
 }
 
 /// Quotes a string for a containerd filter, which uses Go's syntax.

@@ -4,3 +4,26 @@
 pub fn reference(text: &str) -> Option<String> {
     crate::reference::parse(text).ok().map(|reference| reference.whole())
 }
+
+/// Parses text as each file that creating or collecting a container reads: SELinux contexts, a shim's command line, and
+/// an image's users and groups.
+pub fn container_files(text: &str) {
+    let _ = crate::selinux::parse_contexts(text);
+    let _ = crate::containerd::ShimProcess::parse(rustix::process::Pid::INIT, text);
+
+    let users = crate::oci::UserDatabase { passwd: text.to_owned(), group: text.to_owned() };
+    let _ = users.resolve(&crate::Security::default(), text.lines().next().unwrap_or_default());
+}
+
+/// Parses `bytes` as a challenge and as each document that a registry serves.
+pub fn registry_response(bytes: &[u8]) {
+    use crate::image_spec::{Configuration, Index, Manifest};
+
+    if let Ok(value) = http::HeaderValue::from_bytes(bytes) {
+        crate::registry::challenge::choose(&http::HeaderMap::from_iter([(http::header::WWW_AUTHENTICATE, value)]));
+    }
+
+    _ = crate::go_json::from_slice(bytes).map(Index::select);
+    _ = crate::go_json::from_slice::<Manifest>(bytes);
+    _ = Configuration::parse(bytes);
+}

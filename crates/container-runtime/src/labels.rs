@@ -21,6 +21,10 @@ pub(crate) const USERS: &str = "mesh.users";
 pub(crate) const PROCESS_USER: &str = "mesh.process-user";
 /// The signal that stops a container.
 pub(crate) const STOP_SIGNAL: &str = "mesh.stop-signal";
+/// The SELinux labels of a sandbox or container, as JSON. Absent if it runs unlabelled.
+pub(crate) const SELINUX: &str = "mesh.selinux";
+/// The directory of the volumes that a container's image declares.
+pub(crate) const ANONYMOUS_VOLUMES: &str = "mesh.anonymous-volumes";
 /// A sandbox's runtime handler.
 pub(crate) const HANDLER: &str = "mesh.handler";
 /// Set on a sandbox whose privileged containers are denied the host's devices.
@@ -42,10 +46,12 @@ pub(crate) const STDIN_ONCE: &str = "once";
 pub(crate) const IMAGE_CHAIN: &str = "mesh.image-chain";
 /// The image's manifest digest.
 pub(crate) const IMAGE_DIGEST: &str = "mesh.image-digest";
+/// The digest that the image's name referred to. Release 0.2.0 did not set it.
+pub(crate) const REPO_DIGEST: &str = "mesh.repo-digest";
 
 /// On content: a layer that was fetched without credentials, so that other nodes may read it.
 pub(crate) const SHARED: &str = "mesh.shared";
-/// On an image: the digest that its tag had in the registry.
+/// On an image: the digest that its tag had in the registry or archive.
 pub(crate) const TAG_DIGEST: &str = "mesh.tag-digest";
 
 const FINISHED_AT: &str = "mesh.finished-at";

@@ -11,8 +11,10 @@ mod error;
 mod exec;
 pub mod freezer;
 pub mod fuzz;
+mod go_json;
 mod helper;
 mod host;
+mod image_spec;
 mod interface;
 mod keyed_mutex;
 mod labels;
@@ -26,22 +28,24 @@ mod pull;
 pub mod pushed;
 mod reference;
 mod registry;
+mod selinux;
 mod stop_signal;
 mod usage;
 mod user_namespace;
 
-pub use archive::{ArchiveError, ArchiveImages, PlatformImage, architecture, read_archive};
+pub use archive::{ArchiveError, ArchiveImages, PlatformImage, read_archive};
 pub use container_types::{
-    AppArmor, CgroupUsage, Container, ContainerEvent, ContainerId, ContainerSpec, ContainerState, Environment,
-    ExecSpec, Exit, Features, Hook, HostDevice, Image, ImageConfig, Mount, Namespaces, PodRef, Propagation, Resources,
-    Rlimit, Sandbox, SandboxId, SandboxSpec, Seccomp, Security, User, UserNamespaceSpec, Version,
+    AppArmor, CdiDevice, CdiMount, CgroupUsage, Container, ContainerEvent, ContainerId, ContainerSpec, ContainerState,
+    DeviceKind, Environment, ExecSpec, Exit, Features, Hook, HostDevice, HostPart, HostProblem, HostReport, Image,
+    ImageConfig, Mount, Namespaces, PodRef, Propagation, Resources, Sandbox, SandboxId, SandboxSpec, SeLinuxOptions,
+    Seccomp, Security, UserNamespaceSpec, Version,
 };
 pub use containerd::{Containerd, ContainerdConfig, PurgeSummary};
 pub use error::RuntimeError;
 pub use exec::{Exec, ExecControl, TerminalSize};
 pub use helper::helper_main;
+pub use image_spec::architecture;
 pub use interface::{BlobSource, BlobStream, ContainerRuntime, Events, LayerFetcher, MissingLayer};
 pub use memory::{FakeProgram, MemoryRuntime};
 pub use pull::{Credentials, PullError, PullSecrets, SecretsError};
-pub use registry::Http;
 pub use user_namespace::NamespaceHolder;

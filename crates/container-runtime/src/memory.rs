@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use self::fake_registry::FakeRegistry;
 pub use self::program::FakeProgram;
 use self::program::run;
+use crate::image_spec::Configuration;
 use crate::{
     BlobSource, BlobStream, Container, ContainerEvent, ContainerId, ContainerRuntime, ContainerSpec, ContainerState,
     Credentials, Events, Exec, ExecSpec, Exit, Image, ImageConfig, PullError, Resources, RuntimeError, Sandbox,
@@ -163,7 +164,7 @@ impl MemoryRuntime {
 
 fn made(reference: &str, config: ImageConfig) -> Image {
     let reference = crate::containerd::full(reference).expect("the test's image reference is valid");
-    let digest = crate::archive::sha256(reference.as_bytes());
+    let digest = crate::image_spec::sha256(reference.as_bytes());
     Image { reference, digest, size: 1, config }
 }
 
@@ -190,7 +191,7 @@ impl ContainerRuntime for MemoryRuntime {
         let archived = crate::archive::read(archive)?;
         let mut found = Vec::new();
         for image in archived {
-            let config = crate::containerd::configuration(&image.config_bytes)?;
+            let config = ImageConfig::from(Configuration::parse(&image.config_bytes)?);
             let size = image.manifest.layers.iter().map(|layer| layer.size).sum();
             for name in image.names {
                 let reference = crate::containerd::full(&name)?;
@@ -224,7 +225,7 @@ impl ContainerRuntime for MemoryRuntime {
         let part = source.blob(digest).await.map_err(|error| failed(error.to_string()))?;
         let bytes: Vec<Bytes> = part.try_collect().await.map_err(|error| failed(error.to_string()))?;
         let of_runtime = PullError::runtime(reference);
-        let config = crate::containerd::configuration(&bytes.concat()).map_err(&of_runtime)?;
+        let config = Configuration::parse(&bytes.concat()).map_err(&of_runtime)?.into();
         let full_ref = crate::containerd::full(reference).map_err(&of_runtime)?;
         let image = Image { reference: full_ref, digest: digest.to_owned(), size: 1, config };
         self.shared.state.lock().images.insert(image.reference.clone(), image.clone());
@@ -299,6 +300,7 @@ impl ContainerRuntime for MemoryRuntime {
             attempt: spec.attempt,
             image: reference,
             image_digest: image.digest.clone(),
+            repo_digest: image.digest.clone(),
             created_at: clock::now(),
             state: ContainerState::Created,
             user: None,

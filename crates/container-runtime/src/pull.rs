@@ -15,7 +15,7 @@ pub struct Credentials {
     pub username: String,
     /// The password or access token.
     pub password: String,
-    /// A refresh token for the registry's authorization server. If set, the other fields are unused.
+    /// A refresh token for the registry's authorization server. It is tried before the password.
     pub identity_token: Option<String>,
 }
 

@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::archive::{self, Manifest};
+use crate::go_json;
+use crate::image_spec::{Descriptor, Manifest, sha256};
 use crate::reference;
 
 /// The registry name of pushed images. It is never contacted. `.internal` is reserved for private use, so a pushed
@@ -113,7 +114,7 @@ impl Digest {
 
     /// Hashes `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
-        Self(archive::sha256(bytes))
+        Self(sha256(bytes))
     }
 }
 
@@ -172,7 +173,7 @@ impl ManifestBlobs {
     /// Fails if it is malformed or exceeds a limit.
     pub fn parse(manifest: &[u8]) -> Result<Self, Invalid> {
         let manifest: Manifest =
-            serde_json::from_slice(manifest).map_err(|error| Invalid(format!("malformed manifest: {error}")))?;
+            go_json::from_slice(manifest).map_err(|error| Invalid(format!("malformed manifest: {error}")))?;
         if !(1..=LAYERS_MAX).contains(&manifest.layers.len()) {
             let count = manifest.layers.len();
             return Err(Invalid(format!("the image has {count} layers, but must have 1 to {LAYERS_MAX}")));
@@ -180,7 +181,7 @@ impl ManifestBlobs {
         if manifest.config.size > JSON_BYTES_MAX {
             return Err(Invalid(format!("the image's configuration is larger than {JSON_BYTES_MAX} bytes")));
         }
-        let blob = |one: archive::Descriptor| Ok(Blob { digest: one.digest.try_into()?, size: one.size });
+        let blob = |one: Descriptor| Ok(Blob { digest: one.digest.try_into()?, size: one.size });
         let layers = manifest.layers.into_iter().map(blob).collect::<Result<_, Invalid>>()?;
         Ok(Self { config: blob(manifest.config)?, layers })
     }
@@ -191,8 +192,8 @@ impl ManifestBlobs {
     /// Fails if the configuration is malformed, is not for Linux, or has a different number of layers.
     pub fn architecture(&self, config: &[u8]) -> Result<String, Invalid> {
         const NAME_BYTES_MAX: usize = 32;
-        let Configuration { architecture, os, rootfs } = serde_json::from_slice(config)
-            .map_err(|error| Invalid(format!("malformed image configuration: {error}")))?;
+        let Configuration { architecture, os, rootfs } =
+            go_json::from_slice(config).map_err(|error| Invalid(format!("malformed image configuration: {error}")))?;
         if os != "linux" || !(1..=NAME_BYTES_MAX).contains(&architecture.len()) {
             return Err(Invalid(format!("the image is for {:?}, not for Linux", format!("{os}/{architecture}"))));
         }

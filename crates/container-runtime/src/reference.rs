@@ -106,7 +106,7 @@ fn is_tag(tag: &str) -> bool {
 }
 
 /// Validates the syntax of a digest, whether or not its algorithm is supported.
-fn is_digest(digest: &str) -> bool {
+pub(crate) fn is_digest(digest: &str) -> bool {
     let is_word = |word: &str| {
         word.starts_with(|c: char| c.is_ascii_alphabetic()) && word.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };

@@ -43,6 +43,8 @@ pub struct ImageConfig {
     pub user: String,
     /// The signal to use instead of SIGTERM, such as `SIGQUIT`.
     pub stop_signal: Option<String>,
+    /// The paths that the image declares with `VOLUME`.
+    pub volumes: Vec<String>,
 }
 
 /// The state of a pod sandbox.
@@ -79,6 +81,8 @@ pub struct Container {
     pub image: String,
     /// The image's manifest digest.
     pub image_digest: String,
+    /// The digest that the image's name referred to. For a multi-platform image it is that of the index.
+    pub repo_digest: String,
     /// When it was created.
     pub created_at: Timestamp,
     /// The current state.

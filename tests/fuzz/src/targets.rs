@@ -5,11 +5,13 @@ mod body;
 mod credentials;
 mod disk;
 mod expressions;
+mod host_files;
 mod http;
 mod images;
 mod monitoring;
 mod names;
 mod nodes;
+mod outgoing;
 mod routes;
 mod s3;
 mod settings;
@@ -42,9 +44,12 @@ pub const TARGETS: &[Target] = &[
     nodes::JOIN_DETAILS,
     names::PACKET,
     names::IMAGE,
+    names::CONTAINER_FILES,
     images::ARCHIVE,
     images::MANIFEST,
     images::NAME,
+    outgoing::REGISTRY,
+    outgoing::PROXY,
     settings::DURATION,
     settings::ACCESS,
     settings::ID_TOKEN,
@@ -60,6 +65,8 @@ pub const TARGETS: &[Target] = &[
     expressions::REGEXP,
     expressions::JSON_PATH,
     expressions::STRING_FORMATS,
+    host_files::RESOLV_CONF,
+    host_files::MOUNT_TABLE,
     disk::LOG,
     disk::COMMAND,
     monitoring::METRICS,

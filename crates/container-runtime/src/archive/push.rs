@@ -6,6 +6,7 @@ use std::io::{Read, Seek};
 
 use super::{ArchiveError, DEPTH_MAX, Descriptor, DockerSaveEntry, IMAGES_MAX, Index, Tar};
 use super::{blob_path, damaged, docker, parse};
+use crate::image_spec::Platform;
 use crate::pushed::{Blob, Digest, ManifestBlobs};
 
 /// Maximum manifests and indexes that are read from one archive.
@@ -77,7 +78,7 @@ fn add(
     }
 }
 
-/// Collects the images below an entry of an OCI layout. As in a pull, the first image of an architecture counts.
+/// Collects the images below an entry of an OCI layout. As in a pull, an architecture's baseline is preferred.
 fn collect(
     tar: &mut Tar<impl Read + Seek>,
     entry: &Descriptor,
@@ -99,7 +100,9 @@ fn collect(
         if depth + 1 == DEPTH_MAX {
             return Err(damaged(&entry.digest, "is nested too deeply"));
         }
-        let index: Index = parse(&entry.digest, &manifest)?;
+
+        let mut index: Index = parse(&entry.digest, &manifest)?;
+        index.manifests.sort_by_key(|entry| entry.platform.as_ref().is_none_or(Platform::has_cpu_level));
         return index.manifests.iter().try_for_each(|entry| collect(tar, entry, depth + 1, budget, platforms));
     }
     let blobs = ManifestBlobs::parse(&manifest)?;
@@ -174,6 +177,26 @@ mod tests {
             let (layer, offset) = &image.layers[0];
             assert_eq!(&archive[*offset as usize..][..layer.size as usize], architecture.as_bytes());
         }
+    }
+
+    #[test]
+    fn push_and_import_prefer_the_baseline_cpu() {
+        let architecture = crate::architecture();
+        let mut files = Files::new();
+        let entries = ["v9", ""].map(|variant| {
+            let mut entry = image(&mut files, "linux", architecture, variant);
+            entry["platform"] = json!({ "os": "linux", "architecture": architecture, "variant": variant });
+            entry
+        });
+
+        let mut index = blob(&mut files, "index.v1+json", json!({ "manifests": entries }).to_string());
+        index["annotations"] = json!({ "io.containerd.image.name": "app:1" });
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, layout(files, &[index])).unwrap();
+
+        let pushed = &read_archive(&file).unwrap()[&Some("app:1".to_owned())][architecture];
+        assert_eq!(pushed.digest.as_str(), entries[1]["digest"]);
+        assert_eq!(crate::archive::read(file.path()).unwrap()[0].target.digest, entries[1]["digest"]);
     }
 
     #[test]

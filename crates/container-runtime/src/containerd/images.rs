@@ -7,17 +7,14 @@ use container_types::hex;
 use containerd_client::services::v1::content_client::ContentClient;
 use containerd_client::services::v1::images_client::ImagesClient;
 use containerd_client::services::v1::{
-    DeleteImageRequest, GetImageRequest, Image as Named, ListImagesRequest, ReadContentRequest, UpdateImageRequest,
+    DeleteImageRequest, GetImageRequest, Image as Named, ListImagesRequest, ReadContentRequest,
 };
-use containerd_client::types::Descriptor;
-use prost_types::FieldMask;
-use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use tonic::Code;
 
 use super::Containerd;
-use crate::archive::Manifest;
-use crate::{Image, ImageConfig, RuntimeError, labels};
+use crate::image_spec::{Configuration, Manifest};
+use crate::{Image, ImageConfig, RuntimeError, go_json, labels, reference};
 
 /// Maximum number of cached image configurations. The cache is cleared when it is full.
 const CACHE_IMAGES_MAX: usize = 1024;
@@ -41,31 +38,8 @@ pub(super) struct Details {
 pub(super) struct LocalImage {
     pub(super) image: Image,
     pub(super) chain: String,
-}
-
-/// The fields of an image configuration that are used here.
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct Configuration {
-    #[serde(default)]
-    config: Option<ExecConfig>,
-    pub(super) rootfs: RootFs,
-}
-
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct RootFs {
-    #[serde(default)]
-    pub(super) diff_ids: Vec<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct ExecConfig {
-    entrypoint: Option<Vec<String>>,
-    cmd: Option<Vec<String>>,
-    env: Option<Vec<String>>,
-    working_dir: Option<String>,
-    user: Option<String>,
-    stop_signal: Option<String>,
+    /// The digest that its name referred to: that of an index, or else of the manifest.
+    pub(super) repo_digest: String,
 }
 
 /// Returns the fully qualified form of a reference.
@@ -75,17 +49,7 @@ pub(crate) fn full(reference: &str) -> Result<String, RuntimeError> {
         value: reference.to_owned(),
         reason: error.to_string(),
     };
-    Ok(crate::reference::parse(reference).map_err(invalid)?.whole())
-}
-
-/// Parses the execution parameters from an image configuration.
-pub(crate) fn configuration(bytes: &[u8]) -> Result<ImageConfig, RuntimeError> {
-    let parsed: Configuration = serde_json::from_slice(bytes).map_err(|error| RuntimeError::Invalid {
-        field: "image configuration",
-        value: String::new(),
-        reason: error.to_string(),
-    })?;
-    Ok(image_config(parsed.config.unwrap_or_default()))
+    Ok(reference::parse(reference).map_err(invalid)?.whole())
 }
 
 /// Returns the chain IDs of an image's layers, from the bottom up.
@@ -102,11 +66,15 @@ pub(super) fn chains(diff_ids: &[String]) -> Vec<String> {
 }
 
 impl Containerd {
-    pub(super) async fn list_images(&self) -> Result<Vec<Image>, RuntimeError> {
+    async fn image_records(&self) -> Result<Vec<Named>, RuntimeError> {
         let request = self.request(ListImagesRequest::default());
         let listed = ImagesClient::new(self.channel()).list(request).await.map_err(self.call_error("list images"))?;
+        Ok(listed.into_inner().images)
+    }
+
+    pub(super) async fn list_images(&self) -> Result<Vec<Image>, RuntimeError> {
         let mut found = Vec::new();
-        for named in listed.into_inner().images {
+        for named in self.image_records().await? {
             found.extend(self.found(named).await?.map(|found| found.image));
         }
         Ok(found)
@@ -119,25 +87,29 @@ impl Containerd {
                 Some(named) => self.found(named).await,
                 None => Ok(None),
             },
-            Err(status) if status.code() == Code::NotFound => Ok(None),
+            Err(status) if status.code() == Code::NotFound => self.find_by_digest(reference).await,
             Err(status) => Err(self.call_error("find an image")(status)),
         }
     }
 
-    /// Returns a local image and the digest that its tag had in the registry when it was pulled.
-    pub(super) async fn image_with_tag_digest(&self, full_ref: &str) -> Result<Option<(String, Image)>, RuntimeError> {
-        let request = self.request(GetImageRequest { name: full_ref.to_owned() });
-        let Ok(response) = ImagesClient::new(self.channel()).get(request).await else { return Ok(None) };
-        let Some(named) = response.into_inner().image else { return Ok(None) };
-        let Some(digest) = named.labels.get(labels::TAG_DIGEST).cloned() else { return Ok(None) };
-        Ok(self.found(named).await?.map(|found| (digest, found.image)))
-    }
+    /// Finds `repository@digest` among the images that were stored under another name in the same repository.
+    async fn find_by_digest(&self, reference: &str) -> Result<Option<LocalImage>, RuntimeError> {
+        let Ok(wanted) = reference::parse(reference) else { return Ok(None) };
+        let Some(digest) = wanted.digest() else { return Ok(None) };
 
-    /// Records the digest that a tag has in its registry.
-    pub(super) async fn set_tag_digest(&self, full_ref: &str, digest: &str) -> Result<(), RuntimeError> {
-        let update = label_update(full_ref, labels::TAG_DIGEST, digest);
-        let result = ImagesClient::new(self.channel()).update(self.request(update)).await;
-        result.map(|_| ()).map_err(self.call_error("label an image"))
+        for named in self.image_records().await? {
+            let Ok(name) = reference::parse(&named.name) else { continue };
+            if name.registry() != wanted.registry() || name.repository() != wanted.repository() {
+                continue;
+            }
+
+            let Some(found) = self.found(Named { name: wanted.whole(), ..named }).await? else { continue };
+            if found.repo_digest == digest || found.image.digest == digest {
+                return Ok(Some(found));
+            }
+        }
+
+        Ok(None)
     }
 
     pub(super) async fn delete_image(&self, reference: &str) -> Result<(), RuntimeError> {
@@ -152,9 +124,11 @@ impl Containerd {
     async fn found(&self, named: Named) -> Result<Option<LocalImage>, RuntimeError> {
         let Some(target) = named.target else { return Ok(None) };
         let Some(details) = self.details(&target.digest).await? else { return Ok(None) };
-        let (reference, digest) = (named.name, target.digest);
-        let image = Image { reference, digest, size: details.size, config: details.config.clone() };
-        Ok(Some(LocalImage { image, chain: details.chain.clone() }))
+
+        let repo_digest = named.labels.get(labels::TAG_DIGEST).unwrap_or(&target.digest).clone();
+        let image =
+            Image { reference: named.name, digest: target.digest, size: details.size, config: details.config.clone() };
+        Ok(Some(LocalImage { image, chain: details.chain.clone(), repo_digest }))
     }
 
     async fn details(&self, digest: &str) -> Result<Option<Arc<Details>>, RuntimeError> {
@@ -162,13 +136,13 @@ impl Containerd {
             return Ok(Some(known.clone()));
         }
         let Some(manifest) = self.content(digest).await? else { return Ok(None) };
-        let Ok(manifest) = serde_json::from_slice::<Manifest>(&manifest) else { return Ok(None) };
+        let Ok(manifest) = go_json::from_slice::<Manifest>(&manifest) else { return Ok(None) };
         let Some(config) = self.content(&manifest.config.digest).await? else { return Ok(None) };
-        let Ok(config) = serde_json::from_slice::<Configuration>(&config) else { return Ok(None) };
+        let Ok(config) = Configuration::parse(&config) else { return Ok(None) };
         let details = Arc::new(Details {
             chain: chains(&config.rootfs.diff_ids).pop().unwrap_or_default(),
             size: manifest.layers.iter().map(|layer| layer.size).sum(),
-            config: image_config(config.config.unwrap_or_default()),
+            config: config.into(),
         });
         let mut cache = self.shared.images.lock();
         if cache.len() >= CACHE_IMAGES_MAX {
@@ -198,37 +172,9 @@ impl Containerd {
     }
 }
 
-fn image_config(run: ExecConfig) -> ImageConfig {
-    ImageConfig {
-        entrypoint: run.entrypoint.unwrap_or_default(),
-        command: run.cmd.unwrap_or_default(),
-        env: run.env.unwrap_or_default(),
-        working_dir: run.working_dir.unwrap_or_default(),
-        user: run.user.unwrap_or_default(),
-        stop_signal: run.stop_signal.filter(|signal| !signal.is_empty()),
-    }
-}
-
-/// Returns the request that sets one label of an image.
-fn label_update(full_ref: &str, key: &str, value: &str) -> UpdateImageRequest {
-    let labels = HashMap::from([(key.to_owned(), value.to_owned())]);
-    // The mask excludes the target, but containerd 2 panics if there is none.
-    let target = Some(Descriptor::default());
-    let image = Some(Named { name: full_ref.to_owned(), labels, target, ..Named::default() });
-    let update_mask = Some(FieldMask { paths: vec![format!("labels.{key}")] });
-    UpdateImageRequest { image, update_mask, ..Default::default() }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn label_update_has_a_target_that_its_mask_excludes() {
-        let update = label_update("example.com/app:1", "key", "value");
-        assert!(update.image.unwrap().target.is_some());
-        assert_eq!(update.update_mask.unwrap().paths, ["labels.key"]);
-    }
 
     fn check(reference: &str, expect: Option<&str>) {
         assert_eq!(full(reference).ok().as_deref(), expect, "{reference}");

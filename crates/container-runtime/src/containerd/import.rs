@@ -50,6 +50,7 @@ impl Containerd {
             }
         }
         let metadata = ImageMetadata {
+            repo_digest: &image.repo_digest,
             target: &image.target,
             manifest: &image.manifest,
             manifest_bytes: &image.manifest_bytes,

@@ -14,8 +14,8 @@ use tonic::Code;
 use super::Containerd;
 use super::pull::LAYERS_MAX;
 use super::store::ImageMetadata;
-use crate::archive::{self, Descriptor, Manifest};
-use crate::{BlobSource, BlobStream, Image, LayerFetcher, PullError, RuntimeError, labels};
+use crate::image_spec::{Descriptor, Manifest, Platform, sha256};
+use crate::{BlobSource, BlobStream, Image, LayerFetcher, PullError, RuntimeError, go_json, labels};
 
 /// Maximum size of a manifest or configuration, the same limit as in registries.
 const JSON_BYTES_MAX: usize = 4 << 20;
@@ -64,7 +64,7 @@ impl Containerd {
             return Ok(true);
         }
         let bytes = self.content(manifest).await?.unwrap_or_default();
-        let Ok(manifest) = serde_json::from_slice::<Manifest>(&bytes) else { return Ok(false) };
+        let Ok(manifest) = go_json::from_slice::<Manifest>(&bytes) else { return Ok(false) };
         Ok(manifest.layers.iter().chain([&manifest.config]).any(|one| one.digest == part))
     }
 
@@ -83,9 +83,9 @@ impl Containerd {
         let _permit = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;
         let manifest_bytes = small(source, digest, &full_ref).await?;
         let manifest: Manifest =
-            serde_json::from_slice(&manifest_bytes).map_err(|_| unusable("the manifest is invalid"))?;
+            go_json::from_slice(&manifest_bytes).map_err(|_| unusable("the manifest is invalid"))?;
         let config_bytes = small(source, &manifest.config.digest, &full_ref).await?;
-        if !archive::is_for_this_platform(&config_bytes) {
+        if !go_json::from_slice(&config_bytes).is_ok_and(Platform::has_supported_architecture) {
             return Err(PullError::Platform { reference: full_ref.clone() });
         }
         let lease = self.lease().await.map_err(&of_runtime)?;
@@ -94,9 +94,9 @@ impl Containerd {
             async move { self.fetch(&layer, large(source, &layer, full_ref), fetcher, full_ref, lease).await }
         });
         layers.buffer_unordered(LAYERS_MAX).try_collect::<()>().await?;
-        let form = if manifest.media_type.is_empty() { archive::MANIFEST } else { &manifest.media_type };
-        let target = Descriptor::new(form, digest.to_owned(), manifest_bytes.len() as u64);
+        let target = manifest.descriptor(&manifest_bytes);
         let metadata = ImageMetadata {
+            repo_digest: digest,
             target: &target,
             manifest: &manifest,
             manifest_bytes: &manifest_bytes,
@@ -120,7 +120,7 @@ async fn small(source: &dyn BlobSource, digest: &str, full_ref: &str) -> Result<
     while let Some(more) = part.next().await {
         bytes.extend(more.map_err(&failed)?);
     }
-    match archive::sha256(&bytes) {
+    match sha256(&bytes) {
         found if found == digest => Ok(bytes),
         found => {
             let reason = format!("blob {digest} has digest {found}: it was changed in transit");

@@ -7,15 +7,12 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::Containerd;
 use super::store::{ImageMetadata, Lease};
-use crate::archive::{self, Descriptor, Manifest};
-use crate::registry::{Fetched, Registry};
+use crate::image_spec::Descriptor;
+use crate::registry::Registry;
 use crate::{BlobStream, Credentials, Image, LayerFetcher, MissingLayer, PullError, labels};
 
 /// Maximum layers of one image fetched concurrently, as in containerd.
 pub(super) const LAYERS_MAX: usize = 3;
-
-/// Maximum depth of nested indexes.
-const DEPTH_MAX: usize = 4;
 
 impl Containerd {
     pub(super) async fn pull_image(
@@ -29,33 +26,35 @@ impl Containerd {
         let parsed = parsed.map_err(|error| invalid(error.to_string()))?;
         let full_ref = parsed.whole();
         let of_runtime = PullError::runtime(&full_ref);
+
         let _permit = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;
         let registry = Registry::of(&parsed, credentials, &self.shared.config.registries)?;
         let name = parsed.digest().or(parsed.tag()).unwrap_or("latest");
+
         // Usually the tag is unchanged. Then nothing is fetched, and nothing counts toward rate limits.
-        if let Some((known, image)) = self.image_with_tag_digest(&full_ref).await.map_err(&of_runtime)?
-            && registry.digest(name).await.is_some_and(|digest| digest == known)
+        if let Some(local) = self.find_image(&full_ref).await.map_err(&of_runtime)?
+            && registry.digest(name).await.is_some_and(|digest| digest == local.repo_digest)
         {
-            return Ok(image);
+            return Ok(local.image);
         }
-        let (top_digest, fetched, manifest) = resolve(&registry, name, &full_ref).await?;
-        let config = registry.small(&manifest.config.digest).await?;
+
+        let image = registry.resolve(name).await?;
         let lease = self.lease().await.map_err(&of_runtime)?;
-        let layers = stream::iter(manifest.layers.clone()).map(|layer| {
-            let (registry, full_ref, lease) = (&registry, &full_ref, &lease);
-            async move { self.fetch(&layer, registry.blob(&layer.digest), fetcher, full_ref, lease).await }
-        });
-        layers.buffer_unordered(LAYERS_MAX).try_collect::<()>().await?;
-        let target = Descriptor::new(&fetched.media_type, fetched.digest, fetched.bytes.len() as u64);
+        let download =
+            async |layer: Descriptor| self.fetch(&layer, registry.layer(&layer), fetcher, &full_ref, &lease).await;
+        let downloads = stream::iter(image.manifest.layers.clone()).map(|layer| download(layer).boxed());
+        downloads.buffer_unordered(LAYERS_MAX).try_collect::<()>().await?;
+
         let metadata = ImageMetadata {
-            target: &target,
-            manifest: &manifest,
-            manifest_bytes: &fetched.bytes,
-            config_bytes: &config,
+            repo_digest: &image.repo_digest,
+            target: &image.manifest.descriptor(&image.manifest_bytes),
+            manifest: &image.manifest,
+            manifest_bytes: &image.manifest_bytes,
+            config_bytes: &image.config_bytes,
         };
         let installed = self.install(&metadata, std::slice::from_ref(&full_ref), &lease).await.map_err(&of_runtime)?;
         self.end_lease(lease).await.map_err(&of_runtime)?;
-        self.set_tag_digest(&full_ref, &top_digest).await.map_err(&of_runtime)?;
+
         installed
             .into_iter()
             .next()
@@ -91,27 +90,4 @@ impl Containerd {
         let (digest, size) = (&layer.digest, layer.size);
         fetcher.fetch_layer(MissingLayer { digest, size, origin: origin.boxed(), store: Box::new(store) }).await
     }
-}
-
-/// Resolves a tag or digest through any indexes. Returns its digest and the manifest for this platform.
-async fn resolve(registry: &Registry, name: &str, full_ref: &str) -> Result<(String, Fetched, Manifest), PullError> {
-    let (mut name, mut top_digest) = (name.to_owned(), None);
-    for _ in 0..DEPTH_MAX {
-        let mut fetched = registry.manifest(&name).await?;
-        let top_digest = top_digest.get_or_insert_with(|| fetched.digest.clone()).clone();
-        if let Ok(manifest) = serde_json::from_slice::<Manifest>(&fetched.bytes) {
-            if !manifest.media_type.is_empty() {
-                fetched.media_type.clone_from(&manifest.media_type);
-            }
-            return Ok((top_digest, fetched, manifest));
-        }
-        let index = archive::index(&fetched.bytes);
-        let index =
-            index.ok_or_else(|| registry.unusable(format!("{} is not an image manifest", fetched.media_type)))?;
-        match index.into_iter().find(Descriptor::matches_platform) {
-            Some(found) => name = found.digest,
-            None => return Err(PullError::Platform { reference: full_ref.to_owned() }),
-        }
-    }
-    Err(registry.unusable("its index is nested too deeply".to_owned()))
 }

@@ -13,8 +13,9 @@ use containerd_client::services::v1::snapshots::{
     CommitSnapshotRequest, PrepareSnapshotRequest, RemoveSnapshotRequest, StatSnapshotRequest,
 };
 use containerd_client::services::v1::{
-    ApplyRequest, CreateImageRequest, CreateRequest, DeleteRequest, Image as Named, Info, InfoRequest,
-    UpdateImageRequest, UpdateRequest, WriteAction, WriteContentRequest,
+    AddResourceRequest, ApplyRequest, CreateImageRequest, CreateRequest, DeleteContentRequest, DeleteRequest,
+    Image as Named, Info, InfoRequest, ReadContentRequest, Resource, UpdateImageRequest, UpdateRequest, WriteAction,
+    WriteContentRequest,
 };
 use containerd_client::types::Descriptor as Stored;
 use futures::StreamExt;
@@ -26,9 +27,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request};
 
 use super::Containerd;
-use super::images::{Configuration, chains, full};
-use crate::archive::{Descriptor, Manifest};
-use crate::{Image, RuntimeError};
+use super::images::{chains, full};
+use crate::image_spec::{Configuration, Descriptor, Manifest};
+use crate::{Image, RuntimeError, labels};
 
 /// The chunk size for writing content, well below gRPC's 4 MiB limit.
 pub(super) const PART_BYTES: usize = 1 << 20;
@@ -53,6 +54,8 @@ pub(super) struct Lease(String);
 
 /// An image's manifest and configuration.
 pub(super) struct ImageMetadata<'a> {
+    /// The digest that the image's names refer to: that of an index, or else of the manifest.
+    pub(super) repo_digest: &'a str,
     pub(super) target: &'a Descriptor,
     pub(super) manifest: &'a Manifest,
     pub(super) manifest_bytes: &'a [u8],
@@ -60,40 +63,46 @@ pub(super) struct ImageMetadata<'a> {
 }
 
 impl Containerd {
-    /// Creates an image from layers that are already stored.
+    /// Creates an image from layers that are already stored. The image is on disk before it gets a name.
     pub(super) async fn install(
         &self,
         image: &ImageMetadata<'_>,
         names: &[String],
         lease: &Lease,
     ) -> Result<Vec<Image>, RuntimeError> {
-        let damaged =
-            |reason: &str| RuntimeError::Invalid { field: "image", value: names.join(", "), reason: reason.to_owned() };
-        let (manifest, config) = (image.manifest, &image.manifest.config);
-        let read: Configuration =
-            serde_json::from_slice(image.config_bytes).map_err(|_| damaged("its configuration is malformed"))?;
-        let diffs = &read.rootfs.diff_ids;
-        if diffs.len() != manifest.layers.len() || diffs.is_empty() {
-            return Err(damaged("its layers do not match its configuration"));
+        let manifest = image.manifest;
+        let diffs = Configuration::parse(image.config_bytes)?.rootfs.diff_ids;
+        let layers: Vec<_> = manifest.layers.iter().filter(|layer| layer.is_filesystem_layer()).collect();
+
+        // An artifact such as a Helm chart must not pass for an image without layers.
+        let is_artifact = layers.is_empty() && !manifest.layers.is_empty();
+        if is_artifact || diffs.len() != layers.len() {
+            let reason = "its layers do not match its configuration".to_owned();
+            return Err(RuntimeError::Invalid { field: "image", value: names.join(", "), reason });
         }
-        let chains = chains(diffs);
-        let top = chains.last().cloned().unwrap_or_default();
-        let labels = HashMap::from([(format!("{REFERS_SNAPSHOT}.{}", self.snapshotter()), top)]);
-        self.store_bytes(config, image.config_bytes, labels, lease).await?;
-        let parts = manifest.layers.iter().chain([config]).enumerate();
+
+        let chains = chains(&diffs);
+        let top = chains.last().map(|top| (format!("{REFERS_SNAPSHOT}.{}", self.snapshotter()), top.clone()));
+        self.store_bytes(&manifest.config, image.config_bytes, HashMap::from_iter(top), lease).await?;
+
+        let parts = manifest.layers.iter().chain([&manifest.config]).enumerate();
         let labels = parts.map(|(at, part)| (format!("{REFERS_CONTENT}.{at}"), part.digest.clone())).collect();
         self.store_bytes(image.target, image.manifest_bytes, labels, lease).await?;
+
         let mut below = String::new();
-        for ((layer, chain), diff) in manifest.layers.iter().zip(&chains).zip(diffs) {
+        for ((layer, chain), diff) in layers.into_iter().zip(&chains).zip(&diffs) {
             let _guard = self.shared.storing.lock(chain).await;
             self.unpack(layer, &below, chain, diff, lease).await?;
             below.clone_from(chain);
         }
+        self.sync_content().await?;
+
         let mut found = Vec::new();
         for name in names {
-            self.name(&full(name)?, image.target).await?;
+            self.name(&full(name)?, image).await?;
             found.extend(self.find_image(name).await?.map(|found| found.image));
         }
+
         Ok(found)
     }
 
@@ -112,7 +121,7 @@ impl Containerd {
         self.write(part, parts, labels, lease).await?.map_err(RuntimeError::host("read content"))
     }
 
-    /// Returns whether content exists. If so, adds the labels to it.
+    /// Returns whether content exists. If so, adds it to the lease, and adds the labels to it.
     pub(super) async fn is_stored(
         &self,
         part: &Descriptor,
@@ -123,15 +132,50 @@ impl Containerd {
         match client.info(self.leased(InfoRequest { digest: part.digest.clone() }, lease)).await {
             Err(status) if status.code() == Code::NotFound => return Ok(false),
             Err(status) => return Err(self.call_error("find content")(status)),
-            // An update without paths would remove the existing labels.
-            Ok(_) if labels.is_empty() => return Ok(true),
             Ok(_) => {}
         }
+
+        self.retain("content".to_owned(), &part.digest, lease).await?;
+        if self.forget_if_lost(&part.digest).await? {
+            return Ok(false);
+        }
+
+        // An update without paths would remove the existing labels.
+        if labels.is_empty() {
+            return Ok(true);
+        }
+
         let paths = labels.keys().map(|key| format!("labels.{key}")).collect();
         let info = Info { digest: part.digest.clone(), labels: labels.clone(), ..Info::default() };
         let update = UpdateRequest { info: Some(info), update_mask: Some(FieldMask { paths }) };
         client.update(self.leased(update, lease)).await.map_err(self.call_error("label content"))?;
         Ok(true)
+    }
+
+    /// Deletes the record of a blob whose file is missing, as after a power cut during a pull. Returns whether it was.
+    async fn forget_if_lost(&self, digest: &str) -> Result<bool, RuntimeError> {
+        let mut client = ContentClient::new(self.channel());
+        let request = self.request(ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 1 });
+        let first_byte = async { client.read(request).await?.into_inner().message().await };
+        match first_byte.await {
+            Ok(_) => return Ok(false),
+            Err(status) if status.code() == Code::NotFound => {}
+            Err(status) => return Err(self.call_error("read content")(status)),
+        }
+
+        match client.delete(self.request(DeleteContentRequest { digest: digest.to_owned() })).await {
+            Err(status) if status.code() != Code::NotFound => Err(self.call_error("remove lost content")(status)),
+            _ => Ok(true),
+        }
+    }
+
+    /// Adds reused content or a reused snapshot to a lease, because its other image may be removed meanwhile.
+    async fn retain(&self, kind: String, id: &str, lease: &Lease) -> Result<(), RuntimeError> {
+        let resource = Some(Resource { id: id.to_owned(), r#type: kind });
+        let request = self.request(AddResourceRequest { id: lease.0.clone(), resource });
+
+        let added = LeasesClient::new(self.channel()).add_resource(request).await;
+        added.map(drop).map_err(self.call_error("extend a lease"))
     }
 
     /// Writes content, which must match its digest. The inner error comes from the source stream.
@@ -177,8 +221,9 @@ impl Containerd {
         let snapshotter = self.snapshotter();
         let stat = StatSnapshotRequest { snapshotter: snapshotter.clone(), key: chain.to_owned() };
         if snapshots.stat(self.leased(stat, lease)).await.is_ok() {
-            return Ok(());
+            return self.retain(format!("snapshots/{snapshotter}"), chain, lease).await;
         }
+
         let key = format!("mesh-unpack-{chain}");
         // Discard the leftovers of an interrupted unpack.
         let remove = RemoveSnapshotRequest { snapshotter: snapshotter.clone(), key: key.clone() };
@@ -186,6 +231,7 @@ impl Containerd {
             Err(status) if status.code() != Code::NotFound => return Err(self.call_error("unpack a layer")(status)),
             _ => {}
         }
+
         let prepare = PrepareSnapshotRequest {
             snapshotter: snapshotter.clone(),
             key: key.clone(),
@@ -194,6 +240,7 @@ impl Containerd {
         };
         let prepared =
             snapshots.prepare(self.leased(prepare, lease)).await.map_err(self.call_error("unpack a layer"))?;
+
         let apply =
             ApplyRequest { diff: Some(stored(layer)), mounts: prepared.into_inner().mounts, ..ApplyRequest::default() };
         // A large layer can exceed the default timeout.
@@ -205,6 +252,8 @@ impl Containerd {
             let reason = format!("unpacks to {applied}, not {diff}: the image is damaged");
             return Err(RuntimeError::Invalid { field: "layer", value: layer.digest.clone(), reason });
         }
+
+        self.sync_snapshots().await?;
         let commit = CommitSnapshotRequest { snapshotter, name: chain.to_owned(), key, labels: HashMap::new() };
         match snapshots.commit(self.leased(commit, lease)).await {
             Err(status) if status.code() != Code::AlreadyExists => Err(self.call_error("unpack a layer")(status)),
@@ -212,9 +261,12 @@ impl Containerd {
         }
     }
 
-    async fn name(&self, name: &str, target: &Descriptor) -> Result<(), RuntimeError> {
+    async fn name(&self, name: &str, image: &ImageMetadata<'_>) -> Result<(), RuntimeError> {
         let mut client = ImagesClient::new(self.channel());
-        let image = Some(Named { name: name.to_owned(), target: Some(stored(target)), ..Named::default() });
+        let labels = HashMap::from([(labels::TAG_DIGEST.to_owned(), image.repo_digest.to_owned())]);
+        let target = Some(stored(image.target));
+        let image = Some(Named { name: name.to_owned(), target, labels, ..Named::default() });
+
         let create = CreateImageRequest { image: image.clone(), source_date_epoch: None };
         match client.create(self.request(create)).await {
             Err(status) if status.code() == Code::AlreadyExists => {}

@@ -37,10 +37,11 @@ impl FakeRegistry {
 
 /// Returns a fake image's only blob, its configuration.
 pub(super) fn bytes(config: &ImageConfig) -> Bytes {
-    let ImageConfig { entrypoint, command, env, working_dir, user, stop_signal } = config;
+    let ImageConfig { entrypoint, command, env, working_dir, user, stop_signal, volumes } = config;
+    let volumes: serde_json::Map<_, _> = volumes.iter().map(|path| (path.clone(), json!({}))).collect();
     let run = json!({
         "Entrypoint": entrypoint, "Cmd": command, "Env": env, "WorkingDir": working_dir, "User": user,
-        "StopSignal": stop_signal,
+        "StopSignal": stop_signal, "Volumes": volumes,
     });
     json!({ "config": run, "rootfs": {} }).to_string().into()
 }

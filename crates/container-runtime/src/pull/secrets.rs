@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::Deserialize;
 
 use super::Credentials;
 use crate::containerd::full;
+use crate::go_json;
 
 /// Docker Hub's canonical name and its historical aliases.
 const DOCKER: &str = "docker.io";
@@ -56,7 +57,7 @@ impl PullSecrets {
     /// # Errors
     /// Fails if it is malformed.
     pub fn add_config(&mut self, json: &[u8]) -> Result<(), SecretsError> {
-        let config: Config = serde_json::from_slice(json).map_err(|_| SecretsError::Form)?;
+        let config: Config = go_json::from_slice(json).map_err(|_| SecretsError::Form)?;
         self.extend(config.auths);
         Ok(())
     }
@@ -66,7 +67,7 @@ impl PullSecrets {
     /// # Errors
     /// Fails if it is malformed.
     pub fn add_legacy(&mut self, json: &[u8]) -> Result<(), SecretsError> {
-        self.extend(serde_json::from_slice(json).map_err(|_| SecretsError::Form)?);
+        self.extend(go_json::from_slice(json).map_err(|_| SecretsError::Form)?);
         Ok(())
     }
 
@@ -94,7 +95,10 @@ fn entry(registry: &str, auth: Auth) -> Option<Entry> {
     let host = if DOCKER_NAMES.contains(&host) { DOCKER } else { host };
     // Docker Hub's legacy names include an API version.
     let path = path.strip_prefix("v1/").or_else(|| path.strip_prefix("v2/")).unwrap_or(path);
-    let decoded = STANDARD.decode(&auth.auth).ok().and_then(|text| String::from_utf8(text).ok());
+
+    // The `base64` command wraps long tokens, and some tools omit the padding.
+    let encoded = auth.auth.replace(['\r', '\n', '='], "");
+    let decoded = STANDARD_NO_PAD.decode(encoded).ok().and_then(|text| String::from_utf8(text).ok());
     let (username, password) = match decoded.as_deref().and_then(|text| text.split_once(':')) {
         Some((username, password)) => (username.to_owned(), password.trim_end_matches('\0').to_owned()),
         None => (auth.username, auth.password),
@@ -138,6 +142,8 @@ mod tests {
         "reg.test:5000/team":{"username":"team","password":"y"},
         "*.cloud.test":{"username":"cloud","password":"z"},
         "token.test":{"identitytoken":"t"},
+        "odd.test":{"Auth":"aHViOn\nNlY3JldA","username":null},
+        "null.test":null,
         "empty.test":{}
     }}"#;
 
@@ -158,6 +164,7 @@ mod tests {
         check("eu.cloud.test/app", &["cloud"]);
         check("a.eu.cloud.test/app", &[]);
         check("token.test/app", &[""]);
+        check("odd.test/app", &["hub"]);
         check("empty.test/app", &[]);
         check("Not A Reference", &[]);
     }

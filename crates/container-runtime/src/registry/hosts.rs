@@ -1,14 +1,18 @@
-//! Reads registry mirror and TLS settings from containerd's `certs.d/HOST/hosts.toml`. `dial_timeout` is not supported.
+//! Reads registry mirror and TLS settings from containerd's `certs.d/HOST/hosts.toml`.
 //!
 //! See <https://github.com/containerd/containerd/blob/main/docs/hosts.md>.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 
-use http::{HeaderName, HeaderValue};
+use http::{HeaderName, HeaderValue, Uri};
+use http_client::Origin;
+use jiff::SignedDuration;
 use toml_edit::{DocumentMut, Item, TableLike};
 
-use super::{DOCKER, is_loopback};
+/// Docker Hub's name and its actual host.
+const DOCKER: (&str, &str) = ("docker.io", "registry-1.docker.io");
 
 /// The directory for registries without their own configuration.
 const DEFAULT: &str = "_default";
@@ -26,6 +30,7 @@ pub(super) struct RegistryHost {
     pub(super) pulls: bool,
     pub(super) trust: TlsSettings,
     pub(super) headers: Vec<(HeaderName, HeaderValue)>,
+    pub(super) dial_timeout: Option<Duration>,
 }
 
 /// The TLS settings for a host.
@@ -68,6 +73,22 @@ fn default_host(registry: &str) -> RegistryHost {
     RegistryHost { base: format!("{scheme}://{host}/v2"), resolves: true, pulls: true, ..RegistryHost::default() }
 }
 
+fn is_loopback(host: &str) -> bool {
+    let origin = format!("http://{host}").parse().ok().and_then(|url| Origin::of(&url).ok());
+    origin.is_some_and(|origin| origin.is_loopback())
+}
+
+/// Returns whether a base URL names a host other than the registry.
+fn is_other_host(base: &str, registry: &str) -> bool {
+    let host = base.split('/').nth(2).unwrap_or_default();
+    host != registry && (registry, host) != DOCKER
+}
+
+fn dial_timeout(item: &Item) -> Result<Duration, &'static str> {
+    let timeout = item.as_str().and_then(|text| text.parse::<SignedDuration>().ok()?.try_into().ok());
+    timeout.ok_or("dial_timeout: expected a duration such as \"1s\"")
+}
+
 fn read(text: &str, dir: &Path, registry: &str) -> Result<Vec<RegistryHost>, String> {
     let document: DocumentMut = text.parse().map_err(|error: toml_edit::TomlError| error.message().to_owned())?;
     let mut all = Vec::new();
@@ -83,7 +104,7 @@ fn read(text: &str, dir: &Path, registry: &str) -> Result<Vec<RegistryHost>, Str
             ..host(&default_host(registry).base, document.as_table(), dir)?
         },
     };
-    all.push(own);
+    all.push(RegistryHost { is_mirror: is_other_host(&own.base, registry), ..own });
     Ok(all)
 }
 
@@ -93,9 +114,12 @@ fn host(address: &str, table: &dyn TableLike, dir: &Path) -> Result<RegistryHost
     let url = url.trim_end_matches('/');
     let ready = is("override_path") || url.ends_with("/v2");
     let base = if ready { url.to_owned() } else { format!("{url}/v2") };
-    base.parse::<http::Uri>().map_err(|_| format!("{address:?} is not a valid URL"))?;
-    let can =
-        |name: &str| table.get("capabilities").is_none_or(|all| texts(all).iter().any(|capability| capability == name));
+    base.parse::<Uri>().map_err(|_| format!("{address:?} is not a valid URL"))?;
+    let can = |name: &str| {
+        table
+            .get("capabilities")
+            .is_none_or(|all| texts(all).iter().any(|capability| capability.eq_ignore_ascii_case(name)))
+    };
     let file = |name: String| dir.join(name);
     let identity = table.get("client").and_then(|client| match client.as_array()?.get(0)? {
         pair if pair.is_array() => {
@@ -110,6 +134,7 @@ fn host(address: &str, table: &dyn TableLike, dir: &Path) -> Result<RegistryHost
         is_mirror: false,
         resolves: can("resolve"),
         pulls: can("pull"),
+        dial_timeout: table.get("dial_timeout").map(dial_timeout).transpose()?.filter(|timeout| !timeout.is_zero()),
         trust: TlsSettings {
             ca_files: table.get("ca").map(texts).unwrap_or_default().into_iter().map(file).collect(),
             identity: identity.or(single),
@@ -174,6 +199,7 @@ server = "https://docker.io"
 [host."https://first.test"]
   capabilities = ["pull"]
   ca = "first.crt"
+  dial_timeout = "500ms"
   [host."https://first.test".header]
     x-who = "mesh"
 [host."http://second.test:5000/nested"]
@@ -191,6 +217,7 @@ server = "https://docker.io"
         );
         assert!(hosts[0].is_mirror && hosts[0].pulls && !hosts[0].resolves && !hosts[2].is_mirror);
         assert!(hosts[0].trust.ca_files[0].ends_with("docker.io/first.crt") && hosts[0].headers.len() == 1);
+        assert_eq!(hosts[0].dial_timeout, Some(Duration::from_millis(500)));
         assert!(hosts[1].trust.skip_verify && hosts[1].trust.identity.as_ref().is_some_and(|(_, key)| key.is_some()));
     }
 
@@ -205,6 +232,16 @@ server = "https://docker.io"
         check(&all, "b.test", &["https://cache.test/v2", "https://b.test/v2"]);
         let own = check(&[("b.test/ca.crt", ""), ("b.test/me.cert", "")], "b.test", &["https://b.test/v2"]);
         assert!(own[0].trust.ca_files.len() == 1 && own[0].trust.identity.is_some());
+    }
+
+    #[test]
+    fn only_loopback_registries_use_plain_http() {
+        for host in ["localhost", "localhost:5000", "127.1.2.3", "[::1]", "[::1]:5000"] {
+            assert!(is_loopback(host), "{host}");
+        }
+        for host in ["registry.test", "10.0.0.1:5000", "localhost.test", "127.0.0.1.test:5000"] {
+            assert!(!is_loopback(host), "{host}");
+        }
     }
 
     #[test]

@@ -193,3 +193,32 @@ async fn pulls_through_mirror() {
     assert_eq!(pulled.reference, "far.test/team/app:1");
     host.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn finds_an_image_by_digest_within_its_repository() {
+    let host = Host::start().await;
+    let runtime = host.connect().await;
+    let image = runtime.import(&crate::image::write(host.dir())).await.expect("imports").remove(0);
+
+    for (name, is_found) in [("mesh.test/busybox", true), ("mesh.test/busybox:2", true), ("mesh.test/other", false)] {
+        let found = runtime.image(&format!("{name}@{}", image.digest)).await.expect("looks");
+        assert_eq!(found.is_some(), is_found, "{name}");
+    }
+
+    host.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stores_a_recorded_blob_again_if_its_file_is_lost() {
+    let host = Host::start().await;
+    let runtime = host.connect().await;
+    let archive = crate::image::write(host.dir());
+    let image = runtime.import(&archive).await.expect("imports").remove(0);
+
+    let file = host.dir().join("root/io.containerd.content.v1.content/blobs").join(image.digest.replace(':', "/"));
+    std::fs::remove_file(&file).expect("the manifest was stored");
+
+    assert_eq!(host.connect().await.import(&archive).await.expect("imports"), [image]);
+    assert!(file.exists());
+    host.stop().await;
+}

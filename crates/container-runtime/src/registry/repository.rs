@@ -1,0 +1,205 @@
+//! Requests a repository's content from its mirrors and its registry, following redirects and challenges.
+
+use std::collections::HashMap;
+use std::io;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header, request};
+use http_client::{Body, Origin, basic_auth};
+use oci_spec::distribution::Reference;
+use parking_lot::Mutex;
+use tracing::debug;
+
+use super::challenge::{self, Challenge};
+use super::error::FetchError;
+use super::hosts::{self, RegistryHost};
+use super::token::TokenRequest;
+use super::transport::{ATTEMPTS_MAX, HOPS_MAX, Transport, follow};
+use super::{JSON_BYTES_MAX, JSON_TIMEOUT};
+use crate::Credentials;
+
+/// The accepted manifest and index media types.
+const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
+     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
+     application/vnd.docker.distribution.manifest.v2+json, */*";
+
+/// The subject of a request. A manifest is named by a tag or a digest.
+#[derive(Clone, Copy)]
+pub(super) enum Resource<'a> {
+    Manifest(&'a str),
+    ManifestHead(&'a str),
+    Blob { digest: &'a str, offset: u64 },
+}
+
+impl<'a> Resource<'a> {
+    /// Returns `None` for a tag.
+    pub(super) fn digest(self) -> Option<&'a str> {
+        match self {
+            Self::Manifest(name) | Self::ManifestHead(name) => name.contains(':').then_some(name),
+            Self::Blob { digest, .. } => Some(digest),
+        }
+    }
+
+    fn path(self) -> String {
+        match self {
+            Self::Manifest(name) | Self::ManifestHead(name) => format!("manifests/{name}"),
+            Self::Blob { digest, .. } => format!("blobs/{digest}"),
+        }
+    }
+
+    fn request(self, url: &Uri) -> request::Builder {
+        let request = match self {
+            Self::Manifest(_) => Request::get(url).header(header::ACCEPT, MANIFESTS),
+            Self::ManifestHead(_) => Request::head(url).header(header::ACCEPT, MANIFESTS),
+            Self::Blob { offset: 0, .. } => Request::get(url).header(header::ACCEPT, "*/*"),
+            Self::Blob { offset, .. } => {
+                Request::get(url).header(header::ACCEPT, "*/*").header(header::RANGE, format!("bytes={offset}-"))
+            }
+        };
+
+        // Without this header, a server may compress the response.
+        request.header(header::ACCEPT_ENCODING, "identity")
+    }
+}
+
+pub(super) struct Repository {
+    reference: Reference,
+    credentials: Option<Credentials>,
+    /// Mirrors come first.
+    hosts: Vec<Host>,
+}
+
+struct Host {
+    settings: RegistryHost,
+    transport: Transport,
+    /// The response to each server's last challenge. A redirect can lead to a server with its own tokens.
+    authorizations: Mutex<HashMap<Origin, HeaderValue>>,
+}
+
+impl Repository {
+    pub(super) fn new(reference: &Reference, credentials: Option<&Credentials>, dirs: &[PathBuf]) -> io::Result<Self> {
+        let mut configured = hosts::of(dirs, reference.registry())?.into_iter().peekable();
+        let mut hosts = Vec::new();
+        while let Some(settings) = configured.next() {
+            let transport = Transport::new(&settings, configured.peek().is_none())?;
+            hosts.push(Host { settings, transport, authorizations: Mutex::default() });
+        }
+
+        Ok(Self { reference: reference.clone(), credentials: credentials.cloned(), hosts })
+    }
+
+    /// Returns the first successful response. If all hosts fail, returns the last error, which is normally the
+    /// registry's own.
+    pub(super) async fn request(&self, resource: Resource<'_>) -> Result<Response<Body>, FetchError> {
+        let mut last_error = FetchError::NoHost;
+        for host in &self.hosts {
+            let RegistryHost { base, is_mirror, pulls, resolves, .. } = &host.settings;
+            let is_capable = if resource.digest().is_some() { pulls } else { resolves };
+            if !is_capable {
+                continue;
+            }
+
+            let query = if *is_mirror { format!("?ns={}", self.reference.registry()) } else { String::new() };
+            let url = format!("{base}/{}/{}{query}", self.reference.repository(), resource.path());
+            match self.request_url(host, &url, resource).await {
+                Ok(response) => return Ok(response),
+                Err(error) => last_error = error,
+            }
+            debug!(error = %last_error, host = base, "a registry host failed");
+        }
+
+        Err(last_error)
+    }
+
+    /// Requests a layer from a URL in its descriptor, which is treated like a redirect from the registry.
+    pub(super) async fn request_foreign(
+        &self,
+        url: &str,
+        resource: Resource<'_>,
+    ) -> Result<Response<Body>, FetchError> {
+        self.request_url(self.hosts.last().ok_or(FetchError::NoHost)?, url, resource).await
+    }
+
+    /// Reads a JSON document. If the connection breaks, it starts again.
+    pub(super) async fn read(&self, resource: Resource<'_>) -> Result<Bytes, FetchError> {
+        let mut attempts = 1;
+        loop {
+            match self.request(resource).await?.into_body().read_within(JSON_BYTES_MAX, JSON_TIMEOUT).await {
+                Err(error) if error.is_interruption() && attempts < ATTEMPTS_MAX => attempts += 1,
+                result => return Ok(result?),
+            }
+        }
+    }
+
+    /// Boxed, because the future is large and its callers are nested.
+    fn request_url<'a>(
+        &'a self,
+        host: &'a Host,
+        url: &'a str,
+        resource: Resource<'a>,
+    ) -> BoxFuture<'a, Result<Response<Body>, FetchError>> {
+        Box::pin(async move {
+            let mut url: Uri = url.parse().map_err(http::Error::from)?;
+            let mut was_challenged = false;
+
+            for _ in 0..HOPS_MAX {
+                let server = Origin::of(&url)?;
+                let mut request = resource.request(&url).body(Bytes::new())?;
+                request.headers_mut().extend(host.headers_for(&server));
+                if let Some(authorization) = host.authorizations.lock().get(&server) {
+                    request.headers_mut().insert(header::AUTHORIZATION, authorization.clone());
+                }
+
+                let response = host.transport.send(&request).await?;
+                match response.status() {
+                    status if status.is_success() => return Ok(response),
+                    status if status.is_redirection() => {
+                        url = follow(&url, &response, resource.digest().is_some())?;
+                        was_challenged = false;
+                    }
+                    StatusCode::UNAUTHORIZED if !was_challenged => {
+                        let authorization = self.authorize(host, &server, response.headers()).await?;
+                        host.authorizations.lock().insert(server, authorization);
+                        was_challenged = true;
+                    }
+                    _ => return Err(FetchError::of_response(&url, response).await),
+                }
+            }
+
+            Err(FetchError::Protocol("too many redirects"))
+        })
+    }
+
+    /// Responds to a challenge. A server other than the host can get only an anonymous token.
+    async fn authorize(&self, host: &Host, server: &Origin, headers: &HeaderMap) -> Result<HeaderValue, FetchError> {
+        let credentials = self.credentials.as_ref().filter(|_| host.transport.is_own(server));
+
+        match (challenge::choose(headers), credentials) {
+            (Some(Challenge::Bearer(mut challenge)), _) => {
+                // Some registries leave the scope to the client.
+                let scope = format!("repository:{}:pull", self.reference.repository());
+                if challenge.scopes.is_empty() || host.transport.is_own(server) && !challenge.scopes.contains(&scope) {
+                    challenge.scopes.push(scope);
+                }
+
+                let request = TokenRequest { transport: &host.transport, challenge, headers: host.headers_for(server) };
+                request.fetch(credentials).await
+            }
+            (Some(Challenge::Basic), Some(credentials)) => Ok(basic_auth(&credentials.username, &credentials.password)),
+            (Some(Challenge::Basic), None) if self.credentials.is_some() => {
+                Err(FetchError::Challenge("the registry redirects to another host, which does not get its credentials"))
+            }
+            (Some(Challenge::Basic), None) => Err(FetchError::Challenge("no basic auth credentials")),
+            (None, _) => Err(FetchError::Challenge("the registry sent no supported challenge")),
+        }
+    }
+}
+
+impl Host {
+    /// Returns the headers from `hosts.toml`, which can hold credentials, if `server` may see them.
+    fn headers_for(&self, server: &Origin) -> HeaderMap {
+        if self.transport.is_own(server) { self.settings.headers.iter().cloned().collect() } else { HeaderMap::new() }
+    }
+}
