@@ -11,7 +11,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use api_json::{Value, json};
-use container_runtime::{Credentials, PullSecrets};
+use container_runtime::PullSecrets;
 pub use identity::PullIdentity;
 use identity::{AccountInfo, TokenAttributes};
 use jiff::SignedDuration;
@@ -21,6 +21,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
+
+use crate::pull_records::{Login, Owner};
 
 mod identity;
 
@@ -83,7 +85,7 @@ impl CredentialProviders {
     }
 
     /// Returns the credentials for an image from all matching plugins. A failing plugin is skipped.
-    pub async fn credentials(&self, reference: &str, pull_identity: &PullIdentity<'_>) -> Vec<Credentials> {
+    pub async fn credentials(&self, reference: &str, pull_identity: &PullIdentity<'_>) -> Vec<Login> {
         let config = match self.config().await {
             Ok(config) => config,
             Err(error) => {
@@ -94,7 +96,10 @@ impl CredentialProviders {
         let mut found = Vec::new();
         for provider in config.providers.iter().filter(|provider| provider.is_for(reference)) {
             match self.secrets(provider, reference, pull_identity).await {
-                Ok(secrets) => found.extend(secrets.find(reference)),
+                Ok((secrets, owner)) => {
+                    let matching = secrets.find(reference).into_iter();
+                    found.extend(matching.map(|credentials| Login { credentials, owner: owner.clone() }));
+                }
                 Err(error) => {
                     warn!(program = provider.name, image = reference, %error, "the credential provider failed")
                 }
@@ -116,28 +121,33 @@ impl CredentialProviders {
         provider: &Provider,
         reference: &str,
         pull_identity: &PullIdentity<'_>,
-    ) -> io::Result<PullSecrets> {
-        let (mut request, mut of) = (provider.request(reference), provider.name.clone());
+    ) -> io::Result<(PullSecrets, Owner)> {
+        let mut request = provider.request(reference);
+        let mut of = provider.name.clone();
+        let mut owner = Owner::Node;
         let mut wants_token = None;
         if let Some(attributes) = &provider.token_attributes {
             match pull_identity.account_info(attributes).await? {
                 AccountInfo::NoAccount if attributes.require_service_account == Some(true) => {
-                    return Ok(PullSecrets::default());
+                    return Ok((PullSecrets::default(), owner));
                 }
                 AccountInfo::NoAccount => {}
-                AccountInfo::Account { key, annotations } => {
+                AccountInfo::Account { uid, key, annotations } => {
+                    owner = Owner::ServiceAccount(uid);
                     of = format!("{of} {key}");
                     request["serviceAccountAnnotations"] = json!(annotations);
                     wants_token = Some(attributes);
                 }
             }
         }
+
         let keys = keys(&of, reference);
         let fresh =
             |key: &String| Some(self.cache.lock().get(key)?.clone()).filter(|(until, _)| Instant::now() < *until);
         if let Some((_, secrets)) = keys.iter().find_map(fresh) {
-            return Ok(secrets);
+            return Ok((secrets, owner));
         }
+
         if let Some(attributes) = wants_token {
             request["serviceAccountToken"] =
                 pull_identity.token(&attributes.service_account_token_audience).await?.into();
@@ -146,12 +156,13 @@ impl CredentialProviders {
         let response = invoked.map_err(|_| io::Error::other(format!("no response within {TIMEOUT:?}")))??;
         let mut secrets = PullSecrets::default();
         secrets.add_config(json!({ "auths": response.auth }).to_string().as_bytes()).map_err(io::Error::other)?;
+
         let ttl = response.cache_duration.as_deref().unwrap_or(&provider.default_cache_duration);
         let ttl = ttl.parse::<SignedDuration>().ok().and_then(|ttl| Duration::try_from(ttl).ok());
         let scope = ["Image", "Registry", "Global"].iter().position(|kind| *kind == response.cache_key_type);
         // Do not cache credentials that are tied to one token.
         if wants_token.is_some_and(|attributes| attributes.cache_type != "ServiceAccount") {
-            return Ok(secrets);
+            return Ok((secrets, owner));
         }
         if let (Some(ttl), Some(scope)) = (ttl.filter(|ttl| !ttl.is_zero()), scope) {
             let mut known = self.cache.lock();
@@ -160,7 +171,7 @@ impl CredentialProviders {
             }
             known.insert(keys[scope].clone(), (Instant::now() + ttl, secrets.clone()));
         }
-        Ok(secrets)
+        Ok((secrets, owner))
     }
 }
 
@@ -264,7 +275,8 @@ echo "{\"cacheKeyType\":\"Global\",\"auth\":{\"*.test\":{\"username\":\"u\",\"pa
             fs::write(dir.path().join("config.yaml"), config).unwrap();
             let pull_identity = PullIdentity { api: &api, pod: &pod, service_account };
             let found = CredentialProviders::new(dir.path().to_owned()).credentials("a.test/app", &pull_identity).await;
-            found.first().map(|one| one.password.clone())
+            assert!(found.iter().all(|login| (login.owner == Owner::Node) == service_account.is_empty()));
+            found.first().map(|one| one.credentials.password.clone())
         };
         // The provider is not called without a service account or a token.
         let required = "serviceAccountTokenAudience: aud, cacheType: ServiceAccount, requireServiceAccount: true";
@@ -306,7 +318,10 @@ echo "{\"cacheKeyType\":\"Global\",\"auth\":{\"*.test\":{\"username\":\"u\",\"pa
             ("other.test/app:1", None),
         ] {
             let found = providers.credentials(image, &pull_identity).await;
-            let found: Vec<_> = found.iter().map(|one| (one.username.as_str(), one.password.as_str())).collect();
+            let found: Vec<_> = found
+                .iter()
+                .map(|one| (one.credentials.username.as_str(), one.credentials.password.as_str()))
+                .collect();
             assert_eq!(found, expect.map(|password| ("mesh-get", password)).into_iter().collect::<Vec<_>>(), "{image}");
         }
         assert_eq!(fs::read_to_string(dir.path().join("bin/count")).unwrap().lines().count(), 2);

@@ -2,28 +2,35 @@
 //! them. The records are stored in an encrypted file.
 //!
 //! Implements KEP-2535 with the default policy `NeverVerifyPreloadedImages`, so any pod may use an imported image.
-//! Credentials are not tracked by Secret name, so changed credentials are verified with the registry again.
 //!
 //! See <https://kubernetes.io/docs/concepts/containers/images/#ensureimagepullcredentialverification>.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+mod access;
+mod secrets;
 
-use container_runtime::pushed::is_pushed;
-use container_runtime::{Credentials, LayerFetcher, PullError, PullSecrets};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use api_views::Secret;
+use container_runtime::pushed::{Digest, is_pushed};
+use container_runtime::{LayerFetcher, PullError};
 use futures::future::BoxFuture;
 use kubelet_core::image::repository;
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Image, Reference, References};
 use net_cluster::seal::SealKey;
 use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::{checkpoint, references};
+use self::access::Access;
+pub use self::access::{Login, Owner};
+pub(crate) use self::secrets::logins_of;
 
 /// The AEAD context of the file.
 const CONTEXT: &str = "node/pulled/1";
@@ -33,9 +40,6 @@ pub const NAME: &str = "pulled.sealed";
 
 /// Maximum file size in bytes, enough for tens of thousands of images.
 const FILE_LIMIT: u64 = 16 << 20;
-
-/// Maximum credentials recorded per image. Beyond it, the first in sort order is dropped and must be verified again.
-const CREDENTIALS_MAX: usize = 64;
 
 /// The source of an image that any pod may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +73,8 @@ pub struct PullRecords {
     path: PathBuf,
     key: SealKey,
     known: Mutex<RecordsFile>,
+    /// The hash of the records on disk. Its lock orders the writes, so that readers do not wait for the disk.
+    saved: Mutex<Option<Digest>>,
     import: Notify,
 }
 
@@ -82,23 +88,22 @@ struct RecordsFile {
     #[serde(rename = "underWay")]
     in_progress: BTreeSet<String>,
     /// Records by digest, then by repository.
-    images: BTreeMap<String, BTreeMap<String, Origin>>,
+    images: BTreeMap<String, BTreeMap<String, Access>>,
 }
 
 impl RecordsFile {
-    fn origin(&self, reference: &str, digest: &str) -> Option<&Origin> {
+    fn origin(&self, reference: &str, digest: &str) -> Option<&Access> {
         self.images.get(digest)?.get(repository(reference))
     }
-}
 
-/// The identities that have pulled an image.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Origin {
-    imported: bool,
-    anybody: bool,
-    /// Hashes of credentials.
-    credentials: BTreeSet<String>,
+    fn origin_or_new(&mut self, reference: &str, digest: &str) -> &mut Access {
+        self.images.entry(digest.to_owned()).or_default().entry(repository(reference).to_owned()).or_default()
+    }
+
+    fn adopt_secrets(&mut self, image: &Image, logins: &[Login]) -> bool {
+        self.origin(&image.reference, &image.digest).is_some()
+            && self.origin_or_new(&image.reference, &image.digest).adopt_secrets(logins)
+    }
 }
 
 impl std::fmt::Debug for PullRecords {
@@ -114,7 +119,7 @@ impl PullRecords {
             warn!(path = %path.display(), %error, "cannot read the image pull records; every image will be verified with its registry again");
             RecordsFile { is_lost: true, ..RecordsFile::default() }
         });
-        Self { path, key, known: Mutex::new(known), import: Notify::new() }
+        Self { path, key, known: Mutex::new(known), saved: Mutex::default(), import: Notify::new() }
     }
 
     /// Records the start of an authenticated pull. Blocking.
@@ -122,7 +127,8 @@ impl PullRecords {
     /// # Errors
     /// Returns the I/O error, in which case the pull must not start.
     pub fn record_start(&self, reference: &str) -> io::Result<()> {
-        self.change(|known| known.in_progress.insert(short(reference).to_owned()))
+        self.known.lock().in_progress.insert(short(reference).to_owned());
+        self.save()
     }
 
     /// Records that a pull failed. Blocking.
@@ -130,27 +136,21 @@ impl PullRecords {
     /// # Errors
     /// Returns the I/O error.
     pub fn record_failure(&self, reference: &str) -> io::Result<()> {
-        self.change(|known| known.in_progress.remove(short(reference)))
+        let was_in_progress = self.known.lock().in_progress.remove(short(reference));
+        if was_in_progress { self.save() } else { Ok(()) }
     }
 
     /// Records a successful pull with the given credentials, or an anonymous one. Blocking.
     ///
     /// # Errors
     /// Returns the I/O error.
-    pub fn record_pull(&self, reference: &str, image: &Image, who: Option<&Credentials>) -> io::Result<()> {
-        self.change(|known| {
-            let was_pending = known.in_progress.remove(short(reference));
-            let names = known.images.entry(image.digest.clone()).or_default();
-            let origin = names.entry(repository(&image.reference).to_owned()).or_default();
-            let changed = match who {
-                None => !std::mem::replace(&mut origin.anybody, true),
-                Some(who) => origin.credentials.insert(hash(who)),
-            };
-            while origin.credentials.len() > CREDENTIALS_MAX {
-                origin.credentials.pop_first();
-            }
-            was_pending || changed
-        })
+    pub fn record_pull(&self, reference: &str, image: &Image, login: Option<&Login>) -> io::Result<()> {
+        let mut known = self.known.lock();
+        known.in_progress.remove(short(reference));
+        known.origin_or_new(&image.reference, &image.digest).grant(login);
+        drop(known);
+
+        self.save()
     }
 
     /// Records an import. Any pod may then use the image, even if it was pulled with credentials before. Blocking.
@@ -158,14 +158,14 @@ impl PullRecords {
     /// # Errors
     /// Returns the I/O error.
     pub fn record_import(&self, reference: &str, digest: &str) -> io::Result<()> {
-        self.change(|known| {
-            if !known.is_lost && !known.images.contains_key(digest) && !is_pushed(reference) {
-                return false;
-            }
-            let names = known.images.entry(digest.to_owned()).or_default();
-            let origin = names.entry(repository(reference).to_owned()).or_default();
-            !std::mem::replace(&mut origin.imported, true)
-        })?;
+        let mut known = self.known.lock();
+        let is_suspect = known.is_lost || known.in_progress.contains(short(reference));
+        if is_suspect || known.images.contains_key(digest) || is_pushed(reference) {
+            known.origin_or_new(reference, digest).imported = true;
+            drop(known);
+            self.save()?;
+        }
+
         self.import.notify_one();
         Ok(())
     }
@@ -176,7 +176,7 @@ impl PullRecords {
     }
 
     /// Returns whether a pod with the given credentials may use a local image.
-    pub fn may_use(&self, reference: &str, image: &Image, has: &[Credentials]) -> bool {
+    pub fn may_use(&self, reference: &str, image: &Image, logins: &[Login]) -> bool {
         let known = self.known.lock();
         if is_pushed(&image.reference) && known.origin(&image.reference, &image.digest).is_none() {
             return true;
@@ -184,10 +184,13 @@ impl PullRecords {
         let Some(names) = known.images.get(&image.digest) else {
             return !known.is_lost && !known.in_progress.contains(short(reference));
         };
-        let origin = names.get(repository(&image.reference));
-        origin.is_some_and(|origin| {
-            origin.imported || origin.anybody || has.iter().any(|one| origin.credentials.contains(&hash(one)))
-        })
+
+        names.get(repository(&image.reference)).is_some_and(|access| access.allows(logins))
+    }
+
+    /// Returns whether an image was pulled with any credentials of this owner.
+    pub fn was_pulled_by(&self, image: &Image, owner: &Owner) -> bool {
+        self.known.lock().origin(&image.reference, &image.digest).is_some_and(|access| access.knows_owner(owner))
     }
 
     /// Returns an image's source by full reference and digest, or `None` if it requires credentials.
@@ -210,34 +213,49 @@ impl PullRecords {
     }
 
     /// Marks the images that a pod may not use without pulling them.
-    pub fn withhold(&self, pod: &Pod, known: &References, images: &mut BTreeMap<String, Image>) {
-        let secrets = pod_secrets(pod, known);
+    pub fn withhold(self: &Arc<Self>, pod: &Pod, known: &References, images: &mut BTreeMap<String, Image>) {
+        let mut has_changed = false;
         for (reference, image) in images {
-            image.withheld = !self.may_use(reference, image, &secrets.find(reference));
+            let logins = cached_logins(pod, known, reference);
+            image.withheld = !self.may_use(reference, image, &logins);
+            has_changed |= self.known.lock().adopt_secrets(image, &logins);
+        }
+
+        if has_changed {
+            let records = self.clone();
+            tokio::task::spawn_blocking(move || {
+                if let Err(error) = records.save() {
+                    warn!(%error, "cannot write the image pull records");
+                }
+            });
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut RecordsFile) -> bool) -> io::Result<()> {
-        let mut known = self.known.lock();
-        if !change(&mut known) {
-            return Ok(());
+    fn save(&self) -> io::Result<()> {
+        let mut saved = self.saved.lock();
+        let json = serde_json::to_vec(&*self.known.lock())?;
+        let hash = Some(Digest::of(&json));
+
+        if *saved != hash {
+            write_durably(&self.path, &self.key.seal(CONTEXT, &json, &mut rand::rng()))?;
+            *saved = hash;
         }
-        let bytes = serde_json::to_vec(&*known).map_err(io::Error::other)?;
-        let sealed = self.key.seal(CONTEXT, &bytes, &mut rand::rng());
-        checkpoint::write(&self.path, &sealed)
+
+        Ok(())
     }
 }
 
-/// Returns the pod's pull secrets that are currently cached.
-fn pod_secrets(pod: &Pod, known: &References) -> PullSecrets {
-    let mut secrets = PullSecrets::default();
+/// Returns the credentials for an image from the pod's cached pull Secrets.
+fn cached_logins(pod: &Pod, known: &References, reference: &str) -> Vec<Login> {
+    let mut logins = Vec::new();
     for name in &pod.spec.image_pull_secrets {
         if let Reference::Found(secret) = known.secret(&name.name) {
             // The pull reports an invalid Secret.
-            let _ = references::add_pull_secret(&mut secrets, secret);
+            logins.extend(logins_of(Secret::of(secret), reference).unwrap_or_default());
         }
     }
-    secrets
+
+    logins
 }
 
 /// Returns the repository without the `docker.io/` and `library/` prefixes.
@@ -247,10 +265,15 @@ fn short(reference: &str) -> &str {
     name.strip_prefix("library/").unwrap_or(name)
 }
 
-fn hash(who: &Credentials) -> String {
-    let parts = [&who.username, &who.password, who.identity_token.as_ref().unwrap_or(&who.username)];
-    let joined: Vec<u8> = parts.iter().flat_map(|part| digest(&SHA256, part.as_bytes()).as_ref().to_vec()).collect();
-    digest(&SHA256, &joined).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+/// Replaces the file and syncs it. A private image that outlived its record in a power cut would count as imported.
+fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temp_path = path.with_extension("new");
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+
+    fs::rename(&temp_path, path)?;
+    File::open(path.with_file_name("."))?.sync_all()
 }
 
 fn read(path: &Path, key: &SealKey) -> io::Result<RecordsFile> {
@@ -266,10 +289,13 @@ fn read(path: &Path, key: &SealKey) -> io::Result<RecordsFile> {
 
 #[cfg(test)]
 mod tests {
+    use container_runtime::Credentials;
+
     use super::*;
 
-    fn who(password: &str) -> Credentials {
-        Credentials { username: "u".into(), password: password.into(), identity_token: None }
+    fn who(password: &str) -> Login {
+        let credentials = Credentials { username: "u".into(), password: password.into(), identity_token: None };
+        Login { credentials, owner: Owner::Secret(format!("secret-{password}")) }
     }
 
     fn image(name: &str, digest: &str) -> Image {
@@ -287,7 +313,7 @@ mod tests {
         pulled.record_pull("reg.test/private:1", &private, Some(&who("a"))).unwrap();
         pulled.record_pull("reg.test/public:1", &public, None).unwrap();
         for pulled in [pulled, open()] {
-            let check = |image: &Image, has: &[Credentials], expect: bool| {
+            let check = |image: &Image, has: &[Login], expect: bool| {
                 assert_eq!(pulled.may_use(&image.reference, image, has), expect, "{image:?} {has:?}");
             };
             check(&private, &[], false);

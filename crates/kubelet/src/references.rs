@@ -13,8 +13,6 @@ use api::kinds::secret::SECRET;
 use api::meta;
 use api_client::{Api, Informer};
 use api_json::Value;
-use base64::Engine;
-use container_runtime::{Credentials, PullSecrets};
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Reference, References};
 use kubelet_core::volume;
@@ -22,7 +20,6 @@ use parking_lot::Mutex;
 use supervisor::Handle;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
-use tracing::warn;
 
 use super::Uid;
 use super::pod_store::PodStore;
@@ -206,19 +203,6 @@ impl ReferenceCache {
             by_pod.insert(uid.to_owned(), used);
         }
     }
-
-    /// Returns the credentials in these Secrets that match an image, most specific first.
-    pub async fn credentials(&self, namespace: &str, secrets: &[String], reference: &str) -> Vec<Credentials> {
-        let mut known = PullSecrets::default();
-        for name in secrets {
-            // As upstream, the pull proceeds without a Secret that is missing or unreadable.
-            let Ok(secret) = self.api.get(&SECRET, namespace, name).await else { continue };
-            if let Err(error) = add_pull_secret(&mut known, &secret) {
-                warn!(namespace, secret = name, error, "invalid image pull secret");
-            }
-        }
-        known.find(reference)
-    }
 }
 
 /// Returns the names of the volumes that claims are bound to.
@@ -228,22 +212,6 @@ fn bound_to(claims: &BTreeMap<String, Reference>) -> BTreeSet<String> {
         _ => None,
     };
     claims.values().filter_map(name).collect()
-}
-
-/// Adds the credentials from a pull secret. Errors never include its contents.
-///
-/// # Errors
-/// Fails if the Secret is not a valid pull secret.
-pub fn add_pull_secret(known: &mut PullSecrets, secret: &Value) -> Result<(), String> {
-    let decode = |key: &str| {
-        let encoded = text(secret, &format!("/data/{key}"));
-        base64::engine::general_purpose::STANDARD.decode(encoded).map_err(|error| error.to_string())
-    };
-    let added = match text(secret, "/type") {
-        "kubernetes.io/dockercfg" => known.add_legacy(&decode(".dockercfg")?),
-        _ => known.add_config(&decode(".dockerconfigjson")?),
-    };
-    added.map_err(|error| error.to_string())
 }
 
 /// Syncs an object's pods when it is first fetched and whenever it changes.

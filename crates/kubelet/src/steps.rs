@@ -3,36 +3,32 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::runtime_class::RUNTIME_CLASS;
 use api_json::json;
-use container_runtime::pushed::is_pushed;
-use container_runtime::{ContainerId, Credentials, Propagation, PullError, Resources, RuntimeError};
+use container_runtime::{ContainerId, Propagation, Resources, RuntimeError};
 use kubelet_core::model::Pod;
-use kubelet_core::observed::{Image, Network, Volumes, start_error};
+use kubelet_core::observed::{Network, start_error};
 use kubelet_core::probe::ProbeResult;
-use kubelet_core::step::{HookAction, Outcome, START_INTERRUPTED, Step, Target};
-use kubelet_core::volume::VolumeSet;
+use kubelet_core::step::{Outcome, START_INTERRUPTED, Step, Target};
 use termination_message::{read_termination_message, remove_log};
-use tokio::time::timeout;
 use tracing::warn;
 
 use super::context::KubeletContext;
-use super::credential_providers::PullIdentity;
-use super::csi::Csi;
 use super::network::error_chain;
 use super::pod_worker::PodWorker;
 use super::prober::Prober;
-use super::pull_records::ImageSource;
-use super::{log_archive, log_links, security_profiles, until, volumes};
+use super::{log_archive, log_links, security_profiles, until};
+use crate::volumes::mounts;
 
 mod env_files;
 mod image_volumes;
+mod pull;
 mod termination_message;
 mod user_namespaces;
+mod volumes;
 
 /// Executes the steps of one sequence.
 pub struct StepExecutor<'a> {
@@ -82,7 +78,9 @@ impl<'a> StepExecutor<'a> {
     /// Executes a step.
     pub async fn run(&mut self, step: &Step) -> Outcome {
         let done = match step {
-            Step::PullImage { reference, secrets, any, .. } => return self.pull(reference, secrets, *any).await,
+            Step::PullImage { reference, container, secrets, any, .. } => {
+                return self.pull_for(container, reference, secrets, *any).await;
+            }
             Step::Probe { target, probe_kind, check, timeout } => {
                 let (prober, pauses) = (self.prober(target), &self.kubelet.pauses);
                 let is_success = |result: &ProbeResult| *result == ProbeResult::Success;
@@ -95,9 +93,9 @@ impl<'a> StepExecutor<'a> {
                 return read_termination_message(file.clone(), *bytes_max, log.clone()).await;
             }
             Step::ReadEnvFiles { files, .. } => return Outcome::Files(env_files::read(files.clone()).await),
-            Step::PrepareVolumes(set) => self.prepare_volumes(set).await,
+            Step::PrepareVolume(volume) => self.prepare_volume(volume).await,
             Step::RemoveVolumes => self.remove_volumes().await,
-            Step::PrepareContainer { prepare, .. } => volumes::prepare::all(prepare.clone()).await.map_err(Failure),
+            Step::PrepareContainer { prepare, .. } => self.prepare_container(prepare).await,
             Step::PrepareClaims => match self.kubelet.pod(&self.worker.uid) {
                 Some(pod) => self.kubelet.claims.prepare(self.kubelet, &pod).await.map_err(Failure),
                 None => Err(Failure("the pod is gone".to_owned())),
@@ -105,7 +103,7 @@ impl<'a> StepExecutor<'a> {
             Step::ReleaseClaims => self.kubelet.claims.release(&self.worker.uid).await.map_err(Failure),
             Step::AttachNetwork => self.attach().await,
             Step::DetachNetwork => self.detach().await,
-            Step::RunHook { target, action, timeout, .. } => self.hook(target, action, *timeout).await,
+            Step::RunHook { target, action, timeout, .. } => return self.prober(target).hook(action, *timeout).await,
             Step::ConfirmDeletion { uid } => self.confirm_deletion(uid).await,
             runtime => self.call_runtime(runtime).await,
         };
@@ -149,9 +147,9 @@ impl<'a> StepExecutor<'a> {
                     self.kubelet.devices.allocate(self.kubelet, &pod, &mut runtime_spec).await?;
                     self.kubelet.claims.apply_devices(&object, &mut runtime_spec)?;
                 }
-                if runtime_spec.mounts.iter().any(|mount| mount.propagation == Propagation::Both) {
+                if runtime_spec.mounts.iter().any(|mount| mount.propagation != Propagation::Private) {
                     let root = self.kubelet.node_info().root.join("");
-                    volumes::mounts::blocking(move || volumes::mounts::share(&root)).await?;
+                    mounts::blocking(move || mounts::share(&root)).await?;
                 }
                 let created = runtime.create(&runtime_spec).await;
                 if matches!(created, Err(RuntimeError::ImageMissing(_))) {
@@ -214,117 +212,6 @@ impl<'a> StepExecutor<'a> {
         Prober { runtime: &*self.kubelet.runtime, container: id }
     }
 
-    async fn pull(&self, reference: &str, secrets: &[String], any: bool) -> Outcome {
-        if let Some(peers) = self.kubelet.peer_images.as_ref().filter(|_| is_pushed(reference)) {
-            let pulled = peers.pull_pushed(reference).await;
-            self.kubelet.cache.forget_images();
-            return match pulled {
-                Ok(image) => Outcome::Pulled(image.into()),
-                Err(error) => Outcome::Failed { message: error_chain(&error) },
-            };
-        }
-        if any && let Some(image) = self.fetch(reference, ImageSource::Imported).await {
-            return Outcome::Pulled(image);
-        }
-        let known = self.credentials(secrets, reference).await;
-        // Without credentials, pull anonymously.
-        let mut tries: Vec<Option<Credentials>> = known.into_iter().map(Some).collect();
-        if tries.is_empty() {
-            tries.push(None);
-        }
-        let (mut errors, mut all_unreachable) = (Vec::new(), true);
-        for credentials in tries {
-            match self.pull_as(reference, credentials.as_ref()).await {
-                Ok(image) => return Outcome::Pulled(image),
-                Err(error) => {
-                    all_unreachable &= matches!(error, PullError::Unreachable { .. });
-                    errors.push(error_chain(&error));
-                }
-            }
-        }
-        if any
-            && all_unreachable
-            && let Some(image) = self.fetch(reference, ImageSource::Public).await
-        {
-            return Outcome::Pulled(image);
-        }
-        errors.dedup();
-        let message = errors.join(", ");
-        Outcome::Failed { message: if errors.len() > 1 { format!("[{message}]") } else { message } }
-    }
-
-    /// Returns the credentials for an image, those from the pod's pull secrets first.
-    async fn credentials(&self, secrets: &[String], reference: &str) -> Vec<Credentials> {
-        let (kubelet, pod) = (self.kubelet, self.worker.pod_ref());
-        let mut known = kubelet.references.credentials(&pod.namespace, secrets, reference).await;
-        let object = kubelet.pod(&self.worker.uid).unwrap_or_default();
-        let service_account = text(&object, "/spec/serviceAccountName");
-        let pull_identity = PullIdentity { api: &kubelet.api, pod: &pod, service_account };
-        known.extend(kubelet.providers.credentials(reference, &pull_identity).await);
-        known
-    }
-
-    /// Fetches an unrestricted image from another node, if one has it.
-    async fn fetch(&self, reference: &str, image_source: ImageSource) -> Option<Image> {
-        let image = Image::from(self.kubelet.peer_images.as_ref()?.fetch(reference, image_source).await?);
-        self.kubelet.cache.forget_images();
-        if image_source == ImageSource::Public
-            && let Err(error) = self.kubelet.pulled.record_pull(reference, &image, None)
-        {
-            warn!(image = reference, %error, "cannot write the image pull record");
-        }
-        Some(image)
-    }
-
-    async fn pull_as(&self, reference: &str, credentials: Option<&Credentials>) -> Result<Image, PullError> {
-        let pulled = &self.kubelet.pulled;
-        let unwritten = PullError::record_failed(reference);
-        if credentials.is_some() {
-            pulled.record_start(reference).map_err(&unwritten)?;
-        }
-        let result = match (credentials, &self.kubelet.peer_images) {
-            (None, Some(peers)) => self.kubelet.runtime.pull_shared(reference, peers.layers()).await,
-            _ => self.kubelet.runtime.pull(reference, credentials).await,
-        };
-        match result {
-            Ok(image) => {
-                self.kubelet.cache.forget_images();
-                let image = Image::from(image);
-                pulled.record_pull(reference, &image, credentials).map_err(&unwritten)?;
-                Ok(image)
-            }
-            Err(error) => {
-                pulled.record_failure(reference).map_err(&unwritten)?;
-                Err(error)
-            }
-        }
-    }
-
-    async fn prepare_volumes(&self, set: &VolumeSet) -> Result<(), Failure> {
-        let pod = self.worker.pod_ref();
-        self.mount_images(set).await?;
-        let before = self.worker.inner.lock().tokens.clone();
-        let mut writer = volumes::VolumeWriter { kubelet: self.kubelet, pod: &pod, tokens: before };
-        writer.prepare(set).await?;
-        let mut inner = self.worker.inner.lock();
-        inner.tokens = writer.tokens;
-        inner.volumes = Volumes::Ready { fingerprint: set.fingerprint };
-        Ok(())
-    }
-
-    async fn remove_volumes(&self) -> Result<(), Failure> {
-        let dir = self.kubelet.pod_dir(&self.worker.uid);
-        self.release_images(&dir).await?;
-        if self.kubelet.csi.has(&self.worker.uid) {
-            // Keep the volumes marked as present, so that teardown is retried if a driver fails.
-            self.worker.inner.lock().volumes = Volumes::Ready { fingerprint: 0 };
-        }
-        volumes::mounts::blocking(move || volumes::remove(&dir)).await?;
-        Csi::unmount(self.kubelet, &self.worker.uid).await?;
-        self.worker.inner.lock().volumes = Volumes::Absent;
-        Ok(())
-    }
-
     fn network(&self) -> Result<Arc<dyn super::network::Network>, Failure> {
         let network = self.kubelet.network.borrow().clone();
         network.ok_or_else(|| Failure("the pod network is not ready".to_owned()))
@@ -352,23 +239,6 @@ impl<'a> StepExecutor<'a> {
         self.kubelet.detach(&self.worker.uid).await?;
         self.worker.inner.lock().network = None;
         Ok(())
-    }
-
-    async fn hook(&self, target: &Target, action: &HookAction, limit: Option<Duration>) -> Result<(), Failure> {
-        let run = async {
-            match action {
-                HookAction::Sleep(duration) => {
-                    tokio::time::sleep(*duration).await;
-                    Ok(())
-                }
-                HookAction::Check(check) => self.prober(target).hook(check).await,
-            }
-        };
-        let ended = match limit {
-            Some(limit) => timeout(limit, run).await.map_err(|_| format!("timed out after {limit:?}"))?,
-            None => run.await,
-        };
-        Ok(ended?)
     }
 
     async fn confirm_deletion(&self, uid: &str) -> Result<(), Failure> {

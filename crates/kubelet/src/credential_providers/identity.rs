@@ -51,6 +51,7 @@ pub(super) enum AccountInfo {
     /// The pod has no service account.
     NoAccount,
     Account {
+        uid: String,
         /// A cache key that covers the account and the annotations passed to the provider.
         key: String,
         annotations: BTreeMap<String, String>,
@@ -78,7 +79,11 @@ impl PullIdentity<'_> {
                 None => {}
             }
         }
-        Ok(AccountInfo::Account { key: format!("{} {annotations:?}", meta::uid(&account)), annotations })
+        Ok(AccountInfo::Account {
+            uid: meta::uid(&account).to_owned(),
+            key: format!("{} {annotations:?}", meta::uid(&account)),
+            annotations,
+        })
     }
 
     /// Requests a token for `audience` that is bound to the pod.

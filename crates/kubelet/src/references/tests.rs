@@ -74,23 +74,6 @@ async fn checkpoints_only_services_that_local_pods_need() {
     assert_eq!([knows("old"), knows("new")], [Some(true), None]);
 }
 
-#[test]
-fn reads_both_pull_secret_types() {
-    let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
-    let auths = json!({ "ghcr.io": { "username": "you", "password": "p" } });
-    let whole = encode(&json!({ "auths": auths }).to_string());
-    let config = json!({ "type": "kubernetes.io/dockerconfigjson", "data": { ".dockerconfigjson": whole } });
-    let legacy = json!({ "type": "kubernetes.io/dockercfg", "data": { ".dockercfg": encode(&auths.to_string()) } });
-    for secret in [config, legacy] {
-        let mut known = PullSecrets::default();
-        add_pull_secret(&mut known, &secret).unwrap();
-        let found: Vec<String> = known.find("ghcr.io/a/b").into_iter().map(|one| one.username).collect();
-        assert_eq!(found, ["you"]);
-        assert!(known.find("quay.io/a/b").is_empty());
-    }
-    assert!(add_pull_secret(&mut PullSecrets::default(), &json!({ "data": { ".dockerconfigjson": "!" } })).is_err());
-}
-
 #[tokio::test]
 async fn a_watch_ends_with_its_last_pod() {
     let dir = tempfile::tempdir().unwrap();

@@ -5,24 +5,14 @@
 use std::path::Path;
 
 use kubelet_core::step::Outcome;
-use kubelet_core::volume::{IMAGES, Source, Volume, VolumeSet};
+use kubelet_core::volume::{IMAGES, Volume};
 
 use super::{Failure, StepExecutor};
 use crate::volumes::mounts::{blocking, is_mounted};
 
 impl StepExecutor<'_> {
-    /// Mounts the image volumes that are not mounted yet.
-    pub(super) async fn mount_images(&self, set: &VolumeSet) -> Result<(), Failure> {
-        for volume in &set.volumes {
-            let Source::Image { reference, policy, secrets } = &volume.source else { continue };
-            let failed =
-                |Failure(why)| Failure(format!("MountVolume.SetUp failed for volume {:?} : {why}", volume.name));
-            self.mount_image_volume(volume, (reference, policy), secrets).await.map_err(failed)?;
-        }
-        Ok(())
-    }
-
-    async fn mount_image_volume(
+    /// Pulls and mounts an image volume, unless it is mounted.
+    pub(super) async fn mount_image_volume(
         &self,
         volume: &Volume,
         (reference, policy): (&str, &str),
@@ -49,8 +39,7 @@ impl StepExecutor<'_> {
         let Some(image) = self.kubelet.runtime.image(reference).await?.filter(|_| policy != "Always") else {
             return Ok(false);
         };
-        let has = self.credentials(secrets, reference).await;
-        Ok(self.kubelet.pulled.may_use(reference, &image.into(), &has))
+        Ok(self.has_access(reference, &image.into(), secrets).await)
     }
 
     /// Releases the pod's image volumes, which the runtime retains until then.

@@ -1,0 +1,205 @@
+//! Obtains a pod's images from registries and other nodes, and records whose credentials were used.
+
+use std::io;
+use std::sync::Arc;
+
+use api::kinds::secret::SECRET;
+use api::kinds::service_account::SERVICE_ACCOUNT;
+use api_views::{Pod, Secret, ServiceAccount};
+use container_runtime::PullError;
+use container_runtime::pushed::is_pushed;
+use kubelet_core::observed::Image;
+use kubelet_core::step::Outcome;
+use tracing::warn;
+
+use super::StepExecutor;
+use crate::credential_providers::PullIdentity;
+use crate::network::error_chain;
+use crate::pull_records::{ImageSource, Login, Owner, PullRecords, logins_of};
+
+impl StepExecutor<'_> {
+    /// Pulls a container's image, unless the pod turns out to have access to the local copy. A plan sees only the
+    /// pod's Secrets, not its ServiceAccount or the credential providers.
+    pub(super) async fn pull_for(&self, container: &str, reference: &str, secrets: &[String], any: bool) -> Outcome {
+        if self.accepts_local_image(container)
+            && let Ok(Some(image)) = self.kubelet.runtime.image(reference).await.map(|image| image.map(Image::from))
+            && self.has_access(reference, &image, secrets).await
+        {
+            return Outcome::Pulled(image);
+        }
+
+        self.pull(reference, secrets, any).await
+    }
+
+    fn accepts_local_image(&self, container: &str) -> bool {
+        let object = self.kubelet.pod(&self.worker.uid);
+        let Some(pod) = object.and_then(|object| self.kubelet.pods.read(&object).ok()) else { return false };
+
+        pod.container(container).is_some_and(|(_, spec)| spec.image_pull_policy == "IfNotPresent")
+    }
+
+    /// Returns whether the pod may use a local image without contacting its registry.
+    pub(super) async fn has_access(&self, reference: &str, image: &Image, secrets: &[String]) -> bool {
+        let records = &self.kubelet.pulled;
+        if records.may_use(reference, image, &[]) {
+            return true;
+        }
+
+        // This comes before the providers, which may be down together with their registry.
+        if self.service_account().await.is_some_and(|account| records.was_pulled_by(image, &account)) {
+            return true;
+        }
+
+        records.may_use(reference, image, &self.logins(secrets, reference).await)
+    }
+
+    /// Pulls an image. If `any` image of that name will do, it may also come from another node.
+    pub(super) async fn pull(&self, reference: &str, secrets: &[String], any: bool) -> Outcome {
+        let pulled = self.pull_from_any_source(reference, secrets, any).await;
+        let errors = match pulled {
+            Ok(image) => {
+                self.kubelet.cache.forget_images();
+                return Outcome::Pulled(image);
+            }
+            Err(errors) => errors,
+        };
+
+        let mut messages: Vec<_> = errors.iter().map(|error| error_chain(error)).collect();
+        messages.dedup();
+        let message = messages.join(", ");
+        Outcome::Failed { message: if messages.len() > 1 { format!("[{message}]") } else { message } }
+    }
+
+    async fn pull_from_any_source(
+        &self,
+        reference: &str,
+        secrets: &[String],
+        any: bool,
+    ) -> Result<Image, Vec<PullError>> {
+        if let Some(peers) = self.kubelet.peer_images.as_ref().filter(|_| is_pushed(reference)) {
+            return peers.pull_pushed(reference).await.map(Image::from).map_err(|error| vec![error]);
+        }
+        if any && let Some(image) = self.copy_from_peer(reference, ImageSource::Imported).await {
+            return Ok(image);
+        }
+
+        let mut attempts: Vec<_> = self.logins(secrets, reference).await.into_iter().map(Some).collect();
+        if attempts.is_empty() {
+            attempts.push(None);
+        }
+
+        let mut errors = Vec::new();
+        for login in attempts {
+            match self.pull_as(reference, login).await {
+                Ok(image) => return Ok(image),
+                Err(error) => errors.push(error),
+            }
+        }
+
+        let is_registry_down = errors.iter().all(|error| matches!(error, PullError::Unreachable { .. }));
+        if any
+            && is_registry_down
+            && let Some(image) = self.copy_from_peer(reference, ImageSource::Public).await
+        {
+            if let Err(error) = self.record_pull(reference, &image, None).await {
+                warn!(image = reference, %error, "cannot write the image pull record");
+            }
+            return Ok(image);
+        }
+
+        Err(errors)
+    }
+
+    async fn copy_from_peer(&self, reference: &str, source: ImageSource) -> Option<Image> {
+        self.kubelet.peer_images.as_ref()?.fetch(reference, source).await.map(Image::from)
+    }
+
+    async fn pull_as(&self, reference: &str, login: Option<Login>) -> Result<Image, PullError> {
+        let credentials = login.as_ref().map(|login| &login.credentials);
+        if credentials.is_some() {
+            self.record(reference, PullRecords::record_start).await?;
+        }
+
+        let pulled = match (credentials, &self.kubelet.peer_images) {
+            (None, Some(peers)) => self.kubelet.runtime.pull_shared(reference, peers.layers()).await,
+            _ => self.kubelet.runtime.pull(reference, credentials).await,
+        };
+
+        let pulled = pulled.map(Image::from);
+        match &pulled {
+            Ok(image) => self.record_pull(reference, image, login).await?,
+            Err(_) if login.is_some() => self.record(reference, PullRecords::record_failure).await?,
+            // A pod without credentials must not clear the mark of another pod's pull.
+            Err(_) => {}
+        }
+
+        pulled
+    }
+
+    async fn record_pull(&self, reference: &str, image: &Image, login: Option<Login>) -> Result<(), PullError> {
+        let image = image.clone();
+        self.record(reference, move |records, reference| records.record_pull(reference, &image, login.as_ref())).await
+    }
+
+    /// Changes the records on a blocking thread, because they are synced to disk.
+    async fn record(
+        &self,
+        reference: &str,
+        change: impl FnOnce(&PullRecords, &str) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), PullError> {
+        let records = self.kubelet.pulled.clone();
+        let name = reference.to_owned();
+
+        let written = tokio::task::spawn_blocking(move || change(&records, &name)).await;
+        written.map_err(io::Error::other).flatten().map_err(PullError::record_failed(reference))
+    }
+
+    /// Returns the credentials for an image, those from the pod's pull Secrets first.
+    async fn logins(&self, secrets: &[String], reference: &str) -> Vec<Login> {
+        let pod = self.worker.pod_ref();
+        let mut logins = Vec::new();
+        for name in secrets {
+            // As upstream, the pull proceeds without a Secret that is missing or invalid.
+            let Some(secret) = self.pull_secret(&pod.namespace, name).await else { continue };
+            match logins_of(&secret, reference) {
+                Ok(found) => logins.extend(found),
+                Err(error) => warn!(namespace = pod.namespace, secret = name, %error, "invalid image pull secret"),
+            }
+        }
+
+        let service_account = &self.service_account_name();
+        let identity = PullIdentity { api: &self.kubelet.api, pod: &pod, service_account };
+        logins.extend(self.kubelet.providers.credentials(reference, &identity).await);
+        logins
+    }
+
+    /// Fetches a Secret. While the API is unavailable, returns the cached one.
+    async fn pull_secret(&self, namespace: &str, name: &str) -> Option<Secret> {
+        match self.kubelet.api.get(&SECRET, namespace, name).await {
+            Ok(secret) => Some(secret.into()),
+            Err(error) if [403, 404].contains(&error.code()) => None,
+            Err(_) => {
+                // Among the cached kinds, only Secrets have a type.
+                let mut cached =
+                    self.kubelet.references.objects(&[]).into_iter().map(Arc::unwrap_or_clone).map(Secret::from);
+                cached.find(|object| {
+                    !object.type_().is_empty()
+                        && object.metadata().namespace() == namespace
+                        && object.metadata().name() == name
+                })
+            }
+        }
+    }
+
+    fn service_account_name(&self) -> String {
+        let pod = self.kubelet.pod(&self.worker.uid).unwrap_or_default();
+        Pod::of(&pod).spec().service_account_name().to_owned()
+    }
+
+    async fn service_account(&self) -> Option<Owner> {
+        let name = Some(self.service_account_name()).filter(|name| !name.is_empty())?;
+        let account = self.kubelet.api.get(&SERVICE_ACCOUNT, &self.worker.pod_ref().namespace, &name).await.ok()?;
+
+        Some(Owner::ServiceAccount(ServiceAccount::of(&account).metadata().uid().to_owned()))
+    }
+}
