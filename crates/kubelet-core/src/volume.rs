@@ -6,34 +6,36 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/storage/volumes/>.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+mod claim;
 mod content;
 mod csi;
 mod csi_driver;
+mod empty_dir;
 mod etc_files;
+mod export;
 mod location;
 mod mount;
+mod nesting;
 mod plan;
 mod referenced_objects;
+mod resolv_conf;
+mod token;
 
 pub use csi::{CsiVolume, EXPANSION_FAILED, Expansion, Secrets};
 pub use csi_driver::CsiDriverSpec;
-pub use etc_files::{hostname, hosts, resolv_conf};
-pub use location::{IMAGES, is_plain, path};
-pub(crate) use mount::termination_log;
-pub use mount::{Mounts, mounts};
-pub use plan::{RefreshAt, VolumeError, csi_volumes, plan, refresh_at};
+pub use etc_files::{hostname, hosts};
+pub use export::Export;
+pub use location::{IMAGES, VOLUMES, path};
+pub use mount::{CONTAINERS, HOSTS_FILE, SUB_PATHS};
+pub(crate) use mount::{NewContainer, mounts, termination_log};
+pub(crate) use plan::is_used_by;
+pub use plan::{VolumeError, plan};
 pub use referenced_objects::{ReferencedNames, references};
-
-/// All volumes of a pod.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct VolumeSet {
-    /// The volumes.
-    pub volumes: Vec<Volume>,
-    /// A hash that changes when any volume changes. Never 0.
-    pub fingerprint: u64,
-}
+pub use resolv_conf::ResolvConf;
+pub(crate) use token::refresh_at;
 
 /// The desired state of one volume.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,6 +48,8 @@ pub struct Volume {
     pub source: Source,
     /// `fsGroup`: the volume is owned by this group, group-writable and setgid. Ignored for [`Source::Host`].
     pub fs_group: Option<u32>,
+    /// How node agents see the volume. `None` if they do not, or if `path` is already where they look.
+    pub export: Option<Export>,
 }
 
 /// The source of a volume.
@@ -55,9 +59,6 @@ pub enum Source {
     Empty {
         /// The storage medium.
         medium: Medium,
-        /// The size in bytes of a memory-backed volume. `None` means the pod's memory limit, or half of the host's
-        /// memory.
-        size_bytes_max: Option<i64>,
     },
     /// A `hostPath`.
     Host {
@@ -95,8 +96,10 @@ pub enum Source {
     Files {
         /// The files.
         files: Vec<File>,
-        /// Whether to use a tmpfs.
-        memory: bool,
+        /// The storage medium.
+        medium: Medium,
+        /// Relative paths at which containers mount other volumes. They hide files of the same name.
+        mount_points: BTreeSet<PathBuf>,
     },
 }
 
@@ -106,7 +109,10 @@ pub enum Medium {
     /// The node's disk.
     Disk,
     /// Memory (tmpfs).
-    Memory,
+    Memory {
+        /// `None` means half of the host's memory.
+        size_bytes_max: Option<i64>,
+    },
     /// Huge pages of the given size in bytes (hugetlbfs).
     HugePages(u64),
 }

@@ -29,6 +29,13 @@ pub fn pod_dirs(pods: &Path) -> BTreeSet<Uid> {
     dirs.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }
 
+/// Returns the UIDs of the pods that have a directory or an export. After a rollback, only the export may be left.
+pub fn pods_on_disk(pods: &Path) -> BTreeSet<Uid> {
+    let mut uids = pod_dirs(pods);
+    uids.extend(super::volumes::export::pods(pods).take(DIRS_MAX));
+    uids
+}
+
 /// Returns the log directories of pods that exist neither in the API nor on the node. Returns `None` until both are
 /// known.
 pub fn logs(kubelet: &KubeletContext) -> Option<BTreeSet<String>> {

@@ -19,7 +19,7 @@ use crate::{RuntimeError, UserNamespaceSpec};
 const ROOT: &str = "containerd.io/gc.root";
 
 /// Mount flags for untrusted image contents.
-const FLAGS: MsFlags = MsFlags::MS_RDONLY.union(MsFlags::MS_NOSUID).union(MsFlags::MS_NODEV).union(MsFlags::MS_NOEXEC);
+const FLAGS: MsFlags = MsFlags::MS_RDONLY.union(MsFlags::MS_NOSUID).union(MsFlags::MS_NODEV);
 
 impl Containerd {
     pub(super) async fn view_image(
@@ -31,7 +31,13 @@ impl Containerd {
     ) -> Result<(), RuntimeError> {
         let found = self.find_image(reference).await?;
         let parent = found.ok_or_else(|| RuntimeError::ImageMissing(reference.to_owned()))?.chain;
-        let (snapshotter, key, dir) = (self.snapshotter(), name(key), dir.to_owned());
+
+        // The caller finds the views to release by their directories, so the directory must exist first.
+        tokio::fs::create_dir_all(dir).await.map_err(RuntimeError::host("create an image's mount point"))?;
+
+        let snapshotter = self.snapshotter();
+        let key = name(key);
+        let dir = dir.to_owned();
         let labels = HashMap::from([(ROOT.to_owned(), clock::now().to_string())]);
         let view = ViewSnapshotRequest { snapshotter: snapshotter.clone(), key: key.clone(), parent, labels };
         let mut snapshots = SnapshotsClient::new(self.channel());
@@ -72,7 +78,6 @@ fn name(key: &str) -> String {
 }
 
 fn mount_all(mounts: &[Mount], dir: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(dir)?;
     for one in mounts {
         if one.r#type == "bind" {
             mount(Some(one.source.as_str()), dir, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;

@@ -41,6 +41,12 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// Returns whether the kubelet writes the volume's files.
+    #[must_use]
+    pub fn has_generated_files(&self) -> bool {
+        self.config_map.is_some() || self.secret.is_some() || self.downward_api.is_some() || self.projected.is_some()
+    }
+
     /// Returns the name of the volume's claim in the pod named `pod`, and whether the claim is ephemeral.
     #[must_use]
     pub fn claim(&self, pod: &str) -> Option<(String, bool)> {

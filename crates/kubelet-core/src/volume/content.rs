@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use api::gotext::quote;
-use api::kinds::read;
-use api_json::Value;
+use api_json::{Map, Value};
+use api_views::{ConfigMap, Secret};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -13,88 +13,110 @@ use crate::env::{self, EnvError, Sources};
 use crate::model::{ConfigMapSource, Container, DownwardItem, KeyToPath, SecretSource};
 use crate::observed::Reference;
 
-/// The default file mode.
 pub(super) const DEFAULT_MODE: u32 = 0o644;
 
-pub(super) fn config_map(sources: &Sources<'_>, one: &ConfigMapSource, mode: u32) -> Result<Vec<File>, VolumeError> {
-    let reference = sources.references.config_map(&one.name);
-    let Some(object) = found(reference, "configmap", &one.name, one.optional)? else { return Ok(Vec::new()) };
-    let text = |(key, value): (&str, &Value)| Some((key.to_owned(), value.as_str()?.as_bytes().to_vec()));
-    let mut data: BTreeMap<String, Vec<u8>> = read::entries(object, "/data").filter_map(text).collect();
-    data.extend(decoded(object, "/binaryData"));
-    items(data, &one.items, mode, one.optional, "config")
-}
+/// The values of a ConfigMap or Secret, by key.
+type Data = BTreeMap<String, Vec<u8>>;
 
-pub(super) fn secret(sources: &Sources<'_>, one: &SecretSource, mode: u32) -> Result<Vec<File>, VolumeError> {
-    let reference = sources.references.secret(&one.secret_name);
-    let Some(object) = found(reference, "secret", &one.secret_name, one.optional)? else { return Ok(Vec::new()) };
-    items(decoded(object, "/data").collect(), &one.items, mode, one.optional, "secret")
-}
-
-fn decoded<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item = (String, Vec<u8>)> + use<'a> {
-    read::entries(object, pointer)
-        .filter_map(|(key, value)| Some((key.to_owned(), STANDARD.decode(value.as_str()?).ok()?)))
-}
-
-pub(super) fn found<'a>(
-    reference: &'a Reference,
-    what: &str,
-    name: &str,
-    optional: bool,
-) -> Result<Option<&'a Value>, VolumeError> {
-    match reference {
-        Reference::Found(object) => Ok(Some(object)),
-        Reference::Unknown => Err(VolumeError::Waiting(format!("{what} {}", quote(name)))),
-        Reference::Missing if optional => Ok(None),
-        Reference::Missing => Err(VolumeError::Failed(format!("{what} {} not found", quote(name)))),
-    }
-}
-
-/// Maps the selected keys to files, or all keys if none is selected.
-fn items(
-    mut data: BTreeMap<String, Vec<u8>>,
-    chosen: &[KeyToPath],
-    mode: u32,
-    optional: bool,
-    what: &str,
+pub(super) fn config_map(
+    sources: &Sources<'_>,
+    spec: &ConfigMapSource,
+    mode: Option<u32>,
 ) -> Result<Vec<File>, VolumeError> {
-    let file =
-        |path: String, mode: u32, bytes: Vec<u8>| File { path, mode, owner: None, content: Content::Bytes(bytes) };
-    if chosen.is_empty() {
-        return Ok(data.into_iter().map(|(key, bytes)| file(key, mode, bytes)).collect());
+    let config_map = match sources.references.config_map(&spec.name) {
+        Reference::Missing if spec.optional => return Ok(Vec::new()),
+        reference => ConfigMap::of(require(reference, "configmap", &spec.name)?),
+    };
+
+    let mut data = decode(config_map.binary_data());
+    for (key, value) in config_map.data() {
+        data.insert(key.clone(), value.as_str().unwrap_or_default().into());
     }
-    let mut files = Vec::new();
-    for item in chosen {
-        match data.remove(&item.key) {
-            Some(bytes) => {
-                // A key may be mapped to several paths.
-                data.insert(item.key.clone(), bytes.clone());
-                files.push(file(item.path.clone(), item.mode.unwrap_or(mode), bytes));
-            }
-            None if optional => {}
-            None => return Err(VolumeError::Failed(format!("references non-existent {what} key: {}", item.key))),
-        }
-    }
-    Ok(files)
+
+    select(data, &spec.items, mode, spec.optional)
+        .map_err(|item| VolumeError::Failed(format!("configmap references non-existent config key: {}", item.key)))
+}
+
+pub(super) fn secret(sources: &Sources<'_>, spec: &SecretSource, mode: Option<u32>) -> Result<Vec<File>, VolumeError> {
+    let secret = match sources.references.secret(&spec.secret_name) {
+        Reference::Missing if spec.optional => return Ok(Vec::new()),
+        reference => Secret::of(require(reference, "secret", &spec.secret_name)?),
+    };
+
+    select(decode(secret.data()), &spec.items, mode, spec.optional)
+        .map_err(|item| VolumeError::Failed(format!("references non-existent secret key: {}", item.key)))
 }
 
 pub(super) fn downward(
     sources: &Sources<'_>,
-    downward_items: &[DownwardItem],
-    mode: u32,
+    items: &[DownwardItem],
+    mode: Option<u32>,
 ) -> Result<Vec<File>, VolumeError> {
-    let file = |item: &DownwardItem| {
+    let mut files = Vec::new();
+
+    for item in items {
         let text = match (&item.field_ref, &item.resource_field_ref) {
-            (Some(from), _) => env::field(sources, &from.field_path),
-            (None, Some(from)) => env::resource(sources, &Container::default(), from),
+            (Some(field), _) => env::field(sources, &field.field_path),
+            (None, Some(resource)) => env::resource(sources, &Container::default(), resource),
             (None, None) => Ok(String::new()),
         };
-        let bytes = text.map_err(|error| match error {
+        let text = text.map_err(|error| match error {
             EnvError::Waiting(what) => VolumeError::Waiting(what),
             EnvError::Config(message) => VolumeError::Failed(message),
         })?;
-        let mode = item.mode.unwrap_or(mode);
-        Ok(File { path: item.path.clone(), mode, owner: None, content: Content::Bytes(bytes.into_bytes()) })
-    };
-    downward_items.iter().map(file).collect()
+
+        files.push(file(item.path.clone(), item.mode.or(mode), text.into_bytes()));
+    }
+
+    Ok(files)
+}
+
+/// Cleans paths such as `./a` and `a//b/`, and keeps only the last file for each path.
+pub(super) fn normalize(files: Vec<File>) -> Vec<File> {
+    let mut by_path = BTreeMap::new();
+
+    for mut file in files {
+        let components: Vec<&str> = file.path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+        file.path = components.join("/");
+        by_path.insert(file.path.clone(), file);
+    }
+
+    by_path.into_values().collect()
+}
+
+/// Returns a referenced object, or the reason why it is not available.
+pub(super) fn require<'a>(reference: &'a Reference, kind: &str, name: &str) -> Result<&'a Value, VolumeError> {
+    match reference {
+        Reference::Found(object) => Ok(object),
+        Reference::Unknown => Err(VolumeError::Waiting(format!("{kind} {}", quote(name)))),
+        Reference::Missing => Err(VolumeError::Failed(format!("{kind} {} not found", quote(name)))),
+    }
+}
+
+/// The API server has validated the encoding. A null value is an empty file.
+fn decode(encoded: &Map) -> Data {
+    let decode = |value: &Value| STANDARD.decode(value.as_str().unwrap_or_default()).ok();
+    encoded.iter().filter_map(|(key, value)| Some((key.clone(), decode(value)?))).collect()
+}
+
+/// Maps the selected keys to files, or all keys if none is selected. Fails with the first item whose key is missing.
+fn select(data: Data, items: &[KeyToPath], mode: Option<u32>, optional: bool) -> Result<Vec<File>, &KeyToPath> {
+    if items.is_empty() {
+        return Ok(data.into_iter().map(|(key, bytes)| file(key, mode, bytes)).collect());
+    }
+
+    let mut files = Vec::new();
+    for item in items {
+        match data.get(&item.key) {
+            Some(bytes) => files.push(file(item.path.clone(), item.mode.or(mode), bytes.clone())),
+            None if optional => {}
+            None => return Err(item),
+        }
+    }
+
+    Ok(files)
+}
+
+fn file(path: String, mode: Option<u32>, bytes: Vec<u8>) -> File {
+    File { path, mode: mode.unwrap_or(DEFAULT_MODE), owner: None, content: Content::Bytes(bytes) }
 }

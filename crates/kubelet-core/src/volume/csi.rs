@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use api::kinds::read::{entries, items, text};
 use api::quantity::Quantity;
 use api::{condition, meta};
-use api_json::Value;
+use api_json::{Map, Value};
+use api_views::{PersistentVolume, PersistentVolumeClaim, SecretReference};
 
 use crate::model::CsiSource;
 
@@ -95,28 +95,27 @@ impl CsiVolume {
     }
 
     /// Describes the PersistentVolume of a claim.
-    pub(super) fn of(volume: &Value, claim: &Value, read_only: bool) -> Self {
-        let strings = |pointer: &str| items(volume, pointer).iter().filter_map(|one| one.as_str().map(str::to_owned));
-        let attributes = entries(volume, "/spec/csi/volumeAttributes");
-        let secret = |field: &str| {
-            let secret = volume.pointer(&format!("/spec/csi/{field}")).filter(|one| one.is_object())?;
-            Some((text(secret, "/namespace").to_owned(), text(secret, "/name").to_owned()))
-        };
+    pub(super) fn of(volume: &PersistentVolume, claim: &PersistentVolumeClaim, read_only: bool) -> Self {
+        let spec = volume.spec();
+        let csi = spec.csi();
+        let attributes = csi.volume_attributes().iter();
+        let secret = |secret: &SecretReference| (secret.namespace().to_owned(), secret.name().to_owned());
+
         Self {
-            driver: text(volume, "/spec/csi/driver").to_owned(),
-            handle: text(volume, "/spec/csi/volumeHandle").to_owned(),
+            driver: csi.driver().to_owned(),
+            handle: csi.volume_handle().to_owned(),
             name: meta::name(volume).to_owned(),
             read_only,
-            fs_type: text(volume, "/spec/csi/fsType").to_owned(),
-            attributes: attributes.filter_map(|(key, value)| Some((key.into(), value.as_str()?.into()))).collect(),
-            access_modes: strings("/spec/accessModes").collect(),
-            options: strings("/spec/mountOptions").collect(),
-            is_device: text(volume, "/spec/volumeMode") == "Block",
+            fs_type: csi.fs_type().to_owned(),
+            attributes: attributes.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.into()))).collect(),
+            access_modes: strings(spec.access_modes()),
+            options: strings(spec.mount_options()),
+            is_device: spec.volume_mode() == "Block",
             on_root_mismatch: false,
             secrets: Secrets {
-                stage: secret("nodeStageSecretRef"),
-                publish: secret("nodePublishSecretRef"),
-                expand: secret("nodeExpandSecretRef"),
+                stage: csi.node_stage_secret_ref_opt().map(secret),
+                publish: csi.node_publish_secret_ref_opt().map(secret),
+                expand: csi.node_expand_secret_ref_opt().map(secret),
             },
             expansion: expansion(volume, claim),
         }
@@ -125,27 +124,36 @@ impl CsiVolume {
 
 /// Returns the expansion that is left to the node: the claim reports less than the volume's capacity, and the
 /// controller has finished its part.
-fn expansion(volume: &Value, claim: &Value) -> Option<Expansion> {
-    let size = |object: &Value, pointer: &str| Some(Quantity::from_json(object.pointer(pointer)?).ok()?.value());
-    let (has, reported) = (size(volume, "/spec/capacity/storage")?, size(claim, "/status/capacity/storage")?);
-    let tracks_status = claim.pointer("/status/allocatedResources/storage").is_some();
-    let resize_status = text(claim, "/status/allocatedResourceStatuses/storage");
-    let is_reported = has <= reported;
-    let is_ours = match is_reported {
-        true => {
-            resize_status.is_empty() && items(claim, "/spec/accessModes").iter().any(|mode| mode == "ReadWriteMany")
-        }
-        false => !tracks_status || ["NodeResizePending", "NodeResizeInProgress"].contains(&resize_status),
+fn expansion(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<Expansion> {
+    let status = claim.status();
+    let bytes = storage_bytes(volume.spec().capacity())?;
+    let is_reported = bytes <= storage_bytes(status.capacity())?;
+    let tracks_status = status.allocated_resources().contains_key("storage");
+    let resize_status = status.allocated_resource_statuses().get("storage").and_then(Value::as_str).unwrap_or_default();
+
+    let is_nodes_turn = if is_reported {
+        resize_status.is_empty() && claim.spec().access_modes().iter().any(|mode| mode == "ReadWriteMany")
+    } else {
+        !tracks_status || matches!(resize_status, "NodeResizePending" | "NodeResizeInProgress")
     };
-    if !is_ours {
+    if !is_nodes_turn {
         return None;
     }
+
     let has_failed = condition::holds(claim, "NodeResizeError");
     Some(Expansion {
         claim: (meta::namespace(claim).to_owned(), meta::name(claim).to_owned()),
-        bytes: has,
+        bytes,
         tracks_status: tracks_status && !is_reported,
         is_reported,
-        is_outdated: has_failed && size(claim, "/spec/resources/requests/storage") != Some(has),
+        is_outdated: has_failed && storage_bytes(claim.spec().resources().requests()) != Some(bytes),
     })
+}
+
+pub(super) fn storage_bytes(resources: &Map) -> Option<i64> {
+    Some(Quantity::from_json(resources.get("storage")?).ok()?.value())
+}
+
+pub(super) fn strings(list: &[Value]) -> Vec<String> {
+    list.iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }

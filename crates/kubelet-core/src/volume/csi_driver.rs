@@ -104,7 +104,7 @@ impl CsiDriverSpec {
             _ if volume.read_only || volume.is_device => false,
             "None" => false,
             "File" => true,
-            _ => !volume.fs_type.is_empty() && is_single_node(),
+            _ => !volume.fs_type.is_empty() && (volume.is_ephemeral() || is_single_node()),
         }
     }
 }
@@ -142,6 +142,8 @@ mod tests {
     fn applies_fs_group_according_to_policy() {
         let check = |policy: &str, fs_type: &str, mode: &str, read_only: bool, expect: bool| {
             let volume = CsiVolume {
+                // An inline volume has neither a handle nor an access mode.
+                handle: mode.into(),
                 fs_type: fs_type.into(),
                 access_modes: vec![mode.into()],
                 read_only,
@@ -154,6 +156,7 @@ mod tests {
         check("ReadWriteOnceWithFSType", "ext4", "ReadWriteOncePod", false, true);
         check("ReadWriteOnceWithFSType", "ext4", "ReadWriteMany", false, false);
         check("ReadWriteOnceWithFSType", "", "ReadWriteOnce", false, false);
+        check("ReadWriteOnceWithFSType", "ext4", "", false, true);
         check("File", "", "ReadWriteMany", false, true);
         check("File", "", "ReadWriteMany", true, false);
         check("None", "ext4", "ReadWriteOnce", false, false);

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use api_json::{Value, json};
-use container_types::Environment;
-use jiff::Timestamp;
 
 use super::*;
 use crate::env::Sources;
 use crate::model::Pod;
-use crate::observed::{NodeInfo, Observed, Reference, References, Token};
-use crate::step::Prepare;
+use crate::observed::{NodeInfo, Reference, References, Token};
+
+mod mounts;
 
 fn node() -> NodeInfo {
     NodeInfo {
@@ -43,31 +42,43 @@ fn references() -> References {
     }
 }
 
-fn plan_of(spec: Value, observed: &Observed) -> Result<(VolumeSet, RefreshAt), (String, VolumeError)> {
-    let (pod, node, references) = (pod(spec), node(), references());
-    let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
-    plan(&sources, observed, "2026-01-01T00:00:00Z".parse().unwrap())
+/// Plans the pod's first volume.
+fn plan_with(spec: Value, references: &References, tokens: &BTreeMap<String, Token>) -> Result<Volume, String> {
+    let pod = pod(spec);
+    let sources = Sources { pod: &pod, pod_ips: &[], references, node: &node() };
+    let now = "2026-01-01T00:00:00Z".parse().unwrap();
+
+    plan(&sources, &pod.spec.volumes[0], tokens, now).map_err(|error| error.to_string())
 }
 
-fn check(volume: Value, expect: Result<&[(&str, u32, &str)], &str>) {
-    let found = plan_of(json!({"volumes": [volume]}), &Observed::default());
-    match (found, expect) {
-        (Ok((set, _)), Ok(expect)) => {
-            assert_ne!(set.fingerprint, 0);
-            assert_eq!(set.volumes[0].path, PathBuf::from("/pods/u/volumes/v"));
-            let Source::Files { files, .. } = &set.volumes[0].source else { panic!("{set:?}") };
-            let text = |file: &File| match &file.content {
-                Content::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-                Content::Token(request) => format!("{} {:?}", request.expiration_seconds, request.audience),
-            };
-            let found: Vec<_> = files.iter().map(|file| (file.path.clone(), file.mode, text(file))).collect();
-            let expect: Vec<_> =
-                expect.iter().map(|(path, mode, text)| ((*path).to_owned(), *mode, (*text).to_owned())).collect();
-            assert_eq!(found, expect);
+fn plan_of(spec: Value) -> Result<Volume, String> {
+    plan_with(spec, &references(), &BTreeMap::new())
+}
+
+fn files_of(volume: Volume) -> Vec<File> {
+    let Source::Files { files, .. } = volume.source else { panic!("{volume:?}") };
+    files
+}
+
+/// Checks a volume's files, as path, mode and contents.
+fn check(volume: Value, expected: Result<&[(&str, u32, &str)], &str>) {
+    let describe = |file: File| match file.content {
+        Content::Bytes(bytes) => (file.path, file.mode, String::from_utf8(bytes).unwrap()),
+        Content::Token(request) => {
+            (file.path, file.mode, format!("{} {:?}", request.expiration_seconds, request.audience))
         }
-        (Err((name, error)), Err(expect)) => assert_eq!((name.as_str(), error.to_string().as_str()), ("v", expect)),
-        (found, expect) => panic!("{found:?} is not {expect:?}"),
-    }
+    };
+
+    let files = plan_of(json!({"volumes": [volume]})).map(files_of);
+    let described: Result<Vec<_>, _> = files.map(|files| files.into_iter().map(describe).collect());
+    assert_eq!(format!("{described:?}"), format!("{expected:?}"));
+}
+
+#[test]
+fn item_paths_are_cleaned_and_the_last_duplicate_wins() {
+    let items =
+        json!([{"key": "x", "path": "./a"}, {"key": "x", "path": "b//c/"}, {"key": "y", "path": "a", "mode": 0}]);
+    check(json!({"name": "v", "configMap": {"name": "cm", "items": items}}), Ok(&[("a", 0, "2"), ("b/c", 0o644, "1")]));
 }
 
 #[test]
@@ -96,7 +107,7 @@ fn reports_missing_objects_and_keys() {
     let items = json!([{"key": "q", "path": "q"}]);
     check(
         json!({"name": "v", "configMap": {"name": "cm", "items": items}}),
-        Err("references non-existent config key: q"),
+        Err("configmap references non-existent config key: q"),
     );
     check(json!({"name": "v", "configMap": {"name": "cm", "items": items, "optional": true}}), Ok(&[]));
     check(
@@ -114,49 +125,96 @@ fn later_projection_wins() {
     ]);
     check(
         json!({"name": "v", "projected": {"sources": sources}}),
-        Ok(&[("token", 0o644, "3607 None"), ("f", 0o644, "hi")]),
+        Ok(&[("f", 0o644, "hi"), ("token", 0o644, "3607 None")]),
     );
 }
 
 #[test]
 fn tokens_renew_at_80_percent_of_lifetime() {
     let spec = json!({"volumes": [{"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}}]});
-    let check = |issued: &str, expires: &str, at: &str, renew: bool| {
+
+    for (issued, expires, due, renew) in [
+        ("2025-12-31T23:50:00Z", "2026-01-01T00:50:00Z", "2026-01-01T00:38:00Z", false),
+        ("2025-12-31T23:00:00Z", "2026-01-01T00:00:00Z", "2025-12-31T23:48:00Z", true),
+        ("2025-12-31T12:00:00Z", "2026-12-31T12:00:00Z", "2026-01-01T12:00:00Z", false),
+        // The node's clock is ahead.
+        ("2026-01-01T00:00:00Z", "2025-12-31T00:00:00Z", "2026-01-01T00:00:10Z", false),
+    ] {
         let token = Token { issued_at: issued.parse().unwrap(), expires_at: expires.parse().unwrap() };
-        let observed = Observed { tokens: BTreeMap::from([("v/t".into(), token)]), ..Observed::default() };
-        let (set, refresh) = plan_of(spec.clone(), &observed).unwrap();
-        assert_eq!(refresh, Some(at.parse().unwrap()));
-        let Source::Files { files, .. } = &set.volumes[0].source else { panic!("{set:?}") };
-        let Content::Token(request) = &files[0].content else { panic!("{files:?}") };
-        assert_eq!(request.renew, renew);
-    };
-    check("2025-12-31T23:50:00Z", "2026-01-01T00:50:00Z", "2026-01-01T00:38:00Z", false);
-    check("2025-12-31T23:00:00Z", "2026-01-01T00:00:00Z", "2025-12-31T23:48:00Z", true);
-    check("2025-12-31T12:00:00Z", "2026-12-31T12:00:00Z", "2026-01-01T12:00:00Z", false);
+        let volume = plan_with(spec.clone(), &references(), &BTreeMap::from([("v/t".into(), token)])).unwrap();
+
+        assert_eq!(refresh_at(&token).to_string(), due);
+        assert_eq!(volume.tokens().next().unwrap().renew, renew);
+    }
 }
 
 #[test]
-fn plans_empty_dir_and_host_path() {
-    let check = |spec: Value, path: &str, expect: Source, group: Option<u32>| {
-        let (set, _) = plan_of(spec, &Observed::default()).unwrap();
-        assert_eq!(set.volumes[0], Volume { name: "v".into(), path: path.into(), source: expect, fs_group: group });
+fn empty_dir_medium_follows_the_pods_resources() {
+    let small_pages = json!({"requests": {"hugepages-2Mi": "4Mi"}});
+    let both_pages = json!({"requests": {"hugepages-2Mi": "4Mi", "hugepages-1Gi": "1Gi"}});
+
+    for (medium, resources, expected) in [
+        ("", &json!({}), Some(Medium::Disk)),
+        ("Memory", &json!({}), Some(Medium::Memory { size_bytes_max: Some(1 << 30) })),
+        ("Memory", &json!({"limits": {"memory": "64Mi"}}), Some(Medium::Memory { size_bytes_max: Some(64 << 20) })),
+        ("memory", &json!({}), None),
+        ("HugePages", &small_pages, Some(Medium::HugePages(2 << 20))),
+        ("HugePages", &both_pages, None),
+        ("HugePages-1Gi", &small_pages, None),
+        ("HugePages-1Gi", &both_pages, Some(Medium::HugePages(1 << 30))),
+    ] {
+        let volume = json!({"name": "v", "emptyDir": {"medium": medium, "sizeLimit": "1Gi"}});
+        let planned = plan_of(json!({"volumes": [volume], "containers": [{"resources": resources}]}));
+
+        assert_eq!(
+            planned.ok().map(|volume| volume.source),
+            expected.map(|medium| Source::Empty { medium }),
+            "{medium}"
+        );
+    }
+}
+
+#[test]
+fn inline_volumes_have_a_path_a_group_and_an_export() {
+    let own = "/pods/u/volumes/v";
+
+    for (mut volume, path, fs_group, plugin) in [
+        (json!({"emptyDir": {}}), own, Some(7), Some("empty-dir")),
+        (json!({"configMap": {"name": "cm"}}), own, Some(7), Some("configmap")),
+        (json!({"secret": {"secretName": "s"}}), own, Some(7), Some("secret")),
+        (json!({"downwardAPI": {}}), own, Some(7), Some("downward-api")),
+        (json!({"projected": {}}), own, Some(7), Some("projected")),
+        (json!({"nfs": {}}), own, None, Some("nfs")),
+        (json!({"image": {}}), "/pods/u/images/v", None, None),
+        (json!({"hostPath": {"path": "/x"}}), "/x", None, None),
+        (json!({"hostPath": {"path": "x"}}), "/x", None, None),
+    ] {
+        volume["name"] = "v".into();
+        let planned = plan_of(json!({"securityContext": {"fsGroup": 7}, "volumes": [volume]})).unwrap();
+
+        let export = plugin.map(|plugin| Export::Directory(format!("volumes/kubernetes.io~{plugin}/v").into()));
+        assert_eq!((planned.path, planned.fs_group, planned.export), (path.into(), fs_group, export));
+    }
+}
+
+#[test]
+fn claim_respects_read_only_and_volume_mode() {
+    let local = |mode: &str| json!({"spec": {"volumeMode": mode, "local": {"path": "/x"}}});
+    let spec = |container: Value| {
+        let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "c", "readOnly": true}});
+        json!({"securityContext": {"fsGroup": 7}, "volumes": [volume], "containers": [container]})
     };
-    let empty = |medium, size_bytes_max| Source::Empty { medium, size_bytes_max };
-    check(json!({"volumes": [{"name": "v", "emptyDir": {}}]}), "/pods/u/volumes/v", empty(Medium::Disk, None), None);
-    let memory = json!({"securityContext": {"fsGroup": 7}, "volumes": [{"name": "v", "emptyDir": {"medium": "Memory", "sizeLimit": "1Gi"}}],
-        "containers": [{"name": "c", "resources": {"limits": {"memory": "64Mi"}}}]});
-    check(memory, "/pods/u/volumes/v", empty(Medium::Memory, Some(64 << 20)), Some(7));
-    let pages = |medium: &str| {
-        json!({"volumes": [{"name": "v", "emptyDir": {"medium": medium}}],
-            "containers": [{"name": "c", "resources": {"requests": {"hugepages-2Mi": "4Mi"}}}]})
-    };
-    check(pages("HugePages"), "/pods/u/volumes/v", empty(Medium::HugePages(2 << 20), None), None);
-    check(pages("HugePages-1Gi"), "/pods/u/volumes/v", empty(Medium::HugePages(1 << 30), None), None);
-    let image = json!({"securityContext": {"fsGroup": 7}, "imagePullSecrets": [{"name": "s"}], "volumes": [{"name": "v", "image": {"reference": "a:1", "pullPolicy": "Never"}}]});
-    let source = Source::Image { reference: "a:1".into(), policy: "Never".into(), secrets: vec!["s".into()] };
-    check(image, "/pods/u/images/v", source, None);
-    let host = json!({"securityContext": {"fsGroup": 7}, "volumes": [{"name": "v", "hostPath": {"path": "/x", "type": "FileOrCreate"}}]});
-    check(host, "/x", Source::Host { check: HostCheck::FileOrCreate }, None);
+    let mounted = spec(json!({"volumeMounts": [{"name": "v"}]}));
+    let mapped = spec(json!({"volumeDevices": [{"name": "v"}]}));
+
+    let source = Source::Persistent { create: false, size_limit: None, on_root_mismatch: false };
+    check_claim(json!({}), local("Filesystem"), &mounted, Ok(("/x", source, None)));
+
+    let error = "volume v has volumeMode Block, but is specified in volumeMounts";
+    check_claim(json!({}), local("Block"), &mounted, Err(error));
+
+    let error = "volume v has volumeMode Filesystem, but is specified in volumeDevices";
+    check_claim(json!({}), local("Filesystem"), &mapped, Err(error));
 }
 
 /// Returns the status of a claim that a newer controller is expanding.
@@ -180,13 +238,10 @@ fn check_claim(claim: Value, volume: Value, spec: &Value, expect: Result<(&str, 
         volumes: BTreeMap::from([("v".into(), volume)]),
         ..References::default()
     };
-    let (pod, node) = (pod(spec.clone()), node());
-    let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
-    let found = plan(&sources, &Observed::default(), "2026-01-01T00:00:00Z".parse().unwrap());
-    let found = found.map(|(mut set, _)| set.volumes.remove(0)).map_err(|(_, error)| error.to_string());
-    let volume =
-        |(path, source, group): (&str, _, _)| Volume { name: "v".into(), path: path.into(), source, fs_group: group };
-    assert_eq!(found, expect.map(volume).map_err(str::to_owned));
+
+    let planned = plan_with(spec.clone(), &references, &BTreeMap::new());
+    let expected = expect.map(|(path, source, group)| (PathBuf::from(path), source, group));
+    assert_eq!(planned.map(|volume| (volume.path, volume.source, volume.fs_group)), expected.map_err(str::to_owned));
 }
 
 #[test]
@@ -240,58 +295,26 @@ fn claim_must_be_bound_and_owned_if_ephemeral() {
             claims: BTreeMap::from([("p-v".into(), Reference::Found(owned(uid).into()))]),
             ..References::default()
         };
-        let (pod, node) = (pod(json!({"volumes": [{"name": "v", "ephemeral": {}}]})), node());
-        let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
-        let error = plan(&sources, &Observed::default(), Timestamp::UNIX_EPOCH).unwrap_err().1;
-        assert_eq!(error.to_string(), expect);
+        let spec = json!({"volumes": [{"name": "v", "ephemeral": {}}]});
+        assert_eq!(plan_with(spec, &references, &BTreeMap::new()).unwrap_err(), expect);
     };
     check("u", "error processing PVC n/p-v: PVC is not bound");
     check("other", "error processing PVC n/p-v: PVC n/p-v was not created for pod n/p (pod is not owner)");
 }
 
 #[test]
-fn mounts_volumes_and_etc_files() {
-    let pod = pod(json!({
-        "volumes": [{"name": "e", "emptyDir": {}}, {"name": "c", "configMap": {"name": "cm"}}, {"name": "h", "hostPath": {"path": "/x"}}],
-        "containers": [{"name": "c", "volumeMounts": [
-            {"name": "e", "mountPath": "/e", "subPathExpr": "$(A)/b"}, {"name": "c", "mountPath": "/etc/hosts"},
-            {"name": "h", "mountPath": "/h", "readOnly": true, "mountPropagation": "HostToContainer"},
-        ]}],
-    }));
-    let env = Environment(vec![("A".into(), "a".into())]);
-    let (references, node) = (References::default(), node());
-    let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
-    let all = mounts(&sources, (&pod.spec.containers[0], 3), &env).unwrap();
-    let found: Vec<_> = all
-        .mounts
-        .iter()
-        .map(|one| format!("{} {} {}", one.source.display(), one.target.display(), one.read_only))
-        .collect();
-    assert_eq!(
-        found,
-        [
-            "/pods/u/volume-subpaths/e/c/0 /e false",
-            "/pods/u/volumes/c /etc/hosts true",
-            "/x /h true",
-            "/pods/u/resolv.conf /etc/resolv.conf false",
-            "/pods/u/hostname /etc/hostname false",
-            "/pods/u/containers/c/3.termination /dev/termination-log false",
-        ]
-    );
-    let pinned = Prepare::SubPath {
-        root: "/pods/u/volumes/e".into(),
-        path: "a/b".into(),
-        pin: "/pods/u/volume-subpaths/e/c/0".into(),
-        error_message: "failed to prepare subPath for volumeMount \"e\" of container \"c\"".into(),
-    };
-    assert_eq!(all.prepare[0], pinned);
-    let unknown = mounts(&sources, (&pod.spec.containers[0], 3), &Environment::default());
-    assert_eq!(unknown, Err("missing value for \"A\"".to_owned()));
+fn resolv_conf_merges_host_options_and_reports_dropped_servers() {
+    let host = ResolvConf::parse("search a .\ndomain b\noptions ndots:1 rotate\noptions ndots:2\n");
+    assert_eq!(host.to_string(), "search a\noptions ndots:2 rotate\n");
+
+    let pod = pod(json!({"dnsConfig": {"nameservers": ["192.0.2.1", "192.0.2.2", "192.0.2.3"]}}));
+    let warnings = ResolvConf::of(&pod, &node()).apply_limits();
+    assert_eq!(warnings, ["Too many name servers; the pod uses only 10.96.0.10 192.0.2.1 192.0.2.2"]);
 }
 
 #[test]
 fn resolv_conf_follows_dns_policy() {
-    let check = |spec: Value, expect: &str| assert_eq!(resolv_conf(&pod(spec), &node()), expect);
+    let check = |spec: Value, expect: &str| assert_eq!(ResolvConf::of(&pod(spec), &node()).to_string(), expect);
     let cluster = "search n.svc.cluster.local svc.cluster.local cluster.local corp.example lan\nnameserver 10.96.0.10\noptions ndots:5\n";
     let of_node = "search corp.example lan\nnameserver 192.0.2.53\noptions edns0 ndots:1\n";
     check(json!({"dnsPolicy": "ClusterFirst"}), cluster);
@@ -372,8 +395,7 @@ fn csi_volumes_use_driver_visible_paths() {
     let path = "/var/lib/kubelet/plugins/kubernetes.io/csi/volumeDevices/publish/v/u";
     check_claim(json!({}), volume("Block"), &spec, Ok((path, driven(true, None), Some(7))));
     let own = json!({"volumes": [{"name": "v", "csi": {"driver": "d", "nodePublishSecretRef": {"name": "t"}}}]});
-    let (set, _) = plan_of(own, &Observed::default()).unwrap();
-    let Source::Csi(volume) = &set.volumes[0].source else { panic!("{set:?}") };
+    let Source::Csi(volume) = plan_of(own).unwrap().source else { panic!("not a CSI volume") };
     assert!(volume.is_ephemeral());
     assert_eq!(volume.secrets.publish, Some(("n".to_owned(), "t".to_owned())));
 }
@@ -382,10 +404,9 @@ fn csi_volumes_use_driver_visible_paths() {
 fn token_belongs_to_the_pods_user() {
     let check = |context: Value, expect: (u32, Option<u32>)| {
         let volume = json!({"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}});
-        let pod = pod(json!({"securityContext": context, "containers": [{"name": "c"}], "volumes": [volume]}));
-        let sources = Sources { pod: &pod, pod_ips: &[], references: &References::default(), node: &node() };
-        let (set, _) = plan(&sources, &Observed::default(), Timestamp::UNIX_EPOCH).unwrap();
-        let Source::Files { files, .. } = &set.volumes[0].source else { panic!("{set:?}") };
+        let debugger = json!({"securityContext": {"runAsUser": 0}});
+        let spec = json!({"securityContext": context, "containers": [{}], "ephemeralContainers": [debugger], "volumes": [volume]});
+        let files = files_of(plan_of(spec).unwrap());
         assert_eq!((files[0].mode, files[0].owner), expect, "{context}");
     };
     check(json!({}), (0o644, None));

@@ -261,9 +261,9 @@ impl Mounting {
         if self.csi_volume.is_device {
             return VolumeCapability { device: Some(Empty {}), mount: None, access };
         }
-        let group = self.volume.fs_group.filter(|_| {
-            capabilities.contains(&VOLUME_MOUNT_GROUP) && self.driver_spec.applies_fs_group(&self.csi_volume)
-        });
+
+        // `fsGroupPolicy` restricts only the kubelet. A driver that applies the group itself always receives it.
+        let group = self.volume.fs_group.filter(|_| capabilities.contains(&VOLUME_MOUNT_GROUP));
         let mount = MountVolume {
             fs_type: self.csi_volume.fs_type.clone(),
             options: self.csi_volume.options.clone(),

@@ -56,8 +56,8 @@ pub(super) struct Record {
     /// Absent in records from another kubelet, whose volumes Mesh must not unmount.
     #[serde(rename = "meshState")]
     pub(super) state: State,
-    /// The driver's `requiresRepublish`.
-    #[serde(rename = "requiresRepublish")]
+    /// The driver's `requiresRepublish`. Omitted if false, because some drivers read this file as a map of strings.
+    #[serde(rename = "requiresRepublish", skip_serializing_if = "std::ops::Not::not")]
     pub(super) requires_republish: bool,
     /// The size at the last expansion or mount. Set only for volumes that were expanded or that nodes share.
     #[serde(rename = "meshBytes", skip_serializing_if = "is_nothing")]

@@ -3,6 +3,7 @@
 //!
 //! See <https://kubernetes-csi.github.io/docs/csi-driver-object.html>.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,8 +59,10 @@ async fn republish(kubelet: &Arc<KubeletContext>, (uid, name): &Key) -> Result<(
     let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
     let pod_ref =
         PodRef { uid: uid.clone(), namespace: pod.metadata.namespace.clone(), name: pod.metadata.name.clone() };
-    for volume in volume::csi_volumes(&sources) {
-        if let Source::Csi(driven) = &volume.source
+
+    for spec in &pod.spec.volumes {
+        if let Ok(volume) = volume::plan(&sources, spec, &BTreeMap::new(), clock::now())
+            && let Source::Csi(driven) = &volume.source
             && driven.name == *name
         {
             return Csi::mount(kubelet, &pod_ref, &volume, driven, true).await;

@@ -8,7 +8,11 @@ use std::path::{Path, PathBuf};
 use container_runtime::log::Entry;
 use kubelet_core::step::{LOG_BYTES_MAX, LOG_LINES_MAX, Outcome};
 
-use super::super::volumes::mounts::blocking;
+use crate::volumes::dirs::if_exists;
+use crate::volumes::mounts::blocking;
+
+/// How much of the termination message file is read, as upstream.
+const FILE_TAIL_BYTES: u64 = 4_096;
 
 /// How much of a log's tail is read for a termination message. It leaves space for [`LOG_LINES_MAX`] long lines.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
@@ -34,42 +38,44 @@ pub(super) fn remove_log(log: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the start of the termination message file, or the tail of the log if the file is empty.
+/// Returns the end of the termination message file, or the tail of the log if the file is empty. Of that, `bytes_max`
+/// keeps the start, as upstream.
 pub(super) async fn read_termination_message(file: PathBuf, bytes_max: usize, log: Option<PathBuf>) -> Outcome {
     let read = blocking(move || {
-        let contents = file_start(&file, bytes_max)?;
-        match log {
-            Some(log) if contents.is_empty() => log_end(&log),
-            _ => Ok(contents),
+        let mut message = read_tail(&file, FILE_TAIL_BYTES)?;
+        if let Some(log) = log.filter(|_| message.is_empty()) {
+            message = log_end(&log)?;
         }
+
+        message.truncate(bytes_max);
+        Ok(String::from_utf8_lossy(&message).into_owned())
     });
+
     match read.await {
         Ok(text) => Outcome::Text(text),
         Err(message) => Outcome::Failed { message },
     }
 }
 
-fn file_start(file: &Path, bytes_max: usize) -> io::Result<String> {
-    let nofollow = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
-    let file = match fs::OpenOptions::new().read(true).custom_flags(nofollow).open(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(String::new()),
-        file => file?,
+/// Returns the last bytes of a file. A missing file is empty.
+fn read_tail(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
+    let Some(mut file) = if_exists(fs::OpenOptions::new().read(true).custom_flags(flags).open(path))? else {
+        return Ok(Vec::new());
     };
+
+    let length = file.metadata()?.len();
+    file.seek(SeekFrom::Start(length.saturating_sub(bytes_max)))?;
+
     let mut bytes = Vec::new();
-    file.take(bytes_max as u64).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    file.take(bytes_max).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
-fn log_end(log: &Path) -> io::Result<String> {
-    let mut file = match fs::File::open(log) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(String::new()),
-        file => file?,
-    };
-    let length = file.metadata()?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(LOG_TAIL_BYTES)))?;
-    let mut bytes = Vec::new();
-    file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
+fn log_end(log: &Path) -> io::Result<Vec<u8>> {
+    let bytes = read_tail(log, LOG_TAIL_BYTES)?;
     let entries: Vec<Entry<'_>> = bytes.split(|byte| *byte == b'\n').filter_map(Entry::parse).collect();
+
     let mut text = Vec::new();
     for entry in &entries[entries.len().saturating_sub(LOG_LINES_MAX)..] {
         text.extend_from_slice(entry.content);
@@ -77,8 +83,9 @@ fn log_end(log: &Path) -> io::Result<String> {
             text.push(b'\n');
         }
     }
+
     let start = text.len().saturating_sub(LOG_BYTES_MAX);
-    Ok(String::from_utf8_lossy(&text[start..]).into_owned())
+    Ok(text.split_off(start))
 }
 
 #[cfg(test)]
@@ -99,6 +106,8 @@ mod tests {
         check(10, true, "one\ntwo\n").await;
         fs::write(&file, "good bye").unwrap();
         check(4, true, "good").await;
+        fs::write(&file, format!("dropped kept{}", ".".repeat(4_092))).unwrap();
+        check(4, true, "kept").await;
     }
 
     #[test]

@@ -4,138 +4,152 @@
 //! See <https://pkg.go.dev/k8s.io/kubernetes/pkg/volume/util#AtomicWriter>.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown, symlink};
-use std::path::{Component, Path};
+use std::fs::{self, OpenOptions, Permissions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, symlink};
+use std::path::{Component, Path, PathBuf};
 
-use super::Payload;
+use super::dirs::{self, WORLD_READABLE, if_exists};
 
 /// The symlink to the current data directory.
-pub const DATA: &str = "..data";
+pub(crate) const DATA: &str = "..data";
 
 /// The temporary symlink that is renamed to `..data`.
 const NEXT: &str = "..data_tmp";
 
-/// Writes files into a volume's directory, unless they are already up to date. Blocking.
-///
-/// # Errors
-/// Returns the I/O error. The previous contents are kept.
-pub fn write(root: &Path, files: &[Payload], group: Option<u32>) -> io::Result<()> {
-    files.iter().try_for_each(|file| check(&file.path))?;
-    let old = fs::read_link(root.join(DATA)).ok();
-    if old.is_some() && files.iter().all(|file| same(root, file, group)) && count(&root.join(DATA))? == files.len() {
-        return link_all(root, files);
-    }
-    let name = format!("..{}.{}", clock::now().strftime("%Y_%m_%d_%H_%M_%S"), rand::random::<u32>());
-    let dir = root.join(&name);
-    make_dir(&dir, group)?;
-    for file in files {
-        write_one(&dir, file, group)?;
-    }
-    let next = root.join(NEXT);
-    forget(&next)?;
-    symlink(&name, &next)?;
-    fs::rename(&next, root.join(DATA))?;
-    link_all(root, files)?;
-    match old {
-        // Remove the old target only if it is directly inside the volume.
-        Some(old) if old.components().count() == 1 => fs::remove_dir_all(root.join(old)).or_else(ignore_not_found),
-        _ => Ok(()),
+/// Mode bits that `fsGroup` adds to a read-only file.
+const GROUP_BITS: u32 = 0o440;
+
+/// A file and its contents, which may be secret.
+pub(crate) struct Payload {
+    /// A clean relative path.
+    pub(crate) path: String,
+    pub(crate) mode: u32,
+    /// `None` means root.
+    pub(crate) owner: Option<u32>,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Payload {
+    fn mode_with(&self, fs_group: Option<u32>) -> u32 {
+        if fs_group.is_some() { self.mode | GROUP_BITS } else { self.mode }
     }
 }
 
-fn ignore_not_found(error: io::Error) -> io::Result<()> {
-    if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
-}
-
-fn forget(path: &Path) -> io::Result<()> {
-    fs::remove_file(path).or_else(ignore_not_found)
-}
-
-/// Checks that a path is relative, has only normal components, and cannot collide with the `..` entries.
-fn check(path: &str) -> io::Result<()> {
-    let parts = Path::new(path).components();
-    let plain = parts.clone().all(|part| matches!(part, Component::Normal(_))) && parts.clone().next().is_some();
-    match plain && !path.starts_with("..") {
-        true => Ok(()),
-        false => Err(io::Error::other(format!("invalid path {path:?}: must be relative, without '..'"))),
-    }
-}
-
-/// Returns whether a file already has the desired contents and mode.
-fn same(root: &Path, file: &Payload, group: Option<u32>) -> bool {
-    let path = root.join(DATA).join(&file.path);
-    let Ok(metadata) = fs::metadata(&path) else { return false };
-    metadata.is_file()
-        && metadata.permissions().mode() & 0o7777 == mode(file, group)
-        && metadata.len() == file.bytes.len() as u64
-        && fs::read(&path).is_ok_and(|bytes| bytes == file.bytes)
-}
-
-/// Counts the files under a directory without following symlinks.
-fn count(dir: &Path) -> io::Result<usize> {
-    let mut files = 0;
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        files += if entry.file_type()?.is_dir() { count(&entry.path())? } else { 1 };
-    }
-    Ok(files)
-}
-
-/// Returns a file's mode. With `fsGroup`, it is readable by the group.
-fn mode(file: &Payload, group: Option<u32>) -> u32 {
-    if group.is_some() { file.mode | 0o440 } else { file.mode }
-}
-
-fn make_dir(path: &Path, group: Option<u32>) -> io::Result<()> {
-    DirBuilder::new().mode(0o755).create(path)?;
-    fs::set_permissions(path, fs::Permissions::from_mode(0o755))?;
-    match group {
-        Some(group) => {
-            chown(path, None, Some(group))?;
-            fs::set_permissions(path, fs::Permissions::from_mode(0o2775))
+/// Creates directories for nested mounts. This precedes the first write: a mount point that lay behind a symlink would be
+/// deleted by the next update, and the mount with it.
+pub(crate) fn reserve(root: &Path, mount_points: &BTreeSet<PathBuf>) -> io::Result<()> {
+    for path in mount_points {
+        match dirs::create_all(&root.join(path), WORLD_READABLE) {
+            // A file is in the way. If that matters, it fails the container and not the volume.
+            Err(error) if matches!(error.kind(), ErrorKind::AlreadyExists | ErrorKind::NotADirectory) => {}
+            created => created?,
         }
+    }
+
+    Ok(())
+}
+
+/// Writes files into a volume's directory, unless they are up to date. On failure, the previous contents stay.
+///
+/// With an `fs_group`, `root` must be setgid, so that new directories and symlinks inherit the group.
+pub(crate) fn write(root: &Path, files: &[Payload], fs_group: Option<u32>) -> io::Result<()> {
+    files.iter().try_for_each(|file| check_path(&file.path))?;
+
+    let data = root.join(DATA);
+    let previous = if_exists(fs::read_link(&data))?;
+    let has_all = previous.is_some() && files.iter().all(|file| is_current(&data, file, fs_group));
+    if has_all && count_files(&data)? == files.len() {
+        return update_links(root, files);
+    }
+
+    let name = format!("..{}.{}", clock::now().strftime("%Y_%m_%d_%H_%M_%S"), rand::random::<u32>());
+    if let Err(error) = publish(root, &name, files, fs_group) {
+        dirs::remove_tree(&root.join(name))?;
+        return Err(error);
+    }
+    update_links(root, files)?;
+
+    match previous.as_deref().and_then(Path::file_name) {
+        Some(name) => dirs::remove_tree(&root.join(name)),
         None => Ok(()),
     }
 }
 
-fn write_one(dir: &Path, file: &Payload, group: Option<u32>) -> io::Result<()> {
-    let path = dir.join(&file.path);
-    let mut at = dir.to_owned();
-    for part in Path::new(&file.path).parent().into_iter().flat_map(Path::components) {
-        at.push(part);
-        if !at.is_dir() {
-            make_dir(&at, group)?;
-        }
+/// Checks that a path stays inside the volume, and cannot collide with the `..` entries.
+fn check_path(path: &str) -> io::Result<()> {
+    let is_plain = Path::new(path).components().all(|component| matches!(component, Component::Normal(_)));
+    if !is_plain || path.is_empty() || path.starts_with("..") {
+        return Err(io::Error::other(format!("invalid path {path:?}: must be a relative file name, without '..'")));
     }
-    let mut to = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-    to.write_all(&file.bytes)?;
-    let (owner, metadata) = (file.owner, to.metadata()?);
-    if group.is_some() || owner.is_some_and(|owner| owner != metadata.uid()) {
-        chown(&path, owner, group)?;
+
+    Ok(())
+}
+
+fn is_current(data: &Path, file: &Payload, fs_group: Option<u32>) -> bool {
+    let path = data.join(&file.path);
+    let Ok(metadata) = fs::metadata(&path) else { return false };
+
+    metadata.is_file()
+        && metadata.mode() & 0o7777 == file.mode_with(fs_group)
+        && metadata.len() == file.bytes.len() as u64
+        && fs::read(&path).is_ok_and(|bytes| bytes == file.bytes)
+}
+
+fn count_files(dir: &Path) -> io::Result<usize> {
+    let mut count = 0;
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        count += if entry.file_type()?.is_dir() { count_files(&entry.path())? } else { 1 };
     }
-    to.set_permissions(fs::Permissions::from_mode(mode(file, group)))
+
+    Ok(count)
+}
+
+/// Writes the files into the new directory `name`, and points `..data` to it.
+fn publish(root: &Path, name: &str, files: &[Payload], fs_group: Option<u32>) -> io::Result<()> {
+    let dir = root.join(name);
+    dirs::create_all(&dir, WORLD_READABLE)?;
+    for file in files {
+        let written = write_file(&dir, file, fs_group);
+        written.map_err(|error| io::Error::new(error.kind(), format!("cannot write {:?}: {error}", file.path)))?;
+    }
+
+    let next = root.join(NEXT);
+    if_exists(fs::remove_file(&next))?;
+    symlink(name, &next)?;
+    fs::rename(&next, root.join(DATA))
+}
+
+fn write_file(dir: &Path, payload: &Payload, fs_group: Option<u32>) -> io::Result<()> {
+    let path = dir.join(&payload.path);
+    dirs::create_all(path.parent().unwrap_or(dir), WORLD_READABLE)?;
+
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+    file.write_all(&payload.bytes)?;
+
+    fchown(&file, payload.owner, fs_group)?;
+    file.set_permissions(Permissions::from_mode(payload.mode_with(fs_group)))
 }
 
 /// Creates the user-visible symlinks and removes stale ones.
-fn link_all(root: &Path, files: &[Payload]) -> io::Result<()> {
+fn update_links(root: &Path, files: &[Payload]) -> io::Result<()> {
     let visible: BTreeSet<&str> = files.iter().filter_map(|file| file.path.split('/').next()).collect();
     for name in &visible {
-        let (link, to) = (root.join(name), Path::new(DATA).join(name));
-        if fs::read_link(&link).is_ok_and(|points| points == to) {
-            continue;
-        }
-        symlink(&to, &link)?;
-    }
-    for entry in fs::read_dir(root)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let ours = fs::read_link(entry.path()).is_ok_and(|points| points == Path::new(DATA).join(&name));
-        if ours && name.to_str().is_some_and(|name| !visible.contains(name)) {
-            fs::remove_file(entry.path())?;
+        match symlink(Path::new(DATA).join(name), root.join(name)) {
+            // The link exists, or a mount point or subPath has taken the name.
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            created => created?,
         }
     }
+
+    for path in dirs::list(root)? {
+        let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
+        if !visible.contains(name) && fs::read_link(&path).is_ok_and(|target| target == Path::new(DATA).join(name)) {
+            fs::remove_file(&path)?;
+        }
+    }
+
     Ok(())
 }
 
@@ -165,6 +179,16 @@ mod tests {
         assert!(!root.join("sub").exists() && !root.join(&first).exists());
         write(root, &[], None).unwrap();
         assert!(fs::read_link(root.join("a")).is_err() && root.join(DATA).is_dir());
+    }
+
+    #[test]
+    fn failed_update_keeps_the_old_files_and_leaves_nothing_behind() {
+        let dir = tempfile::tempdir().unwrap();
+        write(dir.path(), &[file("a", "1")], None).unwrap();
+
+        assert!(write(dir.path(), &[file("a", "2"), file("a/b", "3")], None).is_err());
+        assert_eq!(fs::read_to_string(dir.path().join("a")).unwrap(), "1");
+        assert_eq!(dirs::list(dir.path()).unwrap().len(), 3);
     }
 
     #[test]

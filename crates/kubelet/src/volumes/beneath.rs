@@ -3,54 +3,76 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::{Component, Path};
+use std::os::fd::AsFd;
+use std::path::{Component, Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sys::stat::{Mode, mkdirat};
 
-/// Maximum number of path components. The kernel's path length limit allows no more.
-const DEPTH_MAX: usize = 2048;
+use super::dirs::{descriptor_path, if_exists};
 
 /// Opens a relative path under `root` with `O_PATH`, so that the caller cannot be redirected afterwards. Missing
-/// directories are created with the mode of `root`. Symlinks are followed only while they stay under `root`.
-///
-/// # Errors
-/// Fails with `EXDEV` if the path escapes `root`, or with another I/O error.
-pub fn open_or_create(root: &Path, path: &Path) -> io::Result<OwnedFd> {
-    let parts: Vec<_> = path.components().take(DEPTH_MAX).collect();
-    if !parts.iter().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
-        return Err(io::Error::other(format!("{}: subpath must be relative and without '..'", path.display())));
-    }
-    let top = fs::OpenOptions::new().read(true).custom_flags((OFlag::O_PATH | OFlag::O_DIRECTORY).bits()).open(root)?;
-    let mode = top.metadata()?.permissions().mode() & 0o7777;
-    let mut found: OwnedFd = top.try_clone()?.into();
-    let mut so_far = std::path::PathBuf::new();
-    for part in parts {
-        let above = so_far.clone();
-        so_far.push(part);
-        match open(&top, &so_far) {
-            Ok(there) => {
-                found = there;
-                continue;
-            }
-            Err(Errno::ENOENT) => {}
+/// directories are created with the mode of `root`. Symlinks are allowed if the result is under `root`.
+pub(super) fn open_or_create(root: &Path, path: &Path) -> io::Result<File> {
+    let root = fs::canonicalize(root)?;
+    let resolved = resolve(&root, path)?;
+
+    // The resolved path has no symlinks, so this walk fails if a container has swapped one in since.
+    let mut current = open_path(&root)?;
+    let permissions = current.metadata()?.permissions();
+    for name in resolved.iter().map(Path::new) {
+        if let Some(child) = if_exists(open_plain(&current, name))? {
+            current = child;
+            continue;
+        }
+
+        match mkdirat(&current, name, Mode::S_IRWXU) {
+            // Another container may need the same directory.
+            Ok(()) | Err(Errno::EEXIST) => {}
             Err(error) => return Err(error.into()),
         }
-        let dir = if above.as_os_str().is_empty() { top.try_clone()?.into() } else { open(&top, &above)? };
-        match mkdirat(dir.as_fd(), part.as_os_str(), Mode::from_bits_truncate(mode)) {
-            Ok(()) => {
-                let made = open_to_change(&top, &so_far)?;
-                nix::sys::stat::fchmod(made.as_fd(), Mode::from_bits_truncate(mode))?;
-            }
-            Err(Errno::EEXIST) => {}
-            Err(error) => return Err(error.into()),
+        current = open_plain(&current, name)?;
+        if current.metadata()?.is_dir() {
+            fs::set_permissions(descriptor_path(&current), permissions.clone())?;
         }
-        found = open(&top, &so_far)?;
     }
-    Ok(found)
+
+    Ok(current)
+}
+
+/// Resolves the symlinks in the part of `path` that exists. The kernel's `RESOLVE_BENEATH` would reject every absolute
+/// symlink, such as `/var/run` in a `hostPath` volume of `/`.
+fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
+    let escapes = || io::Error::other(format!("{} leads out of the volume", path.display()));
+
+    let mut resolved = root.to_owned();
+    for component in path.components() {
+        match component {
+            Component::Normal(name) => resolved.push(name),
+            Component::CurDir => {}
+            _ => return Err(escapes()),
+        }
+        if resolved.is_symlink() {
+            resolved = fs::canonicalize(&resolved)?;
+        }
+    }
+
+    resolved.strip_prefix(root).map(Path::to_owned).map_err(|_| escapes())
+}
+
+/// Opens a trusted path with `O_PATH`.
+pub(super) fn open_path(path: &Path) -> io::Result<File> {
+    Ok(nix::fcntl::open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?.into())
+}
+
+/// Opens a path under `dir` with `O_PATH`. Fails with `ELOOP` at any symlink.
+pub(super) fn open_plain(dir: &File, path: &Path) -> io::Result<File> {
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
+
+    Ok(openat2(dir, path, how)?.into())
 }
 
 /// Opens a file under `root` for reading.
@@ -82,19 +104,9 @@ pub fn read_within(root: &Path, path: &Path, bytes_max: usize) -> io::Result<Vec
     Ok(bytes)
 }
 
-fn open(top: &File, path: &Path) -> Result<OwnedFd, Errno> {
-    let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC);
-    openat2(top.as_fd(), path, how.resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS))
-}
-
-fn open_to_change(top: &File, path: &Path) -> Result<OwnedFd, Errno> {
-    let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC);
-    openat2(top.as_fd(), path, how.resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS))
-}
-
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     use super::*;
 
@@ -105,14 +117,17 @@ mod tests {
         std::fs::create_dir(&root).unwrap();
         std::fs::create_dir(&outside).unwrap();
         fs::set_permissions(&root, fs::Permissions::from_mode(0o750)).unwrap();
-        let made = File::from(open_or_create(&root, Path::new("a/b")).unwrap()).metadata().unwrap();
-        let again = File::from(open_or_create(&root, Path::new("a/b")).unwrap()).metadata().unwrap();
+        let made = open_or_create(&root, Path::new("a/b")).unwrap().metadata().unwrap();
+        let again = open_or_create(&root, Path::new("a/b")).unwrap().metadata().unwrap();
         assert_eq!((made.ino(), made.permissions().mode() & 0o7777), (again.ino(), 0o750));
         assert!(root.join("a/b").is_dir());
         std::os::unix::fs::symlink(&outside, root.join("out")).unwrap();
         std::os::unix::fs::symlink("a", root.join("within")).unwrap();
         open_or_create(&root, Path::new("within/c")).unwrap();
         assert!(root.join("a/c").is_dir());
+        std::os::unix::fs::symlink(root.join("a"), root.join("absolute")).unwrap();
+        open_or_create(&root, Path::new("./absolute/e/")).unwrap();
+        assert!(root.join("a/e").is_dir());
         assert!(open_or_create(&root, Path::new("out/d")).is_err());
         assert!(open_or_create(&root, Path::new("../d")).is_err());
         assert!(std::fs::read_dir(&outside).unwrap().next().is_none());

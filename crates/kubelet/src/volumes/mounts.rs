@@ -1,154 +1,166 @@
-//! Mount helpers for pod directories: tmpfs, hugetlbfs, shared propagation and recursive unmounting.
+//! Mounts and unmounts in pod directories: tmpfs, hugetlbfs, bind mounts and shared propagation.
 
-use std::os::unix::ffi::OsStrExt;
+use std::cmp::Reverse;
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use tracing::debug;
+use parking_lot::Mutex;
+use tracing::warn;
+
+use super::dirs::{self, if_exists};
+use super::mount_table;
 
 /// Maximum unmount passes. A mount that is hidden under another appears only after that one is removed.
 const ROUNDS_MAX: usize = 8;
 
-/// Mounts a tmpfs unless one is already mounted. If mounting is not permitted, the plain directory is used.
-///
-/// # Errors
-/// Returns any OS error other than `EPERM`.
-pub fn tmpfs(path: &Path, size_bytes_max: Option<i64>, mode: u32) -> io::Result<()> {
+/// An unused argument of mount(2).
+const NONE: Option<&str> = None;
+
+/// Mounts a tmpfs with mode 1777, unless one is already mounted.
+pub(super) fn tmpfs(path: &Path, size_bytes_max: Option<i64>) -> io::Result<()> {
     if is_file_system(path)? {
         return Ok(());
     }
-    let mut options = format!("mode={mode:o}");
-    if let Some(size) = size_bytes_max {
-        options.push_str(&format!(",size={size}"));
-    }
-    match mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some(options.as_str())) {
+
+    let size = size_bytes_max.map(|bytes| format!("size={bytes}")).unwrap_or_default();
+    let mount_with = |options: &str| mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(options));
+
+    match mount_with(&format!("noswap,{size}")) {
+        // `noswap` keeps secrets off the disk, but needs Linux 6.4.
+        Err(Errno::EINVAL) => Ok(mount_with(&size)?),
+        // Only a kubelet with a simulated runtime runs without the capability to mount.
         Err(Errno::EPERM) => {
-            debug!(path = %path.display(), "mounting a tmpfs is not permitted; the volume is on disk");
+            warn!(path = %path.display(), "mounting a tmpfs is not permitted; the volume is on disk");
             Ok(())
         }
         mounted => Ok(mounted?),
     }
 }
 
-/// Mounts a hugetlbfs with the given page size in bytes, unless one is already mounted.
-///
-/// # Errors
-/// Returns the OS error, for example if the page size is not available.
-pub fn huge_pages(path: &Path, size: u64, mode: u32) -> io::Result<()> {
+/// Mounts a hugetlbfs, unless one is already mounted.
+pub(super) fn huge_pages(path: &Path, page_bytes: u64) -> io::Result<()> {
     if is_file_system(path)? {
         return Ok(());
     }
-    let options = format!("pagesize={size},mode={mode:o}");
-    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-    Ok(mount(Some("nodev"), path, Some("hugetlbfs"), flags, Some(options.as_str()))?)
+
+    let options = format!("pagesize={page_bytes},mode={:o}", dirs::WORLD_WRITABLE);
+    Ok(mount(Some("nodev"), path, Some("hugetlbfs"), MsFlags::empty(), Some(options.as_str()))?)
 }
 
 /// Returns whether a directory is on a different filesystem than its parent, as a tmpfs always is.
 fn is_file_system(path: &Path) -> io::Result<bool> {
-    let device = |path: &Path| Ok::<_, io::Error>(fs::symlink_metadata(path)?.dev());
-    Ok(device(path)? != device(&path.join(".."))?)
+    Ok(fs::symlink_metadata(path)?.dev() != fs::symlink_metadata(path.join(".."))?.dev())
+}
+
+/// Bind-mounts an open file or directory without its submounts, replacing whatever is at `target`.
+pub(super) fn bind(source: &File, target: &Path) -> io::Result<()> {
+    let metadata = source.metadata()?;
+    if fs::symlink_metadata(target).is_ok_and(|existing| dirs::is_same_file(&existing, &metadata)) {
+        return Ok(());
+    }
+
+    unbind(target)?;
+    if metadata.is_dir() {
+        fs::create_dir(target)?;
+    } else {
+        File::create_new(target)?;
+    }
+
+    if let Err(error) = mount(Some(&dirs::descriptor_path(source)), target, NONE, MsFlags::MS_BIND, NONE) {
+        // A backup agent would take the bare mount point for an empty volume.
+        dirs::remove_tree(target)?;
+        return Err(error.into());
+    }
+    Ok(())
+}
+
+/// Removes a bind mount and its mount point, without touching the source.
+pub(super) fn unbind(target: &Path) -> io::Result<()> {
+    for _ in 0..ROUNDS_MAX {
+        // Make the mount private first, or the unmount would propagate to the source's submounts. This fails if nothing
+        // is mounted or the server is gone, which the unmount copes with.
+        let _ = mount(NONE, target, NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE);
+        if !detach(target)? {
+            break;
+        }
+    }
+
+    dirs::remove_tree(target)
+}
+
+/// Unmounts lazily. Returns whether the path was a mount point.
+fn detach(path: &Path) -> io::Result<bool> {
+    match umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
+        Ok(()) => Ok(true),
+        Err(Errno::EINVAL | Errno::ENOENT) => Ok(false),
+        Err(error) => Err(io::Error::new(io::Error::from(error).kind(), format!("cannot unmount {path:?}: {error}"))),
+    }
 }
 
 /// Makes a directory a shared mount (`MS_SHARED`), so that mounts propagate between containers and the host. On most
 /// systems it already is. Otherwise it is bind-mounted onto itself first.
+pub(crate) fn share(dir: &Path) -> io::Result<()> {
+    // A second bind mount would hide what was mounted after the first.
+    static SHARING: Mutex<()> = Mutex::new(());
+    let _guard = SHARING.lock();
+
+    fs::create_dir_all(dir)?;
+    let dir = fs::canonicalize(dir)?;
+    match mount_table::containing(&mount_table::read()?, &dir) {
+        Some(entry) if entry.is_shared => return Ok(()),
+        Some(entry) if entry.point == dir => {}
+        _ => mount(Some(&dir), &dir, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?,
+    }
+
+    Ok(mount(NONE, &dir, NONE, MsFlags::MS_SHARED | MsFlags::MS_REC, NONE)?)
+}
+
+/// Removes the mount of a directory onto itself that made it shared, unless something is mounted below it.
 ///
 /// # Errors
 /// Returns the OS error.
-pub fn share(dir: &Path) -> io::Result<()> {
-    fs::create_dir_all(dir)?;
-    let dir = fs::canonicalize(dir)?;
-    let table = fs::read("/proc/self/mountinfo")?;
-    let mounts = table.split(|byte| *byte == b'\n').filter_map(|line| Some((point(line)?, is_shared(line))));
-    // Of several mounts at the same path, the last one is visible.
-    let around = mounts.filter(|(at, _)| dir.starts_with(at)).max_by_key(|(at, _)| at.as_os_str().len());
-    let none: Option<&str> = None;
-    match around {
-        Some((_, true)) => return Ok(()),
-        Some((at, false)) if at == dir => {}
-        _ => mount(Some(&dir), &dir, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)?,
+pub fn unshare(dir: &Path) -> io::Result<()> {
+    let Some(dir) = if_exists(fs::canonicalize(dir))? else { return Ok(()) };
+    let (inside, outside): (Vec<_>, Vec<_>) =
+        mount_table::read()?.into_iter().partition(|entry| entry.point.starts_with(&dir));
+
+    if let [entry] = &inside[..]
+        && mount_table::containing(&outside, &dir).is_some_and(|parent| entry.is_bound_onto_itself(parent))
+    {
+        detach(&dir)?;
     }
-    Ok(mount(none, &dir, none, MsFlags::MS_SHARED | MsFlags::MS_REC, none)?)
+    Ok(())
 }
 
-/// Checks the optional fields of a mountinfo line, from the seventh field up to the `-` separator.
-fn is_shared(line: &[u8]) -> bool {
-    let fields = line.split(|byte| *byte == b' ').skip(6);
-    fields.take_while(|field| *field != b"-").any(|field| field.starts_with(b"shared:"))
-}
-
-/// Unmounts everything at or under a directory.
-///
-/// # Errors
-/// Fails if something stays mounted.
-pub fn unmount_below(dir: &Path) -> io::Result<()> {
+/// Unmounts everything at or under a directory. Fails if something stays mounted.
+pub(crate) fn unmount_below(dir: &Path) -> io::Result<()> {
     // The mount table contains canonical paths.
-    let dir = match fs::canonicalize(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        dir => dir?,
-    };
-    let mounted =
-        || -> io::Result<Vec<PathBuf>> { Ok(points()?.into_iter().filter(|at| at.starts_with(&dir)).collect()) };
+    let Some(dir) = if_exists(fs::canonicalize(dir))? else { return Ok(()) };
+
     for _ in 0..ROUNDS_MAX {
-        let mut found = mounted()?;
-        if found.is_empty() {
+        let mut points: Vec<PathBuf> = mount_table::read()?.into_iter().map(|entry| entry.point).collect();
+        points.retain(|point| point.starts_with(&dir));
+        if points.is_empty() {
             return Ok(());
         }
-        // Unmount the deepest first.
-        found.sort_by_key(|at| std::cmp::Reverse(at.as_os_str().len()));
-        for at in found {
-            match umount2(&at, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
-                Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => {}
-                Err(error) => return Err(io::Error::other(format!("cannot unmount {}: {error}", at.display()))),
-            }
+
+        points.sort_by_key(|point| Reverse(point.as_os_str().len()));
+        for point in points {
+            detach(&point)?;
         }
     }
-    match mounted()?.first() {
-        Some(at) => Err(io::Error::other(format!("{} is still mounted", at.display()))),
-        None => Ok(()),
-    }
+
+    Err(io::Error::other(format!("something is still mounted under {}", dir.display())))
 }
 
 /// Returns whether a path is a mount point. A missing path is not.
-///
-/// # Errors
-/// Returns the OS error.
-pub fn is_mounted(dir: &Path) -> io::Result<bool> {
-    match fs::canonicalize(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        dir => dir.and_then(|dir| Ok(points()?.contains(&dir))),
-    }
-}
-
-/// Returns all mount points.
-fn points() -> io::Result<Vec<PathBuf>> {
-    Ok(fs::read("/proc/self/mountinfo")?.split(|byte| *byte == b'\n').filter_map(point).collect())
-}
-
-/// Parses the fifth field of a mountinfo line, in which whitespace is octal-escaped.
-fn point(line: &[u8]) -> Option<PathBuf> {
-    let field = line.split(|byte| *byte == b' ').nth(4)?;
-    let mut path = Vec::with_capacity(field.len());
-    let mut at = 0;
-    while at < field.len() {
-        let octal = (field[at] == b'\\').then(|| field.get(at + 1..at + 4)).flatten();
-        match octal
-            .and_then(|digits| std::str::from_utf8(digits).ok())
-            .and_then(|digits| u8::from_str_radix(digits, 8).ok())
-        {
-            Some(byte) => {
-                path.push(byte);
-                at += 4;
-            }
-            None => {
-                path.push(field[at]);
-                at += 1;
-            }
-        }
-    }
-    Some(PathBuf::from(std::ffi::OsStr::from_bytes(&path)))
+pub(crate) fn is_mounted(path: &Path) -> io::Result<bool> {
+    let Some(path) = if_exists(fs::canonicalize(path))? else { return Ok(false) };
+    Ok(mount_table::read()?.iter().any(|entry| entry.point == path))
 }
 
 /// Runs blocking I/O on the blocking thread pool.
@@ -159,35 +171,5 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + 
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done.map_err(|error| error.to_string()),
         Err(panic) => Err(panic.to_string()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_escaped_mount_points() {
-        let check = |line: &str, expect: Option<&str>| assert_eq!(point(line.as_bytes()), expect.map(PathBuf::from));
-        check("36 35 98:0 / /mnt/a\\040b rw shared:1 - ext3 /dev/root rw", Some("/mnt/a b"));
-        check("36 35 98:0 / /mnt\\x rw - a b c", Some("/mnt\\x"));
-        check("", None);
-    }
-
-    #[test]
-    fn new_dir_has_no_mounts() {
-        let dir = tempfile::tempdir().unwrap();
-        unmount_below(dir.path()).unwrap();
-        if tmpfs(&dir.path().join("no"), None, 0o700).is_err() {
-            let directory = dir.path().join("t");
-            fs::create_dir(&directory).unwrap();
-            tmpfs(&directory, Some(4096), 0o777).unwrap();
-            let mounts = || points().unwrap().into_iter().filter(|point| *point == directory).count();
-            let once = mounts();
-            tmpfs(&directory, Some(4096), 0o777).unwrap();
-            assert_eq!(mounts(), once, "the existing mount is reused");
-            unmount_below(dir.path()).unwrap();
-            assert!(!points().unwrap().contains(&directory));
-        }
     }
 }

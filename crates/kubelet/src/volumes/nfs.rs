@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::mounts::blocking;
-use super::{WORLD_WRITABLE, ensure_dir, mounts};
+use super::dirs::{self, WORLD_WRITABLE};
+use super::mounts::{self, blocking};
 
 /// The mount helper, and the packages that provide it.
 const PROGRAM: &str = "mount.nfs";
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(150);
 pub async fn mount(from: &str, options: &[String], at: &Path) -> Result<(), String> {
     let path = at.to_owned();
     let is_there = blocking(move || {
-        ensure_dir(&path, WORLD_WRITABLE)?;
+        dirs::ensure(&path, WORLD_WRITABLE)?;
         mounts::is_mounted(&path)
     });
     if is_there.await? {

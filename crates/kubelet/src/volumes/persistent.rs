@@ -6,23 +6,22 @@
 //! See
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/#configure-volume-permission-and-ownership-change-policy-for-pods>.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown};
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
-use nix::sys::stat::{Mode, fchmod};
+use tracing::warn;
 
-use super::{WORLD_WRITABLE, ensure_dir};
+use super::beneath::{open_path, open_plain};
+use super::dirs::{self, WORLD_WRITABLE, descriptor_path};
 
 /// Mode bits that `fsGroup` adds to files.
 const FILE_BITS: u32 = 0o660;
 
 /// Mode bits that `fsGroup` adds to directories.
-const DIR_BITS: u32 = 0o2770;
+pub(super) const DIR_BITS: u32 = 0o2770;
 
 /// Mode of the parent directory of the node's volumes, which only root may enter.
 const VOLUMES: u32 = 0o700;
@@ -40,8 +39,8 @@ pub fn prepare(path: &Path, marker: &Path, create: bool, on_root_mismatch: bool,
     }
     // If the marker exists, this pod used the directory before and its data was lost.
     if create && !marker.is_dir() {
-        path.parent().map_or(Ok(()), |parent| ensure_dir(parent, VOLUMES))?;
-        ensure_dir(path, WORLD_WRITABLE)?;
+        path.parent().map_or(Ok(()), |parent| dirs::ensure(parent, VOLUMES))?;
+        dirs::ensure(path, WORLD_WRITABLE)?;
     }
     let metadata = fs::metadata(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => io::Error::other(format!("path {path:?} does not exist: {MISSING}")),
@@ -56,53 +55,57 @@ pub fn prepare(path: &Path, marker: &Path, create: bool, on_root_mismatch: bool,
             apply_fs_group(path, group)?;
         }
     }
-    ensure_dir(marker, WORLD_WRITABLE)
+    dirs::ensure(marker, WORLD_WRITABLE)
 }
 
 /// Applies `fsGroup` recursively. The root is changed last, so its group shows that the whole tree is done.
-fn apply_fs_group(root: &Path, group: u32) -> io::Result<()> {
-    let top = fs::OpenOptions::new().read(true).custom_flags(OFlag::O_DIRECTORY.bits()).open(root)?;
-    let mut waiting = vec![PathBuf::from(".")];
-    while let Some(at) = waiting.pop() {
-        apply_to_entries(&top, &at, group, &mut waiting)?;
-    }
-    set_group(&top, Path::new("."), group, DIR_BITS)
-}
+///
+/// As upstream, a file that cannot be changed does not keep the pod from starting. NFS servers that squash root reject
+/// every change, and their volumes still work.
+fn apply_fs_group(path: &Path, group: u32) -> io::Result<()> {
+    let root = open_path(path)?;
+    let mut first_error = None;
 
-/// Applies `fsGroup` to a directory's entries and queues its subdirectories.
-fn apply_to_entries(top: &File, at: &Path, group: u32, waiting: &mut Vec<PathBuf>) -> io::Result<()> {
-    let Some(dir) = skip_vanished(open(top, at, OFlag::O_DIRECTORY))? else { return Ok(()) };
-    // This path refers to the open directory, even if it was renamed.
-    let opened = PathBuf::from(format!("/proc/self/fd/{}", dir.as_raw_fd()));
-    for entry in fs::read_dir(&opened)? {
-        let entry = entry?;
-        let path = at.join(entry.file_name());
-        match skip_vanished(entry.file_type())? {
-            Some(kind) if kind.is_dir() => {
-                set_group(top, &path, group, DIR_BITS)?;
-                waiting.push(path);
+    let mut pending = vec![PathBuf::from(".")];
+    while let Some(relative) = pending.pop() {
+        let Some(dir) = skip_vanished(open_plain(&root, &relative))? else { continue };
+        let Some(entries) = skip_vanished(fs::read_dir(descriptor_path(&dir)))? else { continue };
+
+        for entry in entries {
+            let entry = entry?;
+            let name = PathBuf::from(entry.file_name());
+            let Some(file_type) = skip_vanished(entry.file_type())? else { continue };
+
+            let changed = if file_type.is_symlink() {
+                lchown(entry.path(), None, Some(group))
+            } else {
+                open_plain(&dir, &name).and_then(|file| set_group(&file, group))
+            };
+            first_error = first_error.or(skip_vanished(changed).err());
+
+            if file_type.is_dir() {
+                pending.push(relative.join(name));
             }
-            Some(kind) if kind.is_file() => set_group(top, &path, group, FILE_BITS)?,
-            // The mode of symlinks, pipes, devices and sockets does not matter here.
-            Some(_) => _ = skip_vanished(lchown(opened.join(entry.file_name()), None, Some(group)))?,
-            None => {}
         }
+    }
+
+    if let Some(error) = set_group(&root, group).err().or(first_error) {
+        warn!(%error, volume = %path.display(), group, "cannot apply fsGroup to every file");
     }
     Ok(())
 }
 
-/// Applies `fsGroup` to one file or directory.
-fn set_group(top: &File, path: &Path, group: u32, bits: u32) -> io::Result<()> {
-    let Some(file) = skip_vanished(open(top, path, OFlag::O_NONBLOCK))? else { return Ok(()) };
-    fchown(&file, None, Some(group))?;
-    let mode = file.metadata()?.permissions().mode() & 0o7777;
-    Ok(fchmod(file.as_fd(), Mode::from_bits_truncate(mode | bits))?)
-}
+fn set_group(file: &File, group: u32) -> io::Result<()> {
+    // The mode is read first, because chown clears the setuid and setgid bits.
+    let metadata = file.metadata()?;
+    let mode = metadata.mode() | if metadata.is_dir() { DIR_BITS } else { FILE_BITS };
+    if metadata.gid() == group && metadata.mode() == mode {
+        return Ok(());
+    }
 
-fn open(top: &File, path: &Path, flags: OFlag) -> io::Result<File> {
-    let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW | flags);
-    let how = how.resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
-    Ok(openat2(top.as_fd(), path, how)?.into())
+    let path = descriptor_path(file);
+    let owned = chown(&path, None, Some(group));
+    fs::set_permissions(&path, Permissions::from_mode(mode)).and(owned)
 }
 
 /// Maps the errors of an entry that was removed or replaced meanwhile to `None`.
@@ -150,6 +153,26 @@ mod tests {
         assert_eq!((gid_and_mode(&root.join("a")).0, gid_and_mode(&root).1), (GROUP, 0o2777));
         assert_eq!((gid_and_mode(&outside).1, gid_and_mode(&root.join("a/out")).0), (0o600, GROUP));
         assert_ne!(gid_and_mode(&outside).0, GROUP);
+    }
+
+    #[test]
+    fn fs_group_keeps_setuid_opens_pipes_and_tolerates_unchangeable_files_as_root() {
+        use nix::mount::{MsFlags, mount, umount};
+
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        fs::write(at("tool"), "").unwrap();
+        fs::set_permissions(at("tool"), Permissions::from_mode(0o4755)).unwrap();
+        nix::unistd::mkfifo(&at("pipe"), nix::sys::stat::Mode::S_IRUSR).unwrap();
+        fs::create_dir(at(".snapshot")).unwrap();
+        mount(Some("tmpfs"), &at(".snapshot"), Some("tmpfs"), MsFlags::MS_RDONLY, None::<&str>).unwrap();
+
+        let applied = apply_fs_group(dir.path(), GROUP);
+        umount(&at(".snapshot")).unwrap();
+
+        applied.unwrap();
+        assert_eq!(gid_and_mode(&at("tool")), (GROUP, 0o4775));
+        assert_eq!(gid_and_mode(&at("pipe")), (GROUP, 0o660));
     }
 
     #[test]

@@ -5,87 +5,34 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/storage/volumes/#using-subpath>.
 
-use std::fs::{self, File};
-use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{fs, io};
 
-use nix::errno::Errno;
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use kubelet_core::volume::SUB_PATHS;
 
-use super::beneath;
+use super::{beneath, dirs, mounts};
 
-/// The directory of a pod's pins.
-const PINS: &str = "volume-subpaths";
+/// Bind-mounts a path inside a volume at `pin`, creating missing directories. Fails if the path escapes `root`.
+pub(super) fn pin(root: &Path, path: &Path, pin: &Path) -> io::Result<()> {
+    let source = beneath::open_or_create(root, path)?;
 
-/// Directory levels between [`PINS`] and a pin: the volume and the container.
-const DEPTH: usize = 2;
-
-/// Bind-mounts a path inside a volume at `at`, creating missing directories. Blocking.
-///
-/// # Errors
-/// Fails if the path escapes `root` or the mount fails.
-pub fn pin(root: &Path, path: &Path, at: &Path) -> io::Result<()> {
-    let found = File::from(beneath::open_or_create(root, path)?);
-    let metadata = found.metadata()?;
-    // The same inode means that it is already mounted.
-    if fs::symlink_metadata(at).is_ok_and(|there| (there.dev(), there.ino()) == (metadata.dev(), metadata.ino())) {
-        return Ok(());
-    }
-    release(at)?;
-    at.parent().map_or(Ok(()), fs::create_dir_all)?;
-    if metadata.is_dir() {
-        fs::create_dir(at)?
-    } else {
-        drop(File::create_new(at)?)
-    }
-    // This path refers to the open file, even if the original path was changed.
-    let source = format!("/proc/self/fd/{}", found.as_raw_fd());
-    let (none, bind) = (None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC);
-    Ok(mount(Some(source.as_str()), at, none, bind, none)?)
+    pin.parent().map_or(Ok(()), fs::create_dir_all)?;
+    mounts::bind(&source, pin)
 }
 
-/// Removes a pin. It never descends into the target, which may be a host directory.
-fn release(at: &Path) -> io::Result<()> {
-    let none = None::<&str>;
-    // Make the mount private first, or the unmount would propagate to the source's submounts.
-    match mount(none, at, none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none) {
-        Ok(()) => umount2(at, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?,
-        // The path does not exist or is not a mount point.
-        Err(Errno::ENOENT | Errno::EINVAL) => {}
-        Err(error) => return Err(error.into()),
+/// Removes all of a pod's pins.
+pub(super) fn remove(pod_dir: &Path) -> io::Result<()> {
+    let pins_dir = pod_dir.join(SUB_PATHS);
+
+    for volume in dirs::list(&pins_dir)? {
+        for container in dirs::list(&volume)? {
+            for pin in dirs::list(&container)? {
+                mounts::unbind(&pin)?;
+            }
+        }
     }
-    let removed = match fs::symlink_metadata(at) {
-        Ok(there) if there.is_dir() => fs::remove_dir(at),
-        Ok(_) => fs::remove_file(at),
-        Err(error) => Err(error),
-    };
-    ignore_not_found(removed)
-}
 
-fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-}
-
-/// Removes all of a pod's pins. Blocking.
-///
-/// # Errors
-/// Fails if one cannot be removed.
-pub fn remove(pod_dir: &Path) -> io::Result<()> {
-    remove_below(&pod_dir.join(PINS), DEPTH)
-}
-
-fn remove_below(dir: &Path, depth: usize) -> io::Result<()> {
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        let path = entry?.path();
-        if depth == 0 { release(&path)? } else { remove_below(&path, depth - 1)? }
-    }
-    fs::remove_dir(dir)
+    dirs::remove_tree(&pins_dir)
 }
 
 #[cfg(test)]
@@ -99,7 +46,7 @@ mod tests {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to mount file systems");
         let dir = tempfile::tempdir().unwrap();
         let (pod, root, outside) = (dir.path().join("pod"), dir.path().join("volume"), dir.path().join("outside"));
-        let at = |name: &str| pod.join(PINS).join("v/c").join(name);
+        let at = |name: &str| pod.join(SUB_PATHS).join("v/c").join(name);
         for dir in [&root, &outside] {
             fs::create_dir(dir).unwrap();
             fs::write(dir.join("file"), dir.to_str().unwrap()).unwrap();
@@ -121,6 +68,6 @@ mod tests {
         assert_eq!(seen("2"), "new");
         remove(&pod).unwrap();
         remove(&pod).unwrap();
-        assert!(!pod.join(PINS).exists() && root.join("old/b/kept").exists() && root.join("file").exists());
+        assert!(!pod.join(SUB_PATHS).exists() && root.join("old/b/kept").exists() && root.join("file").exists());
     }
 }

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
-use api::kinds::read::text;
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api_client::Api;
 use api_json::json;
@@ -18,36 +17,41 @@ use jiff::Timestamp;
 use kubelet_core::observed::Token;
 use kubelet_core::volume::TokenRequest;
 
-use super::checkpoint;
-use super::mounts::blocking;
+use crate::checkpoint;
 
 /// The file name inside a pod's directory.
 const NAME: &str = "tokens.json";
 
-/// Returns the existing token unless it must be renewed, and otherwise a new one, together with its validity period.
-///
-/// # Errors
-/// Returns the API error if there is no existing token.
-pub async fn get(
+/// The token to put into a volume.
+pub(crate) struct VolumeToken {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) validity: Token,
+    /// Set if this is still the old token, because its renewal failed.
+    pub(crate) renewal_error: Option<String>,
+}
+
+/// Returns the token at `token_path` unless it must be renewed, and otherwise a new one. Fails only if there is neither.
+pub(crate) async fn get(
     api: &Api,
     pod: &PodRef,
     request: &TokenRequest,
     known: Option<Token>,
     token_path: &Path,
-) -> Result<(Vec<u8>, Token), String> {
-    let path = token_path.to_owned();
-    let present = blocking(move || fs::read(path)).await.ok().zip(known).filter(|(bytes, _)| !bytes.is_empty());
-    if let Some((bytes, token)) = &present
-        && !request.renew
-        && token.expires_at > clock::now()
-    {
-        return Ok((bytes.clone(), *token));
+) -> Result<VolumeToken, String> {
+    let token = |(bytes, validity)| VolumeToken { bytes, validity, renewal_error: None };
+
+    let stored = tokio::fs::read(token_path).await.ok().filter(|bytes| !bytes.is_empty());
+    let Some(existing) = stored.zip(known).map(token) else {
+        return request_token(api, pod, request).await.map(token);
+    };
+    if !request.renew {
+        return Ok(existing);
     }
-    match request_token(api, pod, request).await {
-        Ok(fresh) => Ok(fresh),
-        // Keep the old token even if it has expired. The next plan retries the request.
-        Err(error) => present.ok_or(error),
-    }
+
+    Ok(match request_token(api, pod, request).await {
+        Ok(fresh) => token(fresh),
+        Err(error) => VolumeToken { renewal_error: Some(error), ..existing },
+    })
 }
 
 /// Requests a new token and returns it with its validity period.
@@ -69,10 +73,13 @@ pub async fn request_token(api: &Api, pod: &PodRef, request: &TokenRequest) -> R
     let response =
         api.create_subresource(&SERVICE_ACCOUNT, &pod.namespace, &request.service_account, "token", &body).await;
     let response = response.map_err(|error| format!("failed to fetch token: {error}"))?;
-    let expires_at: Timestamp = text(&response, "/status/expirationTimestamp")
+
+    let status = api_views::TokenRequest::of(&response).status();
+    let expires_at: Timestamp = status
+        .expiration_timestamp()
         .parse()
         .map_err(|error| format!("failed to fetch token: invalid expirationTimestamp: {error}"))?;
-    Ok((text(&response, "/status/token").as_bytes().to_vec(), Token { issued_at, expires_at }))
+    Ok((status.token().as_bytes().to_vec(), Token { issued_at, expires_at }))
 }
 
 /// Loads the validity periods of a pod's tokens.

@@ -1,0 +1,171 @@
+//! Follows a claim to its PersistentVolume, and locates that on the host.
+//!
+//! In-tree network volumes other than NFS, such as iSCSI, are not supported. Block volumes must be CSI or `local`
+//! volumes.
+//!
+//! See <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>.
+
+use std::path::Path;
+
+use api::gotext::quote;
+use api::kinds::persistent_volume_claim::BIND_COMPLETED;
+use api::kinds::storage_class::{HOLD_RESTORING, LOCAL, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LIMITED, LOCAL_NODE};
+use api::meta;
+use api_views::{OwnerReference, PersistentVolume, PersistentVolumeClaim};
+
+use super::content::require;
+use super::csi::{storage_bytes, strings};
+use super::location::{self, Location, NO_DRIVER, is_on_root_mismatch};
+use super::{CsiVolume, Export, HostCheck, Source, VolumeError};
+use crate::env::Sources;
+use crate::model::{NfsSource, Pod, Volume};
+
+pub(super) fn locate(sources: &Sources<'_>, spec: &Volume, claim_name: &str) -> Result<Location, VolumeError> {
+    let claim = require(sources.references.claim(claim_name), "persistentvolumeclaim", claim_name)?;
+    let claim = PersistentVolumeClaim::of(claim);
+    let volume = bound_volume(sources, spec, claim)?;
+    check_mode(sources.pod, &spec.name, is_block(volume))?;
+
+    let read_only = spec.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only);
+    let mut location = match volume.spec().csi().driver() {
+        "" | LOCAL if is_block(volume) => block_device(volume)?,
+        "" => in_tree(sources, spec, volume, read_only)?,
+        LOCAL => built_in(sources, volume)?,
+        _ => location::csi(sources, CsiVolume::of(volume, claim, read_only)),
+    };
+
+    location.read_only |= read_only;
+    Ok(location)
+}
+
+fn bound_volume<'a>(
+    sources: &Sources<'a>,
+    spec: &Volume,
+    claim: &PersistentVolumeClaim,
+) -> Result<&'a PersistentVolume, VolumeError> {
+    let pod = &sources.pod.metadata;
+    let key = format!("{}/{}", pod.namespace, meta::name(claim));
+    let failed = |reason: &str| Err(VolumeError::Failed(format!("error processing PVC {key}: {reason}")));
+
+    let is_owned = meta::controller_of(claim).is_some_and(|owner| OwnerReference::of(owner).uid() == pod.uid);
+    if spec.ephemeral.is_some() && !is_owned {
+        return failed(&format!("PVC {key} was not created for pod {}/{} (pod is not owner)", pod.namespace, pod.name));
+    }
+
+    let name = claim.spec().volume_name();
+    if name.is_empty() || meta::annotation(claim, BIND_COMPLETED).is_none() {
+        return failed("PVC is not bound");
+    }
+
+    let volume = PersistentVolume::of(require(sources.references.volume(name), "persistentvolume", name)?);
+    if volume.spec().claim_ref().uid() != meta::uid(claim) {
+        return failed(&format!("PV {name} is bound to another claim"));
+    }
+
+    Ok(volume)
+}
+
+fn is_block(volume: &PersistentVolume) -> bool {
+    volume.spec().volume_mode() == "Block"
+}
+
+/// Rejects a block volume that is mounted, and a file system that is used as a device.
+fn check_mode(pod: &Pod, name: &str, is_block: bool) -> Result<(), VolumeError> {
+    let failed = |mode: &str, field: &str| {
+        Err(VolumeError::Failed(format!("volume {name} has volumeMode {mode}, but is specified in {field}")))
+    };
+
+    for (_, container) in pod.all_containers() {
+        if is_block && container.volume_mounts.iter().any(|mount| mount.name == name) {
+            return failed("Block", "volumeMounts");
+        }
+        if !is_block && container.volume_devices.iter().any(|device| device.name == name) {
+            return failed("Filesystem", "volumeDevices");
+        }
+    }
+
+    Ok(())
+}
+
+fn block_device(volume: &PersistentVolume) -> Result<Location, VolumeError> {
+    let name = meta::name(volume);
+    let Some(local) = volume.spec().local_opt() else {
+        return Err(VolumeError::Failed(format!(
+            "volume {} has volumeMode Block, which is supported only for local volumes and external CSI drivers",
+            quote(name)
+        )));
+    };
+
+    Ok(Location {
+        path: local.path().into(),
+        source: Some(Source::Host { check: HostCheck::BlockDevice }),
+        export: Some(Export::device("local-volume", name)),
+        ..Location::default()
+    })
+}
+
+fn in_tree(
+    sources: &Sources<'_>,
+    spec: &Volume,
+    volume: &PersistentVolume,
+    read_only: bool,
+) -> Result<Location, VolumeError> {
+    let name = meta::name(volume);
+
+    if let Some(nfs) = volume.spec().nfs_opt() {
+        let read_only = read_only || nfs.read_only();
+        let source = NfsSource { server: nfs.server().to_owned(), path: nfs.path().to_owned(), read_only };
+        let location = location::nfs(sources, spec, &source, strings(volume.spec().mount_options()));
+        return Ok(Location { export: Some(Export::directory("nfs", name)), ..location });
+    }
+
+    if let Some(host_path) = volume.spec().host_path_opt() {
+        return Ok(location::host_path(sources, host_path.path(), host_path.type_()));
+    }
+
+    let local = volume.spec().local_opt().ok_or_else(|| VolumeError::Failed(NO_DRIVER.to_owned()))?;
+    let on_root_mismatch = is_on_root_mismatch(sources);
+    Ok(Location {
+        path: local.path().into(),
+        source: Some(Source::Persistent { create: false, size_limit: None, on_root_mismatch }),
+        export: Some(Export::directory("local-volume", name)),
+        ..Location::default()
+    })
+}
+
+/// Locates a volume of the built-in driver.
+fn built_in(sources: &Sources<'_>, volume: &PersistentVolume) -> Result<Location, VolumeError> {
+    let name = meta::name(volume);
+    let handle = volume.spec().csi().volume_handle();
+    let failed = |reason: &str| Err(VolumeError::Failed(format!("volume {} {reason}", quote(name))));
+
+    if !is_plain(handle) {
+        return Err(VolumeError::Failed(NO_DRIVER.to_owned()));
+    }
+    if let Some(node) = meta::annotation(volume, LOCAL_NODE).filter(|node| *node != sources.node.name) {
+        return failed(&format!("is now on node {node}"));
+    }
+    if meta::annotation(volume, LOCAL_HOLD) == Some(HOLD_RESTORING) {
+        return failed("is being restored; see the events of its claim");
+    }
+
+    let is_limited = meta::annotation(volume, LOCAL_LIMITED) == Some("true");
+    let capacity = storage_bytes(volume.spec().capacity()).and_then(|bytes| u64::try_from(bytes).ok());
+    let source = Source::Persistent {
+        create: meta::annotation(volume, LOCAL_INITIALIZED).is_none(),
+        size_limit: capacity.filter(|_| is_limited),
+        on_root_mismatch: is_on_root_mismatch(sources),
+    };
+
+    Ok(Location {
+        path: sources.node.volumes_dir.join(handle),
+        source: Some(source),
+        read_only: volume.spec().csi().read_only(),
+        export: Some(Export::LocalCsi { name: name.to_owned(), handle: handle.to_owned() }),
+    })
+}
+
+/// Returns whether a handle is a single directory name that is neither hidden nor a path traversal.
+fn is_plain(handle: &str) -> bool {
+    !handle.starts_with('.') && Path::new(handle).file_name().is_some_and(|name| name == handle)
+}

@@ -1,0 +1,53 @@
+//! Chooses the storage medium of a volume that lives and dies with its pod.
+
+use std::collections::BTreeSet;
+
+use api::gotext::quote;
+use api::quantity::Quantity;
+
+use super::{Medium, VolumeError};
+use crate::env::Sources;
+use crate::model::{EmptyDir, Pod};
+use crate::resources::{memory_limit, quantity};
+
+pub(super) fn medium(sources: &Sources<'_>, spec: &EmptyDir) -> Result<Medium, VolumeError> {
+    let failed = |reason: &str| Err(VolumeError::Failed(format!("medium {}: {reason}", quote(&spec.medium))));
+
+    let named_size = match spec.medium.as_str() {
+        "" => return Ok(Medium::Disk),
+        "Memory" => return Ok(memory(sources, spec.limit().map(|limit| limit.value()))),
+        "HugePages" => None,
+        other => match other.strip_prefix("HugePages-").and_then(parse_size) {
+            Some(size) => Some(size),
+            // Falling back to the disk would write data there that was meant to stay in memory.
+            None => return failed("unknown storage medium; use Memory or HugePages, or omit it for the disk"),
+        },
+    };
+
+    let requested = requested_page_sizes(sources.pod).into_iter();
+    let candidates: Vec<u64> = requested.filter(|size| named_size.is_none_or(|named| named == *size)).collect();
+    match candidates[..] {
+        [size] => Ok(Medium::HugePages(size)),
+        [] => failed("the pod requests no such huge pages"),
+        _ => failed("the pod requests several page sizes; name one, such as HugePages-2Mi"),
+    }
+}
+
+/// A tmpfs counts toward its writers' memory, so the pod's limit and the node's allocatable memory also bound its size.
+pub(super) fn memory(sources: &Sources<'_>, size_limit: Option<i64>) -> Medium {
+    let allocatable = quantity(&sources.node.allocatable, "memory").map(|memory| memory.value());
+    let bounds = [size_limit, memory_limit(sources.pod), allocatable];
+
+    Medium::Memory { size_bytes_max: bounds.into_iter().flatten().filter(|bytes| *bytes > 0).min() }
+}
+
+fn requested_page_sizes(pod: &Pod) -> BTreeSet<u64> {
+    let resources = pod.all_containers().map(|(_, container)| &container.resources).chain(&pod.spec.resources);
+    let names = resources.flat_map(|resources| resources.requests.keys());
+
+    names.filter_map(|name| parse_size(name.strip_prefix("hugepages-")?)).collect()
+}
+
+fn parse_size(text: &str) -> Option<u64> {
+    u64::try_from(text.parse::<Quantity>().ok()?.value()).ok()
+}

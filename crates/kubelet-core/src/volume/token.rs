@@ -1,0 +1,90 @@
+//! Describes the service account tokens of projected volumes, and decides when they are renewed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use super::content::DEFAULT_MODE;
+use super::{Content, File, Source, TokenRequest, Volume};
+use crate::model::{Kind, Pod, TokenSource};
+use crate::observed::Token;
+use crate::text::{between, later};
+
+/// A token is renewed after this percentage of its lifetime.
+const RENEWAL_PERCENT: u32 = 80;
+
+/// The earliest renewal. To a node whose clock is far ahead, every new token has already expired.
+const AGE_MIN: Duration = Duration::from_secs(10);
+
+/// The latest renewal, as upstream.
+const AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+const DEFAULT_LIFETIME_SECONDS: i64 = 3_600;
+
+/// The mode of a token in a pod with an `fsGroup` or a single user.
+const PRIVATE_MODE: u32 = 0o600;
+
+/// Returns when a token must be renewed.
+pub(crate) fn refresh_at(token: &Token) -> Timestamp {
+    let lifetime = between(token.issued_at, token.expires_at);
+    later(token.issued_at, (lifetime * RENEWAL_PERCENT / 100).clamp(AGE_MIN, AGE_MAX))
+}
+
+pub(super) fn file(pod: &Pod, volume: &str, spec: &TokenSource, mode: Option<u32>) -> File {
+    let service_account = match pod.spec.service_account_name.as_str() {
+        "" => "default",
+        name => name,
+    };
+    let request = TokenRequest {
+        key: format!("{volume}/{}", spec.path),
+        service_account: service_account.to_owned(),
+        audience: Some(spec.audience.clone()).filter(|audience| !audience.is_empty()),
+        expiration_seconds: spec.expiration_seconds.unwrap_or(DEFAULT_LIFETIME_SECONDS),
+        renew: false,
+    };
+
+    let owner = sole_user(pod);
+    let is_private = owner.is_some() || pod.spec.security_context.fs_group.is_some();
+    let mode = if is_private { PRIVATE_MODE } else { mode.unwrap_or(DEFAULT_MODE) };
+
+    File { path: spec.path.clone(), mode, owner, content: Content::Token(request) }
+}
+
+/// Sets [`TokenRequest::renew`] for the tokens that are due.
+pub(super) fn mark_due(files: &mut [File], tokens: &BTreeMap<String, Token>, now: Timestamp) {
+    for file in files {
+        if let Content::Token(request) = &mut file.content {
+            request.renew = tokens.get(&request.key).is_some_and(|token| refresh_at(token) <= now);
+        }
+    }
+}
+
+/// Returns the UID if all containers run as the same user. Debugging a pod does not change its token's owner.
+fn sole_user(pod: &Pod) -> Option<u32> {
+    let default = pod.spec.security_context.run_as_user;
+    let regular = pod.all_containers().filter(|(kind, _)| *kind != Kind::Ephemeral);
+    let mut users = regular.map(|(_, container)| container.security_context.run_as_user.or(default));
+
+    let first = users.next()??;
+    if users.any(|user| user != Some(first)) {
+        return None;
+    }
+
+    u32::try_from(first).ok()
+}
+
+impl Volume {
+    /// Returns the requests for the tokens in this volume.
+    pub(crate) fn tokens(&self) -> impl Iterator<Item = &TokenRequest> {
+        let files = match &self.source {
+            Source::Files { files, .. } => files.as_slice(),
+            _ => &[],
+        };
+
+        files.iter().filter_map(|file| match &file.content {
+            Content::Token(request) => Some(request),
+            Content::Bytes(_) => None,
+        })
+    }
+}

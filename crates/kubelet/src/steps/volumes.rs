@@ -1,0 +1,161 @@
+//! The steps that set up and remove a pod's volumes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use kubelet_core::step::Prepare;
+use kubelet_core::volume::{Content, File, Medium, Source, VOLUMES, Volume};
+
+use super::{Failure, StepExecutor};
+use crate::csi::Csi;
+use crate::volumes::atomic_writer::{self, Payload};
+use crate::volumes::mounts::blocking;
+use crate::volumes::{cleanup, empty_dir, export, host_path, nfs, persistent, prepare, tokens};
+
+/// The state of a volume that containers can use.
+enum Freshness {
+    Current,
+    /// A token could not be renewed, for this reason. The old one is still in place.
+    OldToken(String),
+}
+
+impl StepExecutor<'_> {
+    /// Sets up or refreshes a volume. If only a token's renewal or the export fails, the step fails, so that it is
+    /// reported and retried, but the volume counts as set up.
+    pub(super) async fn prepare_volume(&self, volume: &Volume) -> Result<(), Failure> {
+        let freshness = self.set_up(volume).await.inspect_err(|_| {
+            // Only files are still usable after a failed update.
+            if !matches!(volume.source, Source::Files { .. }) {
+                self.worker.inner.lock().volumes.remove(&volume.name);
+            }
+        })?;
+
+        let exported = self.export(volume).await;
+        let fingerprint = volume.fingerprint();
+        self.worker.inner.lock().volumes.insert(volume.name.clone(), fingerprint);
+
+        match freshness {
+            Freshness::Current => exported,
+            Freshness::OldToken(reason) => Err(setup_failure(volume, &reason)),
+        }
+    }
+
+    async fn set_up(&self, volume: &Volume) -> Result<Freshness, Failure> {
+        let path = volume.path.clone();
+        let fs_group = volume.fs_group;
+        let failed = |reason: String| setup_failure(volume, &reason);
+
+        match &volume.source {
+            Source::Files { files, medium, mount_points } => {
+                let written = self.write_files(volume, files, *medium, mount_points.clone()).await;
+                return written.map_err(|Failure(reason)| failed(reason));
+            }
+            &Source::Empty { medium } => {
+                blocking(move || empty_dir::create(&path, medium, fs_group)).await.map_err(failed)?;
+            }
+            &Source::Host { check } => blocking(move || host_path::check(&path, check)).await.map_err(failed)?,
+            &Source::Persistent { create, size_limit, on_root_mismatch } => {
+                let marker = self.kubelet.pod_dir(&self.worker.uid).join(VOLUMES).join(&volume.name);
+                let prepared = blocking(move || {
+                    persistent::prepare(&path, &marker, create, on_root_mismatch, fs_group)?;
+                    size_limit.map_or(Ok(()), |bytes| project_quota::limit(&path, bytes).map(drop))
+                });
+                prepared.await.map_err(failed)?;
+            }
+            Source::Nfs { from, options } => nfs::mount(from, options, &path).await.map_err(failed)?,
+            Source::Csi(csi) => Csi::mount(self.kubelet, &self.worker.pod_ref(), volume, csi, false).await?,
+            Source::Image { reference, policy, secrets } => {
+                let mounted = self.mount_image_volume(volume, (reference, policy), secrets).await;
+                mounted.map_err(|Failure(reason)| failed(reason))?;
+            }
+        }
+
+        Ok(Freshness::Current)
+    }
+
+    async fn write_files(
+        &self,
+        volume: &Volume,
+        files: &[File],
+        medium: Medium,
+        mount_points: BTreeSet<PathBuf>,
+    ) -> Result<Freshness, Failure> {
+        let pod = self.worker.pod_ref();
+        let mut freshness = Freshness::Current;
+        let mut validities = BTreeMap::new();
+
+        let mut payloads = Vec::with_capacity(files.len());
+        for file in files {
+            let bytes = match &file.content {
+                Content::Bytes(bytes) => bytes.clone(),
+                Content::Token(request) => {
+                    let path = volume.path.join(atomic_writer::DATA).join(&file.path);
+                    let known = self.worker.inner.lock().tokens.get(&request.key).copied();
+                    let token = tokens::get(&self.kubelet.api, &pod, request, known, &path).await?;
+
+                    if let Some(reason) = token.renewal_error {
+                        freshness = Freshness::OldToken(reason);
+                    }
+                    validities.insert(request.key.clone(), token.validity);
+                    token.bytes
+                }
+            };
+            payloads.push(Payload { path: file.path.clone(), mode: file.mode, owner: file.owner, bytes });
+        }
+
+        let root = volume.path.clone();
+        let fs_group = volume.fs_group;
+        blocking(move || {
+            empty_dir::create(&root, medium, fs_group)?;
+            atomic_writer::reserve(&root, &mount_points)?;
+            atomic_writer::write(&root, &payloads, fs_group)
+        })
+        .await?;
+
+        if !validities.is_empty() {
+            // The pod's volumes share one file, so it is written under the lock.
+            let mut worker = self.worker.inner.lock();
+            worker.tokens.extend(validities);
+            tokens::save(&self.kubelet.pod_dir(&self.worker.uid), &worker.tokens)?;
+        }
+
+        Ok(freshness)
+    }
+
+    async fn export(&self, volume: &Volume) -> Result<(), Failure> {
+        let Some(export) = volume.export.clone() else { return Ok(()) };
+        let node = self.kubelet.node_info();
+        let uid = self.worker.uid.clone();
+        let source = volume.path.clone();
+
+        blocking(move || export::add_volume(&node, &uid, &source, &export)).await.map_err(|reason| {
+            let dir = self.kubelet.node_info().root.join("pods");
+            Failure(format!("volume {:?} works, but node agents cannot see it in {dir:?}: {reason}", volume.name))
+        })
+    }
+
+    pub(super) async fn prepare_container(&self, prerequisites: &[Prepare]) -> Result<(), Failure> {
+        let node = self.kubelet.node_info();
+        let uid = self.worker.uid.clone();
+        let prerequisites = prerequisites.to_vec();
+
+        Ok(blocking(move || prepare::create_all(&node, &uid, &prerequisites)).await?)
+    }
+
+    pub(super) async fn remove_volumes(&self) -> Result<(), Failure> {
+        let pods_dir = self.kubelet.paths.pods.clone();
+        let uid = self.worker.uid.clone();
+
+        self.release_images(&pods_dir.join(&uid)).await?;
+        // A subPath mount would keep a driver's volume busy, so the drivers come last.
+        blocking(move || cleanup::remove_volumes(&pods_dir, &uid)).await?;
+        Csi::unmount(self.kubelet, &self.worker.uid).await?;
+
+        self.worker.inner.lock().volumes.clear();
+        Ok(())
+    }
+}
+
+fn setup_failure(volume: &Volume, reason: &str) -> Failure {
+    Failure(format!("MountVolume.SetUp failed for volume {:?} : {reason}", volume.name))
+}
