@@ -198,8 +198,11 @@ impl DataDir {
     /// Fails on an I/O error.
     pub fn clear(&self, disposal: &Disposal) -> Result<Vec<PathBuf>, DataDirError> {
         let io = |path: &Path, source| DataDirError::Io { path: path.into(), source };
-        let mut kept = Vec::new();
 
+        // A pod that did not stop in time still has persistent data mounted in its directory.
+        ::kubelet::volumes::cleanup::remove_all_pods(&self.0).map_err(|source| io(&self.0, source))?;
+
+        let mut kept = Vec::new();
         for entry in std::fs::read_dir(&self.0).map_err(|source| io(&self.0, source))? {
             let path = entry.map_err(|source| io(&self.0, source))?.path();
             if PROTECTED.iter().any(|name| path.ends_with(name)) {

@@ -59,10 +59,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// # Errors
 /// Returns the I/O error.
 pub fn remove(pod_dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(pod_dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    crate::volumes::dirs::remove_tree(pod_dir)
 }
 
 #[cfg(test)]

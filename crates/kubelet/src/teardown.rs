@@ -33,5 +33,7 @@ pub async fn remove_all_pods(kubelet: &KubeletContext) -> usize {
 
 fn left(kubelet: &KubeletContext) -> usize {
     let attached = kubelet.network.borrow().as_ref().map_or(0, |network| network.attached().len());
-    kubelet.cache.pods().len().max(attached)
+    let with_volumes = super::volumes::export::pods(&kubelet.paths.pods).count();
+
+    kubelet.cache.pods().len().max(attached).max(with_volumes)
 }

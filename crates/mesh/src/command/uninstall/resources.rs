@@ -9,7 +9,7 @@ use actors::context::feed::Feed;
 use actors::data_dir::marker::NodeMarker;
 use actors::data_dir::{DataDir, FEED, MEMBERSHIP};
 use actors::dataplane::persist;
-use actors::kubelet::LOGIND;
+use actors::kubelet::{LOGIND, remove_all_pods, unshare};
 use anyhow::{Context, Result, anyhow, ensure};
 use container_runtime::{Containerd, ContainerdConfig, PurgeSummary};
 use ipnet::IpNet;
@@ -46,7 +46,8 @@ const DIRS: [&str; 3] = ["pods", "plugins", "plugins_registry"];
 const DATA_MARKERS: [&str; 2] = ["identity", MEMBERSHIP];
 
 /// What a node creates in its state directory, besides the files whose names start with `dataplane.`.
-const STATE_ENTRIES: [&str; 4] = ["netns", CONTAINERS, ADDRESSES, net_pod::dataplane::handover::SOCKET];
+const STATE_ENTRIES: [&str; 6] =
+    ["netns", "cri.sock", "ingress-metrics.json", CONTAINERS, ADDRESSES, net_pod::dataplane::handover::SOCKET];
 const DATAPLANE_PREFIX: &str = "dataplane.";
 
 /// Reads the node's pod CIDRs from the persisted membership feed.
@@ -163,6 +164,9 @@ impl NodeResources {
     }
 
     fn mounts(&self) -> Result<Option<String>> {
+        // The other mounts must go even if this fails, because their directories are deleted next.
+        let pods_removed = remove_all_pods(&self.data_dir);
+
         // The data directory may itself be a mount point, which must stay mounted.
         let mut found = mounts::below(&self.data_dir)?;
         found.retain(|path| *path != self.data_dir);
@@ -171,6 +175,8 @@ impl NodeResources {
         }
         found.extend(self.volumes()?);
         found.iter().rev().try_for_each(|path| mounts::unmount(path))?;
+
+        pods_removed?;
         Ok((!found.is_empty()).then(|| found.len().to_string()))
     }
 
@@ -217,6 +223,9 @@ impl NodeResources {
             socket.parent().into_iter().for_each(remove_if_empty);
         }
         DIRS.iter().for_each(|name| remove_if_empty(&dir.join(name)));
+        if entries(dir).is_empty() {
+            unshare(dir)?;
+        }
         remove_if_empty(dir);
         Ok((!removed.is_empty()).then(|| removed.join(", ")))
     }
