@@ -130,6 +130,11 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
     }
     let hook = "type nat hook postrouting priority 100; policy accept;";
     chain(&mut out, "leaving", hook, both(&|family| snat_rules(node_network, family)));
+
+    // The first SNAT rule that matches wins, and chains of equal priority run newest first. This chain runs after
+    // iptables' (100), where Istio's ambient mode gives the kubelet's probes the source address that it trusts.
+    let hook = "type nat hook postrouting priority 110; policy accept;";
+    chain(&mut out, "to_own_pods", hook, both(&|family| Vec::from_iter(host_to_pod_rule(node_network, family))));
     out
 }
 
@@ -213,7 +218,7 @@ pub(super) fn listener_match() -> String {
 }
 
 /// Returns the SNAT rules, in order: NodePort traffic to pods and to other destinations, hairpin traffic, non-pod
-/// traffic to pods, and pod traffic that leaves the cluster.
+/// traffic to remote pods, and pod traffic that leaves the cluster.
 fn snat_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
     let (ip, digit) = (header(family), digit(family));
     let overlay = node_network.overlay.iter().find(|one| Family::of(one) == family);
@@ -236,9 +241,17 @@ fn snat_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
         format!("{family_of} meta mark & {MARK_MASK} == {MASQUERADE_MARK} {ip} daddr != {all} masquerade"),
         format!("ct status dnat {ip} saddr . {ip} daddr @hairpin{digit} {translate}"),
         format!("{ip} saddr != {all} {ip} daddr {all} {ip} daddr != {own} {translate}"),
-        format!("fib saddr type local {ip} saddr != {all} {ip} daddr {own} {translate}"),
         format!("oifname != lo {ip} saddr {own} {ip} daddr != {all} {services}masquerade"),
     ]
+}
+
+/// Makes this machine's connections to its pods come from its overlay address.
+fn host_to_pod_rule(node_network: &NodeNetwork, family: Family) -> Option<String> {
+    let ip = header(family);
+    let overlay = node_network.overlay.iter().find(|address| Family::of(address) == family)?;
+    let own = ranges(&node_network.own_pods, family)?;
+    let all = ranges(&node_network.all_pods, family)?;
+    Some(format!("fib saddr type local {ip} saddr != {all} {ip} daddr {own} snat {ip} to {overlay}"))
 }
 
 /// Formats this family's ranges as an nftables set. Returns `None` if there are none.
@@ -246,4 +259,24 @@ pub(crate) fn ranges(all: &[IpNet], family: Family) -> Option<String> {
     let ours = all.iter().filter(|range| Family::of(&range.addr()) == family).map(|range| range.trunc().to_string());
     let ours: Vec<_> = ours.collect();
     (!ours.is_empty()).then(|| format!("{{ {} }}", ours.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probes_are_translated_after_the_rules_of_iptables() {
+        let rules = text(&NodeNetwork {
+            own_pods: vec!["10.42.0.0/24".parse().unwrap()],
+            all_pods: vec!["10.42.0.0/16".parse().unwrap()],
+            overlay: vec!["10.42.0.1".parse().unwrap()],
+            ..NodeNetwork::default()
+        });
+
+        let from_host: Vec<&str> =
+            rules.lines().filter(|rule| rule.contains("saddr type local") && rule.contains("snat")).collect();
+        assert!(matches!(from_host[..], [rule] if rule.contains(" to_own_pods ")), "{from_host:?}");
+        assert!(rules.contains("to_own_pods { type nat hook postrouting priority 110;"));
+    }
 }
