@@ -17,6 +17,9 @@ use crate::resources::total::total;
 /// The `status.reason` of an evicted pod, and the reason of its Event.
 pub const REASON: &str = "Evicted";
 
+/// The start of the message of an eviction for node pressure.
+pub(crate) const NODE_PRESSURE: &str = "The node was low on resource";
+
 /// Grace period of an evicted pod in seconds, as upstream.
 const GRACE_SECONDS: i64 = 1;
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use api_json::Value;
+use api_views::PodStatus;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +21,7 @@ pub use container::{
     ResourceFieldRef, Resources, RestartRule, VolumeDevice, VolumeMount,
 };
 pub use probe::{ExecAction, GrpcAction, Header, HttpGet, Lifecycle, LifecycleHandler, Probe, SleepAction, TcpSocket};
-pub use security::{Capabilities, PodSecurityContext, Profile, SeLinux, SecurityContext, Sysctl};
+pub use security::{Capabilities, PodSecurityContext, Profile, SecurityContext, Sysctl};
 pub use volume::{
     ConfigMapSource, CsiSource, DownwardItem, DownwardSource, EmptyDir, HostPath, KeyToPath, NfsSource, Projected,
     Projection, SecretSource, TokenSource, Volume,
@@ -212,11 +213,22 @@ impl Pod {
         Self::deserialize(&without_nulls(object))
     }
 
+    /// Returns the status that the API has.
+    #[must_use]
+    pub fn stored_status(&self) -> &PodStatus {
+        PodStatus::of(&self.status)
+    }
+
+    /// Returns whether any container has a `RestartAllContainers` rule.
+    pub(crate) fn can_restart_all(&self) -> bool {
+        self.all_containers().flat_map(|(_, container)| &container.restart_policy_rules).any(RestartRule::restarts_all)
+    }
+
     /// Returns whether a ResourceClaim provides this extended resource to the pod, instead of a device plugin.
     #[must_use]
     pub fn has_claim_for(&self, resource: &str) -> bool {
-        let mappings = api::kinds::read::items(&self.status, "/extendedResourceClaimStatus/requestMappings");
-        resource.contains('/') && mappings.iter().any(|mapping| mapping["resourceName"] == resource)
+        let mappings = self.stored_status().extended_resource_claim_status().request_mappings();
+        resource.contains('/') && mappings.iter().any(|mapping| mapping.resource_name() == resource)
     }
 
     /// Returns the init, main and ephemeral containers, in that order.

@@ -58,18 +58,9 @@ pub struct Network {
     pub addresses: Vec<IpAddr>,
 }
 
-/// The state of a pod's volumes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Volumes {
-    /// Not prepared by this process, or already torn down.
-    #[default]
-    Absent,
-    /// Prepared to match a volume set.
-    Ready {
-        /// The [`crate::volume::VolumeSet::fingerprint`] of the last completed step.
-        fingerprint: u64,
-    },
-}
+/// The volumes that this process has set up and that containers can use, by name. Each value is the
+/// [`crate::volume::Volume::fingerprint`] that was last applied.
+pub type Volumes = BTreeMap<String, u64>;
 
 /// An image that is present on the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

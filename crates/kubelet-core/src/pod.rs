@@ -21,6 +21,7 @@ use crate::{node, status};
 
 mod exited;
 pub(crate) mod launch;
+mod order;
 mod orphan;
 mod probes;
 pub(crate) mod resize;
@@ -28,10 +29,13 @@ mod restart;
 mod restart_all;
 mod results;
 pub(crate) mod run;
+mod sandbox_loss;
 mod start;
+mod stop;
 mod suspend;
 mod termination;
 pub(crate) mod view;
+mod volumes;
 
 #[cfg(test)]
 mod tests;
@@ -93,6 +97,7 @@ pub fn plan(input: &Input<'_>) -> Plan {
     let mut run = PlanRun::new(input);
     update_history(&mut run);
     results::apply(&mut run);
+    order::forget_lost_hooks(&mut run);
     restart_all::detect(&mut run);
     termination::decide(&mut run);
     exited::read_messages(&mut run);
@@ -100,10 +105,11 @@ pub fn plan(input: &Input<'_>) -> Plan {
         Some(ending) => termination::advance(&mut run, &ending),
         None if suspend::is_suspended(&run) => suspend::advance(&mut run),
         None => {
-            if restart_all::advance(&mut run) {
+            if restart_all::advance(&mut run) && sandbox_loss::stop_survivors(&mut run) {
                 start::advance(&mut run);
             }
-            restart::execute_stops(&mut run);
+            restart::stop_outdated(&mut run);
+            stop::advance(&mut run);
             resize::advance(&mut run);
         }
     }
@@ -122,9 +128,11 @@ pub fn plan(input: &Input<'_>) -> Plan {
 fn update_history(run: &mut PlanRun<'_>) {
     let input = run.input;
     if run.history.first_seen.is_none() {
-        let reported = input.pod.status.get("startTime").and_then(Value::as_str).and_then(api::meta::parse_time);
+        let reported = api::meta::parse_time(input.pod.stored_status().start_time());
         run.history.first_seen = Some(reported.unwrap_or(input.now));
+        recover_attempts(run);
     }
+
     if let Some(rejection) =
         input.rejection.filter(|_| run.history.failure.is_none() && input.observed.sandboxes.is_empty())
     {
@@ -132,7 +140,9 @@ fn update_history(run: &mut PlanRun<'_>) {
         run.event(PodEvent::of_pod(true, node::reason(&rejection.reason), text));
         run.history.failure = Some(rejection.clone());
     }
+
     crate::resize::record_allocation(input.pod, &mut run.history);
+
     let sandboxes = input.observed.sandboxes.iter().map(|one| one.attempt.saturating_add(1));
     run.history.sandboxes = sandboxes.fold(run.history.sandboxes, u32::max);
     for one in &input.observed.containers {
@@ -142,6 +152,30 @@ fn update_history(run: &mut PlanRun<'_>) {
             restart::count(run, one);
         }
     }
+}
+
+/// Takes the number of attempts from the stored status. Otherwise a node that has lost both its history and its
+/// containers would reset the restart counts, and run completed containers again.
+fn recover_attempts(run: &mut PlanRun<'_>) {
+    for view in run.views() {
+        let Some(reported) = view.reported.filter(|status| !status.container_id().is_empty()) else { continue };
+        if view.newest.is_none() {
+            let restarts = u32::try_from(reported.restart_count()).unwrap_or_default();
+            run.container_history(view.name()).attempts = restarts.saturating_add(1);
+        }
+    }
+}
+
+/// Plans the graceful stop of a pod that no longer exists, from its last known version. `grace_seconds` overrides the
+/// pod's grace period. Once no container is running, continue with [`plan_orphan`].
+#[must_use]
+pub fn plan_removed(input: &Input<'_>, grace_seconds: Option<i64>) -> Plan {
+    let mut run = PlanRun::new(input);
+    results::apply(&mut run);
+
+    let ending = termination::begin(&mut run, grace_seconds);
+    termination::stop_containers(&mut run, &ending);
+    Plan { finished: false, ..run.into_plan(None) }
 }
 
 /// Plans the cleanup of a pod that no longer exists in the API. Its containers are stopped with the minimum grace

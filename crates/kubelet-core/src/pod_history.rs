@@ -28,7 +28,7 @@ pub struct PodHistory {
     pub containers: BTreeMap<String, ContainerHistory>,
     /// Pull backoff by image reference.
     pub images: BTreeMap<String, Backoff>,
-    /// Backoff of other failed steps: `volumes`, `sandbox`, `teardown`, `container/<name>`, `start/<name>`.
+    /// Backoff of other failed steps: `volume/<name>`, `sandbox`, `teardown`, `container/<name>`, `start/<name>`.
     #[serde(rename = "lanes")]
     pub step_backoffs: BTreeMap<String, Backoff>,
     /// Set once the pod is terminating.
@@ -112,7 +112,7 @@ pub struct ContainerHistory {
     pub stop: Option<ContainerStop>,
     /// The attempt whose preStop hook has finished.
     pub hook_done: Option<u32>,
-    /// The attempt whose postStart hook has finished.
+    /// The attempt whose postStart hook has succeeded, or was lost in a kubelet restart.
     pub started_hook: Option<u32>,
     /// The state of each probe.
     pub probes: BTreeMap<ProbeKind, State>,
@@ -136,6 +136,9 @@ pub struct ContainerStop {
     pub deadline: Timestamp,
     /// The human-readable reason.
     pub message: String,
+    /// Whether the container starts again whatever its exit code.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restart: bool,
 }
 
 /// Exponential backoff state.

@@ -35,18 +35,7 @@ pub enum Check {
     },
     /// An HTTP GET request. Status 200 to 399 is a success. Certificates are not verified. A redirect to another host
     /// is a success with a warning.
-    Http {
-        /// Whether to use TLS.
-        tls: bool,
-        /// The IP address or hostname.
-        host: String,
-        /// Port.
-        port: u16,
-        /// The path and query, starting with `/`.
-        path: String,
-        /// Request headers, those from the spec first. A `Host` header sets the request's host.
-        headers: Vec<(String, String)>,
-    },
+    Http(HttpCheck),
     /// Open a TCP connection.
     Tcp {
         /// The IP address or hostname.
@@ -70,6 +59,21 @@ pub enum Check {
     },
 }
 
+/// The request of an HTTP probe or hook.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpCheck {
+    /// Whether to use TLS.
+    pub tls: bool,
+    /// The IP address or hostname.
+    pub host: String,
+    /// Port.
+    pub port: u16,
+    /// The path and query as the spec has them, which may need escaping.
+    pub path: String,
+    /// Request headers, those from the spec first. A `Host` header sets the request's host.
+    pub headers: Vec<(String, String)>,
+}
+
 /// The result of one probe run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeResult {
@@ -79,7 +83,7 @@ pub enum ProbeResult {
     Warning(String),
     /// The probe failed because of its exit code, HTTP status or a refused connection. Holds at most 10 KiB of output.
     Failure(String),
-    /// The probe could not be run. Counts as a failure.
+    /// The probe could not be run. It counts neither as a success nor as a failure.
     Error(String),
 }
 
@@ -157,9 +161,17 @@ impl State {
     /// Returns when the probe is next due for a container that started at `started_at`. A time too far in the future
     /// means that the clock was set back, and is ignored.
     #[must_use]
-    pub fn due(&self, probe: &Probe, started_at: Timestamp, now: Timestamp) -> Timestamp {
-        let first = if started_at > now { now } else { later(started_at, seconds(probe.initial_delay_seconds)) };
-        let next = self.next_at.filter(|next| *next <= later(now, seconds(probe.period_seconds.max(1))));
+    pub fn due(&self, kind: ProbeKind, probe: &Probe, started_at: Timestamp, now: Timestamp) -> Timestamp {
+        let period = probe.period_seconds.max(1);
+        let delay = match kind {
+            ProbeKind::Readiness => probe.initial_delay_seconds,
+            // Upstream's timer starts just before the container, and skips the ticks within the initial delay.
+            // Manifests rely on the time until the next tick: an earlier probe would kill slow starters.
+            ProbeKind::Startup | ProbeKind::Liveness => (probe.initial_delay_seconds / period + 1) * period,
+        };
+
+        let first = if started_at > now { now } else { later(started_at, seconds(delay)) };
+        let next = self.next_at.filter(|next| *next <= later(now, seconds(period)));
         next.map_or(first, |next| next.max(first))
     }
 
@@ -171,10 +183,17 @@ impl State {
         probe_result: &ProbeResult,
         probed_at: Timestamp,
     ) -> Change {
-        let succeeded = matches!(probe_result, ProbeResult::Success | ProbeResult::Warning(_));
+        self.next_at = Some(later(probed_at, seconds(probe.period_seconds.max(1))));
+        let succeeded = match probe_result {
+            ProbeResult::Success | ProbeResult::Warning(_) => true,
+            ProbeResult::Failure(_) => false,
+            // An error says nothing about the container's health.
+            ProbeResult::Error(_) => return Change::None,
+        };
+
         self.run = if self.run > 0 && self.last == succeeded { self.run.saturating_add(1) } else { 1 };
         self.last = succeeded;
-        self.next_at = Some(later(probed_at, seconds(probe.period_seconds.max(1))));
+
         let threshold = if succeeded { probe.success_threshold } else { probe.failure_threshold };
         if i64::from(self.run) < threshold.max(1) || self.result == Some(succeeded) {
             return Change::None;
@@ -211,16 +230,19 @@ mod tests {
         api_json::from_value(fields).unwrap()
     }
 
-    /// In `results`, `+` is a success and `-` a failure, one period apart. In `expect`, `.` is no change, `r` a new
-    /// result and `R` a restart.
+    /// In `results`, `+` is a success, `-` a failure and `?` an error, one period apart. In `expect`, `.` is no change,
+    /// `r` a new result and `R` a restart.
     fn check_run(kind: ProbeKind, fields: Value, results: &str, expect: &str, result: Option<bool>) {
         let (probe, mut state) = (probe(fields), State::default());
         let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let mut found = String::new();
         for probe_result in results.chars() {
-            let probe_result =
-                if probe_result == '+' { ProbeResult::Success } else { ProbeResult::Failure("no".into()) };
-            let at = state.due(&probe, start, state.next_at.unwrap_or(start));
+            let probe_result = match probe_result {
+                '+' => ProbeResult::Success,
+                '-' => ProbeResult::Failure("no".into()),
+                _ => ProbeResult::Error("no".into()),
+            };
+            let at = state.due(kind, &probe, start, state.next_at.unwrap_or(start));
             found.push(match state.record(kind, &probe, &probe_result, at) {
                 Change::None => '.',
                 Change::Result => 'r',
@@ -242,10 +264,29 @@ mod tests {
     }
 
     #[test]
+    fn errors_neither_count_nor_reset_the_count() {
+        check_run(ProbeKind::Liveness, json!({}), "????", "....", None);
+        check_run(ProbeKind::Liveness, json!({}), "--?-", "...R", Some(false));
+        check_run(ProbeKind::Readiness, json!({}), "+????", "r....", Some(true));
+    }
+
+    #[test]
     fn first_probe_waits_for_initial_delay() {
         let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
-        let probe = probe(json!({"initialDelaySeconds": 7}));
-        assert_eq!(State::default().due(&probe, start, start), later(start, seconds(7)));
+        for (kind, delay, expect) in
+            [(ProbeKind::Readiness, 7, 7), (ProbeKind::Startup, 0, 10), (ProbeKind::Liveness, 15, 20)]
+        {
+            let probe = probe(json!({"initialDelaySeconds": delay}));
+            assert_eq!(State::default().due(kind, &probe, start, start), later(start, seconds(expect)));
+        }
+    }
+
+    #[test]
+    fn exec_probe_expands_literal_variables() {
+        let env = json!([{"name": "A", "value": "old"}, {"name": "A", "value": "1"}, {"name": "B", "valueFrom": {}}]);
+        let container: Container = api_json::from_value(json!({"env": env})).unwrap();
+        let probe = probe(json!({"exec": {"command": ["$(A),$(B),$(date),$$"]}}));
+        assert_eq!(check(&probe, &container, None), Check::Exec { command: vec!["1,,$(date),$".into()] });
     }
 
     #[test]
@@ -255,7 +296,11 @@ mod tests {
         let check = |started: i64, next: Option<i64>, now: i64, expect: i64| {
             let at = |second: i64| start.checked_add(SignedDuration::from_secs(second)).unwrap();
             let state = State { next_at: next.map(at), ..State::default() };
-            assert_eq!(state.due(&probe, at(started), at(now)), at(expect), "{started} {next:?} {now}");
+            assert_eq!(
+                state.due(ProbeKind::Readiness, &probe, at(started), at(now)),
+                at(expect),
+                "{started} {next:?} {now}"
+            );
         };
         check(0, Some(105), 100, 105);
         check(0, Some(90), 100, 90);
@@ -299,13 +344,13 @@ mod tests {
             .map(|(name, value)| (name.into(), value.into()));
         assert_eq!(
             found,
-            Check::Http {
+            Check::Http(HttpCheck {
                 tls: false,
                 host: "10.0.0.3".into(),
                 port: 8080,
-                path: "/ok".into(),
+                path: "ok".into(),
                 headers: headers.into()
-            }
+            })
         );
         let missing = check(&probe(json!({"tcpSocket": {"port": "http"}})), &container, ip);
         assert_eq!(missing, Check::Impossible { message: "strconv.Atoi: parsing \"http\": invalid syntax".into() });

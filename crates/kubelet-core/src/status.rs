@@ -2,8 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodStatus>.
 
-use api::kinds::read;
 use api_json::{Map, Value, json};
+use api_views::{ContainerState, ContainerStatus, PodStatus};
 
 use crate::model::{Kind, without_nulls};
 use crate::node::REJECTED;
@@ -16,6 +16,7 @@ mod conditions;
 mod container;
 mod phase;
 mod pod_resources;
+pub(crate) mod reported;
 
 pub use phase::Phase;
 
@@ -31,8 +32,8 @@ pub(crate) fn is_reported_terminal(run: &PlanRun<'_>) -> bool {
 
 /// Returns the last reported phase.
 fn reported_phase(run: &PlanRun<'_>) -> Option<Phase> {
-    let stored = Phase::parse(read::text(&run.input.pod.status, "/phase"));
-    let planned = run.history.last_status.as_ref().and_then(|status| Phase::parse(read::text(status, "/phase")));
+    let stored = Phase::parse(run.input.pod.stored_status().phase());
+    let planned = run.history.last_status.as_ref().and_then(|status| Phase::parse(PodStatus::of(status).phase()));
     // A terminal phase from either source is final.
     planned.filter(|phase| phase.is_terminal()).or(stored).or(planned)
 }
@@ -86,54 +87,49 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
 fn parts(run: &PlanRun<'_>, views: &[View<'_>], phase: Phase, status: &mut Map) {
     addresses(run, status);
     pod_resources::render(run, status);
-    for (kind, field) in LISTS {
+
+    let is_initialized = run.is_initialized(views);
+    let render = |kind: Kind| -> Vec<ContainerStatus> {
         let of_kind = views.iter().filter(|view| view.kind == kind);
-        let list: Vec<Value> =
-            of_kind.map(|view| container::render(run, view, prior(run, field, view.name()))).collect();
-        if list.is_empty() {
+        of_kind.map(|view| container::render(run, view, is_initialized)).collect()
+    };
+    let mut inits = render(Kind::Init);
+    let mut mains = render(Kind::Main);
+    let mut ephemerals = render(Kind::Ephemeral);
+
+    if phase.is_terminal() && run.history.ending.is_some() {
+        fail_missing(&mut inits, &mut mains);
+    }
+    status.insert("conditions", conditions::render(run, phase, &inits, &mains).into());
+
+    // Scripts index these lists, and upstream sorts them by name.
+    for statuses in [&mut mains, &mut ephemerals] {
+        statuses.sort_by(|left, right| left.name().cmp(right.name()));
+    }
+    for (field, statuses) in
+        [("initContainerStatuses", inits), ("containerStatuses", mains), ("ephemeralContainerStatuses", ephemerals)]
+    {
+        if statuses.is_empty() {
             status.remove(field);
         } else {
-            status.insert(field, list.into());
+            status.insert(field, statuses.into_iter().map(Value::from).collect());
         }
     }
-    if phase.is_terminal() && run.history.ending.is_some() {
-        fail_missing(run, status);
-    }
-    let all = conditions::render(run, phase, status);
-    status.insert("conditions", all.into());
 }
 
 /// Marks the containers of a terminated pod that never ran as lost, except those that were not yet due to start.
-fn fail_missing(run: &PlanRun<'_>, status: &mut Map) {
-    let list = |field: &str| status.get(field).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-    let has_run =
-        |one: &Value| one.pointer("/state/waiting").is_none() || one.pointer("/lastState/terminated").is_some();
-    let (inits, mains) = (list("initContainerStatuses"), list("containerStatuses"));
-    let started = inits.iter().rposition(has_run).map_or(1, |last| last + 1);
-    let completed = inits.last().is_some_and(|last| {
-        ["/state", "/lastState"].iter().any(|at| last.pointer(&format!("{at}/terminated/exitCode")) == Some(&json!(0)))
-    });
-    let initialized = run.input.pod.spec.init_containers.is_empty() || completed || mains.iter().any(has_run);
-    let turns = [("initContainerStatuses", started), ("containerStatuses", if initialized { mains.len() } else { 0 })];
-    for (field, count) in turns {
-        let list = status.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten();
-        for one in list.take(count).filter(|one| one.pointer("/state/terminated").is_none()) {
-            one["state"] = container::lost_state();
+fn fail_missing(inits: &mut [ContainerStatus], mains: &mut [ContainerStatus]) {
+    let succeeded = |state: &ContainerState| state.terminated_opt().is_some_and(|exit| exit.exit_code() == 0);
+    let is_initialized = inits.last().is_none_or(|last| succeeded(last.state()) || succeeded(last.last_state()))
+        || mains.iter().any(reported::has_run);
+
+    let due_inits = inits.iter().rposition(reported::has_run).map_or(1, |last| last + 1);
+    let due_mains = if is_initialized { mains.len() } else { 0 };
+    for status in inits.iter_mut().take(due_inits).chain(&mut mains[..due_mains]) {
+        if status.state().terminated_opt().is_none() {
+            status["state"] = container::lost_state();
         }
     }
-}
-
-/// The status field for each kind of container.
-const LISTS: [(Kind, &str); 3] = [
-    (Kind::Init, "initContainerStatuses"),
-    (Kind::Main, "containerStatuses"),
-    (Kind::Ephemeral, "ephemeralContainerStatuses"),
-];
-
-/// Returns a container's previously reported status.
-fn prior<'a>(run: &'a PlanRun<'_>, field: &str, name: &str) -> Option<&'a Value> {
-    let known = |status: &'a Value| status.get(field)?.as_array()?.iter().find(|one| one["name"] == name);
-    run.history.last_status.as_ref().and_then(known).or_else(|| known(&run.input.pod.status))
 }
 
 fn reasons(run: &PlanRun<'_>, phase: Phase, status: &mut Map) {
@@ -150,22 +146,17 @@ fn reasons(run: &PlanRun<'_>, phase: Phase, status: &mut Map) {
 
 fn addresses(run: &PlanRun<'_>, status: &mut Map) {
     let input = run.input;
-    let texts = |list: &[std::net::IpAddr]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let hosts = texts(&input.node.addresses);
-    let own = match &input.observed.network {
-        _ if input.pod.spec.host_network => hosts.clone(),
-        Some(network) => texts(&network.addresses),
-        None => Vec::new(),
+    let host_ips = input.node.addresses.as_slice();
+    let pod_ips = match &input.observed.network {
+        _ if input.pod.spec.host_network => host_ips,
+        Some(network) if run.sandbox().is_some() => &network.addresses,
+        _ => &[],
     };
-    // A pod that has lost its network, such as a terminated one, keeps its last addresses. A pod that never ran has
-    // none.
-    let sandboxed = run.sandbox().is_some();
-    for (one, many, list) in
-        [("hostIP", "hostIPs", hosts), ("podIP", "podIPs", if sandboxed { own } else { Vec::new() })]
-    {
-        if let Some(first) = list.first() {
-            status.insert(one, first.as_str().into());
-            status.insert(many, list.iter().map(|ip| json!({"ip": ip})).collect());
-        }
+
+    for (primary_field, list_field, ips) in [("hostIP", "hostIPs", host_ips), ("podIP", "podIPs", pod_ips)] {
+        // A pod that has lost its network, such as a terminated one, keeps its last addresses.
+        let Some(primary) = ips.first() else { continue };
+        status.insert(primary_field, primary.to_string().into());
+        status.insert(list_field, ips.iter().map(|ip| json!({"ip": ip.to_string()})).collect());
     }
 }

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use crate::env::file::{EnvFile, EnvFiles};
 use crate::observed::Image;
 use crate::probe::Check;
-use crate::volume::VolumeSet;
+use crate::volume::Volume;
 
 /// The error of [`Step::StartContainer`] if an earlier try did not finish, for example because Mesh was killed.
 pub const START_INTERRUPTED: &str = "the container's start was interrupted, so it will be created again";
@@ -37,7 +37,7 @@ pub struct StepSequence {
 /// Identifies what a step sequence acts on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum SequenceKey {
-    /// Volumes, network, sandbox and teardown.
+    /// Network, sandbox and teardown.
     Pod,
     /// The lifecycle of the named container.
     Container(String),
@@ -45,8 +45,8 @@ pub enum SequenceKey {
     Probe(String, crate::probe::ProbeKind),
     /// Reading termination messages and removing exited attempts of the named container.
     Ended(String),
-    /// Refreshing the volume files of a running pod.
-    Refresh,
+    /// Setting up or refreshing the named volume.
+    Volume(String),
     /// Resizing running containers.
     Resize,
 }
@@ -54,9 +54,8 @@ pub enum SequenceKey {
 /// One action of the kubelet. Every step is idempotent.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Creates the volumes and writes their files. Afterwards [`crate::observed::Volumes::Ready`] has the set's
-    /// fingerprint. Errors have the form `MountVolume.SetUp failed for volume "x" : ...`.
-    PrepareVolumes(VolumeSet),
+    /// Sets up or refreshes a volume, and records it in [`crate::observed::Volumes`].
+    PrepareVolume(Box<Volume>),
     /// Asks DRA drivers to prepare the devices that the pod claims.
     PrepareClaims,
     /// Asks DRA drivers to unprepare the pod's devices.
@@ -184,7 +183,7 @@ pub enum Step {
         target: Target,
         /// The file on the host.
         file: PathBuf,
-        /// Maximum number of bytes to read from the start of the file.
+        /// Maximum number of bytes in the message.
         bytes_max: usize,
         /// The log whose tail is used if the file is empty, up to [`LOG_LINES_MAX`] lines and [`LOG_BYTES_MAX`] bytes.
         log: Option<PathBuf>,
@@ -216,7 +215,7 @@ pub struct Target {
 /// A prerequisite for creating a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Prepare {
-    /// A file, which is rewritten if it differs. Parent directories are created.
+    /// A file. Parent directories are created.
     File {
         /// The absolute path.
         path: PathBuf,
@@ -224,6 +223,19 @@ pub enum Prepare {
         text: String,
         /// The file mode.
         mode: u32,
+        /// Whether to rewrite an existing file.
+        overwrite: bool,
+    },
+    /// A `hostPath` without a type, which is created as a directory if it is missing.
+    HostPath(PathBuf),
+    /// A mount point inside a volume with generated files.
+    MountPoint {
+        /// The directory that the container mounts.
+        root: PathBuf,
+        /// The mount point, relative to `root`.
+        path: PathBuf,
+        /// What will be mounted there. It decides between a directory and a file.
+        source: PathBuf,
     },
     /// A `subPath` of a volume that containers can modify at any time. It is resolved once without leaving `root`,
     /// created as a directory if missing, and bind-mounted at `pin`. The container mounts `pin`, because the path could
@@ -252,7 +264,7 @@ pub enum Hook {
 /// The action of a lifecycle hook.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HookAction {
-    /// The same action as a probe. An HTTP status of 400 or more is a failure.
+    /// The same action as a probe. Any HTTP response is a success.
     Check(Check),
     /// Sleep for the duration.
     Sleep(Duration),
@@ -281,6 +293,8 @@ pub enum Outcome {
         /// The error message shown to users.
         message: String,
     },
+    /// An HTTPS hook succeeded over HTTP, because its server does not use TLS.
+    HttpFallback,
     /// The image was pulled.
     Pulled(Image),
     /// The result of a probe.

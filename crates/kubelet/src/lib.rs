@@ -19,7 +19,7 @@ use kubelet_core::model::Pod;
 use kubelet_core::observed::{NodeInfo, References};
 use kubelet_core::pod_history::{PodFailure, PodHistory};
 use kubelet_core::resize::{self, AdmittedPod, PendingResize};
-use kubelet_core::{Input, Observed, Outcome, Plan, node, pod};
+use kubelet_core::{Input, Observed, Plan, node, pod};
 use parking_lot::Mutex;
 use pod_worker::PodWorker;
 use supervisor::{Error, Next, Rules, Work};
@@ -37,6 +37,7 @@ pub mod dra;
 pub mod events;
 pub mod eviction;
 pub mod grpc;
+pub mod host_checks;
 pub mod host_files;
 pub mod host_info;
 pub mod image_gc;
@@ -56,7 +57,9 @@ pub mod prober;
 pub mod pull_records;
 pub mod qos_cgroups;
 pub mod references;
+mod removed_pods;
 pub mod runtime_cache;
+mod runtime_leaks;
 pub mod security_profiles;
 pub mod sequences;
 pub mod start;
@@ -104,12 +107,13 @@ impl Kubelet {
             return Ok(Next::Done);
         }
         let worker = self.worker(&uid);
-        let object = worker.newest(self.kubelet.pod(&uid));
+        let object = worker.newest(self.kubelet.pod(&uid)).filter(|_| !worker.is_removed_static_pod());
         let plan = match &object {
+            Some(object) if self.awaits_predecessor(&worker, object) => return Ok(Next::After(removed_pods::RECHECK)),
             Some(object) => self.plan(&worker, object).await?,
             // A missing pod is an orphan only once the pod list has synced.
             None if !self.kubelet.knows_pods() => return Ok(Next::Done),
-            None => self.plan_orphan(&worker),
+            None => self.plan_removed(&worker),
         };
         let next = self.execute(&worker, object.as_deref(), plan);
         if object.as_deref().is_none_or(is_terminal) {
@@ -127,6 +131,10 @@ impl Kubelet {
     async fn plan(&self, worker: &Arc<PodWorker>, object: &Arc<Value>) -> Result<Plan, Error> {
         let mut pod = self.kubelet.pods.read(object)?;
         worker.set_pod_ref(object);
+        self.remember(worker, object);
+
+        // Observe afterwards, so that the observation includes the effects of every sequence that has finished.
+        let (history, results, in_flight) = worker.begin_plan();
         let references = self.kubelet.references.of(&pod);
         let mut observed = self.observe(worker, Some((&pod, &references))).await;
         self.kubelet.claims.observe(object, &mut observed);
@@ -135,7 +143,7 @@ impl Kubelet {
         }
         let node_info = self.kubelet.node_info();
         let now = clock::now();
-        let (history, results, in_flight) = worker.begin_plan();
+
         let rejection = match history.first_seen {
             None => self.admit(&pod, &node_info).await.err(),
             Some(_) => self.kubelet.csi.rejection(&worker.uid),
@@ -156,24 +164,13 @@ impl Kubelet {
             now,
         };
         let plan = pod::plan(&input);
+        self.kubelet.host_checks.observe(&results);
         let mut counters = self.kubelet.counters.lock();
         counters.count_starts(&pod, &results);
         if let Some(status) = &plan.history.last_status {
             counters.count_terminations(history.last_status.as_ref().unwrap_or(&pod.status), status);
         }
         Ok(plan)
-    }
-
-    fn plan_orphan(&self, worker: &Arc<PodWorker>) -> Plan {
-        let observed = self.observe_now(worker);
-        let (history, results, in_flight) = worker.begin_plan();
-        for result in &results {
-            // There is no Pod object to record an Event for.
-            if let Outcome::Failed { message } = &result.outcome {
-                warn!(pod = worker.uid, message, "cannot clean up an orphaned pod yet");
-            }
-        }
-        pod::plan_orphan(&observed, &history, &results, &in_flight, clock::now())
     }
 
     /// Runs admission for a pod that is seen for the first time.
@@ -300,6 +297,11 @@ impl Kubelet {
             }
             self.kubelet.probes.lock().remove(&worker.uid);
             self.workers.lock().remove(&worker.uid);
+
+            // A static pod's manifest may have come back during the cleanup.
+            if self.kubelet.pod(&worker.uid).is_some() {
+                self.kubelet.wake(&worker.uid);
+            }
         }
     }
 }

@@ -20,6 +20,7 @@ use tokio::task::AbortHandle;
 use tracing::{debug, warn};
 
 use super::context::KubeletContext;
+use super::removed_pods::LastSeen;
 use super::{Uid, checkpoint};
 
 /// Maximum results queued for the next plan, far more than a pod has sequences.
@@ -51,6 +52,10 @@ pub(super) struct Inner {
     pub(super) sequences_started: u64,
     /// The number of plans started.
     pub(super) plans: u64,
+    /// The sequences that have finished since the latest plan began, which still took them to be in flight.
+    pub(super) finished_since_plan: BTreeSet<SequenceKey>,
+    /// The last version of the pod that was planned.
+    pub(super) last_seen: Option<LastSeen>,
     pub(super) network: Option<Network>,
     pub(super) volumes: Volumes,
     pub(super) tokens: BTreeMap<String, Token>,
@@ -134,6 +139,7 @@ impl PodWorker {
         let mut inner = self.inner.lock();
         let results = std::mem::take(&mut inner.results);
         inner.plans += 1;
+        inner.finished_since_plan.clear();
         inner.sequences.retain(|_, running| !running.sleeping);
         (inner.history.clone(), results, inner.sequences.keys().cloned().collect())
     }
@@ -142,7 +148,7 @@ impl PodWorker {
     pub fn observe(&self, observed: &mut Observed) {
         let inner = self.inner.lock();
         observed.network.clone_from(&inner.network);
-        observed.volumes = inner.volumes;
+        observed.volumes.clone_from(&inner.volumes);
         observed.tokens.clone_from(&inner.tokens);
     }
 
@@ -193,6 +199,7 @@ impl PodWorker {
         let is_newest = running.is_some_and(|running| running.plan == inner.plans);
         if running.is_some() {
             inner.sequences.remove(key);
+            inner.finished_since_plan.insert(key.clone());
         }
         needs_sync || !is_newest
     }
@@ -200,7 +207,7 @@ impl PodWorker {
     /// Returns how long to delay a status write in order to batch it with imminent changes.
     pub fn status_delay(&self, status: Option<&Value>) -> Option<Duration> {
         let inner = &mut *self.inner.lock();
-        let is_starting = status.is_some_and(|status| status["phase"] == "Pending");
+        let is_starting = status.is_some_and(|status| api_views::PodStatus::of(status).phase() == "Pending");
         let since = *inner.unwritten_since.get_or_insert_with(Instant::now);
         let left = STATUS_BATCH_DELAY.saturating_sub(since.elapsed());
         if is_starting && !left.is_zero() {

@@ -5,8 +5,10 @@
 
 use std::time::Duration;
 
-use container_runtime::{ContainerId, ContainerRuntime, ExecSpec};
+use container_runtime::{ContainerId, ContainerRuntime, ExecSpec, RuntimeError};
 use kubelet_core::probe::{Check, ProbeResult};
+use kubelet_core::step::{HookAction, Outcome};
+use kubelet_core::text::go_duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -15,9 +17,22 @@ use super::network::error_chain;
 
 mod grpc;
 mod http;
+mod write_first;
 
 /// Maximum retained output in bytes, as upstream.
 const OUTPUT_MAX: u64 = 10 << 10;
+
+/// How often a probe is tried if it cannot be carried out, as upstream.
+const TRIES_MAX: usize = 3;
+
+/// Why a command has no exit code.
+#[derive(Debug, thiserror::Error)]
+enum ExecError {
+    #[error("the command timed out")]
+    TimedOut,
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+}
 
 /// Runs the probes and hooks of one container.
 pub struct Prober<'a> {
@@ -36,39 +51,55 @@ impl std::fmt::Debug for Prober<'_> {
 impl Prober<'_> {
     /// Runs a probe.
     pub async fn probe(&self, check: &Check, limit: Duration) -> ProbeResult {
+        for _ in 1..TRIES_MAX {
+            let result = self.probe_once(check, limit).await;
+            if !matches!(result, ProbeResult::Error(_)) {
+                return result;
+            }
+        }
+        self.probe_once(check, limit).await
+    }
+
+    async fn probe_once(&self, check: &Check, limit: Duration) -> ProbeResult {
         match check {
-            Check::Exec { command } => match timeout(limit, self.exec(command)).await {
-                Ok(Ok((0, _))) => ProbeResult::Success,
-                Ok(Ok((_, output))) => ProbeResult::Failure(output),
-                Ok(Err(error)) => ProbeResult::Error(error),
-                Err(_) => {
+            Check::Exec { command } => match self.exec_within(command, limit).await {
+                Ok((0, _)) => ProbeResult::Success,
+                Ok((_, output)) => ProbeResult::Failure(output),
+                Err(ExecError::TimedOut) => {
                     let command = command.join(" ");
-                    ProbeResult::Failure(format!(
-                        "command timed out: {command:?} timed out after {}",
-                        format_duration(limit)
-                    ))
+                    let limit = go_duration(limit);
+                    ProbeResult::Failure(format!("command timed out: {command:?} timed out after {limit}"))
                 }
+                Err(error) => ProbeResult::Error(error_chain(&error)),
             },
-            Check::Http { .. } => http::probe(check, limit).await,
+            Check::Http(request) => http::probe(request, limit).await,
             Check::Tcp { host, port } => tcp(host, *port, limit).await,
             Check::Grpc { host, port, service } => grpc::probe(host, *port, service, limit).await,
             Check::Impossible { message } => ProbeResult::Error(message.clone()),
         }
     }
 
-    /// Runs a hook to completion.
-    ///
-    /// # Errors
-    /// Returns the message to show to users.
-    pub async fn hook(&self, check: &Check) -> Result<(), String> {
-        match check {
-            Check::Exec { command } => match self.exec(command).await? {
-                (0, _) => Ok(()),
-                (code, output) => Err(format!("command '{}' exited with {code}: {output}", command.join(" "))),
+    /// Runs a hook until it completes or `limit` has passed.
+    pub async fn hook(&self, action: &HookAction, limit: Option<Duration>) -> Outcome {
+        let outcome = timeout(limit.unwrap_or(Duration::MAX), self.run_hook(action)).await;
+        outcome.unwrap_or_else(|_| Outcome::Failed { message: "the hook timed out".to_owned() })
+    }
+
+    async fn run_hook(&self, action: &HookAction) -> Outcome {
+        let failed = |message| Outcome::Failed { message };
+        match action {
+            HookAction::Sleep(duration) => {
+                tokio::time::sleep(*duration).await;
+                Outcome::Done
+            }
+            HookAction::Check(Check::Exec { command }) => match self.exec(command).await {
+                Ok((0, _)) => Outcome::Done,
+                Ok((code, output)) => failed(format!("command '{}' exited with {code}: {output}", command.join(" "))),
+                Err(message) => failed(message),
             },
-            Check::Http { .. } => http::hook(check).await,
-            Check::Impossible { message } => Err(message.clone()),
-            Check::Tcp { .. } | Check::Grpc { .. } => Err("invalid handler: no such hook".to_owned()),
+            HookAction::Check(Check::Http(request)) => http::hook(request).await,
+            HookAction::Check(Check::Impossible { message }) => failed(message.clone()),
+            HookAction::Check(Check::Tcp { .. } | Check::Grpc { .. }) => failed("invalid hook handler".to_owned()),
         }
     }
 
@@ -77,21 +108,29 @@ impl Prober<'_> {
     /// # Errors
     /// Returns the runtime's message if the command could not be run.
     pub async fn exec(&self, command: &[String]) -> Result<(i32, String), String> {
+        self.exec_within(command, Duration::MAX).await.map_err(|error| error_chain(&error))
+    }
+
+    /// As in containerd's CRI plugin, `limit` counts from the command's start, so a slow runtime fails no probe.
+    async fn exec_within(&self, command: &[String], limit: Duration) -> Result<(i32, String), ExecError> {
         let spec = ExecSpec { command: command.to_vec(), ..ExecSpec::default() };
-        let exec = self.runtime.exec(&self.container, &spec).await.map_err(|error| error_chain(&error))?;
-        let output = async {
-            let stderr = async {
-                match exec.stderr {
-                    Some(stderr) => read(stderr).await,
-                    None => Vec::new(),
-                }
-            };
-            tokio::join!(read(exec.stdout), stderr)
+        let exec = self.runtime.exec(&self.container, &spec).await?;
+
+        let stderr = async {
+            match exec.stderr {
+                Some(stderr) => read(stderr).await,
+                None => Vec::new(),
+            }
         };
-        let (exit, (mut out, err)) = tokio::join!(exec.exit, output);
-        out.extend(err);
-        out.truncate(OUTPUT_MAX as usize);
-        Ok((exit.map_err(|error| error_chain(&error))?, String::from_utf8_lossy(&out).into_owned()))
+        let streams = futures::future::join(read(exec.stdout), stderr);
+        let (exit, streams) = tokio::join!(timeout(limit, exec.exit), timeout(limit, streams));
+        let code = exit.map_err(|_| ExecError::TimedOut)??;
+
+        // A background process can keep the streams open. The exit code still counts.
+        let (mut output, errors) = streams.unwrap_or_default();
+        output.extend(errors);
+        output.truncate(OUTPUT_MAX as usize);
+        Ok((code, String::from_utf8_lossy(&output).into_owned()))
     }
 }
 
@@ -108,17 +147,6 @@ async fn read(stream: impl AsyncRead + Unpin) -> Vec<u8> {
 /// Formats `host:port`, with brackets around an IPv6 address.
 fn host_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
-/// Formats a duration like Go, for whole seconds and milliseconds.
-fn format_duration(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    match (seconds, duration.subsec_millis()) {
-        (0, ms) => format!("{ms}ms"),
-        (s, 0) if s < 60 => format!("{s}s"),
-        (s, 0) => format!("{}m{}s", s / 60, s % 60),
-        _ => format!("{}s", duration.as_secs_f64()),
-    }
 }
 
 /// Formats a connection error like Go's dialer.

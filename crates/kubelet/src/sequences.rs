@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
 use super::context::KubeletContext;
-use super::pod_worker::{PodWorker, RunningSequence};
+use super::pod_worker::{Inner, PodWorker, RunningSequence};
 use super::runtime_cache::Scope;
 use super::steps::StepExecutor;
 
@@ -22,18 +22,28 @@ impl PodWorker {
     pub fn start(self: Arc<Self>, kubelet: Arc<KubeletContext>, sequence: StepSequence) {
         let worker = self.clone();
         let mut inner = self.inner.lock();
-        if let Some(running) = inner.sequences.get(&sequence.key)
-            && keeps_running(running.deadline, sequence.deadline)
-        {
+        if !inner.accepts(&sequence) {
             return;
         }
+
         inner.sequences_started += 1;
         let number = inner.sequences_started;
-        let (key, deadline) = (sequence.key.clone(), sequence.deadline);
+        let key = sequence.key.clone();
+        let deadline = sequence.deadline;
         let task = tokio::spawn(run(worker, kubelet, sequence, number)).abort_handle();
         // Inserting drops and aborts a preempted sequence.
         let plan = inner.plans;
         inner.sequences.insert(key, RunningSequence { number, plan, deadline, sleeping: false, task });
+    }
+}
+
+impl Inner {
+    fn accepts(&self, sequence: &StepSequence) -> bool {
+        // The plan has not seen this sequence's results, so it would repeat a hook. Another sync is already queued.
+        if self.finished_since_plan.contains(&sequence.key) {
+            return false;
+        }
+        self.sequences.get(&sequence.key).is_none_or(|running| !keeps_running(running.deadline, sequence.deadline))
     }
 }
 
@@ -70,8 +80,19 @@ async fn run(mut worker: Arc<PodWorker>, kubelet: Arc<KubeletContext>, sequence:
 /// Executes the steps. Returns whether the results require a new plan.
 async fn execute(worker: &Arc<PodWorker>, kubelet: &Arc<KubeletContext>, sequence: &StepSequence) -> bool {
     let mut steps = StepExecutor::new(kubelet, worker);
-    let (mut needs_sync, mut changes_runtime) = (false, false);
+
+    // An empty sequence has cancelled another, which may have got partway, and the planner waits for that.
+    let is_cancellation = sequence.steps.is_empty();
+    let mut needs_sync = is_cancellation;
+    let mut changes_runtime = is_cancellation;
+
     for step in sequence.steps.iter().cloned() {
+        // A hook's result must not reach a plan that has yet to see its container.
+        if changes_runtime && matches!(step, Step::RunHook { .. }) {
+            // If the runtime is down, planning waits until it recovers.
+            let _ = super::sync_triggers::list(kubelet, Scope::Pod(&worker.uid)).await;
+        }
+
         changes_runtime |= changes(&step);
         let started_at = clock::now();
         let outcome = steps.run(&step).await;
@@ -101,7 +122,7 @@ fn changes(step: &Step) -> bool {
             | Step::RunHook { .. }
             | Step::ReadTerminationMessage { .. }
             | Step::ReadEnvFiles { .. }
-            | Step::PrepareVolumes(_)
+            | Step::PrepareVolume(_)
             | Step::PrepareClaims
             | Step::ReleaseClaims
             | Step::PrepareContainer { .. }
@@ -135,6 +156,22 @@ mod tests {
         fly(1);
         assert_eq!(worker.begin_plan().2.len(), 1, "a running sequence stays in flight");
         assert!(!worker.suspend(&key, 7), "the newer plan did not request it");
+    }
+
+    #[tokio::test]
+    async fn sequence_that_finishes_during_a_plan_is_not_repeated() {
+        let worker = PodWorker { uid: "u".into(), inner: Default::default() };
+        let sequence = StepSequence { key: SequenceKey::Pod, steps: Vec::new(), deadline: None, repeat_after: None };
+        let task = tokio::spawn(std::future::pending::<()>()).abort_handle();
+        let running = RunningSequence { number: 1, plan: 0, deadline: None, sleeping: false, task };
+        worker.inner.lock().sequences.insert(SequenceKey::Pod, running);
+
+        worker.begin_plan();
+        assert!(worker.finish(&SequenceKey::Pod, 1, false), "another sync follows");
+        assert!(!worker.inner.lock().accepts(&sequence));
+
+        worker.begin_plan();
+        assert!(worker.inner.lock().accepts(&sequence));
     }
 
     #[test]

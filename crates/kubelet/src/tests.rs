@@ -34,6 +34,7 @@ use super::*;
 use crate::devices::DeviceManager;
 
 mod cri_socket;
+mod removed_pods;
 mod shutdown;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,6 +64,7 @@ async fn node() -> Node {
         name: "n1".into(),
         addresses: vec!["10.0.0.1".parse().unwrap()],
         pods_dir: paths.pods.clone(),
+        root: kubelet_core::root_dir::Root::new(&dir.path().join("kubelet")),
         logs_dir: paths.logs.clone(),
         cgroup_root: "/mesh/n1/pods".into(),
         memory_bytes: 1 << 30,
@@ -90,6 +92,7 @@ async fn node() -> Node {
         runtime: shared,
         network: watch::Sender::new(Some(Arc::new(NoNetwork::default()) as Arc<dyn Network>)),
         network_error: RwLock::default(),
+        host_checks: Default::default(),
         node: watch::Sender::new(None),
         node_info: RwLock::new(Arc::new(node_info)),
         users: UserRanges::new(paths.pods.clone()),

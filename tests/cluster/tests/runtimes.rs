@@ -32,7 +32,7 @@ const RUNS: &[KubectlCase] = &[
 const AFTER_RESTART: &[KubectlCase] = &[
     row("get pod boxed", &["2/2"]),
     row("exec boxed -c web -- touch /shared/end", &[]),
-    becomes("get pod boxed -o jsonpath={.status.containerStatuses[1].lastState.terminated.exitCode}", &["3"]),
+    becomes("get pod boxed -o jsonpath={.status.containerStatuses[0].lastState.terminated.exitCode}", &["3"]),
     row("delete pod boxed lost --timeout=60s", &["\"boxed\" deleted"]),
 ];
 

@@ -43,8 +43,7 @@ pub fn next(shortage: &Shortage, loads: &[PodUsage]) -> Option<Eviction> {
 fn message(shortage: &Shortage, load: &PodUsage) -> String {
     let resource = shortage.resource();
     let (least, free) = (amount(shortage.threshold), amount(shortage.free));
-    let mut text =
-        format!("The node was low on resource: {resource}. Threshold quantity: {least}, available: {free}. ");
+    let mut text = format!("{}: {resource}. Threshold quantity: {least}, available: {free}. ", super::NODE_PRESSURE);
     for container in &load.pod.spec.containers {
         text += &consumer(container, load, resource).unwrap_or_default();
     }

@@ -109,11 +109,29 @@ pub struct ContainerPort {
 pub struct RestartRule {
     /// `Restart` or `RestartAllContainers`.
     pub action: String,
-    /// The exit code condition, as stored.
-    pub exit_codes: Value,
+    /// The exit codes that the rule applies to.
+    exit_codes: ExitCodes,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct ExitCodes {
+    operator: String,
+    values: Vec<i32>,
 }
 
 impl RestartRule {
+    /// Returns whether the rule applies to an exit code.
+    #[must_use]
+    pub fn matches(&self, code: i32) -> bool {
+        let is_listed = self.exit_codes.values.contains(&code);
+        match self.exit_codes.operator.as_str() {
+            "In" => is_listed,
+            "NotIn" => !is_listed,
+            _ => false,
+        }
+    }
+
     /// Returns whether the rule restarts all containers.
     #[must_use]
     pub fn restarts_all(&self) -> bool {

@@ -34,6 +34,10 @@ pub(super) fn read_messages(run: &mut PlanRun<'_>) {
 
 /// Removes exited containers, except the latest exited attempt of each, and attempts that were replaced before they ran.
 pub(super) fn prune(run: &mut PlanRun<'_>) {
+    if run.must_wait("teardown") {
+        return;
+    }
+
     for view in run.views() {
         let oldest_retained = match view.state {
             AttemptState::Exited(_) | AttemptState::Reading(_) => view.attempt(),

@@ -40,7 +40,7 @@ pub(super) fn launch(run: &mut PlanRun<'_>, view: &View<'_>, sandbox: &Sandbox) 
             return run.add_steps(key, steps);
         }
     }
-    if restart::backoff(run, view) {
+    if restart::backoff(run, view) || !super::volumes::are_ready_for(run, view) {
         return;
     }
     let attempt = next_attempt(run, view);
@@ -68,6 +68,14 @@ pub(super) fn launch(run: &mut PlanRun<'_>, view: &View<'_>, sandbox: &Sandbox) 
                 run.failed(&format!("container/{}", view.name()), &message);
             }
         }
+    }
+}
+
+/// Pulls the image of a container that waits for its first turn, so that a pod's images are pulled in parallel.
+pub(super) fn prefetch_image(run: &mut PlanRun<'_>, view: &View<'_>) {
+    if matches!(view.state, AttemptState::Absent) && !run.in_flight(&view.key()) {
+        let attempt = next_attempt(run, view);
+        image_of(run, view, attempt);
     }
 }
 
@@ -197,22 +205,21 @@ fn configure(
     let (input, ips) = (run.input, pod_ips(run));
     let (pod, node, container) = (input.pod, input.node, view.spec);
     let sources = Sources { pod, pod_ips: &ips, references: input.references, node };
-    let (mut env, events) = env::resolve(&sources, files, container)?;
-    let hostname = volume::hostname(pod, node).0;
-    if !hostname.is_empty() && !env.0.iter().any(|(name, _)| name == "HOSTNAME") {
-        // Every Kubernetes runtime sets `HOSTNAME`.
-        env.0.insert(0, ("HOSTNAME".to_owned(), hostname));
-    }
+    let (env, events) = env::resolve(&sources, files, container)?;
     let seccomp = if node.config.seccomp_default { Seccomp::RuntimeDefault } else { Seccomp::Unconfined };
     let security = security::resolve(pod, container, &image.user, seccomp);
-    let security = security.map_err(|error| EnvError::Config(error.to_string()))?;
-    let mounts = volume::mounts(&sources, (container, attempt), &env).map_err(EnvError::Config)?;
-    for event in events {
+    let mut security = security.map_err(|error| EnvError::Config(error.to_string()))?;
+    security.groups.extend(security::volume_groups(input.references));
+    let is_first_in_sandbox = input.observed.containers.iter().all(|other| other.sandbox != sandbox.id);
+    let new_container = volume::NewContainer { spec: container, attempt, env: &env, is_first_in_sandbox };
+    let mounts = volume::mounts(&sources, new_container).map_err(|error| EnvError::Config(error.to_string()))?;
+    for event in events.into_iter().chain(mounts.events) {
         run.event(event);
     }
     let pid_target = pid_target(run, container).map_err(EnvError::Config)?;
     let known = |name: &str| env.0.iter().find(|(one, _)| one == name).map(|(_, value)| value.as_str());
     let expanded = |args: &[String]| args.iter().map(|arg| expand(arg, known)).collect();
+    let container_dir = node.pods_dir.join(&pod.metadata.uid).join(volume::CONTAINERS).join(&container.name);
     let spec = ContainerSpec {
         sandbox: sandbox.id.clone(),
         name: container.name.clone(),
@@ -223,6 +230,10 @@ fn configure(
         working_dir: Some(PathBuf::from(&container.working_dir)).filter(|dir| !dir.as_os_str().is_empty()),
         mounts: mounts.mounts,
         devices: mounts.devices,
+        cdi_devices: Vec::new(),
+        cdi_mounts: Vec::new(),
+        anonymous_volumes_dir: Some(container_dir.join(format!("{attempt}.volumes"))),
+        hostname: volume::hostname(pod, node).0,
         hooks: Vec::new(),
         resources: resources::container_resources(pod, container, node.memory_bytes, node.pids_max),
         security,

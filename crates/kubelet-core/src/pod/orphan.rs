@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 
 use super::Plan;
-use super::restart::GRACE_MIN;
-use crate::observed::{Container, ContainerState, Observed, Volumes};
+use super::stop::GRACE_MIN;
+use crate::observed::{Container, ContainerState, Observed};
 use crate::pod_history::{PodHistory, PodTermination, RETRY_MAX};
 use crate::step::{Outcome, SequenceKey, Step, StepResult, StepSequence, Target};
 
@@ -30,9 +30,10 @@ pub(super) fn plan(
     let mut sequences: Vec<StepSequence> =
         observed.containers.iter().filter(|one| is_running(one)).map(|one| stop(one, since)).collect();
     let stopped = sequences.is_empty();
-    // Cancel steps in flight for containers that are not running, which would create them again.
+    // Cancel steps in flight for volumes and for containers that are not running, which would create them again.
     let other = in_flight.iter().filter(|key| {
-        matches!(key, SequenceKey::Container(_)) && !sequences.iter().any(|sequence| sequence.key == **key)
+        matches!(key, SequenceKey::Container(_) | SequenceKey::Volume(_))
+            && !sequences.iter().any(|sequence| sequence.key == **key)
     });
     let other: Vec<StepSequence> = other
         .map(|key| StepSequence { key: key.clone(), steps: Vec::new(), deadline: Some(since), repeat_after: None })
@@ -80,7 +81,7 @@ fn remove(observed: &Observed, torn_down: bool) -> Vec<Step> {
     steps.extend(observed.sandboxes.iter().map(|one| Step::RemoveSandbox { id: one.id.clone() }));
     steps.extend(observed.has_devices.then_some(Step::ReleaseClaims));
     steps.extend(observed.network.as_ref().map(|_| Step::DetachNetwork));
-    if observed.volumes != Volumes::Absent || !torn_down {
+    if !observed.volumes.is_empty() || !torn_down {
         steps.push(Step::RemoveVolumes);
     }
     steps

@@ -7,13 +7,13 @@
 
 use std::time::Duration;
 
+use super::exited;
 use super::run::PlanRun;
+use super::stop::{self, StopRequest};
 use super::view::{AttemptState, View};
-use super::{exited, restart};
 use crate::model::Kind;
 use crate::observed::Exit;
 use crate::status;
-use crate::step::SequenceKey;
 use crate::text::later;
 
 /// Minimum time between starts of the triggering container, so that one that exits immediately cannot keep the node
@@ -55,20 +55,20 @@ pub(super) fn advance(run: &mut PlanRun<'_>) -> bool {
         let history = run.container_history(view.name());
         history.since = history.attempts;
     }
-    (run.history.restarting, run.history.initialized) = (false, None);
+    run.history.restarting = false;
+    run.history.initialized = None;
     true
 }
 
 /// Returns whether a container has yet to stop, and plans its next step toward stopping.
 fn is_busy(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
-    let (key, now) = (SequenceKey::Container(view.name().to_owned()), run.input.now);
+    let key = view.key();
+    let now = run.input.now;
+
     match (view.state, view.newest) {
-        (AttemptState::Running(_), Some(newest)) => {
-            restart::stop(run, view.event_ref(), newest.attempt, Some(0), "killing");
-            if let Some(stop) = &mut run.container_history(view.name()).stop {
-                // An earlier stop may have granted a grace period.
-                stop.deadline = stop.deadline.min(now);
-            }
+        (AttemptState::Running(_), _) => {
+            let cause = Some("killing".to_owned());
+            stop::request(run, view, StopRequest { cause, grace_seconds: Some(0), restart: true });
         }
         (AttemptState::Created, Some(newest)) => run.urgent(key, vec![exited::remove(newest, None)], now),
         (AttemptState::Reading(_), _) => {}

@@ -5,12 +5,12 @@ use std::time::Duration;
 use api::gotext::quote;
 
 use super::run::PlanRun;
-use super::{resize, restart};
+use super::stop::{self, StopRequest};
+use super::{probes, resize};
 use crate::event::PodEvent;
-use crate::step::{Hook, Outcome, START_INTERRUPTED, Step, StepResult, Target};
+use crate::image;
+use crate::step::{Hook, HookAction, Outcome, START_INTERRUPTED, Step, StepResult, Target};
 use crate::text::{between, go_duration};
-use crate::volume::EXPANSION_FAILED;
-use crate::{image, probe};
 
 /// Attempts for which termination messages are kept: the latest, and the previous one for `lastState`.
 const MESSAGES_MAX: usize = 2;
@@ -28,10 +28,7 @@ fn apply_one(run: &mut PlanRun<'_>, result: &StepResult) {
         _ => None,
     };
     match &result.step {
-        Step::PrepareVolumes(_) => {
-            let has_grown = !failure.is_some_and(|why| why.starts_with(EXPANSION_FAILED));
-            report(run, "volumes", if has_grown { "FailedMount" } else { "VolumeResizeFailed" }, "", failure);
-        }
+        Step::PrepareVolume(volume) => super::volumes::record_result(run, volume, failure),
         // Do not reset the backoff, because the following steps may still fail.
         Step::PrepareClaims if failure.is_none() => {}
         Step::PrepareClaims => {
@@ -59,8 +56,17 @@ fn apply_one(run: &mut PlanRun<'_>, result: &StepResult) {
         Step::ReadEnvFiles { .. } => {}
         Step::CreateContainer(spec) => created(run, &spec.name, spec.attempt, failure),
         Step::StartContainer(target) => started(run, target, failure),
-        Step::RunHook { target, hook, .. } => hooked(run, target, *hook, failure),
-        Step::Probe { target, probe_kind, .. } => probed(run, target, *probe_kind, result),
+        Step::RunHook { target, hook, action, .. } => {
+            if result.outcome == Outcome::HttpFallback {
+                let text = format!("The HTTPS hook of container {} reached an HTTP server, and used HTTP", target.name);
+                run.event(PodEvent::warning("LifecycleHTTPFallback", text));
+            }
+            match hook {
+                Hook::PostStart => post_start_ended(run, target, failure),
+                Hook::PreStop => pre_stop_ended(run, target, action, failure),
+            }
+        }
+        Step::Probe { target, probe_kind, .. } => probes::record(run, target, *probe_kind, result),
         Step::ReadTerminationMessage { target, .. } => {
             let text = if let Outcome::Text(text) = &result.outcome { text.clone() } else { String::new() };
             let messages = &mut run.container_history(&target.name).messages;
@@ -72,6 +78,10 @@ fn apply_one(run: &mut PlanRun<'_>, result: &StepResult) {
         Step::StopContainer { target, .. } => {
             let what = format!("container/{}", target.name);
             report(run, &what, "FailedKillPod", "error killing pod: ", failure);
+        }
+        // The sandbox is being replaced, so the retry belongs to the setup.
+        Step::StopSandbox { .. } if failure.is_some() && run.history.ending.is_none() => {
+            report(run, "sandbox", "FailedKillPod", "error killing pod: ", failure);
         }
         Step::StopSandbox { .. } | Step::RemoveSandbox { .. } | Step::DetachNetwork | Step::RemoveVolumes => {
             report(run, "teardown", "FailedKillPod", "error killing pod: ", failure);
@@ -196,62 +206,28 @@ fn started(run: &mut PlanRun<'_>, target: &Target, failure: Option<&str>) {
     }
 }
 
-fn hooked(run: &mut PlanRun<'_>, target: &Target, hook: Hook, failure: Option<&str>) {
-    let Some((kind, _)) = run.input.pod.container(&target.name) else { return };
-    // Omit the failure text, because it may contain a server response that only the hook should see.
-    match (hook, failure) {
-        (Hook::PostStart, None) => run.container_history(&target.name).started_hook = Some(target.attempt),
-        (Hook::PostStart, Some(_)) => {
-            run.event(PodEvent::of_container(
-                true,
-                "FailedPostStartHook",
-                (kind, &target.name),
-                "PostStartHook failed",
-            ));
-            run.container_history(&target.name).started_hook = Some(target.attempt);
-            run.container_history(&target.name).waiting =
-                Some(("PostStartHookError".to_owned(), "PostStartHookError".to_owned()));
-            restart::stop(run, (kind, &target.name), target.attempt, None, "FailedPostStartHook");
-        }
-        (Hook::PreStop, outcome) => {
-            if outcome.is_some() {
-                run.event(PodEvent::of_container(
-                    true,
-                    "FailedPreStopHook",
-                    (kind, &target.name),
-                    "PreStopHook failed",
-                ));
-            }
-            run.container_history(&target.name).hook_done = Some(target.attempt);
-        }
-    }
+fn post_start_ended(run: &mut PlanRun<'_>, target: &Target, failure: Option<&str>) {
+    const REASON: &str = "FailedPostStartHook";
+    let Some((kind, spec)) = run.input.pod.container(&target.name) else { return };
+    let Some(message) = failure else {
+        run.container_history(&target.name).started_hook = Some(target.attempt);
+        return;
+    };
+
+    // The hook's output can contain secrets, so as upstream it goes into the status but not into an Event.
+    let view = run.view(kind, spec);
+    run.event(PodEvent::of_container(true, REASON, view.event_ref(), "PostStartHook failed"));
+    run.container_history(&target.name).waiting = Some(("PostStartHookError".to_owned(), message.to_owned()));
+
+    stop::request(run, &view, StopRequest { cause: Some(REASON.to_owned()), ..StopRequest::default() });
 }
 
-fn probed(run: &mut PlanRun<'_>, target: &Target, probe_kind: probe::ProbeKind, result: &StepResult) {
-    let failed = |message: &String| probe::ProbeResult::Error(message.clone());
-    let probe_result = match &result.outcome {
-        Outcome::Probed(probe_result) => probe_result.clone(),
-        Outcome::Failed { message } => failed(message),
-        _ => return,
-    };
-    let Some((kind, spec)) = run.input.pod.container(&target.name) else { return };
-    let Some(probe) = probe_kind.of(spec) else { return };
-    let view = run.view(kind, spec);
-    let runs = matches!(view.state, super::view::AttemptState::Running(_)) && view.attempt() == Some(target.attempt);
-    if !runs {
-        return;
-    }
-    let state = run.container_history(&target.name).probes.entry(probe_kind).or_default();
-    if state.attempt != target.attempt {
-        *state = probe::State { attempt: target.attempt, ..Default::default() };
-    }
-    let change = state.record(probe_kind, probe, &probe_result, result.started_at);
-    if let Some((reason, text)) = probe::event_for(probe_kind, &probe_result) {
-        run.event(PodEvent::of_container(true, reason, (kind, &target.name), text));
-    }
-    if change == probe::Change::Restart {
-        let text = format!("Container {} failed {} probe", target.name, probe_kind.as_str().to_lowercase());
-        let text = restart::intent(run, text);
-        restart::stop(run, (kind, &target.name), target.attempt, probe.termination_grace_period_seconds, &text);
+fn pre_stop_ended(run: &mut PlanRun<'_>, target: &Target, action: &HookAction, failure: Option<&str>) {
+    let Some((kind, _)) = run.input.pod.container(&target.name) else { return };
+    run.container_history(&target.name).hook_done = Some(target.attempt);
+
+    // A sleep that uses up the grace period has done its job.
+    if failure.is_some() && !matches!(action, HookAction::Sleep(_)) {
+        run.event(PodEvent::of_container(true, "FailedPreStopHook", (kind, &target.name), "PreStopHook failed"));
     }
 }

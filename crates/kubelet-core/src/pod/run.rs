@@ -83,6 +83,18 @@ impl<'a> PlanRun<'a> {
         self.input.in_flight.contains(key)
     }
 
+    /// Returns whether a sequence is in flight or part of this plan.
+    pub(crate) fn is_busy(&self, key: &SequenceKey) -> bool {
+        self.in_flight(key) || self.sequences.iter().any(|sequence| sequence.key == *key)
+    }
+
+    /// Returns whether the init containers have completed in the latest sandbox.
+    pub(crate) fn is_initialized(&self, views: &[View<'_>]) -> bool {
+        let Some(sandbox) = self.sandbox() else { return false };
+        self.history.initialized == Some(sandbox.attempt)
+            || views.iter().any(|view| view.kind == Kind::Main && view.is_in(sandbox))
+    }
+
     pub(crate) fn container_history(&mut self, container: &str) -> &mut ContainerHistory {
         self.history.containers.entry(container.to_owned()).or_default()
     }

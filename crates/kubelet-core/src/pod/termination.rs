@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use super::run::PlanRun;
 use super::view::{AttemptState, View};
-use super::{exited, restart};
+use super::{exited, sandbox_loss, stop};
 use crate::event::PodEvent;
-use crate::model::Kind;
-use crate::observed::Volumes;
 use crate::pod_history::{PodFailure, PodTermination};
 use crate::step::{SequenceKey, Step};
 use crate::text::{later, seconds};
@@ -18,28 +16,32 @@ use crate::{eviction, status};
 /// How long after the grace period a deletion still waits for the final status to be written.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The shortest grace period of a pod. As upstream, preStop hooks get this long even in a forced deletion.
+const GRACE_SECONDS_MIN: i64 = 1;
+
 /// Decides whether the pod must terminate, and by when.
 pub(super) fn decide(run: &mut PlanRun<'_>) {
     evict(run);
     deadline(run);
-    let (pod, now) = (run.input.pod, run.input.now);
-    let deleted = pod.metadata.deletion_timestamp.is_some();
-    let own = pod.spec.termination_grace_period_seconds.unwrap_or(restart::GRACE_SECONDS);
-    let grace = if deleted { pod.metadata.deletion_grace_period_seconds.unwrap_or(own) } else { own };
-    let over = run.history.failure.is_some() || status::is_finished(run);
-    match &mut run.history.ending {
-        // A second deletion can shorten the grace period but never extends it.
-        Some(ending) if grace < ending.grace_seconds => {
-            ending.grace_seconds = grace;
-            ending.deadline = ending.deadline.min(later(now, seconds(grace)));
-        }
-        Some(_) => {}
-        None if deleted || over => {
-            let deadline = later(now, seconds(grace));
-            run.history.ending = Some(PodTermination { since: now, deadline, grace_seconds: grace });
-        }
-        None => {}
+
+    let metadata = &run.input.pod.metadata;
+    if metadata.deletion_timestamp.is_some() {
+        begin(run, metadata.deletion_grace_period_seconds);
+    } else if run.history.failure.is_some() || status::is_finished(run) || sandbox_loss::is_fatal(run) {
+        begin(run, None);
     }
+}
+
+/// Marks the pod as terminating, with the given grace period or its own. A later call can only shorten the period.
+pub(super) fn begin(run: &mut PlanRun<'_>, grace_seconds: Option<i64>) -> PodTermination {
+    let since = run.input.now;
+    let grace_seconds = stop::grace_seconds(run.input.pod, grace_seconds).max(GRACE_SECONDS_MIN);
+    let deadline = later(since, seconds(grace_seconds));
+
+    let ending = run.history.ending.get_or_insert(PodTermination { since, deadline, grace_seconds });
+    ending.grace_seconds = ending.grace_seconds.min(grace_seconds);
+    ending.deadline = ending.deadline.min(deadline);
+    ending.clone()
 }
 
 /// Delays the final deletion until the last status is written, so that watchers see how the pod ended. The delay is
@@ -53,20 +55,20 @@ pub(super) fn delay_deletion(run: &mut PlanRun<'_>) {
 
 /// Starts terminating an evicted pod with the eviction's grace period.
 fn evict(run: &mut PlanRun<'_>) {
-    let is_over = run.history.failure.is_some() || status::is_finished(run);
-    let Some(eviction) = run.input.evicted.filter(|_| !is_over && !super::suspend::is_suspended(run)) else { return };
-    let (now, grace_seconds) = (run.input.now, eviction.grace_seconds);
-    let deadline = later(now, seconds(grace_seconds));
-    if let Some(ending) = &mut run.history.ending {
-        // The pod is already terminating, so only shorten its deadline.
-        ending.deadline = ending.deadline.min(deadline);
+    let Some(eviction) = run.input.evicted else { return };
+    if run.history.failure.is_some() || status::is_finished(run) || super::suspend::is_suspended(run) {
         return;
     }
-    if eviction.reason == eviction::REASON {
-        run.event(PodEvent::of_pod(true, eviction::REASON, eviction.message.clone()));
+
+    // A pod that is already terminating only gets an earlier deadline.
+    if run.history.ending.is_none() {
+        if eviction.reason == eviction::REASON {
+            run.event(PodEvent::of_pod(true, eviction::REASON, eviction.message.clone()));
+        }
+        run.history.failure =
+            Some(PodFailure { reason: eviction.reason.to_owned(), message: eviction.message.clone() });
     }
-    run.history.failure = Some(PodFailure { reason: eviction.reason.to_owned(), message: eviction.message.clone() });
-    run.history.ending = Some(PodTermination { since: now, deadline, grace_seconds });
+    begin(run, Some(eviction.grace_seconds));
 }
 
 /// Enforces `activeDeadlineSeconds`.
@@ -88,32 +90,21 @@ fn deadline(run: &mut PlanRun<'_>) {
 
 /// Plans the next steps of a terminating pod.
 pub(super) fn advance(run: &mut PlanRun<'_>, ending: &PodTermination) {
-    let views = run.views();
-    let busy = abandon(run, &views, ending);
-    let alive: Vec<&View<'_>> = views.iter().filter(|view| matches!(view.state, AttemptState::Running(_))).collect();
-    for view in &alive {
-        let attempt = view.attempt();
-        if run.container_history(view.name()).killing_reported != attempt {
-            run.container_history(view.name()).killing_reported = attempt;
-            let text = format!("Stopping container {}", view.name());
-            run.event(PodEvent::of_container(false, "Killing", view.event_ref(), text));
-        }
-        restart::plan_stop(run, view, stop_deadline(run, view, ending), is_turn(run, view, &alive, ending));
-    }
-    let reading = views.iter().any(|view| matches!(view.state, AttemptState::Reading(_)));
-    if alive.is_empty() && !busy && !reading {
+    if stop_containers(run, ending) {
         tear_down(run);
     } else if ending.deadline > run.input.now {
+        super::volumes::refresh_files(run);
         run.wake(ending.deadline);
     }
 }
 
-/// Returns a container's stop deadline. A container that was already being stopped keeps its deadline if that is
-/// earlier.
-fn stop_deadline(run: &PlanRun<'_>, view: &View<'_>, ending: &PodTermination) -> jiff::Timestamp {
-    let own = run.history.containers.get(view.name()).and_then(|one| one.stop.as_ref());
-    let own = own.filter(|stop| Some(stop.attempt) == view.attempt()).map(|stop| stop.deadline);
-    own.map_or(ending.deadline, |own| own.min(ending.deadline))
+/// Stops the containers and cancels their starts. Returns whether nothing is left to wait for.
+pub(super) fn stop_containers(run: &mut PlanRun<'_>, ending: &PodTermination) -> bool {
+    let views = run.views();
+    let is_busy = abandon(run, &views, ending);
+    stop::advance(run);
+
+    !is_busy && views.iter().all(|view| view.running_since().is_none())
 }
 
 /// Cancels the steps in flight for containers that are not running. Returns whether there are any.
@@ -130,25 +121,11 @@ fn abandon(run: &mut PlanRun<'_>, views: &[View<'_>], ending: &PodTermination) -
     !keys.is_empty()
 }
 
-/// Returns whether a container may stop now. Sidecars stop after the main containers, in reverse order, unless the
-/// grace period is over.
-fn is_turn(run: &PlanRun<'_>, view: &View<'_>, alive: &[&View<'_>], ending: &PodTermination) -> bool {
-    if !view.is_sidecar() || ending.deadline <= run.input.now {
-        return true;
-    }
-    let position = |name: &str| run.input.pod.spec.init_containers.iter().position(|one| one.name == name);
-    alive.iter().all(|other| match other.kind {
-        Kind::Main => false,
-        Kind::Init => !other.is_sidecar() || position(other.name()) <= position(view.name()),
-        Kind::Ephemeral => true,
-    })
-}
-
 /// Releases the pod's resources. Containers are kept until the pod is deleted or its eviction is reported. Logs are
 /// kept longer.
 fn tear_down(run: &mut PlanRun<'_>) {
     let (observed, pod) = (run.input.observed, run.input.pod);
-    if run.must_wait("teardown") || run.history.confirmed {
+    if super::volumes::cancel(run) || run.must_wait("teardown") || run.history.confirmed {
         return;
     }
     let deleted = pod.metadata.deletion_timestamp.is_some();
@@ -163,7 +140,7 @@ fn tear_down(run: &mut PlanRun<'_>) {
     }
     steps.extend(observed.has_devices.then_some(Step::ReleaseClaims));
     steps.extend(observed.network.as_ref().map(|_| Step::DetachNetwork));
-    if !run.history.torn_down || observed.volumes != Volumes::Absent {
+    if !run.history.torn_down || !observed.volumes.is_empty() {
         steps.push(Step::RemoveVolumes);
     }
     if deleted && steps.is_empty() {
@@ -180,5 +157,5 @@ fn tear_down(run: &mut PlanRun<'_>) {
 /// space that caused the eviction.
 fn is_eviction_reported(run: &PlanRun<'_>) -> bool {
     let evicted = run.history.failure.as_ref().is_some_and(|failure| failure.reason == eviction::REASON);
-    evicted && run.input.pod.status["phase"] == "Failed"
+    evicted && run.input.pod.stored_status().phase() == "Failed"
 }

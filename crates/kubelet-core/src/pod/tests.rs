@@ -9,8 +9,10 @@ mod reported_status;
 mod resize;
 mod restart_all;
 mod retries;
+mod scenarios;
 mod single_plans;
 mod suspend;
+mod volumes;
 mod world;
 
 use world::{Behavior, World};

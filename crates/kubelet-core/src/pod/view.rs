@@ -1,13 +1,16 @@
 //! Joins a container's spec with its observed state.
 
+use api_views::{ContainerStatus, PodStatus};
 use jiff::Timestamp;
 
 use super::Input;
 use crate::PodHistory;
 use crate::model::{Container, Kind, Pod, RestartPolicy, RestartRule};
 use crate::observed::{self, ContainerState, Exit};
+use crate::probe::ProbeKind;
 use crate::resize::applied::{self, ResizeAction};
-use crate::step::Target;
+use crate::status::reported;
+use crate::step::{SequenceKey, Target};
 
 /// The label that records the image from the spec. If the spec's image changes, the container is replaced.
 pub(super) const IMAGE_LABEL: &str = "mesh/image";
@@ -44,6 +47,12 @@ pub(crate) struct View<'a> {
     /// The latest exited attempt before `newest`.
     pub(crate) previous: Option<(&'a observed::Container, &'a Exit)>,
     pub(crate) state: AttemptState<'a>,
+    /// The status that the previous plan computed, or else the one that the API has.
+    pub(crate) reported: Option<&'a ContainerStatus>,
+    /// Whether the kubelet has begun to stop the attempt.
+    pub(crate) stopping: bool,
+    /// Whether the attempt was stopped in order to restart it, so that its exit code does not matter.
+    pub(crate) must_restart: bool,
     /// Whether the attempt was stopped because the spec changed.
     pub(crate) replaced: bool,
     /// The first attempt after the last restart of all containers.
@@ -55,30 +64,70 @@ pub(crate) struct View<'a> {
 impl<'a> View<'a> {
     pub(crate) fn of(input: &Input<'a>, history: &PodHistory, kind: Kind, spec: &'a Container) -> Self {
         let remembered = history.containers.get(&spec.name);
-        let since = remembered.map_or(0, |one| one.since);
-        let all = input.observed.containers.iter().filter(|one| one.name == spec.name);
-        let newest = all.clone().filter(|one| one.attempt >= since).max_by_key(|one| one.attempt);
-        let older = all.filter(|one| newest.is_none_or(|newest| one.attempt < newest.attempt));
-        let ended = older.filter_map(|one| match &one.state {
-            ContainerState::Exited(exit) => Some((one, exit)),
-            _ => None,
-        });
-        let now = match newest.map(|one| (one.attempt, &one.state)) {
-            None if remembered.is_some_and(|one| one.attempts > since) => AttemptState::Lost,
+        let since = remembered.map_or(0, |known| known.since);
+        let attempts = remembered.map_or(0, |known| known.attempts);
+
+        // If the latest attempt was removed, an earlier one must not take its place.
+        let latest = since.max(attempts.saturating_sub(1));
+        let all = input.observed.containers.iter().filter(|container| container.name == spec.name);
+        let newest =
+            all.clone().filter(|container| container.attempt >= latest).max_by_key(|container| container.attempt);
+        let previous = all
+            .filter(|container| newest.is_none_or(|newest| container.attempt < newest.attempt))
+            .filter_map(|container| match &container.state {
+                ContainerState::Exited(exit) => Some((container, exit)),
+                _ => None,
+            })
+            .max_by_key(|(container, _)| container.attempt);
+
+        let attempt = newest.map_or(latest, |container| container.attempt);
+        let has_message = remembered.is_some_and(|known| known.messages.contains_key(&attempt));
+        let state = match newest.map(|container| &container.state) {
+            None if attempts > since => AttemptState::Lost,
             None => AttemptState::Absent,
-            Some((_, ContainerState::Created)) => AttemptState::Created,
-            Some((_, ContainerState::Running { started_at, .. })) => AttemptState::Running(*started_at),
-            Some((attempt, ContainerState::Exited(exit))) => {
-                let read = exit.message.is_some() || remembered.is_some_and(|one| one.messages.contains_key(&attempt));
-                if read { AttemptState::Exited(exit) } else { AttemptState::Reading(exit) }
-            }
+            Some(ContainerState::Created) => AttemptState::Created,
+            Some(ContainerState::Running { started_at, .. }) => AttemptState::Running(*started_at),
+            Some(ContainerState::Exited(exit)) if has_message || exit.message.is_some() => AttemptState::Exited(exit),
+            Some(ContainerState::Exited(exit)) => AttemptState::Reading(exit),
         };
-        let stopped = remembered.and_then(|one| one.stop.as_ref()).map(|stop| stop.attempt);
+
+        let stop = remembered.and_then(|known| known.stop.as_ref()).filter(|stop| stop.attempt == attempt);
         let replaced =
-            newest.is_some_and(|one| stopped == Some(one.attempt) && needs_replacement(input.pod, history, one, spec));
-        let before = ended.max_by_key(|(one, _)| one.attempt);
-        let restarting = history.restarting && history.ending.is_none();
-        Self { kind, spec, newest, previous: before, state: now, replaced, since, restarting }
+            stop.is_some() && newest.is_some_and(|container| needs_replacement(input.pod, history, container, spec));
+        let status = input.history.last_status.as_ref().map_or(input.pod.stored_status(), PodStatus::of);
+
+        Self {
+            kind,
+            spec,
+            newest,
+            previous,
+            state,
+            reported: reported::container(status, kind, &spec.name),
+            stopping: remembered.is_some_and(|known| known.killing_reported == Some(attempt)),
+            must_restart: replaced || stop.is_some_and(|stop| stop.restart),
+            replaced,
+            since,
+            restarting: history.restarting && history.ending.is_none(),
+        }
+    }
+
+    /// Returns the key of the sequences that start and stop the container.
+    pub(crate) fn key(&self) -> SequenceKey {
+        SequenceKey::Container(self.spec.name.clone())
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        matches!(self.state, AttemptState::Running(_))
+    }
+
+    /// Returns whether this is an init container that runs to completion.
+    pub(crate) fn is_regular_init(&self) -> bool {
+        self.kind == Kind::Init && !self.spec.is_sidecar()
+    }
+
+    /// Returns the container's restart policy, or else the pod's.
+    pub(crate) fn policy(&self, pod: &Pod) -> RestartPolicy {
+        self.spec.restart_policy.unwrap_or(pod.spec.restart_policy)
     }
 
     pub(crate) fn name(&self) -> &'a str {
@@ -126,21 +175,25 @@ impl<'a> View<'a> {
     pub(crate) fn exit_code(&self) -> Option<i32> {
         match self.state {
             AttemptState::Exited(exit) => Some(exit.code.unwrap_or(EXIT_UNOBSERVED)),
-            AttemptState::Lost => Some(EXIT_LOST),
+            // A container that is pruned after it exited keeps its result.
+            AttemptState::Lost => {
+                let exit = self.reported.and_then(reported::exit);
+                Some(exit.and_then(|exit| exit.exit_code().try_into().ok()).unwrap_or(EXIT_LOST))
+            }
             _ => None,
         }
     }
 
     /// Returns whether the container restarts after exiting with `code`.
     pub(crate) fn restarts(&self, pod: &Pod, code: i32) -> bool {
-        let spec = self.spec;
         if self.kind == Kind::Ephemeral {
             return false;
         }
-        if self.is_sidecar() || self.replaced || self.restarting || self.rule(code).is_some() {
+        if self.is_sidecar() || self.must_restart || self.restarting || self.rule(code).is_some() {
             return true;
         }
-        match spec.restart_policy.unwrap_or(pod.spec.restart_policy) {
+
+        match self.policy(pod) {
             RestartPolicy::Never => false,
             RestartPolicy::OnFailure => code != 0,
             RestartPolicy::Always => self.kind == Kind::Main || code != 0,
@@ -149,7 +202,7 @@ impl<'a> View<'a> {
 
     /// Returns the first restart rule that matches `code`.
     fn rule(&self, code: i32) -> Option<&'a RestartRule> {
-        self.spec.restart_policy_rules.iter().find(|rule| matches(&rule.exit_codes, code))
+        self.spec.restart_policy_rules.iter().find(|rule| rule.matches(code))
     }
 
     /// Returns whether this exit triggers a restart of all containers.
@@ -170,25 +223,27 @@ impl<'a> View<'a> {
     /// Returns whether the startup probe has succeeded and the postStart hook has finished.
     pub(crate) fn started(&self, input: &Input<'_>, history: &PodHistory) -> bool {
         let Some(attempt) = self.attempt().filter(|_| self.running_since().is_some()) else { return false };
-        let probed = crate::probe::ProbeKind::Startup.of(self.spec).is_none()
-            || result(history, self.name(), crate::probe::ProbeKind::Startup, attempt) == Some(true);
-        probed && !self.hook_runs(input, history)
+        let probed = ProbeKind::Startup.of(self.spec).is_none()
+            || result(history, self.name(), ProbeKind::Startup, attempt) == Some(true);
+        probed && !self.awaits_hook(input, history)
     }
 
-    /// Returns whether the postStart hook is running.
-    pub(crate) fn hook_runs(&self, input: &Input<'_>, history: &PodHistory) -> bool {
-        let key = crate::SequenceKey::Container(self.spec.name.clone());
-        let ended = history.containers.get(self.name()).is_some_and(|one| one.started_hook == self.attempt());
-        self.spec.lifecycle.post_start.is_some() && !ended && input.in_flight.contains(&key)
+    /// Returns whether the postStart hook is running, or the attempt is being stopped before the hook succeeded.
+    pub(crate) fn awaits_hook(&self, input: &Input<'_>, history: &PodHistory) -> bool {
+        if self.spec.lifecycle.post_start.is_none() || self.running_since().is_none() {
+            return false;
+        }
+
+        let succeeded = history.containers.get(self.name()).is_some_and(|known| known.started_hook == self.attempt());
+        !succeeded && (self.stopping || input.in_flight.contains(&self.key()))
     }
 
     /// Returns whether the container is ready.
     pub(crate) fn ready(&self, input: &Input<'_>, history: &PodHistory) -> bool {
-        let regular_init = self.kind == Kind::Init && !self.is_sidecar();
-        if regular_init {
+        if self.is_regular_init() {
             return self.exit_code() == Some(0);
         }
-        let probe_kind = crate::probe::ProbeKind::Readiness;
+        let probe_kind = ProbeKind::Readiness;
         let probed = probe_kind.of(self.spec).is_none()
             || self.attempt().is_some_and(|attempt| result(history, self.name(), probe_kind, attempt) == Some(true));
         (self.kind == Kind::Main || self.is_sidecar()) && probed && self.started(input, history)
@@ -207,21 +262,7 @@ pub(crate) fn has_other_image(one: &observed::Container, spec: &Container) -> bo
 }
 
 /// Returns the current result of a probe for an attempt.
-pub(crate) fn result(
-    history: &PodHistory,
-    name: &str,
-    probe_kind: crate::probe::ProbeKind,
-    attempt: u32,
-) -> Option<bool> {
+pub(crate) fn result(history: &PodHistory, name: &str, probe_kind: ProbeKind, attempt: u32) -> Option<bool> {
     let state = history.containers.get(name)?.probes.get(&probe_kind)?;
     state.result.filter(|_| state.attempt == attempt)
-}
-
-fn matches(rule: &api_json::Value, code: i32) -> bool {
-    let listed = api::kinds::read::items(rule, "/values").iter().any(|one| one.as_i64() == Some(code.into()));
-    match api::kinds::read::text(rule, "/operator") {
-        "In" => listed,
-        "NotIn" => !listed,
-        _ => false,
-    }
 }

@@ -5,16 +5,18 @@ use std::net::IpAddr;
 use api::gotext::quote;
 use api_json::Value;
 
-use super::Check;
+use super::{Check, HttpCheck};
 use crate::model::{Container, HttpGet, LifecycleHandler, Probe};
 use crate::step::HookAction;
-use crate::text::seconds;
+use crate::text::{expand, seconds};
 
 /// Returns a probe's resolved action.
 #[must_use]
 pub fn check(probe: &Probe, container: &Container, pod_ip: Option<IpAddr>) -> Check {
     if let Some(exec) = &probe.exec {
-        Check::Exec { command: exec.command.clone() }
+        // As upstream, only literal values are known here. A variable with `valueFrom` expands to nothing.
+        let literal = |name: &str| container.env.iter().rfind(|var| var.name == name).map(|var| var.value.as_str());
+        Check::Exec { command: exec.command.iter().map(|word| expand(word, literal)).collect() }
     } else if let Some(get) = &probe.http_get {
         http(get, container, pod_ip, "kube-probe/1.36")
     } else if let Some(tcp) = &probe.tcp_socket {
@@ -52,7 +54,7 @@ fn http(get: &HttpGet, container: &Container, pod_ip: Option<IpAddr>, agent: &st
     let (Some(port), Some(host)) = (container.port(&get.port), host(&get.host, pod_ip)) else {
         return impossible(container.port(&get.port), &get.port);
     };
-    let path = if get.path.starts_with('/') { get.path.clone() } else { format!("/{}", get.path) };
+
     let mut headers: Vec<(String, String)> =
         get.http_headers.iter().map(|header| (header.name.clone(), header.value.clone())).collect();
     for (name, value) in [("User-Agent", agent), ("Accept", "*/*")] {
@@ -64,7 +66,7 @@ fn http(get: &HttpGet, container: &Container, pod_ip: Option<IpAddr>, agent: &st
     headers.retain(|(name, value)| {
         !(value.is_empty() && ["user-agent", "accept"].contains(&name.to_lowercase().as_str()))
     });
-    Check::Http { tls: get.scheme == "HTTPS", host, port, path, headers }
+    Check::Http(HttpCheck { tls: get.scheme == "HTTPS", host, port, path: get.path.clone(), headers })
 }
 
 fn host(given: &str, pod_ip: Option<IpAddr>) -> Option<String> {

@@ -4,11 +4,10 @@
 
 use api::condition;
 use api::gotext::quote;
-use api::kinds::read;
-use api_json::{Map, Value, json};
+use api_json::{Value, json};
+use api_views::{ContainerStatus, PodCondition, PodStatus};
 
-use super::Phase;
-use crate::node::REJECTED;
+use super::{Phase, reported};
 use crate::pod::resize;
 use crate::pod::run::PlanRun;
 use crate::{eviction, shutdown};
@@ -25,32 +24,43 @@ fn condition(kind: &'static str, holds: bool, reason: &'static str, message: Str
     Condition { kind, holds, reason, message }
 }
 
-/// Returns the kubelet's conditions, followed by the unchanged conditions of other writers.
-pub(super) fn render(run: &PlanRun<'_>, phase: Phase, status: &Map) -> Vec<Value> {
-    let old = read::items(&run.input.pod.status, "/conditions");
-    let ready = containers_ready(run, phase, status);
-    let whole = pod_ready(run, &ready, old);
-    let own = [sandboxed(run, phase), initialized(run, phase, status), whole, ready, scheduled()];
-    let mut all: Vec<Value> = Vec::new();
-    for one in own {
-        all.push(timed(run, &one, condition::find(old, one.kind)));
-    }
-    for one in resizing(run).into_iter().chain(disrupted(run)).chain(restarting(run, phase)) {
-        all.push(timed(run, &one, condition::find(old, one.kind)));
-    }
-    let known: Vec<Value> = all.iter().map(|one| one["type"].clone()).collect();
-    let others =
-        old.iter().filter(|one| !known.contains(&one["type"]) && !RESIZE.iter().any(|own| one["type"] == *own));
-    all.extend(others.cloned());
-    all
+/// Returns the kubelet's conditions, followed by the unchanged conditions of other writers. The container statuses must
+/// be in the order of the spec.
+pub(super) fn render(
+    run: &PlanRun<'_>,
+    phase: Phase,
+    inits: &[ContainerStatus],
+    mains: &[ContainerStatus],
+) -> Vec<Value> {
+    let containers_ready = containers_ready(run, phase, inits, mains);
+    let ready = pod_ready(run, &containers_ready);
+    let mut own =
+        vec![sandboxed(run, phase), initialized(run, phase, inits, mains), ready, containers_ready, scheduled()];
+    own.extend(resizing(run));
+    own.extend(disrupted(run));
+    own.extend(restarting(run, phase));
+
+    let is_own = |kind: &str| RESIZE.contains(&kind) || own.iter().any(|condition| condition.kind == kind);
+    let foreign = run.input.pod.stored_status().conditions().iter().filter(|stored| !is_own(stored.type_()));
+    own.iter().map(|condition| timed(run, condition)).chain(foreign.map(PodCondition::to_value)).collect()
+}
+
+fn find<'a>(status: &'a PodStatus, kind: &str) -> Option<&'a PodCondition> {
+    status.conditions().iter().find(|condition| condition.type_() == kind)
+}
+
+/// Returns a condition of the stored or the last computed status, if it had this value.
+fn earlier<'a>(run: &'a PlanRun<'_>, kind: &str, value: &str) -> Option<&'a PodCondition> {
+    let computed = run.history.last_status.as_ref().map(PodStatus::of);
+    let statuses = [run.input.pod.stored_status()].into_iter().chain(computed);
+    statuses.filter_map(|status| find(status, kind)).find(|condition| condition.status() == value)
 }
 
 /// Renders a condition. The transition time is preserved while the status is unchanged.
-fn timed(run: &PlanRun<'_>, one: &Condition, stored: Option<&Value>) -> Value {
+fn timed(run: &PlanRun<'_>, one: &Condition) -> Value {
     let status = if one.holds { "True" } else { "False" };
-    let planned = run.history.last_status.as_ref().map(|status| read::items(status, "/conditions"));
-    let planned = planned.into_iter().flatten().find(|planned| planned["type"] == one.kind);
-    let same = [stored, planned].into_iter().flatten().find(|old| old["status"] == status);
+    let same = earlier(run, one.kind, status).map(PodCondition::as_ref);
+
     let generation = run.input.pod.metadata.generation;
     let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     json!({
@@ -73,20 +83,25 @@ fn resizing(run: &PlanRun<'_>) -> Vec<Condition> {
     waits.into_iter().chain(runs.then(|| condition(running, true, reason, failure.unwrap_or_default()))).collect()
 }
 
-/// Returns `DisruptionTarget` for a pod that was evicted or terminated by a node shutdown, so that failure policies can
-/// ignore it.
+/// Returns `DisruptionTarget` for a pod that node pressure or a shutdown terminated, so that failure policies can ignore
+/// it. A pod that exceeded its own storage limit gets none, or its Job would retry forever.
 fn disrupted(run: &PlanRun<'_>) -> Option<Condition> {
-    let failure = run.history.failure.as_ref().filter(|one| {
-        [eviction::REASON, shutdown::REASON].contains(&&*one.reason) && !one.message.starts_with(REJECTED)
-    });
-    failure.map(|one| condition("DisruptionTarget", true, "TerminationByKubelet", one.message.clone()))
+    let failure = run.history.failure.as_ref()?;
+    let is_disruption = match failure.reason.as_str() {
+        eviction::REASON => failure.message.starts_with(eviction::NODE_PRESSURE),
+        shutdown::REASON => true,
+        _ => false,
+    };
+    is_disruption.then(|| condition("DisruptionTarget", true, "TerminationByKubelet", failure.message.clone()))
 }
 
 /// Returns `AllContainersRestarting` for pods that have a `RestartAllContainers` rule.
 fn restarting(run: &PlanRun<'_>, phase: Phase) -> Option<Condition> {
     const KIND: &str = "AllContainersRestarting";
-    let rules = run.input.pod.all_containers().flat_map(|(_, one)| &one.restart_policy_rules);
-    rules.into_iter().find(|rule| rule.restarts_all())?;
+    if !run.input.pod.can_restart_all() {
+        return None;
+    }
+
     let why = "container exited with restart policy rule".to_owned();
     Some(match phase {
         Phase::Succeeded => condition(KIND, false, "PodCompleted", String::new()),
@@ -106,51 +121,50 @@ fn sandboxed(run: &PlanRun<'_>, phase: Phase) -> Condition {
     condition("PodReadyToStartContainers", holds, "", String::new())
 }
 
-fn list<'a>(status: &'a Map, field: &str) -> &'a [Value] {
-    status.get(field).and_then(Value::as_array).map_or(&[], Vec::as_slice)
-}
-
 fn names(all: &[&str]) -> String {
     format!("[{}]", all.join(" "))
 }
 
-fn initialized(run: &PlanRun<'_>, phase: Phase, status: &Map) -> Condition {
+fn initialized(run: &PlanRun<'_>, phase: Phase, inits: &[ContainerStatus], mains: &[ContainerStatus]) -> Condition {
     const KIND: &str = "Initialized";
-    let ran = |one: &Value| {
-        let state = |field: &str| one.pointer(field).is_some();
-        state("/state/running") || state("/state/terminated") || state("/lastState/terminated")
-    };
     if phase == Phase::Succeeded {
         return condition(KIND, true, "PodCompleted", String::new());
     }
-    if list(status, "containerStatuses").iter().any(ran) {
-        return condition(KIND, true, "", String::new());
-    }
+
     let mut incomplete = Vec::new();
-    for (spec, one) in run.input.pod.spec.init_containers.iter().zip(list(status, "initContainerStatuses")) {
-        let done = if spec.is_sidecar() { one["started"] == true } else { one["ready"] == true };
-        if !done {
-            incomplete.push(spec.name.as_str());
+    for (spec, status) in run.input.pod.spec.init_containers.iter().zip(inits) {
+        let is_done = if spec.is_sidecar() { status.started() } else { status.ready() };
+        if !is_done {
+            incomplete.push(status.name());
         }
     }
-    if incomplete.is_empty() {
+
+    // The condition stays true when a sidecar restarts or the init containers run again.
+    if incomplete.is_empty() || mains.iter().any(reported::has_run) || earlier(run, KIND, "True").is_some() {
         return condition(KIND, true, "", String::new());
     }
+
     let message = format!("containers with incomplete status: {}", names(&incomplete));
     condition(KIND, false, "ContainersNotInitialized", message)
 }
 
-fn containers_ready(run: &PlanRun<'_>, phase: Phase, status: &Map) -> Condition {
+fn containers_ready(
+    run: &PlanRun<'_>,
+    phase: Phase,
+    inits: &[ContainerStatus],
+    mains: &[ContainerStatus],
+) -> Condition {
     const KIND: &str = "ContainersReady";
     match phase {
         Phase::Succeeded => return condition(KIND, false, "PodCompleted", String::new()),
         Phase::Failed => return condition(KIND, false, "PodFailed", String::new()),
         _ => {}
     }
-    let inits = run.input.pod.spec.init_containers.iter().zip(list(status, "initContainerStatuses"));
+
+    let inits = run.input.pod.spec.init_containers.iter().zip(inits);
     let sidecars = inits.filter(|(spec, _)| spec.is_sidecar()).map(|(_, one)| one);
-    let all = sidecars.chain(list(status, "containerStatuses"));
-    let unready: Vec<&str> = all.filter(|one| one["ready"] != true).filter_map(|one| one["name"].as_str()).collect();
+    let all = sidecars.chain(mains);
+    let unready: Vec<&str> = all.filter(|status| !status.ready()).map(ContainerStatus::name).collect();
     if unready.is_empty() {
         return condition(KIND, true, "", String::new());
     }
@@ -158,7 +172,7 @@ fn containers_ready(run: &PlanRun<'_>, phase: Phase, status: &Map) -> Condition 
 }
 
 /// Returns `Ready`, which requires ready containers and all readiness gates.
-fn pod_ready(run: &PlanRun<'_>, containers: &Condition, old: &[Value]) -> Condition {
+fn pod_ready(run: &PlanRun<'_>, containers: &Condition) -> Condition {
     const KIND: &str = "Ready";
     if !containers.holds {
         return condition(KIND, false, containers.reason, containers.message.clone());
@@ -166,10 +180,10 @@ fn pod_ready(run: &PlanRun<'_>, containers: &Condition, old: &[Value]) -> Condit
     let mut closed = Vec::new();
     for gate in &run.input.pod.spec.readiness_gates {
         let name = quote(&gate.condition_type);
-        match condition::find(old, &gate.condition_type) {
+        match find(run.input.pod.stored_status(), &gate.condition_type) {
             None => closed.push(format!("corresponding condition of pod readiness gate {name} does not exist.")),
-            Some(one) if one["status"] != "True" => {
-                let status = one["status"].as_str().unwrap_or_default();
+            Some(stored) if stored.status() != "True" => {
+                let status = stored.status();
                 closed.push(format!("the status of pod readiness gate {name} is not \"True\", but {status}"));
             }
             Some(_) => {}

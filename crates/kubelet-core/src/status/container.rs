@@ -4,39 +4,68 @@ use std::collections::BTreeMap;
 
 use api::meta::time;
 use api_json::{Map, Value, json};
+use api_views::{ContainerState, ContainerStatus};
 
+use super::reported;
 use crate::image;
-use crate::model::Kind;
+use crate::model::{Kind, RestartPolicy, VolumeMount};
 use crate::observed::{Container, DeviceHealth, Exit, start_error};
 use crate::pod::run::PlanRun;
 use crate::pod::view::{AttemptState, EXIT_LOST, EXIT_UNOBSERVED, View};
 use crate::pod_history::ContainerHistory;
 use crate::resize::applied;
 
-/// Returns one container's status. `prior` is the previously reported status.
-pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, prior: Option<&Value>) -> Value {
-    if let (AttemptState::Lost, Some(prior)) = (view.state, prior)
-        && let Some(retained) = of_lost(run, prior)
-    {
-        return retained;
-    }
-    let (state, last) = states(run, view);
-    let mut status = Map::new();
-    status.insert("name", view.name().into());
-    status.insert("restartCount", restarts(run, view).into());
-    let reported = prior.and_then(|prior| prior.get("lastState")).filter(|last| last.get("terminated").is_some());
-    // A restart of all containers removes one that was created but not started, so it leaves no exit to report.
-    let last =
-        last.or_else(|| reported.cloned()).or_else(|| view.was_restarted_with_all().then(restarted_by_other_state));
-    status.insert("lastState", last.unwrap_or_else(|| json!({})));
+/// Returns one container's status. `is_initialized` means that the pod's init containers have completed.
+pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, is_initialized: bool) -> ContainerStatus {
+    let mut status = details(run, view);
     status.insert("ready", view.ready(&run.input, &run.history).into());
     if view.kind != Kind::Ephemeral {
         status.insert("started", view.started(&run.input, &run.history).into());
     }
+
+    let (mut state, last_state) = states(run, view);
+    if view.is_regular_init() && ContainerState::of(&state).terminated_opt().is_none() {
+        if is_initialized && view.newest.is_none() && !view.restarting {
+            // No record of it is left, but the main containers start only after it has succeeded.
+            state = json!({"terminated": {"exitCode": 0, "reason": "Completed"}});
+            status.insert("ready", true.into());
+        } else if let Some(stored) = final_state(run, view) {
+            state = last_state.clone().unwrap_or_else(|| stored.to_value());
+        }
+    }
+
+    status.insert("state", state);
+    status.insert("lastState", last_state.unwrap_or_else(|| json!({})));
+    Value::Object(status).into()
+}
+
+/// Returns an init container's stored state if the API server requires it to stay terminated. The container still runs
+/// again in a new sandbox, but reporting that would get the whole status rejected.
+fn final_state<'a>(run: &PlanRun<'a>, view: &View<'_>) -> Option<&'a ContainerState> {
+    let pod = run.input.pod;
+    if pod.spec.restart_policy == RestartPolicy::Always || pod.can_restart_all() {
+        return None;
+    }
+
+    let stored = reported::container(pod.stored_status(), view.kind, view.name())?.state();
+    (stored.terminated_opt()?.exit_code() == 0).then_some(stored)
+}
+
+/// Returns the fields that describe the attempt rather than its state.
+fn details(run: &PlanRun<'_>, view: &View<'_>) -> Map {
+    if let (AttemptState::Lost, Some(status)) = (view.state, view.reported)
+        && reported::exit(status).is_some()
+    {
+        return status.as_object().cloned().unwrap_or_default();
+    }
+
+    let mut status = Map::new();
+    status.insert("name", view.name().into());
+    status.insert("restartCount", restarts(run, view).into());
     match view.newest {
         Some(one) => {
             status.insert("image", one.image.as_str().into());
-            status.insert("imageID", image::id(&one.image, &one.image_digest).into());
+            status.insert("imageID", image::id(&one.image, &one.repo_digest).into());
             status.insert("containerID", container_id(run, one).into());
             if let Some(user) = &one.user {
                 let groups = Some(&user.additional_gids).filter(|groups| !groups.is_empty());
@@ -49,10 +78,12 @@ pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, prior: Option<&Value>) 
             status.insert("imageID", "".into());
         }
     }
+
     if view.newest.is_some() {
         resources(view, &mut status);
     }
     mounts(view, &mut status);
+
     if let Some(devices) = run.input.observed.devices.get(view.name()) {
         let of = |(name, ids): (&String, &BTreeMap<String, DeviceHealth>)| {
             let all: Vec<Value> = ids.iter().map(|(id, health)| device_status(id, health)).collect();
@@ -60,8 +91,7 @@ pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, prior: Option<&Value>) 
         };
         status.insert("allocatedResourcesStatus", devices.iter().map(of).collect());
     }
-    status.insert("state", state);
-    Value::Object(status)
+    status
 }
 
 fn device_status(id: &str, health: &DeviceHealth) -> Value {
@@ -70,13 +100,6 @@ fn device_status(id: &str, health: &DeviceHealth) -> Value {
         status["message"] = health.message.as_str().into();
     }
     status
-}
-
-/// Keeps the final status of a container that has been removed, for example during pod teardown.
-fn of_lost(run: &PlanRun<'_>, prior: &Value) -> Option<Value> {
-    let ended = prior.pointer("/state/terminated").is_some();
-    let waiting = prior.pointer("/state/waiting").is_some() && run.history.ending.is_some();
-    (ended || waiting).then(|| prior.clone())
 }
 
 fn restarts(run: &PlanRun<'_>, view: &View<'_>) -> u32 {
@@ -91,32 +114,47 @@ fn container_id(run: &PlanRun<'_>, one: &Container) -> String {
 
 /// Returns `state` and `lastState`.
 fn states(run: &PlanRun<'_>, view: &View<'_>) -> (Value, Option<Value>) {
-    let ended = |one: &Container, exit: &Exit| json!({"terminated": terminated(run, one, exit)});
-    let before = view.previous.map(|(one, exit)| {
-        if view.was_restarted_by_other(one, exit) { restarted_by_other_state() } else { ended(one, exit) }
-    });
-    let reason = run.history.containers.get(view.name()).and_then(|one| one.waiting.as_ref());
-    match (view.state, view.newest) {
-        (AttemptState::Running(_) | AttemptState::Reading(_), _) if view.hook_runs(&run.input, &run.history) => {
-            (waiting(run, None), before)
-        }
-        (AttemptState::Running(since), _) => (json!({"running": {"startedAt": time(since)}}), before),
-        (AttemptState::Reading(exit), _) => (json!({"running": {"startedAt": time(exit.started_at)}}), before),
-        (AttemptState::Exited(exit), Some(one)) => {
-            let code = exit.code.unwrap_or(EXIT_UNOBSERVED);
-            let again = run.history.ending.is_none() && view.restarts(run.input.pod, code);
-            match reason.filter(|_| again) {
-                Some(reason) => (waiting(run, Some(reason)), Some(ended(one, exit))),
-                None => (ended(one, exit), before),
-            }
-        }
-        (AttemptState::Lost, _) => {
-            let lost_state = if view.restarting { restarted_by_other_state() } else { lost_state() };
-            let again = run.history.ending.is_none() && view.restarts(run.input.pod, EXIT_LOST);
-            if again { (waiting(run, reason), Some(lost_state)) } else { (lost_state, None) }
-        }
-        _ => (waiting(run, reason), before),
+    let reason = run.history.containers.get(view.name()).and_then(|known| known.waiting.as_ref());
+    let earlier = earlier_exit(run, view);
+    if view.awaits_hook(&run.input, &run.history) {
+        return (waiting(run, reason), earlier);
     }
+    if let Some(started_at) = view.running_since() {
+        return (json!({"running": {"startedAt": time(started_at)}}), earlier);
+    }
+    let Some(code) = view.exit_code() else { return (waiting(run, reason), earlier) };
+
+    let exit = match (view.state, view.newest, view.reported.and_then(reported::exit)) {
+        (AttemptState::Exited(exit), Some(container), _) => json!({"terminated": terminated(run, container, exit)}),
+        (_, _, Some(exit)) => json!({"terminated": exit.to_value()}),
+        _ if view.restarting => restarted_by_other_state(),
+        _ => lost_state(),
+    };
+
+    // A container that the kubelet stopped in order to restart it never shows as terminated. Under `Never` and
+    // `OnFailure`, the API server would not let it leave that state.
+    let restarts = run.history.ending.is_none() && view.restarts(run.input.pod, code);
+    if restarts && (reason.is_some() || view.must_restart || view.newest.is_none()) {
+        return (waiting(run, reason), Some(exit));
+    }
+    (exit, earlier)
+}
+
+/// Returns the terminated state of the attempt before the latest.
+fn earlier_exit(run: &PlanRun<'_>, view: &View<'_>) -> Option<Value> {
+    // If the attempts in between were removed, the reported status is more recent.
+    if let Some((container, exit)) = view.previous
+        && container.attempt.saturating_add(1) >= restarts(run, view)
+    {
+        if view.was_restarted_by_other(container, exit) {
+            return Some(restarted_by_other_state());
+        }
+        return Some(json!({"terminated": terminated(run, container, exit)}));
+    }
+
+    let reported = view.reported.map(ContainerStatus::last_state).filter(|state| state.terminated_opt().is_some());
+    // A restart of all containers removes one that was created but not started, so it leaves no exit to report.
+    reported.map(ContainerState::to_value).or_else(|| view.was_restarted_with_all().then(restarted_by_other_state))
 }
 
 /// Returns the terminated state of a container that cannot be found.
@@ -184,13 +222,18 @@ fn resources(view: &View<'_>, status: &mut Map) {
 }
 
 fn mounts(view: &View<'_>, status: &mut Map) {
-    let mount = |one: &crate::model::VolumeMount| {
-        let recursive = one.recursive_read_only.as_deref().unwrap_or("Disabled");
-        let (read_only, recursive) = if one.read_only { (Some(true), Some(recursive)) } else { (None, None) };
-        json!({"name": one.name, "mountPath": one.mount_path, "readOnly": read_only, "recursiveReadOnly": recursive})
-    };
-    let all: Vec<Value> = view.spec.volume_mounts.iter().map(mount).collect();
-    if !all.is_empty() {
-        status.insert("volumeMounts", all.into());
+    if !view.spec.volume_mounts.is_empty() {
+        status.insert("volumeMounts", view.spec.volume_mounts.iter().map(mount_status).collect());
     }
+}
+
+fn mount_status(mount: &VolumeMount) -> Value {
+    let mut status = json!({"name": mount.name, "mountPath": mount.mount_path});
+    if mount.read_only {
+        // The status has the outcome, so it is never `IfPossible`.
+        let is_recursive = matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"));
+        status["readOnly"] = true.into();
+        status["recursiveReadOnly"] = if is_recursive { "Enabled" } else { "Disabled" }.into();
+    }
+    status
 }

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-phase>.
 
-use crate::model::{Kind, RestartPolicy};
+use crate::model::Kind;
 use crate::pod::run::PlanRun;
 use crate::pod::view::{AttemptState, View};
 
@@ -47,11 +47,12 @@ pub(super) fn of(run: &PlanRun<'_>, views: &[View<'_>], terminating: bool) -> Ph
     if let Some(phase) = of_init(run, views) {
         return phase;
     }
+
     let mains = || views.iter().filter(|view| view.kind == Kind::Main);
-    if mains().any(|view| matches!(view.state, AttemptState::Absent | AttemptState::Created) && view.previous.is_none())
-    {
+    if mains().any(|view| awaits_first_start(run, view)) {
         return Phase::Pending;
     }
+
     let is_active = |view: &View<'_>| match view.exit_code() {
         None => true,
         Some(code) => !terminating && view.restarts(run.input.pod, code),
@@ -65,28 +66,26 @@ pub(super) fn of(run: &PlanRun<'_>, views: &[View<'_>], terminating: bool) -> Ph
     }
 }
 
+fn awaits_first_start(run: &PlanRun<'_>, view: &View<'_>) -> bool {
+    let is_waiting = matches!(view.state, AttemptState::Absent | AttemptState::Created)
+        || view.awaits_hook(&run.input, &run.history);
+    let has_last_state = view.reported.is_some_and(|status| status.last_state().terminated_opt().is_some());
+    is_waiting && view.previous.is_none() && !has_last_state
+}
+
+/// Returns the phase if the init containers determine it.
 fn of_init(run: &PlanRun<'_>, views: &[View<'_>]) -> Option<Phase> {
-    let pod = run.input.pod;
-    let sandbox = run.sandbox().map(|sandbox| sandbox.attempt);
-    let initialized = run.history.initialized.is_some() && run.history.initialized == sandbox;
-    let main_ran = views.iter().any(|view| view.kind == Kind::Main && !matches!(view.state, AttemptState::Absent));
-    let (mut pending, mut failed) = (false, false);
+    if run.is_initialized(views) {
+        return None;
+    }
+
+    let mut is_pending = false;
     for view in views.iter().filter(|view| view.kind == Kind::Init) {
-        match (view.is_sidecar(), view.exit_code()) {
-            (true, _) => {
-                let up = view.started(&run.input, &run.history) || view.exit_code().is_some();
-                pending |= !up && !initialized && !main_ran;
-            }
-            (false, Some(0)) => {}
-            (false, Some(_)) => failed = true,
-            (false, None) => pending = true,
+        match view.exit_code() {
+            Some(code) if code != 0 && !view.restarts(run.input.pod, code) => return Some(Phase::Failed),
+            Some(_) => {}
+            None => is_pending |= !view.is_sidecar() || !view.started(&run.input, &run.history),
         }
     }
-    let never = |view: &View<'_>| view.spec.restart_policy.unwrap_or(pod.spec.restart_policy) == RestartPolicy::Never;
-    let failed_permanently =
-        |view: &View<'_>| view.exit_code().is_some_and(|code| code != 0 && !view.restarts(pod, code)) && never(view);
-    if views.iter().any(|view| view.kind == Kind::Init && !view.is_sidecar() && failed_permanently(view)) {
-        return Some(Phase::Failed);
-    }
-    (pending || failed).then_some(Phase::Pending)
+    is_pending.then_some(Phase::Pending)
 }

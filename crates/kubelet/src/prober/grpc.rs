@@ -9,10 +9,11 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Request, header};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kubelet_core::probe::ProbeResult;
+use kubelet_core::text::go_duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{OUTPUT_MAX, error_chain, format_duration, host_port};
+use super::{OUTPUT_MAX, error_chain, host_port};
 
 /// `SERVING` of `HealthCheckResponse.ServingStatus`.
 const SERVING: u64 = 1;
@@ -30,13 +31,12 @@ const UNIMPLEMENTED: &str = "12";
 pub(super) async fn probe(host: &str, port: u16, service: &str, limit: Duration) -> ProbeResult {
     let (address, end) = (host_port(host, port), Instant::now() + limit);
     let Ok(stream) = timeout_at(end, connect(&address)).await else {
-        let within = format_duration(limit);
+        let within = go_duration(limit);
         return ProbeResult::Failure(format!(
             "timeout: failed to connect service {address:?} within {within}: context deadline exceeded"
         ));
     };
-    let late =
-        |_| ProbeResult::Failure(format!("timeout: health rpc did not complete within {}", format_duration(limit)));
+    let late = |_| ProbeResult::Failure(format!("timeout: health rpc did not complete within {}", go_duration(limit)));
     timeout_at(end, check(stream, &address, service)).await.unwrap_or_else(late)
 }
 

@@ -1,176 +1,268 @@
-//! HTTP probes and hooks: one GET request, optionally over TLS without certificate verification.
+//! HTTP probes and hooks: a GET request that follows redirects on the same host, and verifies no certificate.
 
-use std::net::IpAddr;
-use std::pin::pin;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
-use hyper::{Request, Response, Uri, header};
-use hyper_util::rt::TokioIo;
-use kubelet_core::probe::{Check, ProbeResult};
+use hyper::client::conn::{http1, http2};
+use hyper::{Request, Response, Version, header};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use kubelet_core::Outcome;
+use kubelet_core::probe::{HttpCheck, ProbeResult};
 use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use url::{Position, Url};
 
-use super::{OUTPUT_MAX, dial_error, host_port};
+use super::write_first::WriteFirst;
+use super::{OUTPUT_MAX, dial_error, error_chain, host_port};
 
-/// Maximum number of same-host redirects, as in Go's client.
-const REDIRECTS_MAX: usize = 10;
+/// Maximum number of requests in a chain of redirects, as in Go's client.
+const REQUESTS_MAX: usize = 10;
 
-/// The default `User-Agent` of probes.
-const AGENT: &str = "kube-probe/1.36";
-
-/// The default `User-Agent` of hooks.
-const HOOK_AGENT: &str = "kube-lifecycle/1.36";
-
-/// The target and headers of a GET request.
-#[derive(Clone, Debug)]
-struct HttpTarget {
-    tls: bool,
-    host: String,
-    port: u16,
-    path: String,
-    headers: Vec<(String, String)>,
-}
-
-impl HttpTarget {
-    fn of(check: &Check) -> Option<Self> {
-        let Check::Http { tls, host, port, path, headers } = check else { return None };
-        let (host, path, headers) = (host.clone(), path.clone(), headers.clone());
-        Some(Self { tls: *tls, host, port: *port, path, headers })
-    }
-
-    fn url(&self) -> String {
-        let scheme = if self.tls { "https" } else { "http" };
-        format!("{scheme}://{}{}", host_port(&self.host, self.port), self.path)
-    }
-
-    fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
-    }
+/// Why a request got no response.
+#[derive(Debug, thiserror::Error)]
+enum HttpError {
+    #[error("invalid URL: {0}")]
+    Url(#[from] url::ParseError),
+    #[error("unsupported protocol scheme {0:?}")]
+    Scheme(String),
+    #[error("invalid request: {0}")]
+    Request(#[from] hyper::http::Error),
+    #[error("{}", dial_error(address, source))]
+    Dial { address: String, source: io::Error },
+    #[error("tls: {0}")]
+    Tls(io::Error),
+    #[error("the server does not use TLS")]
+    NotTls,
+    #[error("{}", error_chain(.0))]
+    Protocol(#[from] hyper::Error),
+    #[error("stopped after {REQUESTS_MAX} redirects")]
+    TooManyRedirects,
+    #[error("context deadline exceeded (Client.Timeout exceeded while awaiting headers)")]
+    TimedOut,
 }
 
 /// Runs a probe.
-pub(super) async fn probe(check: &Check, limit: Duration) -> ProbeResult {
-    let Some(target) = HttpTarget::of(check) else { return ProbeResult::Error("not an HTTP probe".to_owned()) };
-    let url = target.url();
-    match timeout(limit, follow(target, AGENT)).await {
-        Ok(Ok((200..300, _))) => ProbeResult::Success,
-        Ok(Ok((300..400, body))) => ProbeResult::Warning(format!("Probe terminated redirects, Response body: {body}")),
-        Ok(Ok((code, _))) => ProbeResult::Failure(format!("HTTP probe failed with statuscode: {code}")),
-        Ok(Err(why)) => ProbeResult::Failure(format!("Get {url:?}: {why}")),
-        Err(_) => {
-            let why = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
-            ProbeResult::Failure(format!("Get {url:?}: {why}"))
+pub(super) async fn probe(check: &HttpCheck, limit: Duration) -> ProbeResult {
+    let deadline = Instant::now() + limit;
+    let mut exchange = match Exchange::new(check) {
+        Ok(exchange) => exchange,
+        Err(error) => return ProbeResult::Error(error.to_string()),
+    };
+
+    let response = match timeout_at(deadline, exchange.follow()).await.unwrap_or(Err(HttpError::TimedOut)) {
+        Ok(response) => response,
+        Err(error) => return ProbeResult::Failure(exchange.describe(&error)),
+    };
+
+    // Upstream discards a probe whose body cannot be read, whatever its status.
+    let status = response.status().as_u16();
+    let body = match timeout_at(deadline, read_start(response)).await {
+        Ok(Ok(body)) => body,
+        Ok(Err(error)) => return ProbeResult::Error(error_chain(&error)),
+        Err(_) => return ProbeResult::Error("timed out while reading the response body".to_owned()),
+    };
+
+    match status {
+        200..300 => ProbeResult::Success,
+        300..400 => ProbeResult::Warning(format!("Probe terminated redirects, Response body: {body}")),
+        _ => ProbeResult::Failure(format!("HTTP probe failed with statuscode: {status}")),
+    }
+}
+
+/// Runs a hook. As upstream, any response is a success, and an HTTPS hook is repeated over HTTP if the server has no TLS.
+pub(super) async fn hook(check: &HttpCheck) -> Outcome {
+    let Err(error) = deliver(check).await else { return Outcome::Done };
+
+    if check.tls && matches!(error, HttpError::NotTls) {
+        let mut plain = HttpCheck { tls: false, ..check.clone() };
+        plain.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("Authorization"));
+        if deliver(&plain).await.is_ok() {
+            return Outcome::HttpFallback;
         }
     }
+    Outcome::Failed { message: format!("HTTP hook {:?} failed: {error}", check.path) }
 }
 
-/// Runs a hook.
-pub(super) async fn hook(check: &Check) -> Result<(), String> {
-    let target = HttpTarget::of(check).ok_or("not an HTTP hook")?;
-    let url = target.url();
-    match follow(target, HOOK_AGENT).await {
-        Ok((400.., body)) => Err(format!("HTTP hook failed: {body}")),
-        Ok(_) => Ok(()),
-        Err(why) => Err(format!("Get {url:?}: {why}")),
-    }
+async fn deliver(check: &HttpCheck) -> Result<(), HttpError> {
+    let mut exchange = Exchange::new(check)?;
+    let response = exchange.follow().await?;
+
+    // A server may delay the end of the body until it has done the hook's work. The content does not matter.
+    let _ = read_start(response).await;
+    Ok(())
 }
 
-/// Sends the request and follows redirects to the same host. Returns the last status code and body.
-async fn follow(mut target: HttpTarget, agent: &str) -> Result<(u16, String), String> {
-    for _ in 0..=REDIRECTS_MAX {
-        let response = get(&target, agent).await?;
-        let status = response.status();
-        let location = response.headers().get(header::LOCATION).and_then(|to| to.to_str().ok());
-        match location.filter(|_| status.is_redirection()).and_then(|to| redirect(&target, to)) {
-            Some(next) => target = next,
-            None => return Ok((status.as_u16(), response.into_body())),
+/// A request and its redirects. Dropping it closes the connections.
+struct Exchange<'a> {
+    check: &'a HttpCheck,
+    url: Url,
+    /// The `Host` header of the next request.
+    authority: String,
+    connections: JoinSet<hyper::Result<()>>,
+}
+
+impl<'a> Exchange<'a> {
+    fn new(check: &'a HttpCheck) -> Result<Self, HttpError> {
+        let address = host_port(&check.host, check.port);
+        let scheme = if check.tls { "https" } else { "http" };
+        let mut url = Url::parse(&format!("{scheme}://{address}"))?;
+
+        // The spec's path may be a whole URL, of which only the path and the query count.
+        match url.join(&check.path) {
+            Ok(given) => {
+                url.set_path(given.path());
+                url.set_query(given.query());
+            }
+            Err(_) => url.set_path(&check.path),
         }
-    }
-    Err(format!("stopped after {REDIRECTS_MAX} redirects"))
-}
 
-/// Returns the redirected request, or `None` if it goes to another host.
-fn redirect(target: &HttpTarget, to: &str) -> Option<HttpTarget> {
-    let uri: Uri = to.parse().ok()?;
-    let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-    let Some(host) = uri.host() else {
-        let absolute = if to.starts_with('/') { path } else { format!("{}/{to}", target.path.rsplit_once('/')?.0) };
-        return Some(HttpTarget { path: absolute, ..target.clone() });
-    };
-    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    if host != target.host {
-        return None;
+        let host_header = check.headers.iter().find(|(name, value)| is_host(name) && !value.is_empty());
+        let authority = host_header.map_or(address, |(_, value)| value.clone());
+        Ok(Self { check, url, authority, connections: JoinSet::new() })
     }
-    let tls = uri.scheme_str() == Some("https");
-    let port = uri.port_u16().unwrap_or(if tls { 443 } else { 80 });
-    Some(HttpTarget { tls, host, port, path, headers: target.headers.clone() })
-}
 
-async fn get(target: &HttpTarget, agent: &str) -> Result<Response<String>, String> {
-    let address = host_port(&target.host, target.port);
-    let stream = TcpStream::connect(&address).await.map_err(|error| dial_error(&address, &error))?;
-    let request = request(target, agent)?;
-    if !target.tls {
-        return send(TokioIo::new(stream), request).await;
+    fn describe(&self, error: &HttpError) -> String {
+        format!("Get {:?}: {error}", self.url.as_str())
     }
-    let name = match target.host.parse::<IpAddr>() {
-        Ok(address) => ServerName::IpAddress(address.into()),
-        Err(_) => ServerName::try_from(target.host.clone()).map_err(|error| error.to_string())?,
-    };
-    let connector = tokio_rustls::TlsConnector::from(tls_insecure::client());
-    let stream = connector.connect(name, stream).await.map_err(|error| format!("tls: {error}"))?;
-    send(TokioIo::new(stream), request).await
-}
 
-fn request(target: &HttpTarget, agent: &str) -> Result<Request<Empty<Bytes>>, String> {
-    let mut request = Request::get(target.path.as_str());
-    let host = target.header("Host").map_or_else(|| host_port(&target.host, target.port), str::to_owned);
-    request = request.header(header::HOST, host);
-    for (name, value) in target.headers.iter().filter(|(name, _)| !name.eq_ignore_ascii_case("Host")) {
-        request = request.header(name, value);
+    /// Returns the first response that does not redirect to the same host.
+    async fn follow(&mut self) -> Result<Response<Incoming>, HttpError> {
+        for _ in 0..REQUESTS_MAX {
+            let response = self.get().await?;
+            let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+            let location = match response.headers().get(header::LOCATION) {
+                Some(location) if is_redirect && !location.is_empty() => String::from_utf8_lossy(location.as_bytes()),
+                _ => return Ok(response),
+            };
+
+            let next = self.url.join(&location)?;
+            if next.host() != self.url.host() {
+                return Ok(response);
+            }
+
+            // The spec's `Host` header survives only relative redirects.
+            if Url::parse(&location).is_ok() {
+                self.authority = next[Position::BeforeHost..Position::AfterPort].to_owned();
+            }
+            self.url = next;
+        }
+        Err(HttpError::TooManyRedirects)
     }
-    for (name, value) in [("User-Agent", agent), ("Accept", "*/*")] {
-        if target.header(name).is_none() {
+
+    async fn get(&mut self) -> Result<Response<Incoming>, HttpError> {
+        let uses_tls = match self.url.scheme() {
+            "http" => false,
+            "https" => true,
+            other => return Err(HttpError::Scheme(other.to_owned())),
+        };
+
+        let address = host_port(&self.check.host, self.url.port_or_known_default().unwrap_or(self.check.port));
+        let stream = TcpStream::connect(&address).await.map_err(|source| HttpError::Dial { address, source })?;
+        if !uses_tls {
+            return self.send_http1(stream).await;
+        }
+
+        let stream = handshake(&self.check.host, stream).await?;
+        if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
+            return self.send_http1(stream).await;
+        }
+
+        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+        self.connections.spawn(connection);
+        Ok(sender.send_request(self.request(Version::HTTP_2)?).await?)
+    }
+
+    async fn send_http1<S>(&mut self, stream: S) -> Result<Response<Incoming>, HttpError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        // Improvised health endpoints depend on how Go's client writes headers and on what it accepts.
+        let (mut sender, connection) = http1::Builder::new()
+            .title_case_headers(true)
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .handshake(TokioIo::new(WriteFirst::new(stream)))
+            .await?;
+
+        let response = sender.send_request(self.request(Version::HTTP_11)?);
+        self.connections.spawn(connection);
+        Ok(response.await?)
+    }
+
+    fn request(&self, version: Version) -> Result<Request<Empty<Bytes>>, HttpError> {
+        let target = &self.url[Position::BeforePath..Position::AfterQuery];
+        let mut request = if version == Version::HTTP_2 {
+            Request::get(format!("https://{}{target}", self.authority))
+        } else {
+            Request::get(target).header(header::HOST, &self.authority).header(header::CONNECTION, "close")
+        };
+
+        for (name, value) in self.check.headers.iter().filter(|(name, _)| !is_host(name)) {
             request = request.header(name, value);
         }
-    }
-    request.header(header::CONNECTION, "close").body(Empty::new()).map_err(|error| error.to_string())
-}
-
-/// Sends a request and returns the response with a size-limited body.
-async fn send<S>(stream: TokioIo<S>, request: Request<Empty<Bytes>>) -> Result<Response<String>, String>
-where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
-{
-    let describe = |error: hyper::Error| match error.is_incomplete_message() {
-        true => "EOF".to_owned(),
-        false => super::error_chain(&error),
-    };
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.map_err(describe)?;
-    let exchange = async {
-        let (head, body) = sender.send_request(request).await.map_err(describe)?.into_parts();
-        Ok(Response::from_parts(head, read_start(body).await))
-    };
-    let mut exchange = pin!(exchange);
-    tokio::select! {
-        response = &mut exchange => response,
-        // The connection has closed, but the response is still buffered.
-        _ = connection => exchange.await,
+        Ok(request.body(Empty::new())?)
     }
 }
 
-/// Returns the first `OUTPUT_MAX` bytes of a body, or the bytes before an error.
-async fn read_start(mut body: Incoming) -> String {
+fn is_host(header_name: &str) -> bool {
+    header_name.eq_ignore_ascii_case("Host")
+}
+
+async fn handshake(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, HttpError> {
+    let name = ServerName::try_from(host.to_owned()).map_err(|error| HttpError::Tls(io::Error::other(error)))?;
+    let mut config = tls_insecure::builder().with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+
+    TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => HttpError::NotTls,
+            _ => HttpError::Tls(error),
+        }
+    })
+}
+
+/// Returns the first `OUTPUT_MAX` bytes of the body.
+async fn read_start(response: Response<Incoming>) -> hyper::Result<String> {
+    let headers = response.headers();
+    let is_delimited = headers.contains_key(header::CONTENT_LENGTH) || headers.contains_key(header::TRANSFER_ENCODING);
+    let mut body = response.into_body();
+
     let mut bytes = Vec::new();
-    while bytes.len() < OUTPUT_MAX as usize
-        && let Some(Ok(frame)) = body.frame().await
-    {
-        bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
+    while bytes.len() < OUTPUT_MAX as usize {
+        match body.frame().await {
+            Some(Ok(frame)) => bytes.extend_from_slice(&frame.into_data().unwrap_or_default()),
+            Some(Err(error)) if is_delimited => return Err(error),
+            // The body ends with the connection, and many servers close that without TLS's `close_notify`.
+            Some(Err(_)) | None => break,
+        }
     }
+
     bytes.truncate(OUTPUT_MAX as usize);
-    String::from_utf8_lossy(&bytes).into_owned()
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn response_may_precede_the_request() {
+        let (client, mut server) = tokio::io::duplex(1024);
+        server.write_all(b"HTTP/1.1 200 OK\n\n").await.unwrap();
+
+        let check = HttpCheck { tls: false, host: "::1".into(), port: 80, path: "/".into(), headers: Vec::new() };
+        let response = Exchange::new(&check).unwrap().send_http1(client).await.unwrap();
+        assert_eq!(response.status(), 200);
+    }
 }

@@ -1,29 +1,47 @@
 //! Tests of probes and hooks against loopback servers and an in-memory runtime.
 
 use container_runtime::{ContainerSpec, FakeProgram, ImageConfig, MemoryRuntime, PodRef, SandboxSpec};
+use kubelet_core::probe::HttpCheck;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 
 use super::*;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
+const OK: &str = "HTTP/1.1 204 No Content\r\n\r\n";
+
 /// Starts a server that sends `response` on every connection.
-async fn server(response: &'static str) -> u16 {
+async fn server(response: &str) -> u16 {
+    scripted_server(&[response]).await.0
+}
+
+/// Starts a server that sends the responses in turn. Returns its port and the requests that it receives.
+async fn scripted_server(responses: &[&str]) -> (u16, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
+    let responses: Vec<String> = responses.iter().map(|text| text.replace("PORT", &port.to_string())).collect();
+    let (sender, requests) = mpsc::channel(responses.len());
+
     tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
+        for response in responses.iter().cycle() {
+            let (mut stream, _) = listener.accept().await.unwrap();
             let mut buffer = [0; 4096];
-            let _ = stream.read(&mut buffer).await;
+            let length = stream.read(&mut buffer).await.unwrap();
+            let _ = sender.try_send(String::from_utf8_lossy(&buffer[..length]).into_owned());
             let _ = stream.write_all(response.as_bytes()).await;
         }
     });
-    port
+    (port, requests)
+}
+
+fn request(port: u16) -> HttpCheck {
+    HttpCheck { tls: false, host: "127.0.0.1".into(), port, path: "/x".into(), headers: Vec::new() }
 }
 
 fn get(port: u16) -> Check {
-    Check::Http { tls: false, host: "127.0.0.1".into(), port, path: "/x".into(), headers: Vec::new() }
+    Check::Http(request(port))
 }
 
 #[tokio::test]
@@ -48,12 +66,69 @@ async fn http_probe_result_follows_status_code() {
 }
 
 #[tokio::test]
-async fn long_http_body_is_truncated() {
-    let runtime = MemoryRuntime::default();
-    let prober = Prober { runtime: &runtime, container: ContainerId::default() };
-    let response = format!("HTTP/1.1 500 Oops\r\nContent-Length: 20000\r\n\r\n{}", "x".repeat(20_000));
-    let error = prober.hook(&get(server(response.leak()).await)).await.unwrap_err();
-    assert_eq!(error, format!("HTTP hook failed: {}", "x".repeat(10 << 10)));
+async fn long_http_body_is_truncated_and_incomplete_one_is_an_error() {
+    let head = "HTTP/1.1 300 Choose\r\nContent-Length: 20000\r\n\r\n";
+    let long = server(&format!("{head}{}", "x".repeat(20_000))).await;
+    let expect = format!("Probe terminated redirects, Response body: {}", "x".repeat(10 << 10));
+    assert_eq!(http::probe(&request(long), LIMIT).await, ProbeResult::Warning(expect));
+
+    let incomplete = server(head).await;
+    assert!(matches!(http::probe(&request(incomplete), LIMIT).await, ProbeResult::Error(_)));
+}
+
+#[tokio::test]
+async fn careless_paths_become_valid_requests() {
+    let (port, mut requests) = scripted_server(&[OK]).await;
+    for (path, expect) in [
+        ("", "/"),
+        ("ok", "/ok"),
+        ("?a=b", "/?a=b"),
+        ("/a b#c", "/a%20b"),
+        ("/a%2Fb", "/a%2Fb"),
+        ("http://localhost/ok", "/ok"),
+    ] {
+        let check = HttpCheck { path: path.into(), ..request(port) };
+        assert_eq!(http::probe(&check, LIMIT).await, ProbeResult::Success, "{path}");
+
+        let expect = format!("GET {expect} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n\r\n");
+        assert_eq!(requests.recv().await.unwrap(), expect);
+    }
+}
+
+#[tokio::test]
+async fn redirects_on_the_same_host_are_followed() {
+    for (location, path, host) in
+        [("login", "/login", "app"), ("./a/../b?c", "/b?c", "app"), ("http://127.0.0.1:PORT/y", "/y", "127.0.0.1:")]
+    {
+        let redirect = format!("HTTP/1.1 302 Found\r\nLocation: {location}\r\n\r\n");
+        let (port, mut requests) = scripted_server(&[&redirect, OK]).await;
+        let check = HttpCheck { headers: vec![("host".into(), "app".into())], ..request(port) };
+        assert_eq!(http::probe(&check, LIMIT).await, ProbeResult::Success, "{location}");
+
+        requests.recv().await.unwrap();
+        let second = requests.recv().await.unwrap();
+        assert!(second.starts_with(&format!("GET {path} HTTP/1.1\r\nHost: {host}")), "{second}");
+    }
+
+    let endless = server("HTTP/1.1 302 Found\r\nLocation: /x\r\n\r\n").await;
+    assert!(matches!(http::probe(&request(endless), LIMIT).await, ProbeResult::Failure(_)));
+}
+
+#[tokio::test]
+async fn http_hook_accepts_any_status() {
+    let port = server("HTTP/1.1 500 Oops\r\n\r\n").await;
+    assert_eq!(http::hook(&request(port)).await, Outcome::Done);
+}
+
+#[tokio::test]
+async fn only_hooks_fall_back_to_http_and_without_credentials() {
+    let (port, mut requests) = scripted_server(&["HTTP/1.1 400 Bad Request\r\n\r\n", OK]).await;
+    let check = HttpCheck { tls: true, headers: vec![("authorization".into(), "secret".into())], ..request(port) };
+    assert_eq!(http::hook(&check).await, Outcome::HttpFallback);
+
+    requests.recv().await.unwrap();
+    assert!(!requests.recv().await.unwrap().contains("secret"));
+    assert!(matches!(http::probe(&check, LIMIT).await, ProbeResult::Failure(_)));
 }
 
 #[tokio::test]
@@ -86,14 +161,10 @@ async fn exec_result_follows_exit_code() {
     let exec = |command: &str| Check::Exec { command: vec![command.into()] };
     assert_eq!(prober.probe(&exec("good"), LIMIT).await, ProbeResult::Success);
     assert_eq!(prober.probe(&exec("bad"), LIMIT).await, ProbeResult::Failure("no such file".into()));
-    assert_eq!(prober.hook(&exec("bad")).await.unwrap_err(), "command 'bad' exited with 1: no such file");
-}
 
-#[test]
-fn formats_durations_like_go() {
-    let check = |ms: u64, expect: &str| assert_eq!(format_duration(Duration::from_millis(ms)), expect);
-    check(500, "500ms");
-    check(1_000, "1s");
-    check(1_500, "1.5s");
-    check(90_000, "1m30s");
+    let message = "command 'bad' exited with 1: no such file".to_owned();
+    assert_eq!(prober.hook(&HookAction::Check(exec("bad")), None).await, Outcome::Failed { message });
+
+    runtime.set_program(&["absent"], FakeProgram { cannot_start: Some("not found".into()), ..FakeProgram::default() });
+    assert!(matches!(prober.probe(&exec("absent"), LIMIT).await, ProbeResult::Error(_)));
 }

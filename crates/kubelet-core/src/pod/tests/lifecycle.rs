@@ -34,11 +34,10 @@ fn pod_starts_and_reports_status() {
         world.events,
         [
             "0 Pulling spec.containers{a} Pulling image \"img:1\"",
-            "0 Pulling spec.containers{b} Pulling image \"img:1\"",
             "0 Pulled spec.containers{a} Successfully pulled image \"img:1\" in 0s (0s including waiting). Image size: 7 bytes.",
-            "0 Pulled spec.containers{b} Successfully pulled image \"img:1\" in 0s (0s including waiting). Image size: 7 bytes.",
             "0 Created spec.containers{a} Container created",
             "0 Started spec.containers{a} Container started",
+            "0 Pulled spec.containers{b} Container image \"img:1\" already present on machine and can be accessed by the pod",
             "0 Created spec.containers{b} Container created",
             "0 Started spec.containers{b} Container started",
         ]
@@ -255,6 +254,7 @@ fn whole_life(crash_after: Option<usize>, seed: Option<u64>) -> (Vec<String>, us
     spec["containers"][1]["readinessProbe"] = json!({"tcpSocket": {"port": 1}});
     let token = json!({"sources": [{"serviceAccountToken": {"path": "t"}}]});
     spec["volumes"] = json!([{"name": "c", "configMap": {"name": "cm"}}, {"name": "t", "projected": token}]);
+    spec["containers"][0]["volumeMounts"] = json!([{"name": "c", "mountPath": "/c"}, {"name": "t", "mountPath": "/t"}]);
     let script = |name: &str, attempt: u32| match (name, attempt) {
         ("first", _) => Behavior::Exit(1, 0),
         ("a", 0) => Behavior::Exit(2, 1),

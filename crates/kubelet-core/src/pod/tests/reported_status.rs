@@ -1,6 +1,7 @@
 //! Tests of the pod status in specific cases.
 
 use super::*;
+use crate::eviction::{self, Eviction};
 use crate::observed::{ContainerState, Exit};
 
 #[test]
@@ -106,11 +107,11 @@ fn probe_overrides_grace_period() {
     one["livenessProbe"] = json!({"tcpSocket": {"port": 1}, "failureThreshold": 1, "terminationGracePeriodSeconds": 3});
     let mut world =
         World::new(spec(&[one]), |_, attempt| if attempt == 0 { Behavior::IgnoreSignals } else { Behavior::Serve });
-    world.probes = |_, second| second > 0;
+    world.probes = |_, second| second > 10;
     world.run_to(20);
     let one = &world.status()["containerStatuses"][0];
     assert_eq!((&one["restartCount"], &one["lastState"]["terminated"]["exitCode"]), (&json!(1), &json!(137)));
-    assert_eq!(one["lastState"]["terminated"]["finishedAt"], "2026-01-01T00:00:03Z");
+    assert_eq!(one["lastState"]["terminated"]["finishedAt"], "2026-01-01T00:00:13Z");
 }
 
 #[test]
@@ -131,4 +132,22 @@ fn reports_container_user() {
     world.run_to(1);
     let expect = json!({"linux": {"uid": 0, "gid": 2, "supplementalGroups": [3]}});
     assert_eq!(world.status()["containerStatuses"][0]["user"], expect);
+}
+
+#[test]
+fn container_statuses_are_sorted_by_name() {
+    let mut world = World::new(spec(&[container("b"), container("a")]), |_, _| Behavior::Serve);
+    world.run_to(1);
+    assert_eq!(world.status()["containerStatuses"][0]["name"], "a");
+}
+
+#[test]
+fn node_pressure_is_a_disruption() {
+    let mut world = World::new(spec(&[container("a")]), |_, _| Behavior::Serve);
+    world.run_to(1);
+
+    let message = format!("{}: memory.", eviction::NODE_PRESSURE);
+    world.evicted = Some(Eviction { uid: "u".into(), reason: eviction::REASON, message, grace_seconds: 1 });
+    world.run_to(5);
+    assert!(conditions(&world).contains(&"DisruptionTarget=True".to_owned()));
 }

@@ -21,7 +21,6 @@ fn tried(broken: &'static str) -> World {
 #[test]
 fn failing_steps_back_off_and_record_events() {
     for broken in [
-        "PrepareVolumes",
         "AttachNetwork",
         "SetPodResources",
         "RunSandbox",

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use api::field::Errors;
+use api::kinds::pod::POD;
 use api_json::{Value, json};
 use jiff::Timestamp;
 
 use crate::eviction::Eviction;
 use crate::model::Pod;
-use crate::observed::{Container, ContainerState, Exit, NodeInfo, Reference, References, Volumes};
-use crate::pod::plan;
+use crate::observed::{Container, ContainerState, Exit, NodeInfo, Reference, References};
+use crate::pod::{plan, plan_removed};
 use crate::pod_history::PodFailure;
 use crate::text::{later, seconds};
 use crate::{Input, Observed, Outcome, Plan, PodHistory, SequenceKey, Step, StepResult, StepSequence};
@@ -25,6 +27,8 @@ pub(super) enum Behavior {
     Exit(i64, i32),
     /// Runs and ignores the stop signal.
     IgnoreSignals,
+    /// Runs until stopped, then takes this many seconds to exit with 0.
+    Drain(i64),
     /// Fails to start.
     Unstartable,
     /// Cannot be started, because an earlier start was interrupted.
@@ -38,6 +42,7 @@ pub(super) type Script = fn(&str, u32) -> Behavior;
 pub(super) type Probes = fn(&str, i64) -> bool;
 
 mod runtime;
+mod timing;
 
 pub(super) struct World {
     pub(super) now: Timestamp,
@@ -53,6 +58,12 @@ pub(super) struct World {
     pub(super) refused: Option<PodFailure>,
     pub(super) evicted: Option<Eviction>,
     pub(super) script: Script,
+    /// Overrides `script` for all attempts of a container.
+    pub(super) behaviors: BTreeMap<String, Behavior>,
+    /// What the containers notice, in order, as `second action container`.
+    pub(super) timeline: Vec<String>,
+    /// Whether this is a static pod whose manifest is gone.
+    pub(super) is_removed: bool,
     pub(super) probes: Probes,
     /// The images that the registry has.
     pub(super) registry: BTreeSet<String>,
@@ -73,6 +84,8 @@ pub(super) struct World {
     /// The kubelet crashes once, after this many more steps.
     pub(super) crash_after: Option<usize>,
     planned: usize,
+    /// The containers that will not exit within the grace period of their stop.
+    doomed: BTreeSet<String>,
     /// Step sequences in flight.
     flights: Vec<RunningSequence>,
     /// Seed for interleaving the sequences at random. `None` runs them one after another.
@@ -86,6 +99,8 @@ struct RunningSequence {
     key: SequenceKey,
     deadline: Option<Timestamp>,
     steps: VecDeque<Step>,
+    /// When the first step ends, once it has begun.
+    busy_until: Option<Timestamp>,
     results: Vec<StepResult>,
 }
 
@@ -119,6 +134,9 @@ impl World {
             refused: None,
             evicted: None,
             script,
+            behaviors: BTreeMap::new(),
+            timeline: Vec::new(),
+            is_removed: false,
             probes: |_, _| true,
             registry: BTreeSet::from(["img:1".to_owned(), "img:2".to_owned()]),
             files: BTreeMap::new(),
@@ -130,6 +148,7 @@ impl World {
             writes: 0,
             crash_after: None,
             planned: 0,
+            doomed: BTreeSet::new(),
             flights: Vec::new(),
             seed: None,
             exits_between_steps: false,
@@ -181,7 +200,7 @@ impl World {
         self.memory = self.history.clone();
         self.results.clear();
         self.flights.clear();
-        self.observed.volumes = Volumes::Absent;
+        self.observed.volumes.clear();
         self.observed.tokens.clear();
     }
 
@@ -195,7 +214,7 @@ impl World {
             }
             let (wake_at, wrote) = (plan.wake_at, plan.status.is_some());
             self.start_sequences(plan.sequences);
-            if !self.flights.is_empty() {
+            if !self.runnable().is_empty() {
                 self.act();
                 if self.exits_between_steps {
                     self.apply_exits();
@@ -239,7 +258,7 @@ impl World {
             evicted: self.evicted.as_ref(),
             now: self.now,
         };
-        let plan = plan(&input);
+        let plan = if self.is_removed { plan_removed(&input, None) } else { plan(&input) };
         self.memory = plan.history.clone();
         if plan.persist {
             let text = serde_json::to_string(&plan.history).unwrap();
@@ -251,10 +270,32 @@ impl World {
             self.events.push(format!("{second} {} {} {}", event.reason, event.field_path, event.message));
         }
         if let Some(status) = &plan.status {
-            self.writes += 1;
-            self.object.as_mut().expect("the pod exists")["status"] = status.clone();
+            self.write_status(status);
         }
         plan
+    }
+
+    /// Stores a status, and checks that the API server would accept it.
+    fn write_status(&mut self, status: &Value) {
+        let object = self.object.as_mut().expect("the pod exists");
+        let mut old = object.clone();
+        // The API server sets the class when it creates the pod.
+        old["status"]["qosClass"] = status["qosClass"].clone();
+        object["status"] = status.clone();
+        self.writes += 1;
+
+        let mut errors = Errors::new();
+        POD.hooks.validate_subresource.unwrap()("status", object, &old, &mut errors);
+        assert!(errors.is_empty(), "{errors:?}: {status:#}");
+    }
+
+    /// Returns the indices of the sequences that are not waiting for a slow step.
+    fn runnable(&self) -> Vec<usize> {
+        (0..self.flights.len()).filter(|index| self.flights[*index].busy_until <= Some(self.now)).collect()
+    }
+
+    fn behavior(&self, name: &str, attempt: u32) -> Behavior {
+        self.behaviors.get(name).copied().unwrap_or_else(|| (self.script)(name, attempt))
     }
 
     /// Starts step sequences as the pod worker does.
@@ -277,6 +318,7 @@ impl World {
                 key: sequence.key,
                 deadline: sequence.deadline,
                 steps: sequence.steps.into(),
+                busy_until: None,
                 results: Vec::new(),
             };
             self.flights.push(flight);
@@ -285,7 +327,18 @@ impl World {
 
     /// Executes the next step of the first sequence, or of a random one. Results are delivered when the sequence ends.
     fn act(&mut self) {
-        let at = self.random_index(self.flights.len());
+        let runnable = self.runnable();
+        let at = runnable[self.random_index(runnable.len())];
+
+        let has_begun = self.flights[at].busy_until.take().is_some();
+        if !has_begun && let Some(step) = self.flights[at].steps.front().cloned() {
+            let duration = self.begin(&step);
+            if !duration.is_zero() {
+                self.flights[at].busy_until = Some(later(self.now, duration));
+                return;
+            }
+        }
+
         let step = self.flights[at].steps.pop_front();
         let mut ended = self.flights[at].steps.is_empty();
         if let Some(step) = step {
@@ -320,17 +373,17 @@ impl World {
         usize::try_from(*seed % count.max(1) as u64).unwrap_or_default()
     }
 
-    /// Returns the time of the next wake-up or container exit.
+    /// Returns the time of the next wake-up, container exit or end of a step.
     fn next(&self, wake: Option<Timestamp>) -> Option<Timestamp> {
         if let Some(wake) = wake {
             assert!(wake > self.now, "the plan has no steps but a wake-up time in the past");
         }
         let ends = self.observed.containers.iter().filter_map(|one| self.end_of(one).map(|(at, _)| at));
-        ends.chain(wake).min()
+        ends.chain(wake).chain(self.flights.iter().filter_map(|flight| flight.busy_until)).min()
     }
 
     fn end_of(&self, one: &Container) -> Option<(Timestamp, i32)> {
-        match (&one.state, (self.script)(&one.name, one.attempt)) {
+        match (&one.state, self.behavior(&one.name, one.attempt)) {
             (ContainerState::Running { started_at, .. }, Behavior::Exit(after, code)) => {
                 Some((later(*started_at, seconds(after)), code))
             }

@@ -6,11 +6,11 @@ use container_types::{ContainerSpec, PodRef, SandboxId, SandboxSpec};
 
 use super::{Behavior, World};
 use crate::env::file::{EnvFile, EnvFiles, FileText};
-use crate::observed::{Container, ContainerState, Exit, Image, Network, Sandbox, Token, Volumes};
-use crate::probe::ProbeResult;
+use crate::observed::{Container, ContainerState, Exit, Image, Network, Sandbox, Token};
+use crate::probe::{Check, ProbeResult};
 use crate::step::{START_INTERRUPTED, Target};
 use crate::text::{later, seconds};
-use crate::volume::{Content, Source, VolumeSet};
+use crate::volume::Volume;
 use crate::{Outcome, Step};
 
 fn ended(
@@ -28,7 +28,7 @@ impl World {
             return Outcome::Failed { message: "it is broken".into() };
         }
         match step {
-            Step::PrepareVolumes(set) => self.prepare(set),
+            Step::PrepareVolume(volume) => self.prepare(volume),
             Step::PrepareClaims => self.observed.has_devices = true,
             Step::ReleaseClaims => self.observed.has_devices = false,
             Step::AttachNetwork => {
@@ -39,10 +39,7 @@ impl World {
             Step::PullImage { reference, .. } => return self.pull(reference),
             Step::CreateContainer(spec) => self.create(spec),
             Step::StartContainer(target) => return self.start(target),
-            Step::StopContainer { target, deadline, grace_min } => {
-                let until = (*deadline).max(later(self.now, *grace_min));
-                self.stop(target, until);
-            }
+            Step::StopContainer { target, .. } => self.stop(target),
             Step::ResizeContainer { target, label, resources } => {
                 self.container(target).labels.extend(label.clone());
                 self.quotas.insert(target.name.clone(), resources.cpu_quota);
@@ -59,10 +56,14 @@ impl World {
                 self.observed.containers.retain(|one| one.sandbox != *id);
             }
             Step::DetachNetwork => self.observed.network = None,
-            Step::RemoveVolumes => self.observed.volumes = Volumes::Absent,
-            Step::ConfirmDeletion { .. } | Step::RunHook { .. } | Step::PrepareContainer { .. } => {}
-            Step::Probe { target, .. } => {
-                let good = (self.probes)(&target.name, self.second());
+            Step::RemoveVolumes => self.observed.volumes.clear(),
+            Step::ConfirmDeletion { .. } | Step::PrepareContainer { .. } => {}
+            Step::RunHook { action, timeout, .. } => return super::timing::hook_outcome(action, *timeout),
+            Step::Probe { check: Check::Impossible { message }, .. } => {
+                return Outcome::Probed(ProbeResult::Error(message.clone()));
+            }
+            Step::Probe { target, check, .. } => {
+                let good = self.passes(target, check);
                 return Outcome::Probed(if good { ProbeResult::Success } else { ProbeResult::Failure("no".into()) });
             }
             Step::ReadEnvFiles { files, .. } => {
@@ -88,20 +89,15 @@ impl World {
         }
     }
 
-    fn prepare(&mut self, set: &VolumeSet) {
-        for volume in &set.volumes {
-            let Source::Files { files, .. } = &volume.source else { continue };
-            for file in files {
-                let Content::Token(request) = &file.content else { continue };
-                let token =
-                    Token { issued_at: self.now, expires_at: later(self.now, seconds(request.expiration_seconds)) };
-                let old = self.observed.tokens.entry(request.key.clone()).or_insert(token);
-                if request.renew {
-                    *old = token;
-                }
+    fn prepare(&mut self, volume: &Volume) {
+        for request in volume.tokens() {
+            if request.renew || !self.observed.tokens.contains_key(&request.key) {
+                let expires_at = later(self.now, seconds(request.expiration_seconds));
+                self.observed.tokens.insert(request.key.clone(), Token { issued_at: self.now, expires_at });
             }
         }
-        self.observed.volumes = Volumes::Ready { fingerprint: set.fingerprint };
+
+        self.observed.volumes.insert(volume.name.clone(), volume.fingerprint());
     }
 
     fn run_sandbox(&mut self, spec: &SandboxSpec) {
@@ -133,7 +129,7 @@ impl World {
     }
 
     fn create(&mut self, spec: &ContainerSpec) {
-        let can_run = |one: &Container| !matches!((self.script)(&one.name, one.attempt), Behavior::Interrupted);
+        let can_run = |one: &Container| !matches!(self.behavior(&one.name, one.attempt), Behavior::Interrupted);
         let alive =
             |one: &Container| one.name == spec.name && !matches!(one.state, ContainerState::Exited(_)) && can_run(one);
         assert!(!self.observed.containers.iter().any(alive), "{} runs twice", spec.name);
@@ -150,11 +146,12 @@ impl World {
             attempt: spec.attempt,
             image: spec.image.clone(),
             image_digest: "sha256:1".into(),
+            repo_digest: "sha256:1".into(),
             created_at: self.now,
             state: ContainerState::Created,
-            user: spec.security.user.map(|user| container_types::ProcessUser {
-                uid: user.uid,
-                gid: user.gid.unwrap_or_default(),
+            user: spec.security.user.map(|uid| container_types::ProcessUser {
+                uid,
+                gid: spec.security.group.unwrap_or_default(),
                 additional_gids: spec.security.groups.clone(),
             }),
             labels: spec.labels.clone(),
@@ -162,15 +159,16 @@ impl World {
     }
 
     fn start(&mut self, target: &Target) -> Outcome {
-        let (now, script) = (self.now, self.script);
+        let now = self.now;
+        let behavior = self.behavior(&target.name, target.attempt);
         let one = self.container(target);
         if !matches!(one.state, ContainerState::Created) {
             return Outcome::Done;
         }
-        if matches!(script(&target.name, target.attempt), Behavior::Interrupted) {
+        if matches!(behavior, Behavior::Interrupted) {
             return Outcome::Failed { message: START_INTERRUPTED.to_owned() };
         }
-        if matches!(script(&target.name, target.attempt), Behavior::Unstartable) {
+        if matches!(behavior, Behavior::Unstartable) {
             let message = "exec: \"/no\": no such file".to_owned();
             one.state = ended(128, (now, now), Some(message.clone()));
             return Outcome::Failed { message };
@@ -180,15 +178,16 @@ impl World {
         Outcome::Done
     }
 
-    fn stop(&mut self, target: &Target, until: jiff::Timestamp) {
-        let ignores_signals = matches!((self.script)(&target.name, target.attempt), Behavior::IgnoreSignals);
-        if ignores_signals {
-            self.now = until;
+    fn stop(&mut self, target: &Target) {
+        let is_killed = self.doomed.remove(&target.name);
+        if is_killed {
+            self.note("kill", target);
         }
-        let (code, now) = (if ignores_signals { 137 } else { 0 }, self.now);
-        let one = self.container(target);
-        if let ContainerState::Running { started_at, .. } = one.state {
-            one.state = ended(code, (started_at, now), None);
+
+        let now = self.now;
+        let container = self.container(target);
+        if let ContainerState::Running { started_at, .. } = container.state {
+            container.state = ended(if is_killed { 137 } else { 0 }, (started_at, now), None);
         }
     }
 
@@ -202,7 +201,7 @@ impl World {
         }
     }
 
-    fn container(&mut self, target: &Target) -> &mut Container {
+    pub(super) fn container(&mut self, target: &Target) -> &mut Container {
         let is = |one: &&mut Container| one.name == target.name && one.attempt == target.attempt;
         self.observed.containers.iter_mut().find(is).expect("the container exists")
     }
