@@ -1,12 +1,9 @@
-//! What the host can grant a container: capabilities, rlimits and OOM score adjustments.
+//! What the host can grant a container: capabilities and OOM score adjustments.
 //!
 //! A host without `CAP_SYS_RESOURCE`, such as most containers, rejects values that an ordinary host allows. Requests
 //! are clamped to what is possible. The runtime is assumed to have the same restrictions as this process.
 
-use std::collections::HashMap;
 use std::{fs, io};
-
-use crate::Rlimit;
 
 /// Capabilities in numeric order. See `capabilities(7)`.
 const CAPABILITIES: &[&str] = &[
@@ -53,31 +50,11 @@ const CAPABILITIES: &[&str] = &[
     "CHECKPOINT_RESTORE",
 ];
 
-/// Rlimits by their names in `setrlimit` and in `/proc/self/limits`.
-const LIMITS: &[(&str, &str)] = &[
-    ("RLIMIT_AS", "Max address space"),
-    ("RLIMIT_CORE", "Max core file size"),
-    ("RLIMIT_CPU", "Max cpu time"),
-    ("RLIMIT_DATA", "Max data size"),
-    ("RLIMIT_FSIZE", "Max file size"),
-    ("RLIMIT_LOCKS", "Max file locks"),
-    ("RLIMIT_MEMLOCK", "Max locked memory"),
-    ("RLIMIT_MSGQUEUE", "Max msgqueue size"),
-    ("RLIMIT_NICE", "Max nice priority"),
-    ("RLIMIT_NOFILE", "Max open files"),
-    ("RLIMIT_NPROC", "Max processes"),
-    ("RLIMIT_RTPRIO", "Max realtime priority"),
-    ("RLIMIT_SIGPENDING", "Max pending signals"),
-    ("RLIMIT_STACK", "Max stack size"),
-];
-
 /// What the host can grant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Host {
     /// The bounding set, without the `CAP_` prefix.
     capabilities: Vec<&'static str>,
-    /// Hard limits that cannot be raised.
-    limits: HashMap<&'static str, u64>,
     /// The lowest possible OOM score adjustment.
     oom_score_adj_min: i32,
     /// Whether the kernel supports seccomp.
@@ -93,23 +70,18 @@ impl Host {
         let cpus = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
         let throttles = cpus.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
         let thermal_throttles = throttles.map(|path| path.display().to_string()).collect();
-        Ok(Self { thermal_throttles, ..Self::parse(&read("status")?, &read("limits")?, &read("oom_score_adj")?) })
+        Ok(Self { thermal_throttles, ..Self::parse(&read("status")?, &read("oom_score_adj")?) })
     }
 
-    fn parse(status: &str, limits: &str, oom_score_adj: &str) -> Self {
+    fn parse(status: &str, oom_score_adj: &str) -> Self {
         let bounding = status.lines().find_map(|line| line.strip_prefix("CapBnd:"));
         let bounding = bounding.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
         let capabilities = CAPABILITIES.iter().enumerate().filter(|(bit, _)| bounding & (1 << bit) != 0);
         let capabilities: Vec<&'static str> = capabilities.map(|(_, name)| *name).collect();
         let restricted = !capabilities.contains(&"SYS_RESOURCE");
-        let hard = |row: &str| {
-            let line = limits.lines().find_map(|line| line.strip_prefix(row))?;
-            line.split_whitespace().nth(1)?.parse().ok()
-        };
-        let limits = LIMITS.iter().filter_map(|(name, row)| Some((*name, hard(row)?))).filter(|_| restricted).collect();
         let oom_score_adj_min = if restricted { oom_score_adj.trim().parse().unwrap_or(0) } else { -1000 };
         let seccomp = status.lines().any(|line| line.starts_with("Seccomp:"));
-        Self { capabilities, limits, oom_score_adj_min, seccomp, thermal_throttles: Vec::new() }
+        Self { capabilities, oom_score_adj_min, seccomp, thermal_throttles: Vec::new() }
     }
 
     /// Returns the host-specific paths to mask in unprivileged containers.
@@ -132,18 +104,6 @@ impl Host {
         requested.clamp(self.oom_score_adj_min, 1000)
     }
 
-    /// Clamps an rlimit to the host's hard limit.
-    pub(crate) fn clamp(&self, requested: &Rlimit) -> Rlimit {
-        let max = self.limits.get(requested.name.as_str()).copied().unwrap_or(u64::MAX);
-        let hard = requested.hard.min(max);
-        Rlimit { name: requested.name.clone(), soft: requested.soft.min(hard), hard }
-    }
-
-    /// Returns whether `name` is a known rlimit.
-    pub(crate) fn is_limit(name: &str) -> bool {
-        LIMITS.iter().any(|(known, _)| *known == name) || name == "RLIMIT_RSS" || name == "RLIMIT_RTTIME"
-    }
-
     /// Returns whether `name` is a known capability, without the `CAP_` prefix.
     pub(crate) fn is_capability(name: &str) -> bool {
         CAPABILITIES.contains(&name)
@@ -154,24 +114,19 @@ impl Host {
 mod tests {
     use super::*;
 
-    const LIMITS_FILE: &str = "Limit   Soft Limit  Hard Limit  Units\nMax open files   1024   20000   files\nMax stack size  8388608  unlimited  bytes\n";
-
-    fn check(bounding: &str, (soft, hard): (u64, u64), adjustment: i32, expect: (u64, u64, i32)) {
-        let host = Host::parse(&format!("Name:\tx\nCapBnd:\t{bounding}\n"), LIMITS_FILE, "200\n");
-        let limit = host.clamp(&Rlimit { name: "RLIMIT_NOFILE".into(), soft, hard });
-        assert_eq!((limit.soft, limit.hard, host.clamp_oom_score_adj(adjustment)), expect, "{bounding}");
-    }
-
     #[test]
     fn restricted_host_clamps_requests() {
-        check("000001fffeffffff", (65536, 65536), -997, (20000, 20000, 200));
-        check("000001fffeffffff", (100, 200), 900, (100, 200, 900));
-        check("000001ffffffffff", (65536, 65536), -997, (65536, 65536, -997));
+        let restricted = Host::parse("CapBnd:\t000001fffeffffff\n", "200\n");
+        assert_eq!(restricted.clamp_oom_score_adj(-997), 200);
+        assert_eq!(restricted.clamp_oom_score_adj(900), 900);
+
+        let ordinary = Host::parse("CapBnd:\t000001ffffffffff\n", "200\n");
+        assert_eq!(ordinary.clamp_oom_score_adj(-997), -997);
     }
 
     #[test]
     fn parses_capability_names() {
-        let host = Host::parse("CapBnd:\t0000000000000401\n", "", "");
+        let host = Host::parse("CapBnd:\t0000000000000401\n", "");
         assert_eq!(host.capabilities(), ["CHOWN", "NET_BIND_SERVICE"]);
         assert_eq!(CAPABILITIES.len(), 41);
     }

@@ -1,8 +1,10 @@
-//! Reads small files from an image's layers as overlayfs would present them, without mounting anything.
+//! Reads files from an image's layers as overlayfs would present them, without mounting anything.
 //!
 //! Images are untrusted input. Symlinks are resolved as if the image's root were `/`, and reads are limited in size.
 //!
 //! See <https://docs.kernel.org/filesystems/overlayfs.html>.
+
+mod copy;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -11,6 +13,7 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
+pub(crate) use copy::copy;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sys::stat::Mode;
 
@@ -34,6 +37,13 @@ pub(crate) fn read(layers: &[PathBuf], path: &str, bytes_max: u64) -> Option<Str
 
 /// Opens a regular file by its path in the image.
 fn find(layers: &[File], path: &Path) -> Option<File> {
+    let path = resolve(layers, path)?;
+    let (layer, _) = lookup(layers, &path).filter(|(_, metadata)| metadata.is_file())?;
+    open(layer, &path, OFlag::O_NONBLOCK)
+}
+
+/// Follows the symlinks in an existing path, and returns it relative to the image's root.
+fn resolve(layers: &[File], path: &Path) -> Option<PathBuf> {
     // A stack of the remaining path components.
     let mut waiting = parts(path);
     let mut at = PathBuf::new();
@@ -55,14 +65,13 @@ fn find(layers: &[File], path: &Path) -> Option<File> {
                 _ = at.pop()
             }
             waiting.extend(parts(&target));
-        } else if waiting.is_empty() {
-            return found.is_file().then(|| open(layer, &at, OFlag::O_NONBLOCK)).flatten();
         }
         if links > LINKS_MAX {
             return None;
         }
     }
-    None
+
+    Some(at).filter(|path| !path.as_os_str().is_empty())
 }
 
 /// Returns a path's components in reverse order, including `..`.
@@ -134,7 +143,7 @@ mod tests {
         assert_eq!(read(&dirs, path, 8).as_deref(), expect, "{layers:?}");
     }
 
-    fn make(dir: &Path, entry: &str) {
+    pub(super) fn make(dir: &Path, entry: &str) {
         let at = |path: &str| {
             let path = dir.join(path);
             fs::create_dir_all(path.parent().expect("it is below the layer")).expect("a directory");

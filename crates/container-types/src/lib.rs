@@ -7,6 +7,7 @@ mod cdi;
 mod host_report;
 mod ids;
 pub mod log;
+mod path;
 mod spec;
 mod state;
 mod usage;
@@ -14,6 +15,7 @@ mod usage;
 pub use cdi::{CdiDevice, CdiMount, DeviceKind};
 pub use host_report::{HostPart, HostProblem, HostReport};
 pub use ids::{ContainerId, SandboxId, hex};
+pub use path::container_path;
 pub use spec::{
     AppArmor, ContainerSpec, Environment, ExecSpec, Hook, HostDevice, Mount, Namespaces, PodRef, Propagation,
     Resources, SandboxSpec, SeLinuxOptions, Seccomp, Security, UserNamespaceSpec,

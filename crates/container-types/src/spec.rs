@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ContainerId, SandboxId};
+use crate::{CdiDevice, CdiMount, ContainerId, SandboxId};
 
 /// Identifies a pod. It is stored with each record, so that a restarted caller can find its pods by listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -60,6 +60,8 @@ pub struct SandboxSpec {
     pub namespaces: Namespaces,
     /// Namespaced sysctls such as `net.core.somaxconn`. A slash stands for a dot inside a component.
     pub sysctls: BTreeMap<String, String>,
+    /// The SELinux level of the pod. Empty means one that no other pod on the node has.
+    pub selinux_level: String,
     /// The RuntimeClass handler. Empty means the default.
     pub handler: String,
     /// The parent of the containers' cgroups, as an absolute path within each hierarchy.
@@ -89,12 +91,21 @@ pub struct ContainerSpec {
     pub args: Vec<String>,
     /// Added to the image's environment. A later variable overrides an earlier one.
     pub env: Environment,
+    /// The value of `HOSTNAME` unless the image or [`Self::env`] sets it.
+    pub hostname: String,
     /// Replaces the image's working directory.
     pub working_dir: Option<PathBuf>,
     /// Bind mounts from the host.
     pub mounts: Vec<Mount>,
     /// Host devices to expose.
     pub devices: Vec<HostDevice>,
+    /// Devices from CDI specs. They replace other devices at the same path.
+    pub cdi_devices: Vec<CdiDevice>,
+    /// Mounts from CDI specs. They replace other mounts at the same path.
+    pub cdi_mounts: Vec<CdiMount>,
+    /// The directory for the volumes that the image declares. The runtime creates it, and deletes it with the
+    /// container. `None` ignores those volumes.
+    pub anonymous_volumes_dir: Option<PathBuf>,
     /// OCI hooks.
     pub hooks: Vec<Hook>,
     /// Resource limits.
@@ -132,12 +143,16 @@ impl std::fmt::Debug for Environment {
 pub struct Mount {
     /// The absolute path on the host.
     pub source: PathBuf,
-    /// The absolute path in the container.
+    /// The path in the container. A relative path starts at its root.
     pub target: PathBuf,
     /// Mount read-only.
     pub read_only: bool,
-    /// Mount `noexec`.
-    pub no_exec: bool,
+    /// Make the mounts below the source read-only too.
+    pub recursive_read_only: bool,
+    /// Give the source's files the container's SELinux label. Never set this for files that the host uses.
+    pub relabel: bool,
+    /// Whether the files can outlive the pod. A volume that the image declares never diverts writes from such a mount.
+    pub persistent: bool,
     /// Whether ownership is already mapped for the pod's user namespace. Otherwise an idmapped mount is created.
     pub idmapped: bool,
     /// Additional mount(8) options. A pod with a user namespace cannot lift restrictions that the host has set.
@@ -207,12 +222,12 @@ pub struct Resources {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Security {
     /// Overrides the image's user.
-    pub user: Option<User>,
-    /// Overrides only the image's group. It is ignored if [`Self::user`] is set.
+    pub user: Option<u32>,
+    /// The primary group. `None` uses the user's group from the image's `/etc/passwd`, or 0.
     pub group: Option<u32>,
     /// Supplemental groups.
     pub groups: Vec<u32>,
-    /// Capabilities to add to the default set, without `CAP_`. `ALL` adds all that the host has.
+    /// Capabilities to add to the default set. `ALL` adds all that the host has.
     pub add_capabilities: Vec<String>,
     /// Capabilities to drop.
     pub drop_capabilities: Vec<String>,
@@ -224,14 +239,14 @@ pub struct Security {
     pub read_only_root: bool,
     /// Prevent setuid binaries from gaining privileges (`allowPrivilegeEscalation: false`).
     pub no_new_privileges: bool,
-    /// Process rlimits. They are lowered to what the host permits.
-    pub rlimits: Vec<Rlimit>,
     /// Use only [`Self::groups`], without those from the image's `/etc/group` (`supplementalGroupsPolicy: Strict`).
     pub strict_groups: bool,
     /// The seccomp profile.
     pub seccomp: Seccomp,
     /// The AppArmor profile.
     pub app_armor: AppArmor,
+    /// Changes to the pod's SELinux label.
+    pub selinux: SeLinuxOptions,
 }
 
 /// `appArmorProfile`.
@@ -269,24 +284,19 @@ pub enum Seccomp {
     },
 }
 
-/// The identity of a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct User {
-    /// The user ID.
-    pub uid: u32,
-    /// The group ID. `None` uses the user's group from the image's `/etc/passwd`, or 0.
-    pub gid: Option<u32>,
-}
-
-/// A process resource limit. See `getrlimit(2)`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rlimit {
-    /// The name, such as `RLIMIT_NOFILE`.
-    pub name: String,
-    /// The soft limit.
-    pub soft: u64,
-    /// The hard limit.
-    pub hard: u64,
+/// `seLinuxOptions`. An empty field keeps that part of the default label.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct SeLinuxOptions {
+    /// The user of processes and files, such as `system_u`.
+    pub user: String,
+    /// The role of processes, such as `system_r`.
+    pub role: String,
+    /// The type of processes, such as `spc_t`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The level of processes and files, such as `s0:c1,c2`.
+    pub level: String,
 }
 
 /// A command to execute in a running container.

@@ -1,13 +1,18 @@
-//! Merges the pod's and the container's `securityContext`. SELinux is not supported.
+//! Merges the pod's and the container's `securityContext`.
 //!
 //! See <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/>.
 
 use api::gotext::quote;
-use container_types::{Seccomp, Security, User};
+use api_views::PersistentVolume;
+use container_types::{Seccomp, Security};
 
 use crate::model::{Container, Pod, Profile};
 use crate::node::app_armor;
+use crate::observed::{Reference, References};
 use crate::text::pod_name;
+
+/// The annotation with which a PersistentVolume adds a group to the pods that use it.
+const VOLUME_GROUP: &str = "pv.beta.kubernetes.io/gid";
 
 /// A `runAsNonRoot` violation. It persists until the spec or the image changes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,26 +58,27 @@ pub fn resolve(
     image_user: &str,
     default: Seccomp,
 ) -> Result<Security, SecurityError> {
-    let (own, all) = (&container.security_context, &pod.spec.security_context);
+    let own = &container.security_context;
+    let all = &pod.spec.security_context;
+
     let user = own.run_as_user.or(all.run_as_user);
     let group = own.run_as_group.or(all.run_as_group);
     if own.run_as_non_root.or(all.run_as_non_root) == Some(true) {
         verify_non_root(pod, container, user, image_user)?;
     }
+
     let id = |id: i64| u32::try_from(id).ok();
-    // If only a group is set, pair it with the image's user if that is numeric.
-    let user = user.and_then(id).or_else(|| group.and(image_uid(image_user)));
     Ok(Security {
-        user: user.map(|uid| User { uid, gid: group.and_then(id) }),
+        user: user.and_then(id),
         group: group.and_then(id),
         groups: all.supplemental_groups.iter().copied().chain(all.fs_group).filter_map(id).collect(),
-        add_capabilities: own.capabilities.add.iter().map(|name| normalize_capability(name)).collect(),
-        drop_capabilities: own.capabilities.drop.iter().map(|name| normalize_capability(name)).collect(),
+        add_capabilities: own.capabilities.add.clone(),
+        drop_capabilities: own.capabilities.drop.clone(),
         privileged: own.privileged,
         unmasked_proc: own.proc_mount.as_deref() == Some("Unmasked"),
         read_only_root: own.read_only_root_filesystem,
         no_new_privileges: own.allow_privilege_escalation == Some(false),
-        rlimits: Vec::new(),
+        selinux: own.se_linux_options.as_ref().unwrap_or(&all.se_linux_options).clone(),
         strict_groups: all.supplemental_groups_policy.as_deref() == Some("Strict"),
         seccomp: match own.seccomp_profile.as_ref().or(all.seccomp_profile.as_ref()) {
             _ if own.privileged => Seccomp::Unconfined,
@@ -91,9 +97,12 @@ fn seccomp(profile: &Profile) -> Seccomp {
     }
 }
 
-fn normalize_capability(capability: &str) -> String {
-    let upper = capability.to_uppercase();
-    upper.strip_prefix("CAP_").map(str::to_owned).unwrap_or(upper)
+/// Returns the supplemental groups that a pod gets from its PersistentVolumes.
+pub(crate) fn volume_groups(references: &References) -> impl Iterator<Item = u32> {
+    references.volumes.values().filter_map(|reference| {
+        let Reference::Found(volume) = reference else { return None };
+        PersistentVolume::of(volume).metadata().annotations().get(VOLUME_GROUP)?.as_str()?.parse().ok()
+    })
 }
 
 /// Returns the user part of `user:group`.
@@ -129,7 +138,7 @@ mod tests {
         });
         let pod = Pod::read(&object).unwrap();
         let found = resolve(&pod, &pod.spec.containers[0], image_user, Seccomp::Unconfined);
-        let found = found.map(|found| (found.user.map(|user| user.uid), found.user.and_then(|user| user.gid)));
+        let found = found.map(|found| (found.user, found.group));
         assert_eq!(found.map_err(|error| error.to_string()), expect.map_err(str::to_owned));
     }
 
@@ -138,15 +147,30 @@ mod tests {
         check(json!({}), json!({}), "", Ok((None, None)));
         check(json!({"runAsUser": 5, "runAsGroup": 6}), json!({}), "", Ok((Some(5), Some(6))));
         check(json!({"runAsUser": 5}), json!({"runAsUser": 7, "runAsGroup": 8}), "", Ok((Some(7), Some(8))));
-        check(json!({"runAsGroup": 6}), json!({}), "33:44", Ok((Some(33), Some(6))));
-        check(json!({"runAsGroup": 6}), json!({}), "www", Ok((None, None)));
+        check(json!({"runAsGroup": 6}), json!({}), "www", Ok((None, Some(6))));
     }
 
     #[test]
-    fn group_applies_to_named_image_user() {
-        let pod = Pod::read(&json!({"spec": {"securityContext": {"runAsGroup": 6}, "containers": [{}]}})).unwrap();
-        let found = resolve(&pod, &pod.spec.containers[0], "www", Seccomp::Unconfined).unwrap();
-        assert_eq!((found.user, found.group), (None, Some(6)));
+    fn container_selinux_options_replace_the_pods() {
+        let context = |options: Value| json!({"seLinuxOptions": options});
+        let containers = json!([{}, {"securityContext": context(json!({"user": "u"}))}]);
+        let spec = json!({"securityContext": context(json!({"type": "spc_t"})), "containers": containers});
+        let pod = Pod::read(&json!({"spec": spec})).unwrap();
+
+        let kind =
+            |index: usize| resolve(&pod, &pod.spec.containers[index], "", Seccomp::Unconfined).unwrap().selinux.kind;
+        assert_eq!([kind(0), kind(1)], ["spc_t", ""]);
+    }
+
+    #[test]
+    fn persistent_volume_adds_its_group() {
+        let volume = |gid: &str| {
+            let object = json!({"metadata": {"annotations": {"pv.beta.kubernetes.io/gid": gid}}});
+            (gid.to_owned(), Reference::Found(object.into()))
+        };
+
+        let references = References { volumes: ["1234", "staff"].map(volume).into(), ..References::default() };
+        assert_eq!(volume_groups(&references).collect::<Vec<_>>(), [1234]);
     }
 
     #[test]
@@ -199,7 +223,7 @@ mod tests {
         assert_eq!(found.groups, [1, 2, 3]);
         assert_eq!(
             (found.add_capabilities, found.drop_capabilities),
-            (vec!["NET_ADMIN".into(), "SYS_TIME".into()], vec!["ALL".into()])
+            (vec!["NET_ADMIN".into(), "CAP_SYS_TIME".into()], vec!["all".into()])
         );
         assert!(found.no_new_privileges && found.read_only_root && !found.privileged && found.strict_groups);
     }

@@ -14,7 +14,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::kinds::read::text;
 use api::meta;
 use container_runtime::ContainerSpec;
 use kubelet_core::Observed;
@@ -196,8 +195,8 @@ impl DeviceManager {
                     known.others.push(held);
                     continue;
                 }
-                // The devices of a finished init container can be reused by later containers.
-                let is_init = pod.spec.init_containers.iter().any(|init| init.name == one.name);
+                // The devices of a finished init container can be reused by later containers. A sidecar restarts.
+                let is_init = pod.spec.init_containers.iter().any(|init| init.name == one.name && !init.is_sidecar());
                 let is_done = is_init && matches!(one.state, ContainerState::Exited(_));
                 known.own.insert(one.name, (held, is_done));
             }
@@ -249,7 +248,7 @@ impl NodeAllocations {
 /// Returns the pods that are not in a terminal phase.
 pub(crate) fn alive(kubelet: &KubeletContext) -> BTreeSet<Uid> {
     let pods = kubelet.pods.list();
-    let alive = pods.iter().filter(|pod| !["Succeeded", "Failed"].contains(&text(pod, "/status/phase")));
+    let alive = pods.iter().filter(|pod| !["Succeeded", "Failed"].contains(&api_views::Pod::of(pod).status().phase()));
     alive.map(|pod| meta::uid(pod).to_owned()).collect()
 }
 

@@ -47,6 +47,7 @@ pub async fn run(kubelet: Arc<KubeletContext>) {
         super::dra::health::follow(&kubelet),
         follow_imports(&kubelet),
         resync(&kubelet),
+        super::runtime_leaks::collect(&kubelet),
         super::log_archive::follow_labels(&kubelet),
         save(&kubelet)
     );
@@ -119,7 +120,7 @@ fn known(kubelet: &KubeletContext) -> BTreeSet<Uid> {
     let mut uids: BTreeSet<Uid> = kubelet.pods.list().iter().map(|pod| meta::uid(pod).to_owned()).collect();
     uids.extend(kubelet.last_known.uids());
     uids.extend(kubelet.cache.pods().into_iter().map(|pod| pod.uid));
-    uids.extend(super::orphans::pod_dirs(&kubelet.paths.pods));
+    uids.extend(super::orphans::pods_on_disk(&kubelet.paths.pods));
     uids.extend(kubelet.csi.pods());
     uids.extend(kubelet.claims.pods());
     if let Some(network) = kubelet.network.borrow().clone() {

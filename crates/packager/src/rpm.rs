@@ -10,6 +10,9 @@ use crate::{DESCRIPTION, MAINTAINER, Release, SUMMARY};
 /// the first two. SUSE packages with other names also provide these.
 const REQUIRES: &[&str] = &["containerd", "runc", "nftables", "iproute", "ca-certificates"];
 
+/// The SELinux types for containers. It is only recommended, because it would install a policy on hosts without one.
+const SELINUX_POLICY: &str = "container-selinux";
+
 /// Paths that differ from Debian's.
 const PATH_OVERRIDES: &[(&str, &str)] = &[("usr/share/zsh/vendor-completions/", "usr/share/zsh/site-functions/")];
 
@@ -30,6 +33,7 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
         package.requires(Dependency::any(*need));
     }
     package.requires(Dependency::any("libc.so.6(GLIBC_2.34)(64bit)"));
+    package.recommends(Dependency::any(SELINUX_POLICY));
     package.with_dir_entry(FileOptions::dir(OWN_DIR))?;
     for file in &contents.files {
         package.with_file_contents(file.content.clone(), options(file))?;

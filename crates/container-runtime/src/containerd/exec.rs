@@ -52,9 +52,7 @@ impl Containerd {
         if !self.task(id.as_str()).await?.is_some_and(|task| is_alive(&task)) {
             return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
         }
-        let description = record.spec.map(|spec| spec.value).unwrap_or_default();
-        let description = serde_json::from_slice(&description).unwrap_or_default();
-        let process_spec = oci::exec(&description, spec)?;
+        let process_spec = oci::exec(&super::stored_spec(&record), spec)?;
         let unique = format!("{}-{}", clock::now().as_nanosecond(), SEQUENCE.fetch_add(1, Ordering::Relaxed));
         let dir = self.shared.config.state.join("exec").join(&unique);
         let process =

@@ -133,6 +133,15 @@ pub(super) fn all(config: &Path, installed: &InstalledHandlers) -> BTreeMap<Stri
     all.map(|(name, resolved)| (name, !needs_sandbox_container(Some(&resolved.runtime())))).collect()
 }
 
+/// Returns the CRI plugin's `enable_selinux` setting, if the configuration has it.
+pub(super) fn enable_selinux(config: &Path) -> Result<Option<bool>, String> {
+    let documents = read(config)?;
+    let plugins = documents.iter().filter_map(|document| document.get("plugins"));
+    let sections = plugins.flat_map(|all| PLUGINS.iter().filter_map(|plugin| all.get(*plugin)));
+
+    Ok(sections.rev().find_map(|section| section.get("enable_selinux")?.as_bool()))
+}
+
 /// Reads the configuration file and its imports.
 fn read(config: &Path) -> Result<Vec<DocumentMut>, String> {
     let (mut files, mut documents) = (vec![config.to_owned()], Vec::new());

@@ -31,31 +31,29 @@ const FORBIDDEN: [(FsFlags, &str); 4] = [
 ];
 
 impl Containerd {
-    /// Returns the container spec with its volumes replaced by idmapped mounts.
-    pub(super) async fn with_idmapped_volumes(
+    /// Replaces a container's volumes with idmapped mounts. Blocking.
+    pub(super) fn idmap_volumes(
         &self,
         id: &ContainerId,
-        spec: &ContainerSpec,
+        spec: &mut ContainerSpec,
         users: &UserNamespaceSpec,
-    ) -> Result<ContainerSpec, RuntimeError> {
-        let (mut spec, users, dir) = (spec.clone(), users.clone(), self.shared.pins.idmapped_dir(&spec.sandbox, id));
-        blocking("prepare the container's volumes", move || {
-            unmount_idmapped(&dir)?;
-            fs::create_dir_all(&dir)?;
-            for (at, mount) in spec.mounts.iter_mut().enumerate() {
-                if !mount.idmapped {
-                    let shown = dir.join(at.to_string());
-                    users.idmap_mount(&mount.source, &shown)?;
-                    mount.source = shown;
-                }
-                let forbidden = statfs(&mount.source)?.flags();
-                mount
-                    .options
-                    .extend(FORBIDDEN.iter().filter(|(flag, _)| forbidden.contains(*flag)).map(|(_, name)| name));
+    ) -> std::io::Result<()> {
+        let dir = self.shared.pins.idmapped_dir(&spec.sandbox, id);
+        unmount_idmapped(&dir)?;
+        fs::create_dir_all(&dir)?;
+
+        for (index, mount) in spec.mounts.iter_mut().enumerate() {
+            if !mount.idmapped {
+                let idmapped = dir.join(index.to_string());
+                users.idmap_mount(&mount.source, &idmapped)?;
+                mount.source = idmapped;
             }
-            Ok(spec)
-        })
-        .await
+
+            let flags = statfs(&mount.source)?.flags();
+            mount.options.extend(FORBIDDEN.iter().filter(|(flag, _)| flags.contains(*flag)).map(|(_, name)| name));
+        }
+
+        Ok(())
     }
 
     /// Returns the root filesystem with idmapped layers, if the container has a user namespace.

@@ -27,24 +27,43 @@ impl Containerd {
             let why = format!("RuntimeClass handler {:?} does not support user namespaces", spec.handler);
             return Err(RuntimeError::NoHandler(why));
         }
+
         // Create the record first, because namespaces without one would leak.
         let oci_spec = if has_container { self.describe_sandbox(&id, spec, &handler) } else { serde_json::json!({}) };
-        self.create_record(sandbox_record(&id, spec, &handler, &oci_spec)).await?;
-        let (pins, mut pin_spec, of) = (self.shared.pins.clone(), spec.clone(), id.clone());
+        let record = sandbox_record(&id, spec, &handler, &oci_spec);
+        if has_container {
+            // A sandbox kernel does not enforce the host's SELinux labels, and gVisor rejects them.
+            self.create_record(record).await?;
+        } else {
+            self.create_labelled(record, spec).await?;
+        }
+
+        let pins = self.shared.pins.clone();
+        let sandbox = id.clone();
+        let mut pin_spec = spec.clone();
         // The sandbox container is the first process in the shared PID namespace.
         pin_spec.namespaces.shared_pid &= !has_container;
-        blocking("create a pod's namespaces", move || pins.create(&of, &pin_spec)).await?;
+        blocking("create a pod's namespaces", move || pins.create(&sandbox, &pin_spec)).await?;
+
         self.start_sandbox(&id).await?;
         Ok(id)
     }
 
     pub(super) async fn terminate_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError> {
+        let _no_creation = self.shared.operations.lock(id.as_str()).await;
+
         for container in self.containers_of(id).await? {
             self.stop_container(&container, std::time::Duration::ZERO).await?;
         }
+
         self.stop_sandbox_container(id).await?;
-        let (pins, of) = (self.shared.pins.clone(), id.clone());
-        blocking("remove a pod's namespaces", move || pins.remove(&of)).await
+        self.remove_namespaces(id).await
+    }
+
+    pub(super) async fn remove_namespaces(&self, id: &SandboxId) -> Result<(), RuntimeError> {
+        let pins = self.shared.pins.clone();
+        let id = id.clone();
+        blocking("remove a pod's namespaces", move || pins.remove(&id)).await
     }
 
     pub(super) async fn delete_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError> {

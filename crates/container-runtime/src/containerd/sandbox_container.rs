@@ -16,7 +16,7 @@ use tonic::Code;
 
 use super::handlers::{self, RuntimeHandler};
 use super::sandbox::blocking;
-use super::tasks::is_alive;
+use super::tasks::{is_alive, is_waiting};
 use super::{Containerd, Record};
 use crate::oci::sandbox as described;
 use crate::{RuntimeError, SandboxId, SandboxSpec, pause};
@@ -52,8 +52,8 @@ impl Containerd {
             return Ok(());
         };
         match self.task(id.as_str()).await? {
-            Some(task) if is_alive(&task) => return Ok(()),
-            Some(_) => self.delete_task(id.as_str()).await?,
+            Some(task) if is_running(&task) => return Ok(()),
+            Some(_) => self.end_task(id.as_str()).await?,
             None => {}
         }
         let dir = self.shared.config.state.join(ROOT);
@@ -86,7 +86,7 @@ impl Containerd {
         }
     }
 
-    async fn end_task(&self, id: &str) -> Result<(), RuntimeError> {
+    pub(super) async fn end_task(&self, id: &str) -> Result<(), RuntimeError> {
         let Some(task) = self.task(id).await? else { return Ok(()) };
         if is_alive(&task) {
             self.kill(id, Signal::SIGKILL as i32, true).await?;
@@ -104,7 +104,12 @@ pub(super) fn has_container(record: &Record) -> bool {
 
 /// Returns whether the sandbox container is running, or true if none is needed.
 pub(super) fn runs(record: &Record, task: Option<&Process>) -> bool {
-    !has_container(record) || task.is_some_and(is_alive)
+    !has_container(record) || task.is_some_and(is_running)
+}
+
+/// A crash can leave a task that was created but never started.
+fn is_running(task: &Process) -> bool {
+    is_alive(task) && !is_waiting(task)
 }
 
 /// Writes the pause root filesystem once. The binary appears atomically.

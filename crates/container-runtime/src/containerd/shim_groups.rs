@@ -43,6 +43,10 @@ impl ShimGroups {
         self.members.lock().values().find(|member| member.sandbox == sandbox).map(|member| member.group.clone())
     }
 
+    pub(super) fn has_members(&self, group: &str) -> bool {
+        self.members.lock().values().any(|member| member.group == group)
+    }
+
     /// Removes a container from its group. Call this before deleting its task.
     pub(super) async fn leave(&self, id: &str) {
         let member = self.members.lock().get(id).map(|member| member.sandbox.clone());
@@ -96,4 +100,9 @@ impl Containerd {
         };
         ContainersClient::new(self.channel()).update(self.request(update)).await.map(drop)
     }
+}
+
+/// Returns the ID of the shim that a container was last assigned to.
+pub(super) fn group(record: &Record) -> String {
+    super::stored_spec(record)["annotations"][GROUP].as_str().unwrap_or(&record.id).to_owned()
 }

@@ -118,10 +118,13 @@ impl Containerd {
             let message = format!("attempting to set memory limit ({limit}) below current usage ({used})");
             return Err(RuntimeError::Refused { call: "resize a container", message });
         }
-        let encoded = prost_types::Any {
-            type_url: RESOURCES_TYPE.to_owned(),
-            value: oci::linux_resources(resources, self.shared.cgroups.is_unified()).to_string().into_bytes(),
-        };
+
+        let mut limits = oci::linux_resources(resources, self.shared.cgroups.is_unified());
+        if let Some(cgroup) = record.labels.get(labels::CGROUP) {
+            self.shared.cgroups.omit_unsupported(Path::new(cgroup), &mut limits);
+        }
+
+        let encoded = prost_types::Any { type_url: RESOURCES_TYPE.to_owned(), value: limits.to_string().into_bytes() };
         let update =
             UpdateTaskRequest { container_id: id.to_string(), resources: Some(encoded), annotations: HashMap::new() };
         let result = self.tasks().update(self.request(update)).await;

@@ -1,153 +1,309 @@
-//! Device nodes for the OCI spec.
+//! Device nodes for the OCI spec, as read from the host.
 //!
 //! See <https://github.com/opencontainers/runtime-spec/blob/v1.0.2/config-linux.md#devices>.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use container_types::container_path;
 use nix::sys::stat::{major, minor};
+use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{HostDevice, RuntimeError};
+use super::ResolvedUser;
+use crate::{CdiDevice, ContainerSpec, DeviceKind, HostDevice, Mount, RuntimeError};
 
-/// Entries of `/dev` that each container has its own copy of.
-const OWN: &[&str] = &["console", "fd", "mqueue", "ptmx", "pts", "shm"];
-
-/// An extra field that carries a device's permissions. The OCI runtime ignores it.
-const ACCESS: &str = "access";
+/// Entries of `/dev` that belong to one container or to the host's device manager.
+const PRIVATE: &[&str] = &["console", "fd", "mqueue", "ptmx", "pts", "shm", ".lxc", ".lxd-mounts", ".udev"];
 
 /// Maximum directory depth. Devices are at most three levels deep (`/dev/bus/usb/001`).
 const DEPTH_MAX: usize = 8;
 
-/// Maximum device nodes. Any more are omitted.
+/// Maximum device nodes in a directory tree. Any more are omitted.
 const DEVICES_MAX: usize = 8192;
 
-/// Lists every device node under a directory, at its host path. Symlinks are skipped.
-///
-/// # Errors
-/// Fails if the directory cannot be read.
-pub(crate) fn of_host(dir: &Path) -> Result<Vec<Value>, RuntimeError> {
-    let mut all = Vec::new();
-    walk(dir, DEPTH_MAX, &mut all).map_err(RuntimeError::host(format!("read {}", dir.display())))?;
-    Ok(all)
+/// The mode of a CDI device that has no node on the host.
+const DEFAULT_MODE: u32 = 0o666;
+
+/// An entry of `linux.devices`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Device {
+    path: PathBuf,
+    #[serde(rename = "type")]
+    kind: DeviceKind,
+    major: u64,
+    minor: u64,
+    file_mode: u32,
+    uid: u32,
+    gid: u32,
+    /// The permissions in the device cgroup. Empty means all.
+    #[serde(skip)]
+    access: String,
 }
 
-/// Lists the requested devices at their target paths. A directory stands for all devices in it.
-///
-/// # Errors
-/// Fails if a device does not exist.
-pub(crate) fn of_caller(requested: &[HostDevice]) -> Result<Vec<Value>, RuntimeError> {
-    let mut all: Vec<Value> = Vec::new();
-    for HostDevice { source, target, access } in requested {
-        let host_error = RuntimeError::host(format!("read the device {}", source.display()));
-        let found = fs::metadata(source).map_err(host_error)?;
-        let mut nodes = if found.is_dir() { of_host(source)? } else { describe(source, &found).into_iter().collect() };
-        if nodes.is_empty() && !found.is_dir() {
-            let (value, reason) = (source.display().to_string(), "is not a device".to_owned());
-            return Err(RuntimeError::Invalid { field: "device", value, reason });
-        }
-        for node in &mut nodes {
-            let path = node["path"].as_str().map(Path::new).and_then(|path| path.strip_prefix(source).ok());
-            let path = path.filter(|below| !below.as_os_str().is_empty()).map(|below| target.join(below));
-            node["path"] = json!(path.as_ref().unwrap_or(target));
-            node[ACCESS] = json!(if access.is_empty() { "rwm" } else { access });
-        }
-        all.retain(|known| !nodes.iter().any(|node| node["path"] == known["path"]));
-        all.append(&mut nodes);
+impl Device {
+    /// Returns the cgroup rule that allows the device. A FIFO needs none.
+    pub(super) fn rule(&self) -> Option<Value> {
+        let Self { kind, major, minor, .. } = self;
+        let access = if self.access.is_empty() { "rwm" } else { &self.access };
+
+        (*kind != DeviceKind::Fifo)
+            .then(|| json!({ "allow": true, "type": kind, "major": major, "minor": minor, "access": access }))
     }
-    Ok(all)
+
+    /// Describes a file on the host, or returns `None` if it is no device.
+    fn from_metadata(path: &Path, metadata: &fs::Metadata) -> Option<Self> {
+        let kind = match metadata.file_type() {
+            kind if kind.is_char_device() => DeviceKind::Character,
+            kind if kind.is_block_device() => DeviceKind::Block,
+            kind if kind.is_fifo() => DeviceKind::Fifo,
+            _ => return None,
+        };
+
+        Some(Self {
+            path: path.to_owned(),
+            kind,
+            major: major(metadata.rdev()),
+            minor: minor(metadata.rdev()),
+            file_mode: metadata.mode() & 0o7777,
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+            access: String::new(),
+        })
+    }
+
+    fn read(path: &Path) -> Result<Self, RuntimeError> {
+        let metadata = fs::metadata(path).map_err(RuntimeError::host(format!("read the device {}", path.display())))?;
+        Self::from_metadata(path, &metadata).ok_or_else(|| invalid(path, "is not a device"))
+    }
 }
 
-/// Returns the device cgroup rule for a device.
-pub(crate) fn rule(device: &Value) -> Value {
-    let access = device.get(ACCESS).cloned().unwrap_or_else(|| json!("rwm"));
-    json!({ "allow": true, "type": device["type"], "major": device["major"], "minor": device["minor"], "access": access })
+/// Returns a container's devices: those in `host_dir`, which is given for a privileged container, and the requested
+/// ones. Blocking.
+///
+/// # Errors
+/// Fails if a requested device does not exist, or if the container would find another disk in its place.
+pub(crate) fn of_container(
+    spec: &ContainerSpec,
+    user: &ResolvedUser,
+    host_dir: Option<&Path>,
+) -> Result<Vec<Device>, RuntimeError> {
+    let mut requested = Vec::new();
+    for device in &spec.devices {
+        requested.extend(of_request(device)?);
+    }
+    for device in &spec.cdi_devices {
+        requested.push(of_cdi(device, user)?);
+    }
+
+    let mut devices = match host_dir {
+        Some(dir) => in_directory(dir, Path::new("/dev"))?,
+        None => Vec::new(),
+    };
+
+    for device in requested {
+        check_not_shadowed(&device, &spec.mounts)?;
+
+        // The OCI runtime silently keeps whatever it first created at a path.
+        devices.retain(|other| !other.path.starts_with(&device.path) && !device.path.starts_with(&other.path));
+        devices.push(device);
+    }
+
+    Ok(devices)
 }
 
-fn walk(dir: &Path, depth: usize, all: &mut Vec<Value>) -> io::Result<()> {
+/// Resolves a request. A directory stands for all devices in it.
+fn of_request(request: &HostDevice) -> Result<Vec<Device>, RuntimeError> {
+    let path = container_path(&request.target);
+    let devices = match request.source.is_dir() {
+        true => in_directory(&request.source, &path)?,
+        false => vec![Device { path, ..Device::read(&request.source)? }],
+    };
+
+    Ok(devices.into_iter().map(|device| Device { access: request.access.clone(), ..device }).collect())
+}
+
+/// Completes a CDI device from its node on the host. By default the container's user owns it.
+fn of_cdi(device: &CdiDevice, user: &ResolvedUser) -> Result<Device, RuntimeError> {
+    let source = device.host_path.as_ref().filter(|path| !path.as_os_str().is_empty()).unwrap_or(&device.path);
+    let on_host = Device::read(source);
+    let host_mode = on_host.as_ref().map_or(DEFAULT_MODE, |node| node.file_mode);
+
+    let (kind, major, minor) = match device.kind {
+        Some(kind) if device.major != 0 || kind == DeviceKind::Fifo => (kind, device.major, device.minor),
+        _ => on_host.map(|node| (node.kind, node.major, node.minor))?,
+    };
+    if device.kind.is_some_and(|declared| declared != kind) {
+        return Err(invalid(source, "does not have the type that its CDI spec declares"));
+    }
+
+    Ok(Device {
+        path: container_path(&device.path),
+        kind,
+        major,
+        minor,
+        file_mode: device.file_mode.unwrap_or(host_mode) & 0o7777,
+        uid: device.uid.unwrap_or(user.uid),
+        gid: device.gid.unwrap_or(user.gid),
+        access: device.permissions.clone(),
+    })
+}
+
+/// Rejects a block device if a volume, such as the host's `/dev`, has another disk at its path. The container would
+/// write to that disk.
+fn check_not_shadowed(device: &Device, mounts: &[Mount]) -> Result<(), RuntimeError> {
+    let Some((_, host_path)) = super::enclosing_mount(mounts, &device.path) else { return Ok(()) };
+    let Ok(other) = Device::read(&host_path) else { return Ok(()) };
+
+    let are_disks = device.kind == DeviceKind::Block && other.kind == DeviceKind::Block;
+    if are_disks && (other.major != device.major || other.minor != device.minor) {
+        return Err(invalid(&device.path, "a mounted volume has another disk at this path; use another devicePath"));
+    }
+
+    Ok(())
+}
+
+fn invalid(path: &Path, reason: &str) -> RuntimeError {
+    RuntimeError::Invalid { field: "device", value: path.display().to_string(), reason: reason.to_owned() }
+}
+
+/// Lists the devices under `dir`, at the same places under `target`. Symlinks and FIFOs are skipped.
+fn in_directory(dir: &Path, target: &Path) -> Result<Vec<Device>, RuntimeError> {
+    let mut devices = Vec::new();
+    walk(dir, target, DEPTH_MAX, &mut devices).map_err(RuntimeError::host(format!("read {}", dir.display())))?;
+
+    devices.retain(|device| device.kind != DeviceKind::Fifo);
+    Ok(devices)
+}
+
+fn walk(dir: &Path, target: &Path, depth: usize, devices: &mut Vec<Device>) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
-        if all.len() >= DEVICES_MAX || OWN.iter().any(|own| name == *own) {
+        if devices.len() >= DEVICES_MAX || name.to_str().is_none_or(|name| PRIVATE.contains(&name)) {
             continue;
         }
+
+        let target = target.join(name);
         let visited = match entry.metadata() {
-            Ok(found) if found.is_dir() && depth > 0 => walk(&entry.path(), depth - 1, all),
-            found => found.map(|found| all.extend(describe(&entry.path(), &found))),
+            Ok(metadata) if metadata.is_dir() && depth > 0 => walk(&entry.path(), &target, depth - 1, devices),
+            metadata => metadata.map(|metadata| devices.extend(Device::from_metadata(&target, &metadata))),
         };
+
         match visited {
             // A device was unplugged meanwhile. Its directory disappears too if that leaves it empty.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             result => result?,
         }
     }
-    Ok(())
-}
 
-fn describe(path: &Path, found: &fs::Metadata) -> Option<Value> {
-    let kind = match found.file_type() {
-        kind if kind.is_char_device() => "c",
-        kind if kind.is_block_device() => "b",
-        _ => return None,
-    };
-    Some(json!({
-        "path": path,
-        "type": kind,
-        "major": major(found.rdev()),
-        "minor": minor(found.rdev()),
-        "fileMode": found.mode() & 0o7777,
-        "uid": found.uid(),
-        "gid": found.gid(),
-    }))
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use nix::sys::stat::{Mode, SFlag, makedev, mknod};
+
     use super::*;
 
-    #[test]
-    fn requested_devices_appear_at_target_paths() {
-        let requested = |source: &str, target: &str, access: &str| HostDevice {
-            source: source.into(),
-            target: target.into(),
-            access: access.into(),
-        };
-        let found = of_caller(&[requested("/dev/null", "/dev/gpu", "r"), requested("/dev/zero", "/dev/gpu", "")])
-            .expect("there");
-        assert_eq!((found.len(), &found[0]["path"], &found[0]["minor"]), (1, &json!("/dev/gpu"), &json!(5)));
-        assert_eq!(rule(&found[0]), json!({ "allow": true, "type": "c", "major": 1, "minor": 5, "access": "rwm" }));
-        let dir = of_caller(&[requested("/dev", "/host", "rw")]).expect("there");
-        assert!(dir.iter().any(|one| one["path"] == "/host/null" && one[ACCESS] == "rw"));
-        assert!(of_caller(&[requested("/dev/none", "/dev/none", "")]).is_err());
-        assert!(of_caller(&[requested("/etc/hostname", "/dev/none", "")]).is_err());
+    /// Creates nodes with the minor numbers 0, 1 and so on. Their major number is reserved for local use.
+    fn disks(names: &[&str]) -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        for (minor, name) in (0..).zip(names) {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            mknod(&path, SFlag::S_IFBLK, Mode::S_IRUSR, makedev(60, minor)).expect("this test needs root");
+        }
+
+        dir
+    }
+
+    fn requesting(source: PathBuf, target: &str) -> ContainerSpec {
+        let device = HostDevice { source, target: target.into(), access: "r".into() };
+        ContainerSpec { devices: vec![device], ..ContainerSpec::default() }
+    }
+
+    /// Returns `path=minor` for each device.
+    fn list(spec: &ContainerSpec, host_dir: Option<&Path>) -> Result<String, RuntimeError> {
+        let devices = of_container(spec, &ResolvedUser::default(), host_dir)?;
+        let mut entries: Vec<_> =
+            devices.iter().map(|node| format!("{}={}", node.path.display(), node.minor)).collect();
+        entries.sort();
+        Ok(entries.join(" "))
     }
 
     #[test]
-    fn lists_only_device_nodes() {
-        let all = of_host(Path::new("/dev")).expect("every host has /dev");
-        let null = all.iter().find(|one| one["path"] == "/dev/null").expect("every host has /dev/null");
-        assert_eq!((&null["type"], &null["major"], &null["minor"]), (&json!("c"), &json!(1), &json!(3)));
-        for own in OWN {
-            assert!(!all.iter().any(|one| one["path"] == format!("/dev/{own}")), "{own}");
+    fn requested_device_replaces_the_hosts_as_root() {
+        let host = disks(&["a", "b", "vg/c", "pts/0"]);
+        std::os::unix::fs::symlink("a", host.path().join("link")).unwrap();
+
+        let cases = [
+            ("/dev/b", "/dev/a=0 /dev/b=0 /dev/vg/c=2"),
+            ("dev//x/../b/", "/dev/a=0 /dev/b=0 /dev/vg/c=2"),
+            ("/dev/vg", "/dev/a=0 /dev/b=1 /dev/vg=0"),
+            ("/new", "/dev/a=0 /dev/b=1 /dev/vg/c=2 /new=0"),
+        ];
+        for (target, expected) in cases {
+            let spec = requesting(host.path().join("link"), target);
+            assert_eq!(list(&spec, Some(host.path())).unwrap(), expected, "{target}");
         }
-        let dir = tempfile::tempdir().expect("a directory");
-        fs::write(dir.path().join("file"), "").expect("a file");
-        std::os::unix::fs::symlink("/dev/null", dir.path().join("link")).expect("a link");
-        assert_eq!(of_host(dir.path()).expect("the directory exists"), Vec::<Value>::new());
+    }
+
+    #[test]
+    fn request_names_a_device_or_a_directory_as_root() {
+        let host = disks(&["a", "vg/c"]);
+        fs::write(host.path().join("file"), "").unwrap();
+        let request = |name: &str| list(&requesting(host.path().join(name), "/x"), None).ok();
+
+        assert_eq!(request("a").as_deref(), Some("/x=0"));
+        assert_eq!(request("vg").as_deref(), Some("/x/c=1"));
+        assert_eq!(request("file"), None);
+        assert_eq!(request("missing"), None);
+    }
+
+    #[test]
+    fn volume_must_not_substitute_another_disk_as_root() {
+        let host = disks(&["a", "b"]);
+
+        for (target, is_allowed) in [("/dev/a", true), ("/dev/b", false), ("/dev/c", true)] {
+            let mut spec = requesting(host.path().join("a"), target);
+            spec.mounts.push(Mount { source: host.path().into(), target: "/dev".into(), ..Mount::default() });
+            assert_eq!(list(&spec, None).is_ok(), is_allowed, "{target}");
+        }
+    }
+
+    #[test]
+    fn cdi_device_is_completed_from_the_host_and_the_user() {
+        let user = ResolvedUser { uid: 5, gid: 6, groups: Vec::new() };
+        let resolve = |node: Value| of_cdi(&serde_json::from_value(node).unwrap(), &user).ok();
+
+        let device = resolve(json!({ "path": "/dev/gpu", "hostPath": "/dev/null", "permissions": "r" })).unwrap();
+        assert_eq!([device.uid, device.gid], [5, 6]);
+        assert_eq!(device.rule(), Some(json!({ "allow": true, "type": "c", "major": 1, "minor": 3, "access": "r" })));
+
+        let complete =
+            json!({ "path": "/x", "type": "b", "major": 60, "minor": 2, "fileMode": 256, "uid": 0, "gid": 9 });
+        assert_eq!(json!(resolve(complete.clone())), complete);
+
+        assert_eq!(resolve(json!({ "path": "/dev/null", "type": "b" })), None);
+        assert_eq!(resolve(json!({ "path": "/dev/missing" })), None);
     }
 
     #[test]
     fn skips_subdirectories_that_disappear() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().unwrap();
         let bus = dir.path().join("bus");
+
         std::thread::scope(|scope| {
             let replug = |_| fs::create_dir(&bus).and_then(|()| fs::remove_dir(&bus));
-            let churn = scope.spawn(move || (0..2000).try_for_each(replug).expect("a writable directory"));
+            let churn = scope.spawn(move || (0..2000).try_for_each(replug).unwrap());
             while !churn.is_finished() {
-                assert_eq!(of_host(dir.path()).expect("the top directory exists"), Vec::<Value>::new());
+                assert_eq!(in_directory(dir.path(), dir.path()).unwrap(), []);
             }
         });
-        assert!(of_host(&bus).is_err(), "a missing top directory is an error");
+
+        assert!(in_directory(&bus, &bus).is_err(), "a missing top directory is an error");
     }
 }

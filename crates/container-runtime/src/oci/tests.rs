@@ -1,11 +1,7 @@
 //! Table-driven tests of OCI spec generation.
 
 use super::*;
-use crate::{Resources, Rlimit, Seccomp, Security, User};
-
-fn host() -> Host {
-    Host::read().expect("reads the host's capabilities and limits")
-}
+use crate::{AppArmor, CdiMount, ExecSpec, Mount, Resources, Seccomp, Security};
 
 fn describe(spec: &ContainerSpec, namespaces: &Namespaces) -> Result<Value, RuntimeError> {
     let image = ImageConfig {
@@ -14,12 +10,22 @@ fn describe(spec: &ContainerSpec, namespaces: &Namespaces) -> Result<Value, Runt
         env: vec!["A=1".into(), "PATH=/bin".into()],
         ..ImageConfig::default()
     };
-    let host = host();
-    let user = resolve(spec.security.user, &image.user, "", "").expect("a user");
-    container(&Input {
+
+    describe_with(spec, namespaces, &image, |_| {})
+}
+
+fn describe_with(
+    spec: &ContainerSpec,
+    namespaces: &Namespaces,
+    image: &ImageConfig,
+    change: impl FnOnce(&mut Input<'_>),
+) -> Result<Value, RuntimeError> {
+    let host = Host::read().unwrap();
+    let labels = crate::selinux::tests::labels();
+    let mut input = Input {
         spec,
-        image: &image,
-        user,
+        image,
+        user: UserDatabase::default().resolve(&spec.security, &image.user)?,
         namespaces,
         ipc: "/pins/ipc".into(),
         uts: "/pins/uts".into(),
@@ -27,11 +33,28 @@ fn describe(spec: &ContainerSpec, namespaces: &Namespaces) -> Result<Value, Runt
         pid: namespaces.shared_pid.then(|| "/pins/pid".into()),
         cgroup: Path::new("/mesh/pod/c"),
         cgroup_unified: false,
+        cgroup_mount_options: &[],
         has_huge_pages: false,
         has_swap: false,
+        has_recursive_read_only: true,
+        open_files_max: 524_288,
         host: &host,
         devices: Vec::new(),
-    })
+        selinux: Some(&labels),
+    };
+
+    change(&mut input);
+    container(&input)
+}
+
+/// Describes a container on a host that differs from the usual one.
+fn describe_on(spec: &ContainerSpec, change: impl FnOnce(&mut Input<'_>)) -> Value {
+    let image = ImageConfig { command: strings(&["run"]), ..ImageConfig::default() };
+    describe_with(spec, &Namespaces::default(), &image, change).unwrap()
+}
+
+fn strings(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(|text| (*text).to_owned()).collect()
 }
 
 /// Asserts that the spec has `expect` at the JSON pointer.
@@ -53,10 +76,6 @@ fn spec_has_only_known_oci_fields() {
             pids_max: Some(5),
             huge_pages: Some(Default::default()),
             oom_score_adj: Some(1000),
-        },
-        security: Security {
-            rlimits: vec![Rlimit { name: "RLIMIT_NOFILE".into(), soft: 1, hard: 2 }],
-            ..Security::default()
         },
         ..ContainerSpec::default()
     };
@@ -104,13 +123,14 @@ fn capabilities_match_security_context() {
     let generated = describe(&spec(&["ALL"], &["CHOWN"]), &Namespaces::default()).expect("the spec is valid");
     let bounding = generated["process"]["capabilities"]["bounding"].as_array().expect("a list");
     assert!(bounding.contains(&json!("CAP_SYS_PTRACE")) && !bounding.contains(&json!("CAP_CHOWN")));
-    assert!(describe(&spec(&["NOPE"], &[]), &Namespaces::default()).is_err());
+    check(&spec(&["NOPE", "CAP_KILL"], &["all", ""]), "/process/capabilities/bounding", json!(["CAP_KILL"]));
 }
 
 #[test]
 fn hardened_non_root_container_can_use_file_capabilities() {
     let security = Security {
-        user: Some(User { uid: 1000, gid: Some(2000) }),
+        user: Some(1000),
+        group: Some(2000),
         groups: vec![5, 2000],
         add_capabilities: vec!["NET_BIND_SERVICE".into()],
         drop_capabilities: vec!["ALL".into()],
@@ -119,7 +139,7 @@ fn hardened_non_root_container_can_use_file_capabilities() {
     };
     let (spec, set) = (ContainerSpec { security, ..ContainerSpec::default() }, ["CAP_NET_BIND_SERVICE"]);
     check(&spec, "/process/capabilities", json!({ "bounding": set, "effective": set, "permitted": set }));
-    check(&spec, "/process/user/additionalGids", json!([2000, 5]));
+    check(&spec, "/process/user/additionalGids", json!([5, 2000]));
 }
 
 #[test]
@@ -165,4 +185,84 @@ fn rejects_host_sysctls() {
     assert!(!allowed("net.ipv4.ip_forward", &host) && !allowed("kernel.shmmax", &host));
     assert!(!allowed("vm.swappiness", &pod) && !allowed("net.../x", &pod) && !allowed("net.//.x", &pod));
     assert!(allowed("net.ipv4.conf.eth0/100.forwarding", &pod));
+}
+
+#[test]
+fn only_a_single_empty_entry_point_is_dropped() {
+    let command_line = |entrypoint: &[&str], command: &[&str]| {
+        let image =
+            ImageConfig { entrypoint: strings(entrypoint), command: strings(command), ..ImageConfig::default() };
+        arguments(&ContainerSpec::default(), &image).ok()
+    };
+
+    assert_eq!(command_line(&[""], &["a", ""]), Some(strings(&["a", ""])));
+    assert_eq!(command_line(&["a", ""], &[""]), Some(strings(&["a", "", ""])));
+    assert_eq!(command_line(&[""], &[]), None);
+}
+
+#[test]
+fn image_overrides_and_unsets_default_variables() {
+    let spec = ContainerSpec { command: strings(&["a"]), hostname: "pod".into(), tty: true, ..Default::default() };
+    let with_env = |env: &[&str]| {
+        let image = ImageConfig { env: strings(env), ..ImageConfig::default() };
+        describe_with(&spec, &Namespaces::default(), &image, |_| {}).unwrap()
+    };
+    assert_eq!(with_env(&[])["process"]["env"], json!([PATH, "TERM=xterm", "HOSTNAME=pod"]));
+
+    let generated = with_env(&["HOSTNAME=0.0.0.0", "TERM=dumb", "PATH", "BARE", ""]);
+    assert_eq!(generated["process"]["env"], json!(["TERM=dumb", "HOSTNAME=0.0.0.0"]));
+
+    let shell = exec(&generated, &ExecSpec { command: strings(&["sh"]), tty: true, stdin: true }).unwrap();
+    assert_eq!(shell["env"], json!(["TERM=xterm", "HOSTNAME=0.0.0.0"]));
+}
+
+#[test]
+fn soft_limit_on_open_files_is_raised() {
+    for (hard, soft) in [(524_288, 524_288), (1_073_741_816, 1_048_576)] {
+        let generated = describe_on(&ContainerSpec::default(), |input| input.open_files_max = hard);
+        assert_eq!(generated["process"]["rlimits"], json!([{ "type": "RLIMIT_NOFILE", "soft": soft, "hard": hard }]));
+    }
+}
+
+#[test]
+fn volumes_replace_default_mounts_and_parents_come_first() {
+    let volume = |target: &str| Mount { source: "/v".into(), target: target.into(), ..Mount::default() };
+    let mounts = ["a/b", "/x/../a/", "/dev/", "/sys/fs/cgroup/"].map(volume).into();
+    let generated = describe_on(&ContainerSpec { mounts, ..ContainerSpec::default() }, |_| {});
+
+    let targets: Vec<_> = generated["mounts"].as_array().unwrap().iter().map(|mount| &mount["destination"]).collect();
+    assert_eq!(targets, ["/proc", "/sys", "/a", "/dev", "/dev/shm", "/a/b", "/sys/fs/cgroup"]);
+}
+
+#[test]
+fn recursive_read_only_mount_has_no_writable_submount() {
+    let mount = Mount { source: "/v".into(), target: "/v".into(), recursive_read_only: true, ..Mount::default() };
+    let spec = ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() };
+    check(&spec, "/mounts/6/options", json!(["rbind", "ro", "rro", "rprivate"]));
+
+    let on_old_kernel = describe_on(&spec, |input| input.has_recursive_read_only = false);
+    assert_eq!(on_old_kernel["mounts"][6]["options"], json!(["bind", "ro", "rprivate"]));
+}
+
+#[test]
+fn cdi_mount_keeps_its_type_and_options() {
+    let mount = CdiMount {
+        host_path: "tmpfs".into(),
+        container_path: "/v".into(),
+        kind: Some("tmpfs".into()),
+        options: Some(strings(&["size=1m"])),
+    };
+
+    let expected = json!({ "destination": "/v", "type": "tmpfs", "source": "tmpfs", "options": ["size=1m"] });
+    check(&ContainerSpec { cdi_mounts: vec![mount], ..ContainerSpec::default() }, "/mounts/6", expected);
+}
+
+#[test]
+fn privileged_container_has_only_a_mount_label() {
+    let mut spec = ContainerSpec::default();
+    check(&spec, "/process/selinuxLabel", json!("u:r:container_t:s0:c1,c2"));
+
+    spec.security.privileged = true;
+    check(&spec, "/process/selinuxLabel", Value::Null);
+    check(&spec, "/linux/mountLabel", json!("u:object_r:container_file_t:s0:c1,c2"));
 }

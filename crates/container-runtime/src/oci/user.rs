@@ -2,115 +2,114 @@
 //!
 //! See `User` in <https://github.com/opencontainers/image-spec/blob/main/config.md>.
 
-use crate::{RuntimeError, User};
+use crate::{RuntimeError, Security};
+
+/// The highest user ID, as in a pod's `runAsUser`. To the kernel, the highest 32-bit ID means "stay root".
+const UID_MAX: u32 = i32::MAX.unsigned_abs();
 
 /// The user and groups of a process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ResolvedUser {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
+    /// The groups that list the user as a member.
     pub(crate) groups: Vec<u32>,
 }
 
-/// Resolves the user from the pod's setting, or else from the image's (`user` or `user:group`, by name or ID).
-pub(crate) fn resolve(
-    requested: Option<User>,
-    image: &str,
-    passwd: &str,
-    group: &str,
-) -> Result<ResolvedUser, RuntimeError> {
-    if let Some(User { uid, gid }) = requested {
-        let entry = find(passwd, &uid.to_string(), true);
-        return Ok(resolved(uid, gid.or(entry.as_ref().map(|entry| entry.gid)), entry, group));
-    }
-    let (user, requested_group) = image.split_once(':').map_or((image, None), |(user, group)| (user, Some(group)));
-    let number: Option<u32> = if user.is_empty() { Some(0) } else { user.parse().ok() };
-    let entry = match number {
-        Some(uid) => find(passwd, &uid.to_string(), true),
-        None => Some(find(passwd, user, false).ok_or_else(|| missing(image, "user", "/etc/passwd"))?),
-    };
-    let uid = number.or(entry.as_ref().map(|entry| entry.uid)).unwrap_or(0);
-    let gid = match requested_group {
-        None => entry.as_ref().map(|entry| entry.gid),
-        Some(name) => Some(group_id(group, name).ok_or_else(|| missing(image, "group", "/etc/group"))?),
-    };
-    Ok(resolved(uid, gid, entry, group))
+/// The contents of an image's `/etc/passwd` and `/etc/group`.
+#[derive(Debug, Default)]
+pub(crate) struct UserDatabase {
+    pub(crate) passwd: String,
+    pub(crate) group: String,
 }
 
-struct Entry {
-    name: String,
+/// A line of `/etc/passwd`.
+struct Account<'a> {
+    name: &'a str,
     uid: u32,
     gid: u32,
 }
 
-fn resolved(uid: u32, gid: Option<u32>, entry: Option<Entry>, group: &str) -> ResolvedUser {
-    let groups = entry.map(|entry| memberships(group, &entry.name)).unwrap_or_default();
-    ResolvedUser { uid, gid: gid.unwrap_or(0), groups }
-}
+impl UserDatabase {
+    /// Resolves the user from the pod's settings, or else from the image's `USER`.
+    pub(crate) fn resolve(&self, security: &Security, image_user: &str) -> Result<ResolvedUser, RuntimeError> {
+        let invalid = |problem: &str| RuntimeError::Invalid {
+            field: "user of the image",
+            value: image_user.to_owned(),
+            reason: format!("{problem}; set securityContext.runAsUser"),
+        };
 
-fn missing(image: &str, what: &str, file: &str) -> RuntimeError {
-    RuntimeError::Invalid {
-        field: "user of the image",
-        value: image.to_owned(),
-        reason: format!("its {what} is not in the image's {file}; set securityContext.runAsUser"),
+        // Unlike Docker, Kubernetes ignores the group in `user:group`.
+        let name = image_user.split_once(':').map_or(image_user, |(name, _)| name);
+        let image_uid = if name.is_empty() { Some(0) } else { name.parse().ok() };
+        let uid = security.user.or(image_uid);
+
+        let account = self.accounts().find(|account| uid.map_or(account.name == name, |uid| account.uid == uid));
+        let account = account.as_ref();
+        let uid = uid.or(account.map(|account| account.uid));
+        let uid = uid.ok_or_else(|| invalid("it is not in the image's /etc/passwd"))?;
+        if uid > UID_MAX {
+            return Err(invalid("its ID is out of range"));
+        }
+
+        Ok(ResolvedUser {
+            uid,
+            gid: security.group.or(account.map(|account| account.gid)).unwrap_or(0),
+            groups: account.map(|account| self.memberships(account.name)).unwrap_or_default(),
+        })
+    }
+
+    fn accounts(&self) -> impl Iterator<Item = Account<'_>> {
+        records(&self.passwd).filter_map(|fields| {
+            let [name, _, uid, gid, ..] = fields[..] else { return None };
+            Some(Account { name, uid: uid.parse().ok()?, gid: gid.parse().ok()? })
+        })
+    }
+
+    fn memberships(&self, user: &str) -> Vec<u32> {
+        let groups = records(&self.group).filter_map(|fields| {
+            let [name, _, gid, members, ..] = fields[..] else { return None };
+
+            // As in containerd, the group that is named after the user is only ever the primary group.
+            let is_member = name != user && members.split(',').any(|member| member == user);
+            gid.parse().ok().filter(|_| is_member)
+        });
+
+        groups.collect()
     }
 }
 
-fn find(passwd: &str, requested: &str, by_uid: bool) -> Option<Entry> {
-    let entries = passwd.lines().filter_map(|line| {
-        let fields: Vec<&str> = line.split(':').collect();
-        let (name, uid, gid) = (fields.first()?, fields.get(2)?, fields.get(3)?);
-        Some(Entry { name: (*name).to_owned(), uid: uid.parse().ok()?, gid: gid.parse().ok()? })
-    });
-    let mut entries =
-        entries.filter(|entry| if by_uid { entry.uid.to_string() == requested } else { entry.name == requested });
-    entries.next()
-}
-
-fn groups(group: &str) -> impl Iterator<Item = (&str, u32, &str)> {
-    group.lines().filter_map(|line| {
-        let mut fields = line.split(':');
-        let (name, id, members) = (fields.next()?, fields.nth(1)?, fields.next().unwrap_or(""));
-        Some((name, id.parse().ok()?, members))
-    })
-}
-
-fn group_id(group: &str, requested: &str) -> Option<u32> {
-    requested.parse().ok().or_else(|| groups(group).find(|(name, ..)| *name == requested).map(|(_, id, _)| id))
-}
-
-fn memberships(group: &str, user: &str) -> Vec<u32> {
-    groups(group).filter(|(.., members)| members.split(',').any(|member| member == user)).map(|(_, id, _)| id).collect()
+fn records(file: &str) -> impl Iterator<Item = Vec<&str>> {
+    file.lines().map(str::trim).filter(|line| !line.starts_with('#')).map(|line| line.split(':').collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const PASSWD: &str = "root:x:0:0:root:/root:/bin/sh\nweb:x:33:44::/:/bin/sh\n";
-    const GROUP: &str = "root:x:0:\nweb:x:44:\nlogs:x:7:web,other\n";
-
-    fn check(requested: Option<User>, image: &str, expect: Option<(u32, u32, &[u32])>) {
-        let found = resolve(requested, image, PASSWD, GROUP).ok();
-        let expect = expect.map(|(uid, gid, groups)| ResolvedUser { uid, gid, groups: groups.to_vec() });
-        assert_eq!(found, expect, "{requested:?} {image}");
-    }
-
     #[test]
-    fn resolves_image_users() {
-        check(None, "", Some((0, 0, &[])));
-        check(None, "web", Some((33, 44, &[7])));
-        check(None, "33", Some((33, 44, &[7])));
-        check(None, "web:logs", Some((33, 7, &[7])));
-        check(None, "1000", Some((1000, 0, &[])));
-        check(None, "1000:1001", Some((1000, 1001, &[])));
-        check(None, "nobody", None);
-        check(None, "web:nobody", None);
-    }
+    fn resolves_the_pods_user_or_the_images() {
+        let database = UserDatabase {
+            passwd: "root:x:0:0:root:/root:/bin/sh\nweb:x:33:44::/:/bin/sh\n".into(),
+            group: "root:x:0:\nweb:x:44:web\nlogs:x:7:other,web \n#old:x:8:web\n".into(),
+        };
 
-    #[test]
-    fn pod_user_overrides_image() {
-        check(Some(User { uid: 33, gid: None }), "root", Some((33, 44, &[7])));
-        check(Some(User { uid: 5, gid: Some(6) }), "web", Some((5, 6, &[])));
+        let cases = [
+            (None, None, "", Some("0:0 []")),
+            (None, None, "web", Some("33:44 [7]")),
+            (None, None, "33", Some("33:44 [7]")),
+            (None, None, "web:missing", Some("33:44 [7]")),
+            (None, None, "1000:1001", Some("1000:0 []")),
+            (None, None, "missing", None),
+            (None, None, "4294967295", None),
+            (None, Some(6), "web", Some("33:6 [7]")),
+            (Some(33), None, "missing", Some("33:44 [7]")),
+            (Some(5), Some(6), "web", Some("5:6 []")),
+        ];
+        for (user, group, image, expected) in cases {
+            let resolved = database.resolve(&Security { user, group, ..Security::default() }, image).ok();
+            let resolved = resolved.map(|user| format!("{}:{} {:?}", user.uid, user.gid, user.groups));
+            assert_eq!(resolved.as_deref(), expected, "{user:?} {group:?} {image}");
+        }
     }
 }

@@ -14,6 +14,9 @@ pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The polling interval, because containerd sends no readiness notification.
 pub(crate) const START_POLL: Duration = Duration::from_millis(20);
 
+/// containerd's hard limit on open files.
+pub(crate) const OPEN_FILES_MAX: u64 = 4000;
+
 /// A running containerd. Dropping it removes everything that it started.
 pub(crate) struct Host {
     dir: tempfile::TempDir,
@@ -36,7 +39,9 @@ impl Host {
         );
         fs::write(dir.path().join("config.toml"), config).expect("writes");
         let log = fs::File::create(dir.path().join("containerd.log")).expect("a log");
-        let containerd = Command::new("containerd")
+        // systemd gives containerd 2 this soft limit.
+        let containerd = Command::new("prlimit")
+            .args([&format!("--nofile=1024:{OPEN_FILES_MAX}"), "containerd"])
             .env("PATH", host_path(dir.path()))
             .arg("--config")
             .arg(dir.path().join("config.toml"))
@@ -60,7 +65,7 @@ impl Host {
         self.dir.path()
     }
 
-    fn socket(&self) -> PathBuf {
+    pub(crate) fn socket(&self) -> PathBuf {
         self.dir.path().join("c.sock")
     }
 

@@ -28,7 +28,7 @@ pub(crate) fn content(codec: &Codec) -> Content {
     let config = json!({
         "architecture": architecture(),
         "os": "linux",
-        "config": { "Env": ["FROM_IMAGE=yes"], "User": "web" },
+        "config": { "Env": ["FROM_IMAGE=yes"], "User": "web", "Volumes": { "/etc/": {}, "new": {} } },
         "rootfs": { "type": "layers", "diff_ids": [digest(&layer)] },
     });
     let config = config.to_string().into_bytes();

@@ -3,7 +3,9 @@
 //! The real tests need root, containerd, runc and busybox, which `cargo xtask test` installs. Without them, only the
 //! fake runtime is tested and a notice is printed.
 
+mod environment;
 mod fixture;
+mod host_check;
 mod image;
 mod interrupted;
 mod pulls;

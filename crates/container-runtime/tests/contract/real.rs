@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use container_runtime::log::{LogReader, LogWatcher, ReadOptions, log_path};
 use container_runtime::{
-    ContainerId, ContainerRuntime, ContainerSpec, ContainerState, ExecSpec, Resources, Rlimit, RuntimeError,
-    SandboxSpec,
+    ContainerId, ContainerRuntime, ContainerSpec, ContainerState, ExecSpec, Resources, RuntimeError, SandboxSpec,
 };
 use tokio::io::AsyncReadExt;
 
@@ -75,11 +74,10 @@ async fn no_log_line_is_lost_while_client_is_gone() {
 async fn containers_share_pod_namespaces_with_own_limits() {
     let host = Host::start().await;
     let pod = pod(&host, "limits").await;
-    let script = "hostname; id -u; id -g; id -G; echo $FROM_IMAGE $FROM_POD; ulimit -n; echo err >&2; ls -d /dev/shm/*";
+    let script = "hostname; id -u; id -g; id -G; echo $FROM_IMAGE $FROM_POD; echo err >&2; ls -d /dev/shm/*";
     let mut spec = with_log(&host, pod.spec("limits", &["/bin/sh", "-c", script]));
     spec.security.user = None;
     spec.env.0 = vec![("FROM_POD".into(), "too".into())];
-    spec.security.rlimits = vec![Rlimit { name: "RLIMIT_NOFILE".into(), soft: 512, hard: 1 << 30 }];
     spec.resources = Resources {
         cpu_shares: Some(512),
         cpu_quota: Some(50_000),
@@ -104,7 +102,7 @@ async fn containers_share_pod_namespaces_with_own_limits() {
     let mut lines: Vec<&str> = text.lines().collect();
     lines.retain(|line| *line != "err");
     let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").expect("a name");
-    assert_eq!(lines, [host_name.trim(), "33", "44", "44 7", "yes too", "512", "/dev/shm/shared"]);
+    assert_eq!(lines, [host_name.trim(), "33", "44", "44 7", "yes too", "/dev/shm/shared"]);
     assert!(text.contains("err\n"));
     exec_output(&pod, &writer, "echo x > /written").await;
     let written = pod.runtime.writable_layer(&writer).await.expect("answers").expect("a directory");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use container_runtime::{
     Container, ContainerId, ContainerRuntime, ContainerSpec, ContainerState, ExecSpec, Exit, FakeProgram,
-    MemoryRuntime, Namespaces, PodRef, Resources, RuntimeError, SandboxId, SandboxSpec, Security, User,
+    MemoryRuntime, Namespaces, PodRef, Resources, RuntimeError, SandboxId, SandboxSpec, Security,
 };
 use futures::StreamExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -90,7 +90,7 @@ impl Pod {
             name: name.into(),
             image: "mesh.test/busybox:1".into(),
             command: command.iter().map(|word| (*word).to_owned()).collect(),
-            security: Security { user: Some(User { uid: 0, gid: None }), ..Security::default() },
+            security: Security { user: Some(0), ..Security::default() },
             labels: BTreeMap::from([("spec".into(), "1234".into())]),
             ..ContainerSpec::default()
         }

@@ -76,7 +76,7 @@ async fn check_file_ownership(pod: &Pod, host: &Host, volume: PathBuf) {
     let script =
         "cat /memory/token /volume/secret /etc/hosts && echo out > /dev/stdout && echo err > /dev/stderr && sleep 60";
     let mut spec = pod.spec("root", &["/bin/sh", "-c", script]);
-    spec.security.user = Some(container_runtime::User { uid: 0, gid: Some(0) });
+    spec.security.user = Some(0);
     spec.mounts = vec![of(&volume, "/volume", false), of(&volume, "/same", true), of(&file, "/etc/hosts", false)];
     spec.mounts.push(of(&memory, "/memory", true));
     spec.log_path = Some(log_path(&host.dir().join("logs"), &sandbox_spec("users").pod, "root", 0));

@@ -29,7 +29,8 @@ pub fn field(sources: &Sources<'_>, path: &str) -> Result<String, EnvError> {
         "metadata.uid" => meta.uid.clone(),
         "metadata.labels" => lines(&meta.labels),
         "metadata.annotations" => lines(&meta.annotations),
-        "spec.nodeName" => spec.node_name.clone(),
+        // The API still accepts `spec.host`, the former name of this field.
+        "spec.nodeName" | "spec.host" => spec.node_name.clone(),
         "spec.serviceAccountName" => spec.service_account_name.clone(),
         "status.hostIP" => addresses(&sources.node.addresses)?.swap_remove(0),
         "status.hostIPs" => addresses(&sources.node.addresses)?.join(","),
@@ -69,6 +70,8 @@ pub fn resource(sources: &Sources<'_>, own: &Container, from: &ResourceFieldRef)
     let get = |list: &BTreeMap<String, Value>| crate::resources::quantity(list, name);
     let resources = &container.resources;
     let amount = match list {
+        // A container without a limit gets no huge pages, whatever the node has.
+        "limits" if name.starts_with("hugepages-") => get(&resources.limits),
         "limits" => {
             let mut limits =
                 [resources].into_iter().chain(&sources.pod.spec.resources).filter_map(|one| get(&one.limits));

@@ -44,7 +44,7 @@ fn check(container: Value, expect: Result<&[(&str, &str)], &str>) -> Vec<PodEven
     let node = NodeInfo {
         addresses: vec![[192, 0, 2, 1].into()],
         pods_dir: "/pods".into(),
-        allocatable: BTreeMap::from([("cpu".into(), json!("4"))]),
+        allocatable: BTreeMap::from([("cpu".into(), json!("4")), ("hugepages-2Mi".into(), json!("4Mi"))]),
         ..NodeInfo::default()
     };
     let references = references();
@@ -117,6 +117,7 @@ fn resolves_downward_api_fields_and_resources() {
         ("metadata.labels['app']", "x"),
         ("metadata.annotations['none']", ""),
         ("spec.nodeName", "n1"),
+        ("spec.host", "n1"),
         ("status.hostIP", "192.0.2.1"),
         ("status.podIPs", "10.0.0.2"),
         ("metadata.uid", "u"),
@@ -132,6 +133,7 @@ fn resolves_downward_api_fields_and_resources() {
     check(resource("requests.cpu", "0"), Ok(&[("A", "1")]));
     check(resource("requests.cpu", "1m"), Ok(&[("A", "250")]));
     check(resource("limits.cpu", "1"), Ok(&[("A", "4")]));
+    check(resource("limits.hugepages-2Mi", "1"), Ok(&[("A", "0")]));
     check(resource("limits.memory", "2Mi"), Ok(&[("A", "2")]));
     check(resource("requests.memory", "0"), Ok(&[("A", "1048576")]));
 }

@@ -1,5 +1,6 @@
 //! The security contexts of a pod and its containers.
 
+use container_types::SeLinuxOptions;
 use serde::Deserialize;
 
 /// `spec.securityContext`.
@@ -26,8 +27,8 @@ pub struct PodSecurityContext {
     pub app_armor_profile: Option<Profile>,
     /// Namespaced sysctls to set.
     pub sysctls: Vec<Sysctl>,
-    /// SELinux labels. Parsed but not enforced.
-    pub se_linux_options: Option<SeLinux>,
+    /// The SELinux label of all containers.
+    pub se_linux_options: SeLinuxOptions,
 }
 
 /// A seccomp or AppArmor profile.
@@ -49,14 +50,6 @@ pub struct Sysctl {
     pub name: String,
     /// The value.
     pub value: String,
-}
-
-/// SELinux labels. Parsed but not enforced.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct SeLinux {
-    /// Level.
-    pub level: String,
 }
 
 /// A container's `securityContext`.
@@ -81,6 +74,8 @@ pub struct SecurityContext {
     pub allow_privilege_escalation: Option<bool>,
     /// The seccomp profile.
     pub seccomp_profile: Option<Profile>,
+    /// Replaces the pod's SELinux options.
+    pub se_linux_options: Option<SeLinuxOptions>,
     /// The AppArmor profile.
     pub app_armor_profile: Option<Profile>,
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use container_runtime::{ContainerSpec, Hook, HostDevice, Mount};
+use container_runtime::{CdiDevice, CdiMount, ContainerSpec, Hook};
 use serde::Deserialize;
 use tracing::warn;
 
@@ -36,27 +36,11 @@ struct Device {
 #[serde(default, rename_all = "camelCase")]
 struct Edits {
     env: Vec<String>,
-    device_nodes: Vec<DeviceNode>,
-    mounts: Vec<MountEdit>,
+    device_nodes: Vec<CdiDevice>,
+    mounts: Vec<CdiMount>,
     hooks: Vec<HookEdit>,
     #[serde(rename = "additionalGids")]
     groups: Vec<u32>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct DeviceNode {
-    path: PathBuf,
-    host_path: Option<PathBuf>,
-    permissions: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct MountEdit {
-    host_path: PathBuf,
-    container_path: PathBuf,
-    options: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -115,18 +99,9 @@ fn read(dir: &Path) -> Vec<SpecFile> {
 fn apply(edits: &Edits, spec: &mut ContainerSpec) {
     let env = edits.env.iter().filter_map(|one| one.split_once('='));
     spec.env.0.extend(env.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    spec.devices.extend(edits.device_nodes.iter().map(|one| HostDevice {
-        source: one.host_path.clone().unwrap_or_else(|| one.path.clone()),
-        target: one.path.clone(),
-        access: one.permissions.clone(),
-    }));
-    spec.mounts.extend(edits.mounts.iter().map(|one| Mount {
-        source: one.host_path.clone(),
-        target: one.container_path.clone(),
-        read_only: one.options.iter().any(|option| option == "ro"),
-        no_exec: one.options.iter().any(|option| option == "noexec"),
-        ..Mount::default()
-    }));
+
+    spec.cdi_devices.extend_from_slice(&edits.device_nodes);
+    spec.cdi_mounts.extend_from_slice(&edits.mounts);
     spec.hooks.extend(edits.hooks.iter().map(|one| Hook {
         stage: one.hook_name.clone(),
         path: one.path.clone(),
@@ -146,7 +121,7 @@ mod tests {
         "cdiVersion": "0.6.0", "kind": "example.com/gpu",
         "devices": [
             { "name": "0", "containerEdits": { "deviceNodes": [{ "path": "/dev/gpu0", "hostPath": "/dev/null", "permissions": "rw" }] } },
-            { "name": "1", "containerEdits": { "deviceNodes": [{ "path": "/dev/gpu1" }] } }
+            { "name": "1", "containerEdits": { "deviceNodes": [{ "path": "/dev/gpu1", "type": "c", "major": 60 }] } }
         ],
         "containerEdits": {
             "env": ["DRIVER=5"],
@@ -166,13 +141,10 @@ mod tests {
         let mut spec = ContainerSpec::default();
         inject_devices(&names(&["example.com/gpu=0", "example.com/gpu=1"]), &dirs, &mut spec).unwrap();
         assert_eq!(spec.env.0, [("DRIVER".to_owned(), "5".to_owned())]);
-        let device = |source: &str, target: &str, access: &str| HostDevice {
-            source: source.into(),
-            target: target.into(),
-            access: access.into(),
-        };
-        assert_eq!(spec.devices, [device("/dev/null", "/dev/gpu0", "rw"), device("/dev/gpu1", "/dev/gpu1", "")]);
-        assert!(spec.mounts.len() == 1 && spec.mounts[0].read_only);
+        let paths: Vec<_> = spec.cdi_devices.iter().map(|device| device.path.to_str().unwrap()).collect();
+        assert_eq!(paths, ["/dev/gpu0", "/dev/gpu1"]);
+        assert_eq!(spec.cdi_mounts.len(), 1);
+        assert_eq!(spec.cdi_mounts[0].options.as_deref().unwrap(), ["ro", "nosuid", "bind"]);
         assert_eq!((spec.hooks[0].stage.as_str(), spec.hooks[0].args.len()), ("createContainer", 2));
         for unknown in ["example.com/gpu=2", "example.com/nic=0", "nonsense"] {
             assert!(inject_devices(&names(&[unknown]), &dirs, &mut spec).unwrap_err().contains(unknown));

@@ -176,13 +176,16 @@ fn apply_response(response: ContainerResponse, spec: &mut ContainerSpec) -> Resu
         read_only: one.read_only,
         ..Mount::default()
     });
-    spec.mounts.extend(mounts);
+    // The last mount or device at a path wins, and that must be the pod's own.
+    spec.mounts.splice(..0, mounts);
+
     let devices = response.devices.into_iter().map(|one| HostDevice {
         source: one.source.into(),
         target: one.target.into(),
         access: one.access,
     });
-    spec.devices.extend(devices);
+    spec.devices.splice(..0, devices);
+
     let annotated = response.annotations.iter().filter(|(name, _)| name.starts_with(CDI_ANNOTATIONS));
     let annotated = annotated.flat_map(|(_, names)| names.split(',')).map(|name| name.trim().to_owned());
     let names: BTreeSet<String> = response.cdi.into_iter().map(|one| one.name).chain(annotated).collect();

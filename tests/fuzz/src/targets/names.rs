@@ -43,3 +43,16 @@ pub(super) const IMAGE: Target = Target {
         texts(&["nginx", "registry.example:5000/team/app:1.2", "[::1]:5000/a/b_c--d:e", &digest])
     },
 };
+
+/// The names of users, SELinux contexts and shims, in the files that hold them.
+pub(super) const CONTAINER_FILES: Target = Target {
+    name: "container files",
+    run: |bytes| container_runtime::fuzz::container_files(&text(bytes)),
+    seeds: || {
+        texts(&[
+            "web:x:33:44::/:/bin/sh\nlogs:x:7:web,other\n",
+            "process = \"u:r:container_t:s0\"\nfile = \"u:object_r:container_file_t:s0\"\n",
+            "containerd-shim-runc-v2\0-namespace\0mesh\0-id\0a\0-address\0/s\0",
+        ])
+    },
+};

@@ -150,7 +150,6 @@ pub(super) fn check(object: &Value, inventory: &Inventory) -> Vec<(State, String
             State::Warn,
             "without timeZone, the schedule is in UTC",
         ),
-        (spec.to_string().contains("seLinuxOptions\":{\""), State::Warn, "SELinux labels are not applied"),
         (
             needs_cni,
             State::Warn,
