@@ -105,26 +105,12 @@ impl SchedulerClient {
 
     /// Reports why a pod is not scheduled, in its status and as an Event.
     pub(super) async fn report_failed(&self, pod: &Value, reason: &'static str, message: &str) {
-        self.report_unschedulable(pod, reason, message, None).await;
-    }
-
-    /// Like `report_failed`, and also sets the nominated node if pods are being preempted there.
-    pub(super) async fn report_unschedulable(
-        &self,
-        pod: &Value,
-        reason: &'static str,
-        message: &str,
-        nominated: Option<&str>,
-    ) {
         let known = condition(pod);
         let field = |name: &str| known.map_or("", |known| read::text(known, name));
         let observed = known.and_then(|known| known.get("observedGeneration")?.as_i64()).unwrap_or_default();
         let current = (field("/status"), field("/reason"), field("/message"), observed);
-        if nominated.is_some() || current != ("False", reason, message, meta::generation(pod)) {
-            let mut change = change(pod, field("/status") == "False", reason, message);
-            if let Some(node) = nominated {
-                change["status"]["nominatedNodeName"] = node.into();
-            }
+        if current != ("False", reason, message, meta::generation(pod)) {
+            let change = change(pod, field("/status") == "False", reason, message);
             if let Err(error) = self.patch_status(pod, &change).await {
                 debug!(%error, pod = meta::name(pod), "failed to update the PodScheduled condition");
             }
@@ -152,9 +138,15 @@ impl SchedulerClient {
         };
         let mut updated = pod.clone();
         pod::set_condition(&mut updated, why, clock::now());
-        let conditions = &updated["status"]["conditions"];
-        let change = json!({ "metadata": { "uid": victim.uid }, "status": { "conditions": conditions } });
-        self.patch_status(&pod, &change).await?;
+
+        // Send only this condition, so that the kubelet's concurrent changes to the others are kept.
+        let target = api::condition::of(&updated, "DisruptionTarget");
+        let change = json!({ "metadata": { "uid": victim.uid }, "status": { "conditions": [target] } });
+        match client.patch(&POD, &victim.namespace, &victim.name, "status", &change, PatchType::StrategicPatch).await {
+            Err(error) if error.code() == NOT_FOUND => return Ok(()),
+            result => _ = result?,
+        }
+
         let only = json!({ "preconditions": { "uid": victim.uid } });
         match client.delete(&POD, &victim.namespace, &victim.name, &only).await {
             Err(error) if error.code() != NOT_FOUND => return Err(error.into()),
@@ -168,13 +160,15 @@ impl SchedulerClient {
         Ok(())
     }
 
-    /// Clears a pod's nominated node, because a higher-priority pod was nominated for it.
-    pub(super) async fn clear_nomination(&self, pod: &Pod) {
-        let change = json!({ "metadata": { "uid": pod.uid }, "status": { "nominatedNodeName": null } });
-        let client = self.client();
-        if let Ok(client) = client {
-            _ = client.patch(&POD, &pod.namespace, &pod.name, "status", &change, PatchType::MergePatch).await;
-        }
+    /// Sets a pod's nominated node. An empty name clears it.
+    ///
+    /// # Errors
+    /// Returns the API error, such as for a pod that was bound or deleted meanwhile.
+    pub(super) async fn nominate(&self, pod: &Pod, node: &str) -> Result<(), Error> {
+        let node = Some(node).filter(|node| !node.is_empty());
+        let change = json!({ "metadata": { "uid": pod.uid }, "status": { "nominatedNodeName": node } });
+        self.client()?.patch(&POD, &pod.namespace, &pod.name, "status", &change, PatchType::MergePatch).await?;
+        Ok(())
     }
 
     async fn patch_status(&self, pod: &Value, change: &Value) -> Result<(), Error> {

@@ -4,6 +4,7 @@ use api_json::Value;
 use scheduler::Grant;
 use supervisor::Error;
 
+use super::hints::Hint;
 use super::round::{Round, WriteResult};
 
 /// Returns the key under which pods wait for a ResourceClaim, in the same index as PersistentVolumeClaims.
@@ -13,7 +14,8 @@ pub(super) fn wait_key(claim: &str) -> String {
 
 impl Round {
     pub(super) fn on_device_change(&mut self, kind: &str, key: &str, object: Option<Value>) {
-        self.hints.devices = true;
+        self.hints.insert(if kind == "DeviceClass" { Hint::DeviceClass } else { Hint::Devices });
+
         let devices = &mut self.snapshot.devices;
         match kind {
             "ResourceSlice" => devices.set_slice(key, object.as_ref()),
@@ -55,6 +57,7 @@ impl Round {
             Ok(()) => self.bind_if_ready(pod),
             Err((lost, error)) => {
                 lost.iter().for_each(|claim| self.snapshot.devices.forget(claim));
+                self.hints.insert(Hint::Devices);
                 self.unreserve(pod, "DynamicResources", &error.to_string());
             }
         }

@@ -1,7 +1,7 @@
 //! The scheduling queue.
 //!
 //! It performs no I/O, and time is a [`Duration`] since the queue's start. An unschedulable pod is parked until a
-//! change that may help it, and is retried no sooner than its backoff allows.
+//! change that may help it, and is then retried at once, or after its backoff if many pods are being retried.
 //!
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/scheduling-framework/>.
 
@@ -13,6 +13,8 @@ use std::time::Duration;
 use api_json::Value;
 use scheduler::Pod;
 
+use super::hints::Hint;
+
 /// Initial backoff. It doubles with each failure, as upstream.
 const BACKOFF_INITIAL: Duration = Duration::from_secs(1);
 
@@ -21,6 +23,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// A parked pod is retried after this time even without a change, as upstream.
 const PARKED_MAX: Duration = Duration::from_secs(300);
+
+/// How many pods may skip their backoff in each second, highest priority first. Upstream skips it whenever its
+/// scheduler is idle, but this one shares its CPU with the API server.
+const EARLY_RETRIES_PER_SECOND: usize = 32;
 
 /// A pod in the queue.
 #[derive(Clone, Debug)]
@@ -40,7 +46,7 @@ enum Stage {
     Backoff(Duration),
     /// Unschedulable: no node fits.
     Parked { since: Duration, refused_by: BTreeSet<&'static str> },
-    /// Being scheduled or bound.
+    /// Being scheduled or bound, or evicting its victims.
     InFlight,
 }
 
@@ -52,6 +58,8 @@ struct Entry {
     failed_at: Duration,
     /// When the first and the latest attempt began.
     attempted_at: Option<(Duration, Duration)>,
+    /// Whether this scheduler has set or cleared the pod's nomination.
+    has_decided_nomination: bool,
 }
 
 /// The progress of a pod that is being scheduled.
@@ -74,6 +82,25 @@ pub(super) struct SchedulingQueue {
     timed: BTreeSet<(Duration, String)>,
     parked: BTreeSet<String>,
     next: u64,
+    early_retries: EarlyRetries,
+}
+
+/// Counts the pods that skipped their backoff in the current second.
+#[derive(Debug, Default)]
+struct EarlyRetries {
+    second: u64,
+    count: usize,
+}
+
+impl EarlyRetries {
+    fn try_acquire(&mut self, now: Duration) -> bool {
+        if self.second != now.as_secs() {
+            *self = Self { second: now.as_secs(), count: 0 };
+        }
+
+        self.count += 1;
+        self.count <= EARLY_RETRIES_PER_SECOND
+    }
 }
 
 impl SchedulingQueue {
@@ -81,8 +108,14 @@ impl SchedulingQueue {
     pub(super) fn set(&mut self, key: &str, waiting: QueuedPod) {
         let Some(entry) = self.pods.get_mut(key).filter(|entry| entry.waiting.pod.uid == waiting.pod.uid) else {
             self.remove(key);
-            let entry =
-                Entry { waiting, stage: Stage::InFlight, attempts: 0, failed_at: Duration::ZERO, attempted_at: None };
+            let entry = Entry {
+                waiting,
+                stage: Stage::InFlight,
+                attempts: 0,
+                failed_at: Duration::ZERO,
+                attempted_at: None,
+                has_decided_nomination: false,
+            };
             self.pods.insert(key.to_owned(), entry);
             return self.make_ready(key);
         };
@@ -98,6 +131,25 @@ impl SchedulingQueue {
     /// Returns the latest version of a queued pod.
     pub(super) fn get(&self, key: &str) -> Option<&QueuedPod> {
         self.pods.get(key).map(|entry| &entry.waiting)
+    }
+
+    /// Returns whether the pod with this UID is queued.
+    pub(super) fn contains(&self, key: &str, uid: &str) -> bool {
+        self.get(key).is_some_and(|waiting| waiting.pod.uid == uid)
+    }
+
+    pub(super) fn is_parked(&self, key: &str) -> bool {
+        self.parked.contains(key)
+    }
+
+    pub(super) fn has_decided_nomination(&self, key: &str) -> bool {
+        self.pods.get(key).is_some_and(|entry| entry.has_decided_nomination)
+    }
+
+    pub(super) fn mark_nomination_decided(&mut self, key: &str) {
+        if let Some(entry) = self.pods.get_mut(key) {
+            entry.has_decided_nomination = true;
+        }
     }
 
     /// Removes a pod.
@@ -136,8 +188,9 @@ impl SchedulingQueue {
         self.parked.insert(key.to_owned());
     }
 
-    /// Backs off a pod that had a node but could not be bound.
+    /// Backs off a pod after a failed write.
     pub(super) fn failed(&mut self, key: &str, now: Duration) {
+        self.unqueue(key);
         let Some(entry) = self.pods.get_mut(key) else { return };
         entry.fail(now);
         let at = now + entry.backoff();
@@ -145,26 +198,41 @@ impl SchedulingQueue {
         self.timed.insert((at, key.to_owned()));
     }
 
-    /// Requeues the parked pods that one of the filters in `filters` rejected, or all parked pods if it is empty.
-    pub(super) fn wake(&mut self, now: Duration, filters: &[&str]) {
-        let helped = |key: &&String| match self.pods.get(*key).map(|entry| &entry.stage) {
-            Some(Stage::Parked { refused_by, .. }) => {
-                filters.is_empty() || filters.iter().any(|name| refused_by.contains(name))
-            }
-            _ => false,
-        };
-        let woken: Vec<String> = self.parked.iter().filter(helped).cloned().collect();
-        for key in woken {
-            self.unqueue(&key);
-            let Some(entry) = self.pods.get_mut(&key) else { continue };
-            let at = entry.failed_at + entry.backoff();
-            if at <= now {
-                self.make_ready(&key);
-            } else {
-                entry.stage = Stage::Backoff(at);
-                self.timed.insert((at, key));
+    /// Ends a pod's attempt and requeues it without waiting for a change.
+    pub(super) fn retry(&mut self, key: &str, now: Duration) {
+        let Some(entry) = self.pods.get_mut(key) else { return };
+        entry.fail(now);
+        self.requeue(key, now);
+    }
+
+    /// Requeues the parked pods that these changes may help. Among equal priorities, the longest wait comes first.
+    pub(super) fn wake(&mut self, now: Duration, hints: &BTreeSet<Hint>) {
+        let mut woken = Vec::new();
+        for key in &self.parked {
+            if let Some(Entry { waiting, stage: Stage::Parked { since, refused_by }, .. }) = self.pods.get(key)
+                && hints.iter().any(|hint| hint.may_help(refused_by))
+            {
+                woken.push((Reverse(waiting.pod.priority), *since, key.clone()));
             }
         }
+
+        woken.sort_unstable();
+        for (_, _, key) in woken {
+            self.requeue(&key, now);
+        }
+    }
+
+    fn requeue(&mut self, key: &str, now: Duration) {
+        self.unqueue(key);
+        let Some(entry) = self.pods.get_mut(key) else { return };
+
+        let due = entry.failed_at + entry.backoff();
+        if due <= now || self.early_retries.try_acquire(now) {
+            return self.make_ready(key);
+        }
+
+        entry.stage = Stage::Backoff(due);
+        self.timed.insert((due, key.to_owned()));
     }
 
     /// Returns when the next backing-off or parked pod is due.
@@ -268,21 +336,52 @@ mod tests {
     }
 
     #[test]
-    fn parked_pod_waits_for_relevant_change_and_backoff() {
-        let mut pending = queue(&[("a", 0)]);
-        let by = BTreeSet::from(["NodeAffinity"]);
-        assert_eq!(taken(&mut pending, s(0)), ["a"]);
-        pending.park("n/a", s(0), by.clone());
-        pending.wake(s(5), &["PodTopologySpread"]);
-        assert!(taken(&mut pending, s(5)).is_empty());
-        pending.wake(s(5), &[]);
-        assert_eq!(taken(&mut pending, s(5)), ["a"]);
-        pending.park("n/a", s(5), by.clone());
-        pending.wake(s(6), &["NodeAffinity"]);
-        assert_eq!((taken(&mut pending, s(6)).len(), pending.next_due()), (0, Some(s(7))));
-        assert_eq!(taken(&mut pending, s(7)), ["a"]);
-        pending.park("n/a", s(7), by);
-        assert_eq!(pending.next_due(), Some(s(307)), "it is retried although nothing changed");
+    fn parked_pod_waits_for_a_relevant_change() {
+        for (filter, hint, is_retried) in [
+            ("NodeAffinity", Hint::Node, true),
+            ("NodeAffinity", Hint::ResourcesFreed, false),
+            ("NodeResourcesFit", Hint::PodPlacement, false),
+            ("NodeResourcesFit", Hint::ResourcesFreed, true),
+            ("NodeResourcesFit", Hint::DeviceClass, true),
+            ("NodeResourcesFit", Hint::Devices, false),
+            ("InterPodAffinity", Hint::ResourcesFreed, true),
+            ("NominatedPods", Hint::PodPlacement, true),
+            ("VolumeRestrictions", Hint::Storage, true),
+        ] {
+            let mut pending = queue(&[("a", 0)]);
+            taken(&mut pending, s(0));
+            pending.park("n/a", s(0), [filter].into());
+            assert_eq!(pending.next_due(), Some(PARKED_MAX));
+
+            pending.wake(s(0), &[hint].into());
+            assert_eq!(pending.is_ready(), is_retried, "{filter} after {hint:?}");
+        }
+    }
+
+    #[test]
+    fn woken_pods_keep_their_order() {
+        let mut pending = queue(&[("older", 0), ("newer", 0)]);
+        taken(&mut pending, s(0));
+        pending.park("n/older", s(1), BTreeSet::new());
+        pending.park("n/newer", s(2), BTreeSet::new());
+
+        pending.wake(s(9), &[Hint::Node].into());
+        assert_eq!(taken(&mut pending, s(9)), ["older", "newer"]);
+    }
+
+    #[test]
+    fn only_the_highest_priorities_skip_their_backoff() {
+        let mut pending = SchedulingQueue::default();
+        for priority in (0..).take(EARLY_RETRIES_PER_SECOND + 1) {
+            let (key, waiting) = pod(&priority.to_string(), priority, 0);
+            pending.set(&key, waiting);
+            pending.take(s(0));
+            pending.park(&key, s(0), BTreeSet::new());
+        }
+
+        pending.wake(s(0), &[Hint::Node].into());
+        assert_eq!(taken(&mut pending, s(0)).len(), EARLY_RETRIES_PER_SECOND);
+        assert_eq!(taken(&mut pending, BACKOFF_INITIAL), ["0"]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! One run of the scheduling loop: lists all objects, then follows changes until a watch fails.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use api::kinds::pod::is_terminal;
 use api::meta;
 use api_json::Value;
 use apiserver::object;
-use scheduler::{Budget, Choice, ClusterSnapshot, Node, Placement, Pod, Preemption, Unschedulable, place, preempt};
+use scheduler::{Budget, Choice, ClusterSnapshot, Node, Placement, Pod, place};
 use store::Record;
 use supervisor::Error;
 use tokio::task::JoinSet;
@@ -17,6 +18,7 @@ use tracing::{debug, warn};
 
 use super::client::{NAME, SchedulerClient};
 use super::follow::{Change, ChangeStream, KINDS, list};
+use super::hints::Hint;
 use super::pending::{Attempt, QueuedPod, SchedulingQueue};
 use super::reserved::Reservations;
 use crate::context::scheduler_metrics::SchedulerMetrics;
@@ -33,62 +35,17 @@ const SCHEDULE_BATCH: usize = 32;
 /// Records loaded between yields during the initial list.
 const LIST_BATCH: usize = 256;
 
-/// Filters that may pass after a pod is bound or its labels change.
-const BY_PODS: &[&str] = &["InterPodAffinity", "PodTopologySpread"];
-
-/// Additional filters that may pass after a pod is removed.
-const BY_RESOURCES: &[&str] = &["NodePorts", "NodeResourcesFit", "VolumeRestrictions", "NodeVolumeLimits"];
-
-/// Filters that may pass after a change to a PersistentVolumeClaim, volume, StorageClass or CSI driver.
-const BY_STORAGE: &[&str] = &["VolumeBinding", "VolumeZone", "NodeVolumeLimits"];
-
-/// Filters that may pass after a change to a ResourceClaim, DeviceClass or ResourceSlice.
-const BY_DEVICES: &[&str] = &["DynamicResources"];
-
 /// The state of the scheduling loop.
 pub(super) struct Round {
     pub(super) client: SchedulerClient,
     pub(super) snapshot: ClusterSnapshot,
-    pending: SchedulingQueue,
+    pub(super) pending: SchedulingQueue,
     pub(super) reserved: Reservations,
     pub(super) binds: JoinSet<WriteResult>,
     status_writes: JoinSet<()>,
-    pub(super) hints: RequeueHints,
+    /// The changes for which no pods have been requeued yet.
+    pub(super) hints: BTreeSet<Hint>,
     started: Instant,
-}
-
-/// Which unschedulable pods the changes of one iteration may help.
-#[derive(Clone, Copy, Default)]
-pub(super) struct RequeueHints {
-    /// Pods rejected because of other pods' placement.
-    pods: bool,
-    /// Pods rejected because of resources that other pods use.
-    resources: bool,
-    /// Pods rejected because of their volumes.
-    pub(super) storage: bool,
-    /// Pods rejected because of devices.
-    pub(super) devices: bool,
-    all: bool,
-}
-
-impl RequeueHints {
-    /// Returns the filters whose rejections may no longer apply. `None` means no filter, and an empty list means all.
-    fn filters(self) -> Option<Vec<&'static str>> {
-        let mut filters = Vec::new();
-        if self.pods {
-            filters.extend(BY_PODS);
-        }
-        if self.resources {
-            filters.extend(BY_RESOURCES);
-        }
-        if self.storage {
-            filters.extend(BY_STORAGE);
-        }
-        if self.devices {
-            filters.extend(BY_DEVICES);
-        }
-        if self.all { Some(Vec::new()) } else { Some(filters).filter(|filters| !filters.is_empty()) }
-    }
 }
 
 /// The result of a background write.
@@ -98,8 +55,10 @@ pub(super) enum WriteResult {
     Chosen(Vec<String>, Result<(), Error>),
     /// A pod's ResourceClaims were reserved. An error lists the claims whose assumed allocation was not written.
     Granted(String, Result<(), (Vec<String>, Error)>),
-    /// A victim was preempted for this pod.
-    Evicted(String, Result<(), Error>),
+    /// The victims of this preemptor were evicted.
+    Evicted(Arc<Pod>, Result<(), Error>),
+    /// A pod's `nominatedNodeName` was written.
+    Nominated(String, Result<(), Error>),
 }
 
 /// The result of a binding.
@@ -130,7 +89,7 @@ impl Round {
             reserved: Reservations::default(),
             binds: JoinSet::new(),
             status_writes: JoinSet::new(),
-            hints: RequeueHints::default(),
+            hints: BTreeSet::new(),
             started: Instant::now(),
         };
         for kind in KINDS {
@@ -167,11 +126,11 @@ impl Round {
         Ok(())
     }
 
-    fn metrics(&self) -> &SchedulerMetrics {
+    pub(super) fn metrics(&self) -> &SchedulerMetrics {
         &self.client.context.counts.scheduler
     }
 
-    fn observe_attempt(&self, attempt: Option<Attempt>, result: &'static str) {
+    pub(super) fn observe_attempt(&self, attempt: Option<Attempt>, result: &'static str) {
         if let Some(attempt) = attempt {
             self.metrics().observe_attempt(NAME, result, self.now().saturating_sub(attempt.began));
         }
@@ -205,7 +164,7 @@ impl Round {
         let labels = meta::labels(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         self.snapshot.set_namespace(name, labels);
         // Pod affinity can select namespaces by their labels.
-        self.hints.pods = true;
+        self.hints.insert(Hint::PodPlacement);
     }
 
     fn on_budget_change(&mut self, key: String, object: Option<&Value>) {
@@ -217,14 +176,14 @@ impl Round {
 
     fn on_node_change(&mut self, name: &str, object: Option<&Value>) {
         let Some(object) = object else {
-            // It may have been the last node of a topology domain.
-            self.hints.pods = true;
+            // It may have been the last node of a topology domain, or a pod's nominated node.
+            self.hints.insert(Hint::Node);
             return self.snapshot.remove_node(name);
         };
         match Node::read(object) {
             Ok(node) => {
                 if self.snapshot.set_node(node) {
-                    self.hints.all = true;
+                    self.hints.insert(Hint::Node);
                 }
             }
             Err(error) => warn!(%error, node = name, "failed to parse a Node; scheduling no pods on it"),
@@ -244,45 +203,52 @@ impl Round {
         let Ok(pod) = Pod::read(&object).inspect_err(|error| warn!(%error, pod = key)) else {
             return self.forget_pod(key);
         };
+
         if is_bound {
-            self.release(key);
-            self.pending.remove(key);
-            self.snapshot.withdraw(key);
-            self.snapshot.set_pod(pod);
-            self.hints.pods = true;
-            return;
-        }
-        if !pod.deleting && !pod.gated {
-            let pod = Arc::new(pod);
-            // Apply the nomination only if it changed. A newer local decision will arrive in a later change.
-            if self.pending.get(key).is_none_or(|known| known.pod.nominated != pod.nominated) {
-                self.snapshot.nominate(&pod, &pod.nominated);
-            }
-            self.pending.set(key, QueuedPod { pod, object: object.into() });
-        } else {
+            self.on_bound_pod(key, pod);
+        } else if pod.deleting || pod.gated {
             self.forget_pod(key);
+        } else {
+            self.on_pending_pod(key, Arc::new(pod), object);
         }
+    }
+
+    fn on_bound_pod(&mut self, key: &str, pod: Pod) {
+        self.release(key);
+        self.pending.remove(key);
+        self.end_nomination(key, &pod.node);
+
+        let hint = if self.snapshot.is_freed_by(&pod) { Hint::ResourcesFreed } else { Hint::PodPlacement };
+        self.hints.insert(hint);
+        self.snapshot.set_pod(pod);
+    }
+
+    fn on_pending_pod(&mut self, key: &str, pod: Arc<Pod>, object: Value) {
+        // Other pods are filtered against a nominee's labels and requests.
+        let differs = |known: &QueuedPod| known.pod.labels != pod.labels || known.pod.requests != pod.requests;
+        if self.snapshot.nominated(key).is_some() && self.pending.get(key).is_some_and(differs) {
+            self.hints.insert(Hint::ResourcesFreed);
+        }
+
+        self.pending.set(key, QueuedPod { pod: pod.clone(), object: object.into() });
+        self.observe_nomination(&pod);
     }
 
     /// Handles a pod that does not need a node, or no longer does.
     fn forget_pod(&mut self, key: &str) {
         self.pending.remove(key);
         self.release(key);
-        self.snapshot.withdraw(key);
+        self.end_nomination(key, "");
         if self.snapshot.holds(key) {
             self.snapshot.remove_pod(key);
-            self.on_resources_freed();
+            self.hints.insert(Hint::ResourcesFreed);
         }
     }
 
-    /// Records that a pod's resources were freed.
-    fn on_resources_freed(&mut self) {
-        (self.hints.pods, self.hints.resources) = (true, true);
-    }
-
     fn wake(&mut self) {
-        if let Some(filters) = std::mem::take(&mut self.hints).filters() {
-            self.pending.wake(self.now(), &filters);
+        let hints = std::mem::take(&mut self.hints);
+        if !hints.is_empty() {
+            self.pending.wake(self.now(), &hints);
         }
     }
 
@@ -297,15 +263,18 @@ impl Round {
             self.metrics().algorithm_duration.observe(began.elapsed().as_secs_f64());
             match placed {
                 Ok(placement) => self.bind(key, waiting, placement),
-                Err(why) => self.park(&key, &waiting, *why),
+                Err(why) => self.on_unschedulable(&key, &waiting, *why),
             }
+
+            // The attempt may have ended a nomination.
+            self.wake();
         }
     }
 
     fn bind(&mut self, key: String, waiting: QueuedPod, placement: Placement) {
         let Placement { node, score, feasible, choices, grants } = placement;
         debug!(pod = key, node, score, feasible, "selected a node for a pod");
-        self.snapshot.withdraw(&key);
+        self.end_nomination(&key, &node);
         self.snapshot.assume(waiting.pod.clone(), &node);
         if choices.is_empty() && grants.is_empty() {
             return self.bind_to(key, waiting.object, node);
@@ -347,11 +316,8 @@ impl Round {
             WriteResult::BindResult(bound) => self.bound(bound),
             WriteResult::Chosen(claims, result) => self.chosen(&claims, &result),
             WriteResult::Granted(pod, result) => self.granted(&pod, result),
-            WriteResult::Evicted(pod, Err(error)) => {
-                debug!(%error, pod, "failed to preempt a pod");
-                self.snapshot.withdraw(&pod);
-            }
-            WriteResult::Evicted(_, Ok(())) => {}
+            WriteResult::Evicted(preemptor, result) => self.on_evicted(&preemptor, result),
+            WriteResult::Nominated(key, result) => self.on_nomination_written(&key, result),
         }
     }
 
@@ -361,7 +327,7 @@ impl Round {
         self.observe_attempt(self.pending.attempt(key), "error");
         self.snapshot.forget(key);
         self.pending.failed(key, self.now());
-        self.on_resources_freed();
+        self.hints.insert(Hint::ResourcesFreed);
         self.free(&reservation.waiting.pod.uid, &reservation.devices);
         let binding = if reservation.choices.is_empty() { "" } else { "binding volumes: " };
         let message = format!("running PreBind plugin {plugin:?}: {binding}{why}");
@@ -381,46 +347,16 @@ impl Round {
             }
             Err(error) => {
                 debug!(%error, pod = key, node, "failed to bind a pod");
+                // The name may belong to a new pod by now.
+                if !self.pending.contains(&key, meta::uid(&object)) {
+                    return;
+                }
+
                 self.snapshot.forget(&key);
                 self.pending.failed(&key, self.now());
-                self.on_resources_freed();
+                self.hints.insert(Hint::ResourcesFreed);
             }
         }
-    }
-
-    fn park(&mut self, key: &str, waiting: &QueuedPod, mut why: Unschedulable) {
-        let preemption = preempt(&waiting.pod, &mut self.snapshot, &mut why);
-        let nominated = preemption.map(|preemption| self.start_preemption(&waiting.pod, preemption));
-        let message = why.to_string();
-        debug!(pod = key, message, "pod is unschedulable");
-        self.free(&waiting.pod.uid, why.to_free.as_slice());
-        self.observe_attempt(self.pending.attempt(key), "unschedulable");
-        self.pending.park(key, self.now(), why.rejected_by);
-        let (client, object) = (self.client.clone(), waiting.object.clone());
-        self.spawn_status_write(async move {
-            client.report_unschedulable(&object, "Unschedulable", &message, nominated.as_deref()).await
-        });
-    }
-
-    /// Starts evicting the victims, and returns the nominated node.
-    fn start_preemption(&mut self, pod: &Arc<Pod>, preemption: Preemption) -> String {
-        let Preemption { node, victims, displaced: outdone, .. } = preemption;
-        debug!(pod = pod.key(), node, victims = victims.len(), "preempting pods");
-        self.metrics().preemption_victims.observe(victims.len() as f64);
-        self.snapshot.nominate(pod, &node);
-        for other in outdone {
-            self.snapshot.withdraw(&other.key());
-            let client = self.client.clone();
-            self.spawn_status_write(async move { client.clear_nomination(&other).await });
-        }
-        for victim in victims {
-            let (client, pod, node) = (self.client.clone(), pod.clone(), node.clone());
-            self.binds.spawn(async move {
-                let result = client.evict(&victim, &pod.uid, &node).await;
-                WriteResult::Evicted(pod.key(), result)
-            });
-        }
-        node
     }
 
     pub(super) fn spawn_status_write(&mut self, write: impl Future<Output = ()> + Send + 'static) {

@@ -9,6 +9,7 @@ use api_json::Value;
 use scheduler::{Choice, reaches};
 use supervisor::Error;
 
+use super::hints::Hint;
 use super::reserved::Reservation;
 use super::round::Round;
 
@@ -18,12 +19,12 @@ const STORAGE: &str = "VolumeBinding";
 impl Round {
     pub(super) fn on_class_change(&mut self, name: &str, object: Option<&Value>) {
         self.snapshot.storage.set_class(name, object);
-        self.hints.storage = true;
+        self.hints.insert(Hint::Storage);
     }
 
     pub(super) fn on_driver_change(&mut self, kind: &str, key: &str, object: Option<&Value>) {
         self.snapshot.storage.set_driver(kind, key, object);
-        self.hints.storage = true;
+        self.hints.insert(Hint::Storage);
     }
 
     /// A volume's change may arrive before or after its claim's.
@@ -31,7 +32,7 @@ impl Round {
         let reference = |field: &str| object.as_ref().map_or("", |one| text(one, &format!("/spec/claimRef/{field}")));
         let claim = format!("{}/{}", reference("namespace"), reference("name"));
         self.snapshot.storage.set_volume(name, object);
-        self.hints.storage = true;
+        self.hints.insert(Hint::Storage);
         self.reserved.waiting_for(&claim).iter().for_each(|pod| self.bind_if_ready(pod));
     }
 
@@ -40,7 +41,7 @@ impl Round {
         let before = selected(self.snapshot.storage.claim(key).map(|claim| &**claim));
         let given_back = before && !selected(object.as_ref());
         self.snapshot.storage.set_claim(key, object);
-        self.hints.storage = true;
+        self.hints.insert(Hint::Storage);
         let name = key.rsplit('/').next().unwrap_or_default();
         for pod in self.reserved.waiting_for(key) {
             match given_back {
@@ -102,6 +103,7 @@ impl Round {
     pub(super) fn release(&mut self, key: &str) -> Option<Reservation> {
         let reservation = self.reserved.remove(key)?;
         reservation.choices.iter().for_each(|choice| self.snapshot.storage.forget(choice));
+        self.hints.insert(Hint::Storage);
         Some(reservation)
     }
 

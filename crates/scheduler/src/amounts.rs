@@ -60,6 +60,13 @@ impl Amounts {
         self.combine(other, i64::max);
     }
 
+    /// Returns whether any resource is larger than in `other`.
+    pub(crate) fn exceeds(&self, other: &Self) -> bool {
+        let mut maximum = other.clone();
+        maximum.raise_to(self);
+        maximum != *other
+    }
+
     fn combine(&mut self, other: &Self, with: fn(i64, i64) -> i64) {
         self.milli_cpu = with(self.milli_cpu, other.milli_cpu);
         self.memory = with(self.memory, other.memory);

@@ -11,6 +11,7 @@ mod node_name;
 mod node_ports;
 mod node_unschedulable;
 mod node_volume_limits;
+pub(crate) mod nominated_pods;
 mod resources;
 mod taints;
 pub(crate) mod topology;
@@ -63,4 +64,5 @@ pub(crate) const FILTERS: &[Filter] = &[
     affinity::FILTER,
     dynamic_resources::FILTER,
     node_declared_features::FILTER,
+    nominated_pods::FILTER,
 ];

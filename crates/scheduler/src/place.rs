@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::devices::{self, Grant};
 use crate::filters::affinity::AffinityCounts;
+use crate::filters::nominated_pods::ReservedNodes;
 use crate::filters::topology::SpreadState;
 use crate::filters::{FILTERS, Filter, Rejection};
 use crate::node::Node;
@@ -37,6 +38,7 @@ pub(crate) struct Cycle<'a> {
     only: Option<BTreeSet<&'a str>>,
     pub(crate) spreading: SpreadState<'a>,
     pub(crate) affinity: AffinityCounts<'a>,
+    pub(crate) reserved: ReservedNodes<'a>,
     pub(crate) storage: PodVolumes<'a>,
     pub(crate) devices: devices::PodClaims<'a>,
     /// The filters that apply to the pod.
@@ -118,7 +120,9 @@ impl<'a> Cycle<'a> {
         let only = named(pod);
         let spreading = SpreadState::of(pod, snapshot);
         let affinity = AffinityCounts::of(pod, snapshot);
-        let cycle = Self { pod, snapshot, only, spreading, affinity, storage, devices, filters: Vec::new() };
+        let reserved = ReservedNodes::of(pod, &storage, snapshot);
+
+        let cycle = Self { pod, snapshot, only, spreading, affinity, reserved, storage, devices, filters: Vec::new() };
         Self { filters: FILTERS.iter().filter(|filter| (filter.applies)(&cycle)).collect(), ..cycle }
     }
 
@@ -149,10 +153,10 @@ impl<'a> Cycle<'a> {
         self.filters.iter().copied().find(|filter| !(filter.check)(self, candidate))
     }
 
-    /// Returns whether preempting lower-priority pods could make the node feasible.
-    pub(crate) fn preemption_may_help(&self, candidate: &Candidate<'_>) -> bool {
-        let is_resolvable = |filter: &Filter| !(filter.explain)(self, candidate).unresolvable;
-        self.has_lower_priority_pods(candidate) && self.first_rejecting(candidate).is_some_and(is_resolvable)
+    /// Returns the name of the first filter that rejects a node, and its reasons.
+    pub(crate) fn rejection(&self, candidate: &Candidate<'_>) -> Option<(&'static str, Rejection)> {
+        let filter = self.first_rejecting(candidate)?;
+        Some((filter.name, (filter.explain)(self, candidate)))
     }
 
     fn has_lower_priority_pods(&self, candidate: &Candidate<'_>) -> bool {
@@ -165,16 +169,24 @@ impl<'a> Cycle<'a> {
         let mut preemption = BTreeMap::new();
         let mut evaluated = 0;
         for candidate in self.candidates() {
-            let Some(filter) = self.first_rejecting(&candidate) else { continue };
-            let rejection = (filter.explain)(self, &candidate);
+            let Some((filter, rejection)) = self.rejection(&candidate) else { continue };
             evaluated += 1;
-            if why.to_free.is_none() && filter.name == "DynamicResources" {
+            if why.to_free.is_none() && filter == "DynamicResources" {
                 why.to_free = self.devices.to_free(candidate.node).map(str::to_owned);
             }
-            why.rejected_by.insert(filter.name);
-            *preemption.entry(self.preemption(&candidate, &rejection)).or_default() += 1;
+
+            if rejection.unresolvable {
+                *preemption.entry(NOT_HELPFUL.to_owned()).or_default() += 1;
+            } else if self.has_lower_priority_pods(&candidate) {
+                why.preemptible_nodes.push(candidate.node.name.clone());
+            } else {
+                *preemption.entry(NO_VICTIMS.to_owned()).or_default() += 1;
+            }
+
+            why.rejected_by.insert(filter);
             rejection.reasons.into_iter().for_each(|reason| *why.reasons.entry(reason).or_default() += 1);
         }
+
         let others = why.nodes - evaluated;
         if others > 0 {
             why.rejected_by.insert("NodeAffinity");
@@ -184,15 +196,6 @@ impl<'a> Cycle<'a> {
         why.preemption = PreemptionStatus::of(self.pod, preemption);
         why.claims_devices = !self.pod.device_claims.is_empty();
         why
-    }
-
-    /// Returns why preemption on this node would not help.
-    fn preemption(&self, candidate: &Candidate<'_>, rejection: &Rejection) -> String {
-        match rejection.reasons.first() {
-            Some(first) if !rejection.unresolvable && self.has_lower_priority_pods(candidate) => first.clone(),
-            _ if rejection.unresolvable => NOT_HELPFUL.to_owned(),
-            _ => NO_VICTIMS.to_owned(),
-        }
     }
 }
 

@@ -52,7 +52,7 @@ pub struct Pod {
     pub finished: bool,
     /// Whether it is being deleted.
     pub deleting: bool,
-    /// Whether it has been preempted.
+    /// Whether it is terminating because it was preempted.
     pub preempted: bool,
     /// Its `nominatedNodeName`, or empty.
     pub nominated: String,
@@ -159,12 +159,11 @@ impl Pod {
         }
         let mut pod = Self::of(raw);
         pod.required_features = features::required_to_run(object);
-        let serialized = |field: &str| object.pointer(&format!("/spec/affinity/{field}")).map(Value::to_string);
-        pod.affinity_key = [serialized("podAffinity"), serialized("podAntiAffinity")]
-            .into_iter()
-            .flatten()
-            .collect::<Vec<_>>()
-            .join(" ");
+
+        if let Some(affinity) = api_views::Pod::of(object).spec().affinity_opt() {
+            let rules = [affinity.pod_affinity().to_string(), affinity.pod_anti_affinity().to_string()];
+            pod.affinity_key = rules.join(" ");
+        }
         Ok(pod)
     }
 
@@ -197,7 +196,8 @@ impl Pod {
             preempts: spec.preemption_policy != "Never",
             finished: matches!(status.phase.as_str(), "Succeeded" | "Failed"),
             deleting: metadata.deletion_timestamp.is_some(),
-            preempted: status.conditions.iter().any(|one| one.r#type == "DisruptionTarget" && one.reason == PREEMPTED),
+            preempted: metadata.deletion_timestamp.is_some()
+                && status.conditions.iter().any(raw::Condition::is_preemption),
             nominated: status.nominated_node_name,
             started: status.start_time,
             gated: !spec.scheduling_gates.is_empty() || device_claims.iter().any(|one| one.claim.is_none()),
@@ -252,6 +252,12 @@ impl Pod {
     pub fn matches_node(&self, node: &Node) -> bool {
         self.node_selector.iter().all(|(key, value)| label(&node.labels, key) == Some(value))
             && self.node_terms.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(node)))
+    }
+}
+
+impl raw::Condition {
+    fn is_preemption(&self) -> bool {
+        self.r#type == "DisruptionTarget" && self.status == "True" && self.reason == PREEMPTED
     }
 }
 

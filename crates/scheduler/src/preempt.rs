@@ -5,13 +5,17 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::devices;
+use crate::filters::Rejection;
 use crate::place::Cycle;
 use crate::pod::Pod;
 use crate::snapshot::{BoundPod, ClusterSnapshot};
 use crate::storage::PodVolumes;
 use crate::unschedulable::{PreemptionStatus, Unschedulable};
 
-/// The maximum number of candidate nodes, as upstream. More would rarely find a better one.
+#[cfg(test)]
+mod tests;
+
+/// The search stops after this many candidate nodes, as upstream, unless they all violate a disruption budget.
 const MAX_CANDIDATES: usize = 100;
 
 /// A preemption decision.
@@ -33,77 +37,118 @@ pub fn preempt(pod: &Pod, snapshot: &mut ClusterSnapshot, why: &mut Unschedulabl
     if !matches!(why.preemption, PreemptionStatus::NotHelpful(_)) {
         return None;
     }
-    if waits(pod, snapshot) {
+    if waits_for_victims(pod, snapshot, why) {
         why.preemption = PreemptionStatus::InProgress;
         return None;
     }
-    let nodes = candidate_nodes(pod, snapshot);
-    let found = nodes
-        .iter()
-        .filter_map(|node| select_victims(pod, node, snapshot))
-        .take(MAX_CANDIDATES)
-        .min_by_key(Preemption::cost)?;
+
+    let mut candidates: Vec<Preemption> = Vec::new();
+    for node in nodes_with_devices(pod, snapshot, why) {
+        candidates.extend(select_victims(pod, &node, snapshot, why));
+        if candidates.len() >= MAX_CANDIDATES && candidates.iter().any(|candidate| candidate.violations == 0) {
+            break;
+        }
+    }
+
+    let best = candidates.into_iter().min_by_key(Preemption::cost)?;
     why.preemption = PreemptionStatus::Done;
-    Some(found)
+    Some(best)
 }
 
-/// Returns whether earlier victims of this pod are still terminating.
-fn waits(pod: &Pod, snapshot: &ClusterSnapshot) -> bool {
-    let node = snapshot.nominated(&pod.key()).and_then(|node| snapshot.state(node));
-    node.is_some_and(|state| state.pods.values().any(|other| other.preempted && other.priority < pod.priority))
+/// Returns whether victims are still terminating on the pod's nominated node.
+fn waits_for_victims(pod: &Pod, snapshot: &ClusterSnapshot, why: &Unschedulable) -> bool {
+    let Some(node) = snapshot.nominated(&pod.key()).and_then(|name| snapshot.state(name)) else { return false };
+
+    // A node that was tainted, cordoned or deleted will not take the pod, and its victims may never terminate.
+    if !why.preemptible_nodes.contains(&node.name) {
+        return false;
+    }
+
+    node.pods.values().any(|other| other.preempted && other.priority < pod.priority)
 }
 
-/// Returns the nodes whose rejection may be caused by lower-priority pods.
-fn candidate_nodes(pod: &Pod, snapshot: &ClusterSnapshot) -> Vec<String> {
-    let (Ok(storage), Ok(devices)) = (PodVolumes::of(pod, snapshot), devices::PodClaims::of(pod, snapshot)) else {
-        return Vec::new();
-    };
-    let cycle = Cycle::new(pod, snapshot, storage, devices);
-    // Evicting pods frees no devices. They are searched for here, within one budget, and not again for each victim.
-    let candidates =
-        cycle.candidates().filter(|one| cycle.preemption_may_help(one) && cycle.devices.on(one.node).is_ok());
-    candidates.map(|one| one.node.name.clone()).collect()
+/// Returns the preemptible nodes that have the pod's devices. Evicting pods frees no devices, so they are searched
+/// for once, within one budget, and not again for each victim.
+fn nodes_with_devices(pod: &Pod, snapshot: &ClusterSnapshot, why: &mut Unschedulable) -> Vec<String> {
+    let Ok(claims) = devices::PodClaims::of(pod, snapshot) else { return Vec::new() };
+
+    let mut nodes = Vec::new();
+    for name in std::mem::take(&mut why.preemptible_nodes) {
+        let Some(node) = snapshot.node(&name) else { continue };
+        match claims.on(node) {
+            Ok(_) => nodes.push(name),
+            Err(reason) => why.record_failed_preemption("DynamicResources", vec![reason]),
+        }
+    }
+    nodes
 }
 
 /// Simulates removing all lower-priority pods from a node, then restores those that need not be evicted.
-fn select_victims(pod: &Pod, node: &str, snapshot: &mut ClusterSnapshot) -> Option<Preemption> {
-    let state = snapshot.state(node)?;
-    let mut less: Vec<Arc<Pod>> = state.pods.values().filter(|other| other.priority < pod.priority).cloned().collect();
-    less.sort_by(|one, other| importance(one).cmp(&importance(other)));
-    let displaced = state.nominated_pods.values().filter(|other| other.priority < pod.priority).cloned().collect();
-    let (mut guarded, others): (Vec<_>, Vec<_>) =
-        snapshot.budget_violations(&less).into_iter().partition(|(_, guarded)| *guarded);
-    guarded.extend(others);
-    let taken: Vec<(BoundPod, bool)> =
-        guarded.iter().filter_map(|(pod, guarded)| Some((snapshot.take(&pod.key())?, *guarded))).collect();
-    let (mut evicted, mut violations) = (Vec::new(), 0);
-    let fits_after_eviction = fits_on(pod, node, snapshot);
-    for (bound, is_guarded) in taken {
-        let other = bound.pod.clone();
+fn select_victims(
+    pod: &Pod,
+    node: &str,
+    snapshot: &mut ClusterSnapshot,
+    why: &mut Unschedulable,
+) -> Option<Preemption> {
+    let removed = remove_lower_priority_pods(pod, node, snapshot);
+    if let Some((filter, rejection)) = rejection_on(pod, node, snapshot) {
+        why.record_failed_preemption(filter, rejection.reasons);
+        removed.into_iter().for_each(|removed| snapshot.put(removed.bound));
+        return None;
+    }
+
+    let mut evicted = Vec::new();
+    let mut violations = 0;
+    for RemovedPod { bound, violates_budget } in removed {
+        let key = bound.pod.key();
         snapshot.put(bound);
-        if fits_after_eviction && !fits_on(pod, node, snapshot) {
-            violations += usize::from(is_guarded);
-            evicted.extend(snapshot.take(&other.key()));
+        if rejection_on(pod, node, snapshot).is_some() {
+            violations += usize::from(violates_budget);
+            evicted.extend(snapshot.take(&key));
         }
     }
+
     let mut victims: Vec<Arc<Pod>> = evicted.iter().map(|bound| bound.pod.clone()).collect();
-    victims.sort_by(|one, other| importance(one).cmp(&importance(other)));
+    victims.sort_by(|left, right| importance(left).cmp(&importance(right)));
     evicted.into_iter().for_each(|bound| snapshot.put(bound));
-    (fits_after_eviction && !victims.is_empty()).then(|| Preemption {
-        node: node.to_owned(),
-        victims,
-        displaced,
-        violations,
-    })
+    if victims.is_empty() {
+        return None;
+    }
+
+    let nominees = snapshot.state(node)?.nominated_pods.values();
+    let displaced = nominees.filter(|nominee| nominee.priority < pod.priority).cloned().collect();
+    Some(Preemption { node: node.to_owned(), victims, displaced, violations })
 }
 
-/// Returns whether the pod currently fits on a node from [`candidate_nodes`].
-fn fits_on(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
-    let (Ok(storage), Ok(devices)) = (PodVolumes::of(pod, snapshot), devices::PodClaims::of(pod, snapshot)) else {
-        return false;
-    };
+/// A possible victim that was taken out of the snapshot.
+struct RemovedPod {
+    bound: BoundPod,
+    violates_budget: bool,
+}
+
+/// Removes the possible victims, and returns them in the order in which to spare them: first those that a disruption
+/// budget protects, then by importance.
+fn remove_lower_priority_pods(pod: &Pod, node: &str, snapshot: &mut ClusterSnapshot) -> Vec<RemovedPod> {
+    let Some(state) = snapshot.state(node) else { return Vec::new() };
+    let mut lower: Vec<Arc<Pod>> = state.pods.values().filter(|other| other.priority < pod.priority).cloned().collect();
+    lower.sort_by(|left, right| importance(left).cmp(&importance(right)));
+
+    let mut removed = Vec::new();
+    for (other, violates_budget) in snapshot.budget_violations(&lower) {
+        removed.extend(snapshot.take(&other.key()).map(|bound| RemovedPod { bound, violates_budget }));
+    }
+    removed.sort_by_key(|removed| !removed.violates_budget);
+    removed
+}
+
+/// Returns the first filter that currently rejects a node from [`nodes_with_devices`], and its reasons.
+fn rejection_on(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> Option<(&'static str, Rejection)> {
+    // These lookups succeeded for `place`, and do not depend on the removed pods. If one failed, no victim is chosen.
+    let storage = PodVolumes::of(pod, snapshot).ok()?;
+    let devices = devices::PodClaims::of(pod, snapshot).ok()?;
+
     let cycle = Cycle::new(pod, snapshot, storage, devices.verified());
-    cycle.candidate(node).is_some_and(|candidate| cycle.fits(&candidate))
+    cycle.rejection(&cycle.candidate(node)?)
 }
 
 /// Returns a sort key with the most important pods first: by priority, then by start time.

@@ -36,7 +36,7 @@ raw! {
     }
     ClaimOfPod { name: String, resource_claim_name: Option<String> }
     MadeClaim { name: String, resource_claim_name: Option<String> }
-    Condition { r#type: String, reason: String }
+    Condition { r#type: String, status: String, reason: String }
     PodSpec {
         node_name: String,
         scheduling_gates: Vec<Value>,

@@ -19,6 +19,7 @@ mod nomination;
 
 pub use budget::Budget;
 pub(crate) use classes::{Class, Classes};
+use nomination::Nomination;
 
 /// The index of a node in the snapshot.
 pub(crate) type Slot = usize;
@@ -45,7 +46,7 @@ pub struct ClusterSnapshot {
     /// The PodDisruptionBudgets, by namespace and name.
     pub budgets: BTreeMap<String, Budget>,
     /// The nominated node of each preempting pod.
-    nominated: HashMap<String, String>,
+    nominated: HashMap<String, Nomination>,
 }
 
 /// A node and the resources that its pods use.
@@ -108,6 +109,14 @@ impl ClusterSnapshot {
             let slot = self.slot(&pod.node);
             self.insert(key, pod.into(), slot, false);
         }
+    }
+
+    /// Returns whether setting this bound pod would free resources, because it has shrunk or was assumed on another
+    /// node.
+    #[must_use]
+    pub fn is_freed_by(&self, pod: &Pod) -> bool {
+        let Some(known) = self.pods.get(&pod.key()) else { return false };
+        self.slots[known.slot].name != pod.node || known.pod.requests.exceeds(&pod.requests)
     }
 
     /// Removes a pod. `key` is its namespace and name.

@@ -32,6 +32,8 @@ pub struct Unschedulable {
     pub reasons: BTreeMap<String, usize>,
     /// The outcome of preemption.
     pub preemption: PreemptionStatus,
+    /// The nodes that have lower-priority pods, and whose rejection may be caused by pods.
+    pub(crate) preemptible_nodes: Vec<String>,
     /// The filters that rejected nodes. They determine which changes warrant a retry.
     pub rejected_by: BTreeSet<&'static str>,
     /// Whether the pod has ResourceClaims and reached the filter stage.
@@ -66,6 +68,22 @@ impl PreemptionStatus {
 }
 
 impl Unschedulable {
+    /// Returns whether preemption found no node, so that the pod must give up any node that it has reserved.
+    #[must_use]
+    pub fn clears_nomination(&self) -> bool {
+        matches!(self.preemption, PreemptionStatus::NotHelpful(_))
+    }
+
+    /// Records that a filter rejects a node even without its lower-priority pods.
+    pub(crate) fn record_failed_preemption(&mut self, filter: &'static str, reasons: Vec<String>) {
+        self.rejected_by.insert(filter);
+
+        let PreemptionStatus::NotHelpful(counts) = &mut self.preemption else { return };
+        for reason in reasons {
+            *counts.entry(reason).or_default() += 1;
+        }
+    }
+
     /// Returns the error for a cluster without nodes.
     pub(crate) fn no_nodes() -> Self {
         Self::default()

@@ -105,26 +105,60 @@ fn add<'a>(to: &mut Domains<'a>, class: &'a Class, term: &'a PodTerm, snapshot: 
     }
 }
 
+/// Returns the topology keys under which the anti-affinity of `pod` keeps it away from `other`.
+pub(super) fn repelling_keys<'a>(
+    pod: &'a Pod,
+    other: &'a Pod,
+    snapshot: &'a ClusterSnapshot,
+) -> impl Iterator<Item = &'a str> {
+    let terms = pod.pod_anti_affinity.iter().filter(|term| term_matches(term, other, snapshot));
+    terms.map(|term| term.topology_key.as_str())
+}
+
+/// The kind of rule that a node violates.
+enum Violation {
+    Affinity,
+    AntiAffinity,
+    ExistingAntiAffinity,
+}
+
+fn first_violation(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Option<Violation> {
+    let pod = cycle.pod;
+    if !cycle.affinity.satisfies_affinity(pod, on.node) {
+        return Some(Violation::Affinity);
+    }
+
+    let repels = |pod: &Pod, other: &Pod| {
+        repelling_keys(pod, other, cycle.snapshot).any(|key| label(&on.node.labels, key).is_some())
+    };
+    let nominees = || on.state.nominated_ahead(pod);
+
+    if !cycle.affinity.satisfies_anti_affinity(pod, on.node) || nominees().any(|nominee| repels(pod, nominee)) {
+        return Some(Violation::AntiAffinity);
+    }
+    if !cycle.affinity.satisfies_existing(on.node) || nominees().any(|nominee| repels(nominee, pod)) {
+        return Some(Violation::ExistingAntiAffinity);
+    }
+    None
+}
+
 fn applies(cycle: &Cycle<'_>) -> bool {
-    !(cycle.pod.pod_affinity.is_empty()
-        && cycle.pod.pod_anti_affinity.is_empty()
-        && cycle.affinity.existing_anti_affinity.is_empty())
+    !cycle.pod.pod_affinity.is_empty()
+        || !cycle.pod.pod_anti_affinity.is_empty()
+        || !cycle.affinity.existing_anti_affinity.is_empty()
+        || cycle.snapshot.has_nominations()
 }
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
-    let all = &cycle.affinity;
-    all.satisfies_affinity(cycle.pod, on.node)
-        && all.satisfies_anti_affinity(cycle.pod, on.node)
-        && all.satisfies_existing(on.node)
+    first_violation(cycle, on).is_none()
 }
 
 fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
-    let all = &cycle.affinity;
-    if !all.satisfies_affinity(cycle.pod, on.node) {
-        return Rejection::unresolvable("node(s) didn't match pod affinity rules");
+    match first_violation(cycle, on) {
+        Some(Violation::Affinity) => Rejection::unresolvable("node(s) didn't match pod affinity rules"),
+        Some(Violation::AntiAffinity) => Rejection::resolvable("node(s) didn't match pod anti-affinity rules"),
+        Some(Violation::ExistingAntiAffinity) | None => {
+            Rejection::resolvable("node(s) didn't satisfy existing pods anti-affinity rules")
+        }
     }
-    if !all.satisfies_anti_affinity(cycle.pod, on.node) {
-        return Rejection::resolvable("node(s) didn't match pod anti-affinity rules");
-    }
-    Rejection::resolvable("node(s) didn't satisfy existing pods anti-affinity rules")
 }

@@ -1,7 +1,7 @@
 //! Enforces each CSI driver's limit of attached volumes per node.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/storage-limits/>.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 use super::{Filter, Rejection};
 use crate::place::{Candidate, Cycle};
@@ -22,16 +22,21 @@ fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
         let names = pod.claims.iter().map(|(name, _)| format!("{}/{name}", pod.namespace));
         names.filter_map(|key| storage.csi_volume(&key)).collect()
     };
-    let mut attached: HashSet<(String, String)> = volumes(cycle.pod).into_iter().collect();
-    attached.retain(|(driver, _)| limits.contains_key(driver));
-    if attached.is_empty() {
+
+    let mut needed = volumes(cycle.pod);
+    needed.retain(|(driver, _)| limits.contains_key(driver));
+    if needed.is_empty() {
         return true;
     }
-    attached.extend(on.state.pods.values().flat_map(|pod| volumes(pod)));
-    let mut counts: HashMap<&str, usize> = HashMap::new();
-    attached.iter().for_each(|(driver, _)| *counts.entry(driver).or_default() += 1);
-    let own = volumes(cycle.pod);
-    own.iter().all(|(driver, _)| limits.get(driver).is_none_or(|max| counts[driver.as_str()] <= *max))
+
+    let others = on.state.pods.values().chain(on.state.nominated_ahead(cycle.pod));
+    let mut attached: HashSet<(String, String)> = others.flat_map(|pod| volumes(pod)).collect();
+
+    // A volume that is already attached needs no slot, even on a node that is over its limit.
+    needed.retain(|volume| !attached.contains(volume));
+    attached.extend(needed.iter().cloned());
+
+    needed.iter().all(|(driver, _)| attached.iter().filter(|(other, _)| other == driver).count() <= limits[driver])
 }
 
 fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Rejection {

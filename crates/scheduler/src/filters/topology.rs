@@ -39,7 +39,28 @@ pub(crate) fn counted<'a>(
     snapshot: &'a ClusterSnapshot,
 ) -> impl Iterator<Item = &'a Class> {
     let all = snapshot.classes().within(&pod.namespace);
-    all.filter(|class| !class.representative.deleting && spread.selector.matches(&class.representative.labels))
+    all.filter(|class| !class.representative.deleting && selects(spread, &class.representative))
+}
+
+/// Returns whether a constraint counts a pod of its namespace. As upstream, an empty selector counts none.
+fn selects(spread: &Spread, pod: &Pod) -> bool {
+    !spread.selector.is_everything() && spread.selector.matches(&pod.labels)
+}
+
+/// Returns the topology keys under which `other` would exceed the skew that `pod` allows, if it joined the domain of
+/// `node` first.
+pub(super) fn full_keys<'a>(pod: &'a Pod, node: &Node, other: &Pod, snapshot: &'a ClusterSnapshot) -> Vec<&'a str> {
+    let is_counted = |spread: &Spread| spread.required && selects(spread, other);
+    if pod.namespace != other.namespace || !pod.spread.iter().any(is_counted) {
+        return Vec::new();
+    }
+
+    let SpreadState(constraints) = SpreadState::of(pod, snapshot);
+    constraints
+        .into_iter()
+        .filter(|constraint| is_counted(constraint.spread) && constraint.holds_with(node, 1) == Some(false))
+        .map(|constraint| constraint.spread.topology_key.as_str())
+        .collect()
 }
 
 impl<'a> SpreadState<'a> {
@@ -59,20 +80,39 @@ impl<'a> SpreadState<'a> {
                     *domains.entry(domain).or_default() += count;
                 }
             }
-            let few = i64::try_from(domains.len()).is_ok_and(|there| there < spread.min_domains);
-            let min_count = if few { 0 } else { domains.values().copied().min().unwrap_or_default() };
+            let min_count = min_count(spread, domains.values().copied());
             Constraint { spread, domains, min_count, own: i64::from(spread.selector.matches(&pod.labels)) }
         };
         Self(required.iter().map(|spread| constraint(spread)).collect())
     }
 }
 
+/// Returns the pod count of the emptiest domain, or 0 if there are fewer domains than the constraint expects.
+fn min_count(spread: &Spread, counts: impl ExactSizeIterator<Item = i64>) -> i64 {
+    if i64::try_from(counts.len()).is_ok_and(|domains| domains < spread.min_domains) {
+        return 0;
+    }
+    counts.min().unwrap_or_default()
+}
+
 impl Constraint<'_> {
     /// Returns whether the skew is allowed, or `None` if the node lacks the topology label.
-    fn holds(&self, node: &Node) -> Option<bool> {
+    fn holds(&self, pod: &Pod, on: &Candidate<'_>) -> Option<bool> {
+        let is_counted = |nominee: &Pod| nominee.namespace == pod.namespace && selects(self.spread, nominee);
+        let nominees = on.state.nominated_ahead(pod).map(|nominee| i64::from(is_counted(nominee))).sum();
+        self.holds_with(on.node, nominees)
+    }
+
+    /// Like [`Self::holds`], as if the node had `extra` more matching pods.
+    fn holds_with(&self, node: &Node, extra: i64) -> Option<bool> {
         let domain = label(&node.labels, &self.spread.topology_key)?;
-        let there = self.domains.get(domain).copied().unwrap_or_default();
-        Some(there + self.own - self.min_count <= self.spread.max_skew)
+        let count = self.domains.get(domain).copied().unwrap_or_default() + extra;
+
+        // The extra pods may have filled the emptiest domain.
+        let counts = self.domains.iter().map(|(name, stored)| if *name == domain { count } else { *stored });
+        let minimum = if extra == 0 { self.min_count } else { min_count(self.spread, counts) };
+
+        Some(count + self.own - minimum <= self.spread.max_skew)
     }
 }
 
@@ -81,11 +121,12 @@ fn applies(cycle: &Cycle<'_>) -> bool {
 }
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
-    cycle.spreading.0.iter().all(|constraint| constraint.holds(on.node) == Some(true))
+    cycle.spreading.0.iter().all(|constraint| constraint.holds(cycle.pod, on) == Some(true))
 }
 
 fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
-    let broken = cycle.spreading.0.iter().map(|constraint| constraint.holds(on.node)).find(|held| *held != Some(true));
+    let broken =
+        cycle.spreading.0.iter().map(|constraint| constraint.holds(cycle.pod, on)).find(|held| *held != Some(true));
     match broken {
         Some(None) => {
             Rejection::unresolvable("node(s) didn't match pod topology spread constraints (missing required label)")

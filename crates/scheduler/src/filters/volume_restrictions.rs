@@ -8,11 +8,11 @@ use crate::place::{Candidate, Cycle};
 pub(super) const FILTER: Filter = Filter { name: "VolumeRestrictions", applies, check, explain };
 
 fn applies(cycle: &Cycle<'_>) -> bool {
-    cycle.storage.taken
+    !cycle.storage.is_empty()
 }
 
-fn check(cycle: &Cycle<'_>, _: &Candidate<'_>) -> bool {
-    !cycle.storage.taken
+fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
+    !cycle.storage.taken && !on.state.nominated_ahead(cycle.pod).any(|nominee| cycle.storage.excludes(nominee))
 }
 
 fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Rejection {

@@ -35,6 +35,21 @@ mod tests {
     use crate::PREEMPTED;
 
     #[test]
+    fn pod_is_preempted_only_while_it_terminates_with_the_condition() {
+        let deleted = Some("2026-01-01T00:00:00Z");
+        for (deletion, status, expected) in [(deleted, "True", true), (deleted, "False", false), (None, "True", false)]
+        {
+            let old = json!({ "metadata": { "deletionTimestamp": deletion } });
+            let mut new = old.clone();
+            new["status"]["conditions"] =
+                json!([{ "type": "DisruptionTarget", "status": status, "reason": PREEMPTED }]);
+
+            assert_eq!(Pod::read(&new).unwrap().preempted, expected, "{new}");
+            assert!(!Pod::is_unchanged(&old, &new));
+        }
+    }
+
+    #[test]
     fn agrees_with_reading_both_revisions() {
         let cpu = |amount: &str| json!([{ "name": "c", "resources": { "requests": { "cpu": amount } } }]);
         let old = json!({
@@ -48,7 +63,6 @@ mod tests {
             ("status", "containerStatuses", cpu("1"), true),
             ("metadata", "finalizers", json!(["f"]), true),
             ("status", "phase", json!("Failed"), false),
-            ("status", "conditions", json!([{ "type": "DisruptionTarget", "reason": PREEMPTED }]), false),
             ("status", "containerStatuses", cpu("2"), false),
             ("status", "startTime", json!("2026-01-01T00:00:00Z"), false),
             ("status", "nominatedNodeName", json!("m"), false),

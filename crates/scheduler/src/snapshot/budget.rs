@@ -37,6 +37,11 @@ impl Budget {
     }
 
     fn counts(&self, pod: &Pod) -> bool {
+        // Upstream's preemption ignores both, although its eviction API does not.
+        if self.selector.is_everything() || pod.labels.is_empty() {
+            return false;
+        }
+
         self.namespace == pod.namespace && !self.disrupted.contains(&pod.name) && self.selector.matches(&pod.labels)
     }
 }

@@ -3,9 +3,17 @@
 
 use std::sync::Arc;
 
-use super::{ClusterSnapshot, NodeState};
+use super::{ClusterSnapshot, NodeState, Slot};
 use crate::amounts::Amounts;
+use crate::node::Node;
 use crate::pod::Pod;
+
+/// A pending pod and its nominated node.
+#[derive(Clone, Debug)]
+pub(super) struct Nomination {
+    pod: Arc<Pod>,
+    slot: Slot,
+}
 
 impl ClusterSnapshot {
     /// Nominates a node for a pod. An empty name clears the nomination.
@@ -14,14 +22,13 @@ impl ClusterSnapshot {
         if !node.is_empty() {
             let slot = self.slot(node);
             self.slots[slot].nominated_pods.insert(pod.key(), pod.clone());
-            self.nominated.insert(pod.key(), node.to_owned());
+            self.nominated.insert(pod.key(), Nomination { pod: pod.clone(), slot });
         }
     }
 
     /// Clears a pod's nomination.
     pub fn withdraw(&mut self, key: &str) {
-        let node = self.nominated.remove(key);
-        if let Some(slot) = node.and_then(|node| self.by_name.get(&node).copied()) {
+        if let Some(Nomination { slot, .. }) = self.nominated.remove(key) {
             self.slots[slot].nominated_pods.remove(key);
             self.release(slot);
         }
@@ -30,12 +37,25 @@ impl ClusterSnapshot {
     /// Returns a pod's nominated node.
     #[must_use]
     pub fn nominated(&self, key: &str) -> Option<&str> {
-        self.nominated.get(key).map(String::as_str)
+        self.nominated.get(key).map(|nomination| self.slots[nomination.slot].name.as_str())
+    }
+
+    pub(crate) fn has_nominations(&self) -> bool {
+        !self.nominated.is_empty()
+    }
+
+    /// Returns the nominated pods whose priority is higher than `priority`, each with its node.
+    pub(crate) fn nominated_above(&self, priority: i32) -> impl Iterator<Item = (&Pod, &Node)> {
+        self.nominated
+            .values()
+            .filter(move |nomination| nomination.pod.priority > priority)
+            .filter_map(|nomination| Some((&*nomination.pod, self.node_at(nomination.slot)?)))
     }
 }
 
 impl NodeState {
-    /// Returns the other nominated pods of equal or higher priority.
+    /// Returns the other nominated pods of equal or higher priority. Filters treat them as if they ran on this node,
+    /// except that they satisfy no affinity, because they may end up elsewhere.
     pub(crate) fn nominated_ahead<'a>(&'a self, pod: &'a Pod) -> impl Iterator<Item = &'a Arc<Pod>> {
         self.nominated_pods.values().filter(|other| other.priority >= pod.priority && other.uid != pod.uid)
     }

@@ -36,6 +36,8 @@ pub(crate) struct PodVolumes<'a> {
     waiting: Vec<DelayedClaim<'a>>,
     /// Whether another pod uses one of its ReadWriteOncePod claims.
     pub(crate) taken: bool,
+    /// Its ReadWriteOncePod claims.
+    exclusive: Vec<&'a PersistentVolumeClaim>,
 }
 
 /// An unbound claim with delayed binding.
@@ -62,7 +64,11 @@ impl<'a> PodVolumes<'a> {
         for (name, ephemeral) in &pod.claims {
             let key = format!("{}/{name}", pod.namespace);
             let claim = resolve_claim(storage, &key, pod, *ephemeral)?;
-            volumes.taken |= is_single_pod(claim) && snapshot.uses_of_claim(&key) > 0;
+            if is_single_pod(claim) {
+                volumes.taken |= snapshot.uses_of_claim(&key) > 0;
+                volumes.exclusive.push(claim);
+            }
+
             if bound(claim) {
                 volumes.bound.push(storage.volumes.get(claim.spec().volume_name()));
             } else if let Some(class) = storage.delayed(claim) {
@@ -90,6 +96,13 @@ impl<'a> PodVolumes<'a> {
         }
         let mut taken = BTreeSet::new();
         self.waiting.iter().map(|one| one.on(node, &mut taken)).collect()
+    }
+
+    /// Returns whether `other` needs one of the pod's ReadWriteOncePod claims.
+    pub(crate) fn excludes(&self, other: &Pod) -> bool {
+        self.exclusive.iter().map(|claim| claim.metadata()).any(|claim| {
+            claim.namespace() == other.namespace && other.claims.iter().any(|(name, _)| name == claim.name())
+        })
     }
 
     /// Returns whether the pod has no claims.
