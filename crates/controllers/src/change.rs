@@ -62,6 +62,8 @@ pub enum Kinds {
     Namespaced,
     /// Every stored kind that can have owners.
     Owned,
+    /// Every stored namespaced kind that has the `scale` subresource.
+    Scalable,
     /// Every kind in an API group that CRDs can add.
     Group(&'static str),
 }
@@ -88,6 +90,7 @@ impl Kinds {
             Self::One(one) => std::ptr::eq(one, kind),
             Self::Namespaced => kind.namespaced,
             Self::Owned => is_owned(kind),
+            Self::Scalable => kind.namespaced && kind.subresource("scale").is_some(),
             Self::Group(group) => kind.group == group,
         }
     }

@@ -4,12 +4,8 @@
 //! The API server's `pods/eviction` handler spends this budget. If an evicted pod is not deleted in time, it counts as
 //! healthy again and its DisruptionTarget condition is cleared.
 
-use api::kinds::deployment::DEPLOYMENT;
 use api::kinds::pod::{self, Condition, POD};
 use api::kinds::pod_disruption_budget::{POD_DISRUPTION_BUDGET, selects, set_allowed, set_failed};
-use api::kinds::replica_set::REPLICA_SET;
-use api::kinds::replication_controller::REPLICATION_CONTROLLER;
-use api::kinds::stateful_set::STATEFUL_SET;
 use api::kinds::workload::selector;
 use api::meta;
 use api_json::{Map, Value, json};
@@ -26,7 +22,7 @@ mod expected;
 #[cfg(test)]
 mod tests;
 
-use expected::ExpectedPods;
+use expected::{ExpectedPods, desired_replicas};
 
 /// The disruption controller.
 pub const CONTROLLER: Controller = Controller {
@@ -35,10 +31,7 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kinds: Kinds::One(&POD_DISRUPTION_BUDGET), keys: change::itself },
         Watch { kinds: Kinds::One(&POD), keys: of_pods },
-        Watch { kinds: Kinds::One(&REPLICA_SET), keys: of_owners },
-        Watch { kinds: Kinds::One(&REPLICATION_CONTROLLER), keys: of_owners },
-        Watch { kinds: Kinds::One(&DEPLOYMENT), keys: of_owners },
-        Watch { kinds: Kinds::One(&STATEFUL_SET), keys: of_owners },
+        Watch { kinds: Kinds::Scalable, keys: of_owners },
     ],
     on_cluster_change: change::ignore_cluster,
     reconcile,
@@ -46,6 +39,10 @@ pub const CONTROLLER: Controller = Controller {
 
 /// How long to wait for an evicted pod's deletion. A DisruptionTarget condition is stale after the same time.
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
+
+/// How soon a budget that could not be computed is tried again. No watch reports that a CRD gained the `scale`
+/// subresource.
+const RETRY_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
 /// The key prefix for a pod. No object name can start with it.
 const TARGET: &str = "pod/";
@@ -74,10 +71,11 @@ fn relevant_state(pod: &Pod) -> (bool, bool, &api_json::Map, Option<&OwnerRefere
     (meta::is_being_deleted(pod), ready_since(pod).is_some(), labels, controller_of(pod))
 }
 
-/// Enqueues the namespace's budgets when a workload is scaled, because percentages depend on its replica count.
+/// Enqueues the namespace's budgets when a workload is scaled, adopted or released, because that changes the number of
+/// expected pods.
 fn of_owners(change: &dyn Change, keys: &mut Vec<Key>) {
-    let size = |owner: Option<Object>| owner.map(|owner| owner.pointer("/spec/replicas").cloned());
-    if size(change.before()) != size(change.after()) {
+    let relevant_state = |owner: Object| (desired_replicas(change.kind(), &owner), controller_of(&owner).cloned());
+    if change.before().map(relevant_state) != change.after().map(relevant_state) {
         let all = change.list::<PodDisruptionBudget>();
         keys.extend(all.iter().map(|budget| Key::new(change.namespace(), meta::name(budget))));
     }
@@ -99,10 +97,11 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
             compute_status(&budget, &pods, &expected, disrupted, now)
         }
         Err(why) => {
+            plan.wake_at = now.checked_add(RETRY_DELAY).ok();
             let message = format!("Failed to calculate the number of expected pods: {why}");
             events.push(event(&budget, "Warning", "CalculateExpectedPodCountFailed", message));
             let mut changed = budget.to_value();
-            set_failed(&mut changed, &why, now);
+            set_failed(&mut changed, &why.to_string(), now);
             changed["status"].take()
         }
     };

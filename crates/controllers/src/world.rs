@@ -65,6 +65,10 @@ impl World {
         self
     }
 
+    pub(crate) fn with_custom_kinds(self, kinds: &[&'static Kind]) -> Self {
+        Self { catalog: Catalog::with(kinds.iter().copied()).into(), ..self }
+    }
+
     pub(crate) fn member(mut self, member: crate::view::Member) -> Self {
         self.cluster.members.push(member);
         self

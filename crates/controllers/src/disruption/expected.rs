@@ -4,16 +4,17 @@
 
 use std::collections::BTreeMap;
 
+use api::kinds::Kind;
 use api::kinds::deployment::DEPLOYMENT;
 use api::kinds::replica_set::REPLICA_SET;
-use api::kinds::workload::{count, percent};
+use api::kinds::stateful_set::STATEFUL_SET;
+use api::kinds::workload::percent;
 use api::meta;
 use api_json::Value;
 use api_views::{OwnerReference, Pod, PodDisruptionBudget};
 
 use crate::View;
 use crate::lister::controller_of;
-use crate::view::Object;
 
 /// The pod counts that a budget requires.
 pub(super) struct ExpectedPods {
@@ -25,64 +26,102 @@ pub(super) struct ExpectedPods {
     pub(super) unmanaged: bool,
 }
 
+/// Why the scale of a pod's controller is unknown. The budget then allows no disruptions.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ScaleError {
+    #[error("found no controllers for pod {pod:?}")]
+    NoController { pod: String },
+    #[error("{resource} does not implement the scale subresource")]
+    NotScalable { resource: String },
+    #[error("{resource} {name:?} has no replica count; set the field that the CRD's specReplicasPath names")]
+    NoReplicas { resource: String, name: String },
+}
+
+/// A controller's desired number of replicas.
+struct Scale {
+    uid: String,
+    replicas: i64,
+}
+
 impl ExpectedPods {
     /// Computes the counts, or returns why they cannot be determined.
-    pub(super) fn of(view: &dyn View, budget: &PodDisruptionBudget, pods: &[Pod]) -> Result<Self, String> {
-        let bound = |field: &str| budget.pointer(&format!("/spec/{field}")).filter(|bound| !bound.is_null());
-        match (bound("maxUnavailable"), bound("minAvailable")) {
-            (Some(most), _) => {
-                let (all, unmanaged) = sizes(view, pods)?;
-                Ok(Self { pods: all, healthy: (all - percent::of(most, all, true)).max(0), unmanaged })
+    pub(super) fn of(view: &dyn View, budget: &PodDisruptionBudget, pods: &[Pod]) -> Result<Self, ScaleError> {
+        let unmanaged = pods.iter().any(|pod| controller_of(pod).is_none());
+        match (budget.spec().max_unavailable(), budget.spec().min_available()) {
+            (Value::Null, Value::Null) => Ok(Self { pods: 0, healthy: 0, unmanaged: false }),
+            (Value::Null, min_available @ Value::String(_)) => {
+                let total = total_scale(view, pods)?;
+                Ok(Self { pods: total, healthy: percent::of(min_available, total, true), unmanaged })
             }
-            (None, Some(least @ Value::String(_))) => {
-                let (all, unmanaged) = sizes(view, pods)?;
-                Ok(Self { pods: all, healthy: percent::of(least, all, true), unmanaged })
+            (Value::Null, min_available) => {
+                let total = i64::try_from(pods.len()).unwrap_or(i64::MAX);
+                Ok(Self { pods: total, healthy: min_available.as_i64().unwrap_or_default(), unmanaged: false })
             }
-            (None, Some(least)) => {
-                let all = i64::try_from(pods.len()).unwrap_or(i64::MAX);
-                Ok(Self { pods: all, healthy: least.as_i64().unwrap_or_default(), unmanaged: false })
+            (max_unavailable, _) => {
+                let total = total_scale(view, pods)?;
+                Ok(Self { pods: total, healthy: (total - percent::of(max_unavailable, total, true)).max(0), unmanaged })
             }
-            (None, None) => Ok(Self { pods: 0, healthy: 0, unmanaged: false }),
         }
     }
 }
 
-/// Returns the total scale of the pods' controllers, and whether any pod has no controller.
-fn sizes(view: &dyn View, pods: &[Pod]) -> Result<(i64, bool), String> {
-    let (mut sizes, mut unmanaged) = (BTreeMap::new(), false);
+/// Returns the sum of the replicas of the pods' controllers.
+fn total_scale(view: &dyn View, pods: &[Pod]) -> Result<i64, ScaleError> {
+    let mut replicas_by_uid = BTreeMap::new();
     for pod in pods {
-        match controller_of(pod) {
-            None => unmanaged = true,
-            Some(owner) => {
-                let (uid, size) = size(view, pod, owner)?;
-                sizes.insert(uid, size);
-            }
-        }
+        let Some(owner) = controller_of(pod) else { continue };
+        let scale = scale_of(view, pod, owner)?;
+        replicas_by_uid.insert(scale.uid, scale.replicas);
     }
-    Ok((sizes.values().sum(), unmanaged))
+    Ok(replicas_by_uid.into_values().fold(0, i64::saturating_add))
 }
 
-/// Returns the UID and scale of the pod's controller, or of the Deployment that owns that controller.
-fn size(view: &dyn View, pod: &Pod, owner: &OwnerReference) -> Result<(String, i64), String> {
-    let missing = || format!("found no controllers for pod {:?}", meta::name(pod));
-    let set = controller(view, meta::namespace(pod), owner)?.ok_or_else(missing)?;
-    let of = |one: &Value| (meta::uid(one).to_owned(), count(one, "/spec/replicas"));
-    let above = controller_of(&set).filter(|_| meta::kind(&set) == REPLICA_SET.kind);
-    match above.filter(|above| above.kind() == DEPLOYMENT.kind) {
-        Some(above) => {
-            controller(view, meta::namespace(pod), above)?.map(|deployment| of(&deployment)).ok_or_else(missing)
-        }
-        None => Ok(of(&set)),
-    }
-}
-
-/// Resolves an owner reference. Fails if the kind has no scale subresource.
-fn controller(view: &dyn View, namespace: &str, owner: &OwnerReference) -> Result<Option<Object>, String> {
-    let (group, version) = owner.api_version().split_once('/').unwrap_or(("", owner.api_version()));
-    let Some(kind) = view.catalog().by_kind(group, version, owner.kind()) else { return Ok(None) };
+/// Returns the scale of the pod's controller, or of the Deployment that owns that controller.
+fn scale_of(view: &dyn View, pod: &Pod, owner: &OwnerReference) -> Result<Scale, ScaleError> {
+    let missing = || ScaleError::NoController { pod: meta::name(pod).to_owned() };
+    let kind = served_kind(view, owner.api_version(), owner.kind()).ok_or_else(missing)?;
     if kind.subresource("scale").is_none() {
-        return Err(format!("{} does not implement the scale subresource", kind.group_resource()));
+        return Err(ScaleError::NotScalable { resource: kind.group_resource() });
     }
-    let found = view.get(kind.stored(), namespace, owner.name());
-    Ok(found.filter(|found| meta::uid(found) == owner.uid()))
+
+    let controller = view.get(kind.stored(), meta::namespace(pod), owner.name());
+    let controller = controller.filter(|object| meta::uid(object) == owner.uid()).ok_or_else(missing)?;
+
+    if std::ptr::eq(kind, &REPLICA_SET)
+        && let Some(parent) = controller_of(&controller).filter(|parent| parent.kind() == DEPLOYMENT.kind)
+        && let Some(deployment) = view.deployments().get(meta::namespace(pod), parent.name())
+        && meta::uid(&deployment) == parent.uid()
+    {
+        return Ok(Scale { uid: parent.uid().to_owned(), replicas: deployment.spec().replicas() });
+    }
+
+    // Reconcilers cannot call a conversion webhook, so such an object is read in the version in which it is stored.
+    let converts = kind.hooks.custom.is_some_and(|custom| custom.converts);
+    let stored = served_kind(view, meta::api_version(&controller), kind.kind).unwrap_or(kind.stored());
+    let version = if converts && stored.subresource("scale").is_some() { stored } else { kind };
+
+    match desired_replicas(version, &controller) {
+        Some(replicas) => Ok(Scale { uid: owner.uid().to_owned(), replicas }),
+        None => Err(ScaleError::NoReplicas { resource: kind.group_resource(), name: owner.name().to_owned() }),
+    }
+}
+
+/// Looks up a kind. An old reference to a built-in workload may name a version that is no longer served.
+fn served_kind(view: &dyn View, api_version: &str, kind: &str) -> Option<&'static Kind> {
+    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    match (group, kind) {
+        ("apps" | "extensions", "ReplicaSet") => Some(&REPLICA_SET),
+        ("apps", "StatefulSet") => Some(&STATEFUL_SET),
+        _ => view.catalog().by_kind(group, version, kind),
+    }
+}
+
+/// Returns the `spec.replicas` of a stored object's `scale` subresource, or `None` if the object lacks that field.
+pub(super) fn desired_replicas(kind: &Kind, object: &Value) -> Option<i64> {
+    let Some(custom) = kind.hooks.custom else { return object["spec"]["replicas"].as_i64() };
+
+    // The CRD may have gained a default since the object was stored.
+    let mut served = object.clone();
+    kind.from_storage(&mut served);
+    served.pointer(&custom.scale.as_ref()?.spec)?.as_i64()
 }

@@ -1,5 +1,10 @@
 //! Tests of PodDisruptionBudget status, evictions and failures.
 
+use api::kinds::Kind;
+use api::kinds::deployment::DEPLOYMENT;
+use api::kinds::replica_set::REPLICA_SET;
+use api::kinds::stateful_set::STATEFUL_SET;
+
 use super::*;
 use crate::world::World;
 
@@ -144,4 +149,63 @@ fn relevant_changes_enqueue_budgets() {
     assert_eq!(world.enqueued(&CONTROLLER, &DEPLOYMENT, "n", "d", size(1), size(2)).len(), 1);
     assert_eq!(world.enqueued(&CONTROLLER, &DEPLOYMENT, "n", "d", size(2), size(2)).len(), 0);
     assert_eq!(world.enqueued(&CONTROLLER, &STATEFUL_SET, "n", "d", size(1), size(2)).len(), 1);
+}
+
+/// Returns the versions of a custom kind. The stored `v1` scales by `.spec.instances`, and `v2` by `.spec.size.nodes`.
+fn herd_versions(conversion: &str) -> Vec<&'static Kind> {
+    let version = |name: &str, path: &str| {
+        json!({
+            "name": name, "served": true, "storage": name == "v1",
+            "schema": { "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } },
+            "subresources": { "scale": { "specReplicasPath": path, "statusReplicasPath": ".status.count" } },
+        })
+    };
+    api::custom::kinds(&json!({
+        "spec": {
+            "group": "example.com", "scope": "Namespaced", "conversion": { "strategy": conversion },
+            "versions": [version("v1", ".spec.instances"), version("v2", ".spec.size.nodes")],
+        },
+        "status": {
+            "acceptedNames": { "plural": "herds", "kind": "Herd" },
+            "conditions": [{ "type": "Established", "status": "True" }],
+        },
+    }))
+}
+
+#[test]
+fn reads_the_scale_of_a_custom_controller() {
+    for (conversion, version, spec, expected) in [
+        ("None", "v1", json!({ "instances": 3, "replicas": 9 }), Some(3)),
+        ("None", "v2", json!({ "instances": 3, "size": { "nodes": 4 } }), Some(4)),
+        ("Webhook", "v2", json!({ "instances": 3 }), Some(3)),
+        ("None", "v1", json!({ "replicas": 9 }), None),
+    ] {
+        let kinds = herd_versions(conversion);
+        let mut member = pod("True", "Herd");
+        member["metadata"]["ownerReferences"][0]["apiVersion"] = format!("example.com/{version}").into();
+        let world = world(json!({ "maxUnavailable": 1 }), json!({}))
+            .with_custom_kinds(&kinds)
+            .with(kinds[0], "n", "s", json!({ "spec": spec }))
+            .with(&POD, "n", "p", member);
+
+        match expected {
+            Some(total) => check(&world, [1, total - 1, total, 0]),
+            None => assert_eq!(status(&world).unwrap()["conditions"][0]["reason"], "SyncFailed"),
+        }
+    }
+}
+
+#[test]
+fn scaling_a_custom_controller_enqueues_budgets() {
+    let kind = herd_versions("None")[0];
+    let world = world(json!({}), json!({}));
+    let herd = |instances: i64| Some(json!({ "spec": { "instances": instances } }));
+
+    assert_eq!(world.enqueued(&CONTROLLER, kind, "n", "s", herd(1), herd(2)), [Key::new("n", "b")]);
+    assert_eq!(world.enqueued(&CONTROLLER, kind, "n", "s", herd(2), herd(2)), []);
+}
+
+#[test]
+fn replica_set_counts_itself_once_its_deployment_is_gone() {
+    check(&three(world(json!({ "maxUnavailable": 1 }), json!({}))).without(&DEPLOYMENT, "n", "d"), [3, 1, 2, 2]);
 }
