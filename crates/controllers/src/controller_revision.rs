@@ -3,15 +3,23 @@
 //!
 //! A revision holds a patch that restores its template; `kubectl rollout undo` sends it unchanged. The revision's name
 //! is derived from the template, so a rollback reuses the existing revision and renumbers it.
+//!
+//! Other releases serialize the same template differently, and name its revision differently. Revisions are therefore
+//! compared by meaning, because a needless new revision would restart every pod (kubernetes/kubernetes#134773).
 
 use api::kinds::controller_revision::CONTROLLER_REVISION;
+use api::kinds::pod::POD;
+use api::kinds::pod_template::POD_TEMPLATE;
 use api::kinds::workload::count;
 use api::meta;
 use api_json::{Value, json};
-use api_views::ControllerRevision;
+use api_views::{ControllerRevision, Pod};
 
 use crate::workload::{Hash, controlled, owner_reference};
 use crate::{Action, Patch, Preconditions, Target, View};
+
+/// The pod label that identifies its revision.
+pub(crate) const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// The maximum length of the owner's name in a revision's name. The rest is for a dash and the hash, as upstream.
 const STEM_BYTES: usize = 223;
@@ -50,12 +58,15 @@ impl<'a> History<'a> {
     /// Finds the current template's revision. An older revision that matches is renumbered as the newest.
     pub(crate) fn current(&mut self) -> CurrentRevision {
         let data = data_of(self.owner);
-        let same = |one: &ControllerRevision| one.get("data") == Some(&data);
-        let newest_other = self.revisions.iter().filter(|one| !same(one)).map(number).max();
-        let next = newest_other.unwrap_or_default() + 1;
-        let Some(existing) = self.revisions.iter().rfind(|one| same(one)).cloned() else {
-            return self.make(&data, next);
-        };
+
+        // An exact match is cheaper to find, and is the revision that release 0.2.0 chooses.
+        let exact = self.revisions.iter().rfind(|revision| revision.get("data") == Some(&data));
+        let existing = exact.or_else(|| self.revisions.iter().rfind(|revision| self.has_current_template(revision)));
+
+        let others = self.except(existing.map_or("", |revision| meta::name(revision)));
+        let next = others.map(number).max().unwrap_or_default().saturating_add(1);
+        let Some(existing) = existing.cloned() else { return self.make(&data, next) };
+
         if number(&existing) < next && !meta::is_being_deleted(self.owner) {
             self.actions.push(Action::Patch {
                 target: Target::of(&CONTROLLER_REVISION, &existing),
@@ -67,6 +78,38 @@ impl<'a> History<'a> {
         CurrentRevision::Found(existing)
     }
 
+    fn has_current_template(&self, revision: &ControllerRevision) -> bool {
+        let current = normalized(self.owner["spec"]["template"].clone());
+        current.is_some() && normalized(template_of(revision)) == current
+    }
+
+    /// Moves pods to the current revision without a restart, if their own revision has the same template.
+    /// `label_of` returns the [`REVISION_LABEL`] of a revision's pods.
+    pub(crate) fn relabel_equivalent_pods(
+        &self,
+        current: &ControllerRevision,
+        pods: &[Pod],
+        label_of: fn(&ControllerRevision) -> &str,
+    ) -> Vec<Action> {
+        let relabel = |pod: &Pod| Action::Patch {
+            target: Target::of(&POD, pod),
+            part: "",
+            patch: Patch::Merge(json!({ "metadata": { "labels": { REVISION_LABEL: label_of(current) } } })),
+            only: Preconditions::uid(pod),
+        };
+
+        let outdated: Vec<&Pod> =
+            pods.iter().filter(|pod| meta::label(pod, REVISION_LABEL) != Some(label_of(current))).collect();
+        let mut actions = Vec::new();
+        for revision in &self.revisions {
+            let uses_revision = |pod: &&Pod| meta::label(pod, REVISION_LABEL) == Some(label_of(revision));
+            if outdated.iter().any(uses_revision) && self.has_current_template(revision) {
+                actions.extend(outdated.iter().copied().filter(uses_revision).map(relabel));
+            }
+        }
+        actions
+    }
+
     fn make(&self, data: &Value, number: i64) -> CurrentRevision {
         let hash = Hash::new().add(data.to_string());
         let hash = match count(self.owner, "/status/collisionCount") {
@@ -75,10 +118,16 @@ impl<'a> History<'a> {
         };
         let hash = hash.name();
         let stem: String = meta::name(self.owner).chars().take(STEM_BYTES).collect();
-        let (name, namespace) = (format!("{stem}-{hash}"), meta::namespace(self.owner));
-        if self.view.get(&CONTROLLER_REVISION, namespace, &name).is_some() {
-            return CurrentRevision::Collision;
+        let name = format!("{stem}-{hash}");
+        let namespace = meta::namespace(self.owner);
+
+        match self.view.get(&CONTROLLER_REVISION, namespace, &name) {
+            // It cannot be adopted, for example because a deleted predecessor still owns it.
+            Some(existing) if existing.get("data") == Some(data) => return CurrentRevision::Found(existing.into()),
+            Some(_) => return CurrentRevision::Collision,
+            None => {}
         }
+
         let mut labels = self.owner.pointer("/spec/template/metadata/labels").cloned().unwrap_or_else(|| json!({}));
         labels[self.hash_label] = hash.into();
         let mut metadata = json!({ "name": name, "labels": labels, "ownerReferences": [owner_reference(self.owner)] });
@@ -125,6 +174,22 @@ pub(crate) fn template_of(revision: &ControllerRevision) -> Value {
         fields.remove("$patch");
     }
     template
+}
+
+/// Returns a template as the API server would store it today, or `None` if it is malformed.
+fn normalized(template: Value) -> Option<Value> {
+    let mut object = json!({ "template": template });
+    POD_TEMPLATE.conform(&mut object).ok()?;
+    POD_TEMPLATE.default(&mut object);
+
+    // Kubernetes always writes the metadata of an ephemeral volume's claim, and Mesh's defaults do not add it.
+    let volumes = object.pointer_mut("/template/spec/volumes").and_then(Value::as_array_mut);
+    for volume in volumes.into_iter().flatten() {
+        if let Some(claim) = volume.pointer_mut("/ephemeral/volumeClaimTemplate").and_then(Value::as_object_mut) {
+            claim.entry("metadata").or_insert_with(|| json!({}));
+        }
+    }
+    Some(object)
 }
 
 /// Returns a strategic merge patch that restores the owner's current template.

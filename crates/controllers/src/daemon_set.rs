@@ -14,8 +14,8 @@ use api_json::Value;
 use api_views::{ControllerRevision, DaemonSet, Node, Pod};
 use jiff::Timestamp;
 
-use crate::controller_revision::{CurrentRevision, History, collided, delete_revision};
-use crate::workload::adoption::{Adoption, OwnedPods};
+use crate::controller_revision::{CurrentRevision, History, REVISION_LABEL, collided, delete_revision};
+use crate::workload::adoption::{Adoption, Claimed, Ownership};
 use crate::workload::write_status;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
@@ -35,8 +35,8 @@ pub const CONTROLLER: Controller = Controller {
     account: "daemon-set-controller",
     watches: &[
         Watch { kinds: Kinds::One(&DAEMON_SET), keys: change::itself },
-        Watch { kinds: Kinds::One(&POD), keys: |change, keys| ADOPTION.of_pods(change, keys) },
-        Watch { kinds: Kinds::One(&CONTROLLER_REVISION), keys: |change, keys| ADOPTION.of_owned(change, keys) },
+        Watch { kinds: Kinds::One(&POD), keys: |change, keys| ADOPTION.enqueue(change, keys) },
+        Watch { kinds: Kinds::One(&CONTROLLER_REVISION), keys: |change, keys| ADOPTION.enqueue(change, keys) },
         Watch { kinds: Kinds::One(&NODE), keys: of_nodes },
     ],
     on_cluster_change: change::ignore_cluster,
@@ -46,10 +46,11 @@ pub const CONTROLLER: Controller = Controller {
 /// The Event source, which differs from the ServiceAccount name.
 const NAME: &str = "daemonset-controller";
 
-const ADOPTION: Adoption = Adoption::any(&DAEMON_SET).with_revisions();
+const ADOPTION: Adoption =
+    Adoption { kind: &DAEMON_SET, dependents: &[&POD, &CONTROLLER_REVISION], rule: |_, _| Ownership::BySelector };
 
 /// The label on revisions and pods that holds the template hash.
-const HASH_LABEL: &str = "controller-revision-hash";
+const HASH_LABEL: &str = REVISION_LABEL;
 
 /// Enqueues every DaemonSet when a node is added or removed, or its labels or taints change.
 fn of_nodes(change: &dyn Change, keys: &mut Vec<Key>) {
@@ -68,14 +69,23 @@ fn sync(view: &dyn View, set: &DaemonSet, now: Timestamp) -> Plan {
     if meta::is_being_deleted(set) {
         return Plan::default();
     }
-    let OwnedPods { pods, mut actions } = ADOPTION.pods(view, set);
+
+    let Claimed { owned: pods, mut actions } = ADOPTION.claim::<Pod>(view, set);
+    actions.extend(ADOPTION.claim::<ControllerRevision>(view, set).actions);
+
     let mut history = History::of(view, set, HASH_LABEL);
     let present = history.current();
     actions.append(&mut history.actions);
     match present {
         CurrentRevision::Found(revision) => {
+            let relabelings = history.relabel_equivalent_pods(&revision, &pods, hash_of);
+            if !relabelings.is_empty() {
+                actions.extend(relabelings);
+                return Plan { actions, wake_at: None };
+            }
+
             actions.extend(outdated(&history, &revision, &pods));
-            let run = Daemons::new(view, set, now, meta::label(&revision, HASH_LABEL).unwrap_or_default(), pods);
+            let run = Daemons::new(view, set, now, hash_of(&revision), pods);
             let plan = run.plan();
             actions.extend(plan.actions);
             actions.extend(write_status(&DAEMON_SET, set, run.status()));
@@ -92,11 +102,17 @@ fn sync(view: &dyn View, set: &DaemonSet, now: Timestamp) -> Plan {
     }
 }
 
+/// Returns the label value of a revision's pods. An adopted revision may have no hash.
+fn hash_of(revision: &ControllerRevision) -> &str {
+    meta::label(revision, HASH_LABEL).unwrap_or(meta::name(revision))
+}
+
 /// Deletes unused revisions beyond the history limit, oldest first.
 fn outdated(history: &History<'_>, present: &Value, pods: &[Pod]) -> Vec<Action> {
     let old: Vec<&ControllerRevision> = history.except(meta::name(present)).collect();
     let surplus = old.len().saturating_sub(history.limit());
-    let hash = |one: &Value| meta::label(one, HASH_LABEL).map(str::to_owned);
-    let idle = old.into_iter().filter(|one| !pods.iter().any(|pod| hash(pod) == hash(one)));
+    let is_used =
+        |revision: &ControllerRevision| pods.iter().any(|pod| meta::label(pod, HASH_LABEL) == Some(hash_of(revision)));
+    let idle = old.into_iter().filter(|revision| !is_used(revision));
     idle.take(surplus).map(delete_revision).collect()
 }

@@ -10,15 +10,12 @@
 
 use api::kinds::deployment::DEPLOYMENT;
 use api::kinds::replica_set::REPLICA_SET;
-use api::kinds::workload::selector;
 use api::meta;
-use api_views::{Deployment, ReplicaSet};
+use api_views::Deployment;
 use jiff::Timestamp;
 
-use crate::lister::controller_of;
-use crate::workload::adoption::adopt_all;
-use crate::workload::{adopt, labels};
-use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
+use crate::workload::adoption::{Adoption, Ownership};
+use crate::{Controller, Kinds, Plan, View, Watch, change};
 
 mod conditions;
 mod history;
@@ -38,57 +35,21 @@ pub const CONTROLLER: Controller = Controller {
     account: "deployment-controller",
     watches: &[
         Watch { kinds: Kinds::One(&DEPLOYMENT), keys: change::itself },
-        Watch { kinds: Kinds::One(&REPLICA_SET), keys: of_sets },
+        // Pods are not watched, because a ReplicaSet's status shows when its last pod is deleted.
+        Watch { kinds: Kinds::One(&REPLICA_SET), keys: |change, keys| ADOPTION.enqueue(change, keys) },
     ],
     on_cluster_change: change::ignore_cluster,
-    reconcile,
+    reconcile: |view, key, now| ADOPTION.reconcile(view, key, |deployment| sync(view, Deployment::of(deployment), now)),
 };
 
 const NAME: &str = "deployment-controller";
 
-/// The key prefix for an orphaned ReplicaSet. No object name can start with it.
-const ORPHAN: &str = "orphan/";
+const ADOPTION: Adoption =
+    Adoption { kind: &DEPLOYMENT, dependents: &[&REPLICA_SET], rule: |_, _| Ownership::BySelector };
 
-/// Enqueues the ReplicaSet's Deployment, or the ReplicaSet itself if it is an orphan that may now be adopted. Pods are
-/// not watched, because the ReplicaSet's status shows when its last pod is deleted.
-fn of_sets(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before_as::<ReplicaSet>(), change.after_as::<ReplicaSet>());
-    for set in [&old, &new].into_iter().flatten() {
-        let owner = controller_of(set).filter(|owner| owner.kind() == "Deployment");
-        keys.extend(owner.map(|owner| Key::new(change.namespace(), owner.name())));
-    }
-    let Some(set) = new.filter(|set| controller_of(set).is_none()) else { return };
-    let same = |old: &ReplicaSet| labels(old) == labels(&set) && controller_of(old).is_none();
-    if !old.is_some_and(|old| same(&old)) && !labels(&set).is_empty() {
-        keys.push(Key::new(change.namespace(), format!("{ORPHAN}{}", change.name())));
-    }
-}
-
-fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    if let Some(set) = key.name.strip_prefix(ORPHAN) {
-        return Plan { actions: adopt_orphan(view, &key.namespace, set), wake_at: None };
-    }
-    match view.deployments().get(&key.namespace, &key.name) {
-        Some(deployment) => sync_deployment(view, deployment, now),
-        None => Plan::default(),
-    }
-}
-
-/// Lets a Deployment whose selector matches adopt the orphan.
-fn adopt_orphan(view: &dyn View, namespace: &str, set: &str) -> Vec<Action> {
-    let orphan = |set: &ReplicaSet| !meta::is_being_deleted(set) && controller_of(set).is_none();
-    let Some(set) = view.replica_sets().get(namespace, set).filter(orphan) else { return Vec::new() };
-    let wants = |one: &Deployment| !meta::is_being_deleted(one) && selector(one).matches(&labels(&set));
-    view.deployments().list(namespace).find(wants).map(|one| adopt(&REPLICA_SET, &set, &one)).into_iter().collect()
-}
-
-fn sync_deployment(view: &dyn View, deployment: Deployment, now: Timestamp) -> Plan {
-    let adopted = adopt_all(view, &REPLICA_SET, &deployment, |_| true);
-    if !adopted.is_empty() {
-        return Plan { actions: adopted, wake_at: None };
-    }
-    let mut rollout = Rollout::new(view, &deployment, now);
-    if meta::is_being_deleted(&deployment) {
+fn sync(view: &dyn View, deployment: &Deployment, now: Timestamp) -> Plan {
+    let mut rollout = Rollout::new(view, deployment, now);
+    if meta::is_being_deleted(deployment) {
         rollout.find_newest();
         rollout.update_status();
         return rollout.plan();

@@ -19,6 +19,7 @@ use api_views::{Job, OwnerReference, Pod};
 use jiff::Timestamp;
 
 use crate::lister::controller_of;
+use crate::workload::adoption::{creates_objects, selected_orphans};
 use crate::workload::{adopt, controlled, labels, release, sooner};
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
@@ -151,28 +152,37 @@ fn remove_finalizer(pod: &Pod) -> Action {
     Action::Patch { target: Target::of(&POD, pod), part: "", patch, only: Preconditions::unchanged(pod) }
 }
 
-/// Adopts and releases pods. These actions must complete before any others.
-fn claim(view: &dyn View, job: &Job, all: &[Pod]) -> Vec<Action> {
-    let (is_deleting, pod_selector) = (meta::is_being_deleted(job), selector(job));
-    let mismatched = all.iter().filter(|pod| !is_deleting && !pod_selector.matches(&labels(pod)));
-    let mut actions: Vec<Action> = mismatched.map(|pod| release(&POD, pod, job)).collect();
-    // `status.ready` is set once a Job has been reconciled, so this scan runs only for new Jobs.
-    if !is_deleting && job.status().ready_opt().is_none() {
-        let free = |pod: &Pod| controller_of(pod).is_none() && !meta::is_being_deleted(pod);
-        let orphans = view.pods().matching(meta::namespace(job), &pod_selector).into_iter().filter(free);
-        actions.extend(orphans.map(|pod| adopt_pod(&pod, job)));
+/// Releases and adopts pods. The Job is reconciled only once the set of its pods is settled.
+fn sync_job(view: &dyn View, job: &Job, now: Timestamp) -> Plan {
+    let pods = controlled::<Pod>(view, job);
+    if meta::is_being_deleted(job) {
+        return sync_pods(view, job, &pods, now);
     }
-    actions.truncate(BURST);
-    actions
+
+    let pod_selector = selector(job);
+    let mismatched = pods.iter().filter(|pod| !pod_selector.matches(&labels(pod)));
+    let releases: Vec<Action> = mismatched.take(BURST).map(|pod| release(&POD, pod, job)).collect();
+    if !releases.is_empty() {
+        return Plan { actions: releases, wake_at: None };
+    }
+
+    let plan = sync_pods(view, job, &pods, now);
+    if !is_new(job) && !creates_objects(&plan) {
+        return plan;
+    }
+
+    let orphans = selected_orphans(view, &POD, job);
+    let adoptions: Vec<Action> = orphans.iter().take(BURST).map(|pod| adopt_pod(Pod::of(pod), job)).collect();
+    if adoptions.is_empty() { plan } else { Plan { actions: adoptions, wake_at: None } }
 }
 
-fn sync_job(view: &dyn View, job: &Job, now: Timestamp) -> Plan {
-    let all = controlled::<Pod>(view, job);
-    let claims = claim(view, job, &all);
-    if !claims.is_empty() {
-        return Plan { actions: claims, wake_at: None };
-    }
-    let state = JobState::of(job, &all, now);
+/// Returns whether the Job has never been reconciled. Every status write sets `ready`.
+fn is_new(job: &Job) -> bool {
+    job.status().ready_opt().is_none()
+}
+
+fn sync_pods(view: &dyn View, job: &Job, owned: &[Pod], now: Timestamp) -> Plan {
+    let state = JobState::of(job, owned, now);
     let verdict = verdict::of(&state);
     let mut actions = Vec::new();
     let mut wake_at = verdict.is_none().then(|| verdict::deadline(job)).flatten();

@@ -56,7 +56,7 @@ listers! {
     VolumeAttachment: kinds::volume_attachment::VOLUME_ATTACHMENT, volume_attachments;
     ControllerRevision: kinds::controller_revision::CONTROLLER_REVISION;
     DaemonSet: kinds::daemon_set::DAEMON_SET;
-    ReplicaSet: kinds::replica_set::REPLICA_SET, replica_sets;
+    ReplicaSet: kinds::replica_set::REPLICA_SET;
     StatefulSet: kinds::stateful_set::STATEFUL_SET;
 }
 

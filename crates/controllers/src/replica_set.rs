@@ -1,8 +1,8 @@
 //! The ReplicaSet and ReplicationController controllers: keep the desired number of pods running.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/>.
 //!
-//! Pods are created in slow-start batches, and deleted in the order that `rank` defines. Matching orphans are adopted
-//! when the set is new or the orphan changes. Pods that no longer match are released.
+//! Pods are created in slow-start batches, and deleted in the order that `rank` defines. Active pods are adopted
+//! and released as their labels change.
 
 use api::kinds::pod::POD;
 use api::kinds::replica_set::REPLICA_SET;
@@ -14,7 +14,7 @@ use jiff::Timestamp;
 
 use crate::lister::controller_of;
 use crate::view::Object;
-use crate::workload::adoption::{Adoption, OwnedPods};
+use crate::workload::adoption::{Adoption, Claimed, Ownership};
 use crate::workload::{
     PendingEvent, batch, controlled, delete_pod_then, fresh_name, is_active, is_terminating, pod_of, sooner,
     strip_generated_suffix, write_status,
@@ -32,7 +32,7 @@ pub const CONTROLLER: Controller = Controller {
     account: SETS.name,
     watches: &[
         Watch { kinds: Kinds::One(&REPLICA_SET), keys: change::itself },
-        Watch { kinds: Kinds::One(&POD), keys: |change, keys| SETS.adoption.of_pods(change, keys) },
+        Watch { kinds: Kinds::One(&POD), keys: |change, keys| SETS.adoption.enqueue(change, keys) },
     ],
     on_cluster_change: change::ignore_cluster,
     reconcile: |view, key, now| SETS.reconcile(view, key, now),
@@ -44,20 +44,27 @@ pub const REPLICATION: Controller = Controller {
     account: REPLICATION_CONTROLLERS.name,
     watches: &[
         Watch { kinds: Kinds::One(&REPLICATION_CONTROLLER), keys: change::itself },
-        Watch { kinds: Kinds::One(&POD), keys: |change, keys| REPLICATION_CONTROLLERS.adoption.of_pods(change, keys) },
+        Watch { kinds: Kinds::One(&POD), keys: |change, keys| REPLICATION_CONTROLLERS.adoption.enqueue(change, keys) },
     ],
     on_cluster_change: change::ignore_cluster,
     reconcile: |view, key, now| REPLICATION_CONTROLLERS.reconcile(view, key, now),
 };
 
-const SETS: ReplicaManager =
-    ReplicaManager { adoption: Adoption::any(&REPLICA_SET), name: "replicaset-controller", counts_terminating: true };
+const SETS: ReplicaManager = ReplicaManager {
+    adoption: Adoption { kind: &REPLICA_SET, dependents: &[&POD], rule: only_active },
+    name: "replicaset-controller",
+    counts_terminating: true,
+};
 
 const REPLICATION_CONTROLLERS: ReplicaManager = ReplicaManager {
-    adoption: Adoption::any(&REPLICATION_CONTROLLER),
+    adoption: Adoption { kind: &REPLICATION_CONTROLLER, dependents: &[&POD], rule: only_active },
     name: "replication-controller",
     counts_terminating: false,
 };
+
+fn only_active(_: &Value, pod: &Value) -> Ownership {
+    if is_active(Pod::of(pod)) { Ownership::BySelector } else { Ownership::Unchanged }
+}
 
 /// The settings that differ between ReplicaSets and ReplicationControllers.
 struct ReplicaManager {
@@ -78,7 +85,7 @@ impl ReplicaManager {
     fn sync(&self, view: &dyn View, set: &Value, now: Timestamp) -> Plan {
         // A ReplicationController has the same fields, except for its selector.
         let set = ReplicaSet::of(set);
-        let OwnedPods { pods, mut actions } = self.adoption.pods(view, set);
+        let Claimed { owned: pods, mut actions } = self.adoption.claim::<Pod>(view, set);
         let active: Vec<&Pod> = pods.iter().filter(|pod| is_active(pod)).collect();
         let terminating = pods.iter().filter(|pod| is_terminating(pod)).count();
         let desired = usize::try_from(set.spec().replicas()).unwrap_or_default();

@@ -14,7 +14,7 @@ use api_views::{ControllerRevision, Pod, StatefulSet};
 use jiff::Timestamp;
 
 use crate::controller_revision::{CurrentRevision, History, collided, delete_revision};
-use crate::workload::adoption::{Adoption, OwnedPods};
+use crate::workload::adoption::{Adoption, Claimed, Ownership};
 use crate::workload::write_status;
 use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
@@ -34,8 +34,8 @@ pub const CONTROLLER: Controller = Controller {
     account: NAME,
     watches: &[
         Watch { kinds: Kinds::One(&STATEFUL_SET), keys: change::itself },
-        Watch { kinds: Kinds::One(&POD), keys: |change, keys| ADOPTION.of_pods(change, keys) },
-        Watch { kinds: Kinds::One(&CONTROLLER_REVISION), keys: |change, keys| ADOPTION.of_owned(change, keys) },
+        Watch { kinds: Kinds::One(&POD), keys: |change, keys| ADOPTION.enqueue(change, keys) },
+        Watch { kinds: Kinds::One(&CONTROLLER_REVISION), keys: |change, keys| ADOPTION.enqueue(change, keys) },
         Watch { kinds: Kinds::One(&PERSISTENT_VOLUME_CLAIM), keys: of_claims },
     ],
     on_cluster_change: change::ignore_cluster,
@@ -44,13 +44,20 @@ pub const CONTROLLER: Controller = Controller {
 
 const NAME: &str = "statefulset-controller";
 
-/// A StatefulSet owns only the pods named `<set>-<ordinal>`.
-const ADOPTION: Adoption =
-    Adoption::only(&STATEFUL_SET, |set, pod| identity::ordinal_of(StatefulSet::of(set), pod).is_some())
-        .with_revisions();
+const ADOPTION: Adoption = Adoption { kind: &STATEFUL_SET, dependents: &[&POD, &CONTROLLER_REVISION], rule: ownership };
 
 /// The label that holds a revision's hash.
 const HASH_LABEL: &str = "controller.kubernetes.io/hash";
+
+/// A StatefulSet owns only the pods named `<set>-<ordinal>`. That includes terminal ones, because it must delete them
+/// to reuse their names.
+fn ownership(set: &Value, dependent: &Value) -> Ownership {
+    let is_pod = api::meta::kind(dependent) == POD.kind;
+    if is_pod && identity::ordinal_of(StatefulSet::of(set), Pod::of(dependent)).is_none() {
+        return Ownership::Excluded;
+    }
+    Ownership::BySelector
+}
 
 /// Enqueues the sets that may be waiting for a PVC's deletion.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
@@ -61,7 +68,7 @@ fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn sync(view: &dyn View, set: &StatefulSet, now: Timestamp) -> Plan {
-    let OwnedPods { pods, mut actions } = ADOPTION.pods(view, set);
+    let Claimed { owned: pods, mut actions } = ADOPTION.claim::<Pod>(view, set);
     let mut history = History::of(view, set, HASH_LABEL);
     let update = history.current();
     actions.append(&mut history.actions);
@@ -77,6 +84,13 @@ fn sync(view: &dyn View, set: &StatefulSet, now: Timestamp) -> Plan {
             return Plan { actions, wake_at: None };
         }
     };
+
+    let relabelings = history.relabel_equivalent_pods(&update, &pods, |revision| revision.metadata().name());
+    if !relabelings.is_empty() {
+        actions.extend(relabelings);
+        return Plan { actions, wake_at: None };
+    }
+
     let current = history.named(set.status().current_revision()).unwrap_or_else(|| update.clone());
     actions.extend(outdated(&history, &current, &update, &pods));
     let run = Set { view, set, now, current: &current, update: &update, pods: &pods };

@@ -112,11 +112,16 @@ pub(crate) fn is_controlled_by(object: &Value, owner: &Value) -> bool {
     controller_of(object).is_some_and(|reference| reference.uid() == meta::uid(owner))
 }
 
-/// Returns the objects of a kind that `owner` controls.
+/// Returns the objects of a kind that `owner` controls. An owner reference has no effect across namespaces.
 pub(crate) fn controlled<T: Stored>(view: &dyn View, owner: &Value) -> Vec<T> {
     let kind = T::stored_kind();
     let of_kind = |object: &Object| meta::kind(object) == kind.kind && meta::api_version(object) == kind.api_version();
-    view.by_owner(meta::uid(owner)).filter(|one| of_kind(one) && is_controlled_by(one, owner)).map(T::from).collect()
+
+    view.by_owner(meta::uid(owner))
+        .filter(|object| of_kind(object) && meta::namespace(object) == meta::namespace(owner))
+        .filter(|object| is_controlled_by(object, owner))
+        .map(T::from)
+        .collect()
 }
 
 /// Returns a controller owner reference to `owner`.
@@ -132,17 +137,21 @@ pub(crate) fn labels(object: &Value) -> Vec<(&str, &str)> {
     meta::labels(object).collect()
 }
 
-/// Adds `owner` as the orphan's controller.
+/// Adds `owner` as the orphan's controller, replacing any plain reference to it.
 pub(crate) fn adopt(kind: &'static Kind, orphan: &Value, owner: &Value) -> Action {
-    let mut owners = meta::owner_references(orphan).to_vec();
+    let mut owners = other_owners(orphan, owner);
     owners.push(owner_reference(owner));
     owned_by(kind, orphan, owners)
 }
 
 /// Removes the owner reference from an object that no longer matches.
 pub(crate) fn release(kind: &'static Kind, object: &Value, owner: &Value) -> Action {
-    let others = owners_of(object).iter().filter(|one| one.uid() != meta::uid(owner));
-    owned_by(kind, object, others.map(OwnerReference::to_value).collect())
+    owned_by(kind, object, other_owners(object, owner))
+}
+
+fn other_owners(object: &Value, owner: &Value) -> Vec<Value> {
+    let others = owners_of(object).iter().filter(|reference| reference.uid() != meta::uid(owner));
+    others.map(OwnerReference::to_value).collect()
 }
 
 fn owned_by(kind: &'static Kind, object: &Value, owners: Vec<Value>) -> Action {

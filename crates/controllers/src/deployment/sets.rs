@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use api::kinds::replica_set::REPLICA_SET;
-use api::kinds::workload::{count, percent, selector};
+use api::kinds::workload::{count, percent};
 use api::meta;
 use api_json::{Map, Value, json};
 use api_views::{Deployment, DeploymentStatus, Pod, ReplicaSet, ReplicaSetStatus};
 use jiff::Timestamp;
 
-use super::NAME;
-use crate::workload::{PendingEvent, controlled, is_paused, labels, release, sooner};
+use super::{ADOPTION, NAME};
+use crate::workload::adoption::Claimed;
+use crate::workload::{PendingEvent, controlled, is_paused, sooner};
 use crate::{Action, Patch, Plan, Preconditions, Target, View};
 
 /// Annotation: the template's revision number.
@@ -128,12 +129,8 @@ pub(super) struct Rollout<'a> {
 
 impl<'a> Rollout<'a> {
     pub(super) fn new(view: &'a dyn View, deployment: &'a Deployment, now: Timestamp) -> Self {
-        let (selector, is_deleting) = (selector(deployment), meta::is_being_deleted(deployment));
-        let selected = |set: &ReplicaSet| is_deleting || selector.matches(&labels(set));
-        let (own, others): (Vec<ReplicaSet>, Vec<ReplicaSet>) =
-            controlled::<ReplicaSet>(view, deployment).into_iter().partition(selected);
-        let actions = others.iter().map(|set| release(&REPLICA_SET, set, deployment)).collect();
-        let mut sets: Vec<Set> = own.into_iter().map(Set::of).collect();
+        let Claimed { owned, actions } = ADOPTION.claim::<ReplicaSet>(view, deployment);
+        let mut sets: Vec<Set> = owned.into_iter().map(Set::of).collect();
         sets.sort_by(|one, other| (one.created(), &one.name).cmp(&(other.created(), &other.name)));
         Self {
             view,

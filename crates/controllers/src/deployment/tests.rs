@@ -8,6 +8,7 @@ use api::kinds::workload::count;
 use api_json::{Value, json};
 
 use super::*;
+use crate::Key;
 use crate::world::World;
 use crate::{Object, replica_set};
 

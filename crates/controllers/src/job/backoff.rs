@@ -1,13 +1,17 @@
-//! Exponential backoff between a Job's failed pods. It is derived from the existing pods, so no state is kept.
+//! Exponential backoff between a Job's failed pods.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-backoff-failure-policy>.
+
+use std::collections::BTreeMap;
 
 use api::kinds::job::{INDEX_FAILURES, INDEX_IGNORED};
 use api::meta;
-use api_views::{Pod, PodCondition};
+use api_json::{Value, json};
+use api_views::{ContainerStatus, Job, Pod};
 use jiff::{SignedDuration, Timestamp};
 
-use super::is_tracked;
 use super::state::{JobState, is_succeeded};
+use super::{is_new, is_tracked};
+use crate::lister::condition_of;
 
 /// The delay after the first failure.
 const FIRST_SECONDS: i64 = 10;
@@ -15,18 +19,75 @@ const FIRST_SECONDS: i64 = 10;
 /// The maximum delay.
 const LONGEST_SECONDS: i64 = 600;
 
-/// Returns when the backoff for the failures since the last success expires.
-pub(super) fn until(state: &JobState<'_>) -> Option<Timestamp> {
-    // A pod that the controller deleted before it finished is not a failure.
-    let failed = |pod: &Pod| {
-        let counted = is_tracked(pod) || !meta::is_being_deleted(pod);
-        state.is_failed(pod) && counted
-    };
-    let success = state.pods.iter().filter(|pod| is_succeeded(pod)).map(|pod| finished(pod)).max();
-    let failures = state.pods.iter().filter(|pod| failed(pod)).map(|pod| finished(pod));
-    let since: Vec<Timestamp> = failures.filter(|at| success.is_none_or(|success| *at > success)).collect();
-    let last = since.iter().max()?;
-    Some(after(*last, i64::try_from(since.len()).unwrap_or(i64::MAX)))
+/// The number of consecutive failures at which the delay reaches its maximum.
+const MAX_RECORDED: usize = 7;
+
+/// Job annotation: the [`RecentFailures`], as a JSON object from pod UID to time (ADR 125).
+const RECENT_FAILURES: &str = "mesh.dev/recent-failures";
+
+/// A Job's latest failures since its last success. They are stored with its status, because an evicted or deleted pod
+/// disappears as soon as it is counted.
+#[derive(Default)]
+pub(super) struct RecentFailures {
+    /// When each pod finished and its UID, newest first.
+    failures: Vec<(Timestamp, String)>,
+}
+
+impl RecentFailures {
+    /// Combines the stored failures with the pods that have finished since.
+    pub(super) fn of(state: &JobState<'_>) -> Self {
+        if state.failed_indexes.is_some() {
+            // Each index has its own backoff, which its pods carry.
+            return Self::default();
+        }
+
+        let mut by_uid = Self::stored(state.job);
+        let mut last_success = None;
+        for pod in &state.pods {
+            if !is_tracked(pod) || state.uncounted.has(meta::uid(pod)) || !state.has_valid_index(pod) {
+                continue;
+            }
+
+            if is_succeeded(pod) {
+                last_success = last_success.max(Some(finished(pod)));
+            } else if state.is_failed(pod) {
+                by_uid.entry(meta::uid(pod).to_owned()).or_insert_with(|| finished(pod));
+            }
+        }
+
+        let mut failures: Vec<_> = by_uid.into_iter().map(|(uid, at)| (at, uid)).collect();
+        failures.retain(|(at, _)| last_success.is_none_or(|success| *at > success));
+        failures.sort_by(|left, right| right.cmp(left));
+        failures.truncate(MAX_RECORDED);
+        Self { failures }
+    }
+
+    /// Reads the annotation, unless it is malformed or was copied from another Job. The next write replaces it.
+    fn stored(job: &Job) -> BTreeMap<String, Timestamp> {
+        let annotation = meta::annotation(job, RECENT_FAILURES).filter(|_| !is_new(job));
+        let times: BTreeMap<String, String> =
+            annotation.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        times.into_iter().filter_map(|(uid, at)| Some((uid, meta::parse_time(&at)?))).collect()
+    }
+
+    /// Sets the annotation, or removes it if there are no failures.
+    pub(super) fn store(&self, job: &mut Value) {
+        if !self.failures.is_empty() {
+            let mut times = json!({});
+            for (at, uid) in &self.failures {
+                times[uid.as_str()] = meta::time(*at).into();
+            }
+            job["metadata"]["annotations"][RECENT_FAILURES] = times.to_string().into();
+        } else if let Some(annotations) = job.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+            annotations.remove(RECENT_FAILURES);
+        }
+    }
+
+    /// Returns when the Job may create pods again, or `None` if there are no failures.
+    pub(super) fn backoff_end(&self) -> Option<Timestamp> {
+        let (last, _) = self.failures.first()?;
+        Some(after(*last, i64::try_from(self.failures.len()).unwrap_or(i64::MAX)))
+    }
 }
 
 /// Returns when this pod, the latest failure of its index, can be replaced.
@@ -50,18 +111,34 @@ fn after(last: Timestamp, failures: i64) -> Timestamp {
 /// Returns when a pod finished: when its last container exited, or else when it became unready, was deleted or was
 /// created.
 pub(super) fn finished(pod: &Pod) -> Timestamp {
-    let containers = pod.status().container_statuses().iter();
-    let finish_times: Option<Vec<Timestamp>> =
-        containers.map(|one| meta::parse_time(one.state().terminated().finished_at())).collect();
-    let unready = |one: &&PodCondition| one.type_() == "Ready" && one.status() == "False";
-    let ready = || {
-        let condition = pod.status().conditions().iter().find(unready)?;
-        meta::parse_time(condition.last_transition_time())
+    last_exit(pod)
+        .or_else(|| unready_since(pod))
+        .or_else(|| deletion_start(pod))
+        .or_else(|| meta::parse_time(meta::creation_timestamp(pod)))
+        .unwrap_or(Timestamp::UNIX_EPOCH)
+}
+
+/// Returns when the last container or sidecar exited, or `None` if one has not.
+fn last_exit(pod: &Pod) -> Option<Timestamp> {
+    let is_sidecar = |status: &&ContainerStatus| {
+        let mut containers = pod.spec().init_containers().iter();
+        containers.any(|container| container.name() == status.name() && container.restart_policy() == "Always")
     };
-    let grace = pod.metadata().deletion_grace_period_seconds_opt().unwrap_or_default();
-    let deleted =
-        || meta::parse_time(meta::deletion_timestamp(pod))?.checked_sub(SignedDuration::from_secs(grace)).ok();
-    let created = || meta::parse_time(meta::creation_timestamp(pod));
-    let ended = finish_times.and_then(|finish_times| finish_times.into_iter().max());
-    ended.or_else(ready).or_else(deleted).or_else(created).unwrap_or(Timestamp::UNIX_EPOCH)
+    let sidecars = pod.status().init_container_statuses().iter().filter(is_sidecar);
+
+    let mut last = None;
+    for status in pod.status().container_statuses().iter().chain(sidecars) {
+        last = last.max(Some(meta::parse_time(status.state().terminated().finished_at())?));
+    }
+    last
+}
+
+fn unready_since(pod: &Pod) -> Option<Timestamp> {
+    let unready = condition_of(pod, "Ready").filter(|ready| ready.status() == "False")?;
+    meta::parse_time(unready.last_transition_time())
+}
+
+fn deletion_start(pod: &Pod) -> Option<Timestamp> {
+    let grace = SignedDuration::from_secs(pod.metadata().deletion_grace_period_seconds());
+    meta::parse_time(meta::deletion_timestamp(pod))?.checked_sub(grace).ok()
 }

@@ -100,7 +100,7 @@ fn create(view: &dyn View, state: &JobState<'_>, missing: usize) -> Plan {
     if state.failed_indexes.is_some() {
         return create_per_index(view, state, batch, actions);
     }
-    if let Some(until) = backoff::until(state).filter(|until| *until > state.now) {
+    if let Some(until) = backoff::RecentFailures::of(state).backoff_end().filter(|until| *until > state.now) {
         return Plan { actions, wake_at: Some(until) };
     }
     if state.indexed {

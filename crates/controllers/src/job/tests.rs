@@ -149,6 +149,73 @@ fn backoff_doubles_until_limit() {
 }
 
 #[test]
+fn backoff_outlives_the_failed_pods() {
+    let ignore = json!({ "action": "Ignore", "onExitCodes": { "operator": "In", "values": [1] } });
+    let cases: [(Value, &[&str], &[i64]); 4] = [
+        (json!({}), &["Evicted"; 8], &[10, 20, 40, 80, 160, 320, 600, 600]),
+        (json!({}), &["Failed", "Evicted", "Succeeded", "Failed"], &[10, 20, 0, 10]),
+        (json!({ "completionMode": "Indexed" }), &["Evicted", "Failed", "Succeeded", "Evicted"], &[10, 20, 0, 10]),
+        (json!({ "podFailurePolicy": { "rules": [ignore] } }), &["Failed"; 3], &[10, 20, 40]),
+    ];
+
+    for (mut spec, endings, expected) in cases {
+        spec["completions"] = 2.into();
+        spec["backoffLimit"] = 20.into();
+        let mut world = world(&spec);
+
+        let mut delays = Vec::new();
+        for (ending, now) in endings.iter().zip((1000..).step_by(1000)) {
+            world = world.at(now);
+            settle(&mut world);
+
+            let name = meta::name(&pods(&world)[0]).to_owned();
+            let time = meta::time(Timestamp::from_second(now).unwrap());
+            world.change(&POD, "n", &name, |pod| meta::set_uid(pod, now.to_string()));
+            match *ending {
+                "Evicted" => world.change(&POD, "n", &name, |pod| meta::set_deletion_timestamp(pod, time)),
+                phase => end(&mut world, phase, |_| true, now),
+            }
+            settle(&mut world);
+
+            world = world.without(&POD, "n", &name);
+            delays.push(world.plan(&CONTROLLER, &key()).wake_at.map_or(0, |at| at.as_second() - now));
+        }
+        assert_eq!(delays, expected, "{spec}");
+    }
+}
+
+#[test]
+fn reads_stored_failures_unless_they_are_copied_or_malformed() {
+    let sample = r#"{"a":"1970-01-01T00:16:00Z","b":"1970-01-01T00:16:40Z"}"#;
+    for (annotation, status, expected) in
+        [(sample, json!({ "ready": 0 }), Some(1020)), (sample, json!({}), None), ("[", json!({ "ready": 0 }), None)]
+    {
+        let mut world = world(&json!({}));
+        world.change(&JOB, "n", "j", |job| {
+            job["metadata"]["annotations"]["mesh.dev/recent-failures"] = annotation.into();
+            job["status"] = status;
+        });
+        settle(&mut world);
+
+        assert_eq!(world.plan(&CONTROLLER, &key()).wake_at.map(|at| at.as_second()), expected, "{annotation}");
+    }
+}
+
+#[test]
+fn pod_finishes_with_its_last_sidecar() {
+    let exited = |name: &str, at: &str| json!([{ "name": name, "state": { "terminated": { "finishedAt": at } } }]);
+    let pod = Pod::from(json!({
+        "spec": { "initContainers": [{ "name": "proxy", "restartPolicy": "Always" }] },
+        "status": {
+            "containerStatuses": exited("c", "1970-01-01T00:00:10Z"),
+            "initContainerStatuses": exited("proxy", "1970-01-01T00:00:40Z"),
+        },
+    }));
+
+    assert_eq!(backoff::finished(&pod).as_second(), 40);
+}
+
+#[test]
 fn failing_job_stops_and_counts_active_pods() {
     let mut world = world(&json!({ "parallelism": 2, "completions": 2, "activeDeadlineSeconds": 60 }));
     settle(&mut world);

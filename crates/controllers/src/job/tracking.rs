@@ -9,11 +9,12 @@ use api_json::{Value, json};
 use api_views::{JobStatus, Pod};
 use jiff::Timestamp;
 
+use super::backoff::RecentFailures;
 use super::state::{JobState, index_of, is_succeeded};
 use super::verdict::Verdict;
 use super::{BURST, NAME, is_tracked, pods, remove_finalizer};
 use crate::Action;
-use crate::workload::{PendingEvent, is_active, ready_since, set_count, write_status};
+use crate::workload::{PendingEvent, is_active, ready_since, set_count};
 
 /// The maximum number of uncounted UIDs in the status, about 20 KiB.
 const MAX_UNCOUNTED: usize = 500;
@@ -98,7 +99,17 @@ pub(super) fn status_actions(state: &JobState<'_>, outcome: Option<&Verdict>, su
         None if meta::is_being_deleted(state.job) => {}
         None => suspend(state, &mut status, suspended, &mut events),
     }
-    let Some(write) = write_status(&JOB, state.job, status) else { return Vec::new() };
+
+    // One write carries both, so a failure is in the annotation by the time that its pod is counted.
+    let mut job = state.job.to_value();
+    job["status"] = status;
+    let failures = if outcome.is_some() { RecentFailures::default() } else { RecentFailures::of(state) };
+    failures.store(&mut job);
+    if job == *state.job {
+        return Vec::new();
+    }
+
+    let write = Action::Update { kind: &JOB, part: "status", object: job };
     let mut events = events.into_iter().map(|events: PendingEvent| events.record(state.job, NAME));
     let first = match events.next() {
         Some(first) => write.then(first),

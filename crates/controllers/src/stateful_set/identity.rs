@@ -7,7 +7,7 @@ use api_json::json;
 use api_views::{ControllerRevision, Pod, StatefulSet};
 
 use super::claims;
-use crate::controller_revision::template_of;
+use crate::controller_revision::{REVISION_LABEL, template_of};
 use crate::workload::pod_of;
 use crate::{Action, Patch, Preconditions, Target};
 
@@ -16,9 +16,6 @@ const NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 
 /// Pod label: the ordinal.
 const INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
-
-/// Pod label: the revision's name.
-const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// Parses the ordinal from a pod's name, if the name belongs to this set.
 pub(super) fn ordinal_of(set: &StatefulSet, pod: &Pod) -> Option<i64> {
@@ -53,11 +50,13 @@ pub(super) fn make(set: &StatefulSet, revision: &ControllerRevision, ordinal: i6
     pod_of(set, &template, name)
 }
 
-/// Restores the pod name label.
-pub(super) fn repair(pod: &Pod) -> Option<Action> {
+/// Adds the identity labels to a pod that lacks its name label, such as an adopted one.
+pub(super) fn repair(set: &StatefulSet, pod: &Pod) -> Option<Action> {
     if meta::label(pod, NAME_LABEL) == Some(meta::name(pod)) {
         return None;
     }
-    let patch = Patch::Merge(json!({ "metadata": { "labels": { NAME_LABEL: meta::name(pod) } } }));
+
+    let labels = json!({ NAME_LABEL: meta::name(pod), INDEX_LABEL: ordinal_of(set, pod)?.to_string() });
+    let patch = Patch::Merge(json!({ "metadata": { "labels": labels } }));
     Some(Action::Patch { target: Target::of(&POD, pod), part: "", patch, only: Preconditions::unchanged(pod) })
 }

@@ -189,7 +189,7 @@ impl Set<'_> {
         if !self.is_healthy(pod) && self.in_order() {
             return Step { actions, blocks: true };
         }
-        actions.extend(identity::repair(pod));
+        actions.extend(identity::repair(self.set, pod));
         Step { actions, blocks: false }
     }
 

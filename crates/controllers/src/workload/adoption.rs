@@ -1,141 +1,146 @@
-//! Pod ownership: owners adopt matching orphans and release pods that no longer match.
+//! Ownership: owners adopt matching orphans, and release dependents that no longer match.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/#non-template-pod-acquisitions>.
 //!
-//! A new owner searches for orphans, and a changed orphan searches for an owner, so most runs do not list all pods.
+//! A changed orphan searches for an owner. An owner searches for orphaned pods only if its spec has changed or it is
+//! about to create something, so most runs read only its own pods.
 
 use api::kinds::Kind;
-use api::kinds::controller_revision::CONTROLLER_REVISION;
 use api::kinds::pod::POD;
 use api::kinds::workload::{count, selector};
 use api::meta;
 use api_json::Value;
-use api_views::{OwnerReference, Pod};
 
-use super::{adopt, controlled, is_active, labels, release};
-use crate::lister::controller_of;
+use super::{adopt, controlled, labels, release};
+use crate::lister::{Stored, controller_of};
 use crate::view::Object;
 use crate::{Action, Change, Key, Plan, View};
 
-/// The key prefix for a pod without a controller. No object name can start with it.
+#[cfg(test)]
+mod tests;
+
+/// The key prefix for an object without a controller. No object name can start with it.
 const ORPHAN: &str = "orphan/";
 
 /// The adoption rules for owners of one kind.
 pub(crate) struct Adoption {
     pub(crate) kind: &'static Kind,
-    /// An extra `(owner, pod)` check besides the selector.
-    fits: fn(&Value, &Pod) -> bool,
-    /// Whether owners also adopt ControllerRevisions.
-    keeps_revisions: bool,
+    /// The kinds that an owner adopts.
+    pub(crate) dependents: &'static [&'static Kind],
+    /// Called with an owner and a possible dependent.
+    pub(crate) rule: fn(&Value, &Value) -> Ownership,
 }
 
-/// An owner's pods, and the actions that release those that no longer match.
-pub(crate) struct OwnedPods {
-    pub(crate) pods: Vec<Pod>,
+/// How the ownership of an object is decided.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ownership {
+    /// It is adopted if the selector matches, and released otherwise.
+    BySelector,
+    /// It is neither adopted nor released.
+    Unchanged,
+    /// It is released even if the selector matches.
+    Excluded,
+}
+
+/// An owner's dependents of one kind, and the actions that release those that no longer match.
+pub(crate) struct Claimed<T> {
+    pub(crate) owned: Vec<T>,
     pub(crate) actions: Vec<Action>,
 }
 
 impl Adoption {
-    /// Rules for owners that adopt every selected pod.
-    pub(crate) const fn any(kind: &'static Kind) -> Self {
-        Self::only(kind, |_, _| true)
-    }
+    /// Enqueues a dependent's controller, and the dependent itself if it is an orphan that may now be adopted.
+    pub(crate) fn enqueue(&self, change: &dyn Change, keys: &mut Vec<Key>) {
+        let old = change.before();
+        let new = change.after();
 
-    /// Rules for owners that adopt only the selected pods that `fits` accepts.
-    pub(crate) const fn only(kind: &'static Kind, fits: fn(&Value, &Pod) -> bool) -> Self {
-        Self { kind, fits, keeps_revisions: false }
-    }
+        // The API version is not compared, because an old reference may name one that is no longer served.
+        for owner in old.iter().chain(&new).filter_map(|object| controller_of(object)) {
+            if owner.kind() == self.kind.kind {
+                keys.push(Key::new(change.namespace(), owner.name()));
+            }
+        }
 
-    /// Also adopts ControllerRevisions.
-    pub(crate) const fn with_revisions(self) -> Self {
-        Self { keeps_revisions: true, ..self }
-    }
-
-    fn owns(&self, owner: &OwnerReference) -> bool {
-        owner.kind() == self.kind.kind && owner.api_version() == self.kind.api_version()
-    }
-
-    /// Enqueues the pod's controller, or the pod itself if it is an orphan that may now be adopted.
-    pub(crate) fn of_pods(&self, change: &dyn Change, keys: &mut Vec<Key>) {
-        self.of_owned(change, keys);
-        let (old, new) = (change.before(), change.after());
-        let Some(pod) = new.filter(|pod| controller_of(pod).is_none()) else { return };
-        let same = |old: &Object| labels(old) == labels(&pod) && controller_of(old).is_none();
-        if !old.is_some_and(|old| same(&old)) && !labels(&pod).is_empty() {
+        let Some(orphan) = new.filter(|new| is_orphan(new)) else { return };
+        let was_offered = old.is_some_and(|old| is_orphan(&old) && labels(&old) == labels(&orphan));
+        if !was_offered && !labels(&orphan).is_empty() {
             keys.push(Key::new(change.namespace(), format!("{ORPHAN}{}", change.name())));
         }
     }
 
-    /// Enqueues the controller of any owned object.
-    pub(crate) fn of_owned(&self, change: &dyn Change, keys: &mut Vec<Key>) {
-        let (old, new) = (change.before(), change.after());
-        let owners = [&old, &new].into_iter().flatten().filter_map(|one| controller_of(one));
-        let own = owners.filter(|owner| self.owns(owner));
-        keys.extend(own.map(|owner| Key::new(change.namespace(), owner.name())));
-    }
-
     /// Handles an orphan's key, or adopts orphans for an owner and otherwise reconciles it.
     pub(crate) fn reconcile(&self, view: &dyn View, key: &Key, sync: impl FnOnce(&Object) -> Plan) -> Plan {
-        if let Some(pod) = key.name.strip_prefix(ORPHAN) {
-            return Plan { actions: self.adopt_orphan(view, &key.namespace, pod), wake_at: None };
+        if let Some(name) = key.name.strip_prefix(ORPHAN) {
+            let adoptions = self.dependents.iter().filter_map(|kind| self.find_owner(view, kind, &key.namespace, name));
+            return Plan { actions: adoptions.collect(), wake_at: None };
         }
-        let Some(owner) = view.get(self.kind, &key.namespace, &key.name) else { return Plan::default() };
-        let adopted = self.adopted(view, &owner);
-        if adopted.is_empty() { sync(&owner) } else { Plan { actions: adopted, wake_at: None } }
-    }
 
-    /// Adopts the matching pods and revisions for a new owner.
-    fn adopted(&self, view: &dyn View, owner: &Value) -> Vec<Action> {
-        let mut actions =
-            adopt_all(view, &POD, owner, |pod| is_active(Pod::of(pod)) && (self.fits)(owner, Pod::of(pod)));
-        if self.keeps_revisions {
-            actions.extend(adopt_all(view, &CONTROLLER_REVISION, owner, |_| true));
+        let Some(owner) = view.get(self.kind, &key.namespace, &key.name) else { return Plan::default() };
+        let plan = sync(&owner);
+
+        let observed = count(&owner, "/status/observedGeneration");
+        let needs_pod_search = observed == 0 || observed < meta::generation(&owner) || creates_objects(&plan);
+
+        let mut adoptions = Vec::new();
+        for kind in self.dependents.iter().filter(|kind| needs_pod_search || kind.kind != POD.kind) {
+            for orphan in selected_orphans(view, kind, &owner) {
+                if (self.rule)(&owner, &orphan) == Ownership::BySelector {
+                    adoptions.push(adopt(kind, &orphan, &owner));
+                }
+            }
         }
-        actions
+
+        // The plan did not count the orphans, and its status would mark the search as done even if an adoption failed.
+        if adoptions.is_empty() { plan } else { Plan { actions: adoptions, wake_at: None } }
     }
 
     /// Lets an owner whose selector matches adopt the orphan.
-    fn adopt_orphan(&self, view: &dyn View, namespace: &str, pod: &str) -> Vec<Action> {
-        let orphan = view.pods().get(namespace, pod).filter(is_orphan);
-        let Some(pod) = orphan else { return Vec::new() };
-        let wants = |owner: &Object| !meta::is_being_deleted(owner) && self.selects(owner, &pod);
-        view.list(self.kind, namespace).find(wants).map(|owner| adopt(&POD, &pod, &owner)).into_iter().collect()
+    fn find_owner(&self, view: &dyn View, kind: &'static Kind, namespace: &str, name: &str) -> Option<Action> {
+        let orphan = view.get(kind, namespace, name).filter(|object| is_orphan(object))?;
+        let owner = view.list(self.kind, namespace).find(|owner| {
+            !meta::is_being_deleted(owner)
+                && (self.rule)(owner, &orphan) == Ownership::BySelector
+                && selector(owner).matches(&labels(&orphan))
+        })?;
+        Some(adopt(kind, &orphan, &owner))
     }
 
-    fn selects(&self, owner: &Value, pod: &Pod) -> bool {
-        selector(owner).matches(&labels(pod)) && (self.fits)(owner, pod)
-    }
+    /// Returns the owner's dependents. A terminating owner releases none, so that they are deleted with it.
+    pub(crate) fn claim<T: Stored + AsRef<Value>>(&self, view: &dyn View, owner: &Value) -> Claimed<T> {
+        let selector = selector(owner);
+        let mut claimed = Claimed { owned: Vec::new(), actions: Vec::new() };
 
-    /// Returns the owner's pods.
-    pub(crate) fn pods(&self, view: &dyn View, owner: &Value) -> OwnedPods {
-        let is_deleting = meta::is_being_deleted(owner);
-        let selected = |pod: &Pod| is_deleting || self.selects(owner, pod);
-        let (pods, others): (Vec<Pod>, Vec<Pod>) = controlled::<Pod>(view, owner).into_iter().partition(selected);
-        OwnedPods { pods, actions: others.iter().map(|pod| release(&POD, pod, owner)).collect() }
+        for dependent in controlled::<T>(view, owner) {
+            let object = dependent.as_ref();
+            let ownership = (self.rule)(owner, object);
+            if ownership != Ownership::Excluded && selector.matches(&labels(object)) {
+                claimed.owned.push(dependent);
+            } else if ownership != Ownership::Unchanged && !meta::is_being_deleted(owner) {
+                claimed.actions.push(release(T::stored_kind(), object, owner));
+            }
+        }
+        claimed
     }
 }
 
-/// Returns whether the owner has not been reconciled yet.
-fn is_new(owner: &Value) -> bool {
-    count(owner, "/status/observedGeneration") == 0
+/// Returns whether a plan creates an object, which an orphan might make unnecessary.
+pub(crate) fn creates_objects(plan: &Plan) -> bool {
+    plan.actions.iter().any(|action| match action {
+        Action::Then(first, _) => matches!(**first, Action::Create { .. }),
+        action => matches!(action, Action::Create { .. }),
+    })
 }
 
-/// Adopts the selected orphans that `mine` accepts, if the owner is new. This must finish first, because a status write marks
-/// the scan as done even if an adoption lost a race.
-pub(crate) fn adopt_all(
-    view: &dyn View,
-    kind: &'static Kind,
-    owner: &Value,
-    mine: impl Fn(&Object) -> bool,
-) -> Vec<Action> {
-    if !is_new(owner) || meta::is_being_deleted(owner) {
+/// Returns the orphans that the owner's selector matches, or none if the owner is terminating.
+pub(crate) fn selected_orphans(view: &dyn View, kind: &Kind, owner: &Value) -> Vec<Object> {
+    if meta::is_being_deleted(owner) {
         return Vec::new();
     }
-    let free = |one: &Object| controller_of(one).is_none() && !meta::is_being_deleted(one);
-    let orphans =
-        view.matching(kind, meta::namespace(owner), &selector(owner)).into_iter().filter(|one| free(one) && mine(one));
-    orphans.map(|one| adopt(kind, &one, owner)).collect()
+
+    let mut selected = view.matching(kind, meta::namespace(owner), &selector(owner));
+    selected.retain(|object| is_orphan(object));
+    selected
 }
 
-fn is_orphan(pod: &Pod) -> bool {
-    is_active(pod) && controller_of(pod).is_none()
+fn is_orphan(object: &Value) -> bool {
+    controller_of(object).is_none() && !meta::is_being_deleted(object)
 }
