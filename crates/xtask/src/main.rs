@@ -61,10 +61,10 @@ enum Xtask {
     VmTest(vm::Options),
     /// Fuzz the parsers of untrusted input and report failures
     Fuzz(fuzz::Options),
-    /// Send the same requests to Mesh and to a kube-apiserver, and print every difference
+    /// Give Mesh and an upstream program the same input, and print every difference
     #[command(disable_help_flag = true)]
     Compare {
-        /// Options of the comparison. See `cargo xtask compare --help`
+        /// Options of the comparison. See `cargo xtask compare --help` and `cargo xtask compare --help --kubelet`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },
