@@ -23,6 +23,9 @@ use crate::{Uid, checkpoint, orphans};
 /// Keeps the host's other users away from the pods' secrets and world-writable volumes.
 const DIR_MODE: u32 = 0o750;
 
+/// The plugins whose directories have [`DIR_MODE`] upstream. Those of the others are world-readable.
+const PRIVATE_PLUGINS: [&str; 2] = ["kubernetes.io~local-volume", "kubernetes.io~nfs"];
+
 /// The entries of a CSI volume's directory.
 const CSI_DATA: &str = "vol_data.json";
 const CSI_MOUNT: &str = "mount";
@@ -75,7 +78,14 @@ pub(crate) fn add_volume(node: &NodeInfo, uid: &str, source: &Path, export: &Exp
     let pod_dir = create_pod_dir(node, uid)?;
 
     match export {
-        Export::Directory(path) => bind(node, source, &pod_dir.join(path)),
+        Export::Directory(path) => {
+            let target = pod_dir.join(path);
+            let plugin_dir = target.parent().unwrap_or(&pod_dir);
+            let is_private = PRIVATE_PLUGINS.iter().any(|name| plugin_dir.ends_with(name));
+            dirs::create_all(plugin_dir, if is_private { DIR_MODE } else { dirs::WORLD_READABLE })?;
+
+            bind(node, source, &target)
+        }
         Export::Device(path) => ensure_symlink(&node.root.container_path(source), &pod_dir.join(path)),
         Export::LocalCsi { name, handle } => {
             let data = CsiData {
@@ -112,7 +122,7 @@ fn create_pod_dir(node: &NodeInfo, uid: &str) -> io::Result<PathBuf> {
 }
 
 fn ensure_symlink(target: &Path, link: &Path) -> io::Result<()> {
-    create_parent(link)?;
+    link.parent().map_or(Ok(()), |parent| dirs::create_all(parent, DIR_MODE))?;
 
     match symlink(target, link) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
@@ -120,13 +130,8 @@ fn ensure_symlink(target: &Path, link: &Path) -> io::Result<()> {
     }
 }
 
-fn create_parent(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), |parent| dirs::create_all(parent, DIR_MODE))
-}
-
 fn bind(node: &NodeInfo, source: &Path, target: &Path) -> io::Result<()> {
     let source = beneath::open_path(source)?;
-    create_parent(target)?;
 
     // Sharing may mount the root onto itself, which would hide earlier mounts where they cannot be unmounted.
     match mounts::share(&node.root.join("")).and_then(|()| mounts::bind(&source, target)) {
