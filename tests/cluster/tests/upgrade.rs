@@ -1,6 +1,7 @@
 //! Upgrades nodes one at a time under load. No pod may be replaced, no call from a pod or API client may fail, and the
 //! feature level rises after the last node.
 
+mod pod_volumes;
 mod previous_release;
 
 use std::collections::BTreeMap;

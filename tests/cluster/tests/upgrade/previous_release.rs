@@ -9,6 +9,7 @@ use cluster::{Kubectl, Program, Sandbox, eventually, mesh, pod_on, step};
 use serde_json::json;
 use testkit::image::Image;
 
+use super::pod_volumes::PodVolumes;
 use super::{roll_under_load, start_callers};
 
 /// A StatefulSet whose pod appends consecutive numbers to `/data/log`.
@@ -28,16 +29,21 @@ fn upgrade_and_rollback_keep_pods_volumes_backups_and_images() {
     step("every node runs the previous release", || old.runs_everywhere());
     let callers = step("servers and callers run on every node", || start_callers(&sandbox));
     step("a pod writes to a volume", || old.start_counter());
+    let pod_volumes = PodVolumes::new(&sandbox);
 
     for (from, to) in [(&old, &new), (&new, &old)] {
         step(&format!("{} stores an image", from.version), || from.push_image());
         let counted = step(&format!("{} backs up the volume", from.version), || from.back_up());
+        step("a pod fills its volumes", || pod_volumes.start_pod());
 
         roll_under_load(&sandbox, &callers, to.binary);
         step("the API clients' objects are removed", || to.kubectl.prints("delete namespace workload", "", &[]));
 
         step(&format!("every node runs {}", to.version), || to.runs_everywhere());
         step("the volume has lost nothing", || to.check_volume(counted));
+        step("the pod's volumes survive, also in its next container", || pod_volumes.check_survival(&to.version));
+        step("node agents see the volumes", || pod_volumes.check_exports());
+        step("deleting the pod keeps its claim's data", || pod_volumes.delete_pod(to.binary == new.binary));
         step("every node pulls and runs the image", || to.run_image_of(from));
         step("the backup restores", || to.restore_backup_of(from, counted));
     }
