@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::meta::time;
+use api::quantity::Quantity;
 use api_json::{Map, Value, json};
 use api_views::{ContainerState, ContainerStatus};
 
@@ -14,6 +15,9 @@ use crate::pod::run::PlanRun;
 use crate::pod::view::{AttemptState, EXIT_LOST, EXIT_UNOBSERVED, View};
 use crate::pod_history::ContainerHistory;
 use crate::resize::applied;
+use crate::resources::quantity;
+
+const NANOS_PER_BYTE: i128 = 1_000_000_000;
 
 /// Returns one container's status. `is_initialized` means that the pod's init containers have completed.
 pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, is_initialized: bool) -> ContainerStatus {
@@ -208,7 +212,17 @@ fn resources(view: &View<'_>, status: &mut Map) {
     let given = &view.spec.resources;
     let running = view.newest.filter(|_| matches!(view.state, AttemptState::Running(_)));
     let has = running.and_then(applied::resources).filter(|has| !applied::same(has, given));
-    let has = has.as_ref().unwrap_or(given);
+    let mut has = has.unwrap_or_else(|| given.clone());
+
+    // A cgroup holds whole bytes, which a limit such as `0.1Gi` is not.
+    let nanos = quantity(&has.limits, "memory").map_or(0, |limit| limit.nanos());
+    if running.is_some()
+        && nanos % NANOS_PER_BYTE != 0
+        && let Ok(bytes) = (nanos / NANOS_PER_BYTE + 1).to_string().parse::<Quantity>()
+    {
+        has.limits.insert("memory".to_owned(), bytes.to_string().into());
+    }
+
     let mut shown = Map::new();
     for (field, list) in [("limits", &has.limits), ("requests", &has.requests)] {
         if !list.is_empty() {

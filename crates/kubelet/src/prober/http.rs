@@ -118,11 +118,12 @@ impl<'a> Exchange<'a> {
 
         // The spec's path may be a whole URL, of which only the path and the query count.
         match url.join(&check.path) {
-            Ok(given) => {
+            Ok(given) if has_valid_escapes(given.path()) => {
                 url.set_path(given.path());
                 url.set_query(given.query());
             }
-            Err(_) => url.set_path(&check.path),
+            // Upstream takes text that is not a URL as a literal path.
+            _ => url.set_path(&check.path.replace('%', "%25")),
         }
 
         let host_header = check.headers.iter().find(|(name, value)| is_host(name) && !value.is_empty());
@@ -211,6 +212,10 @@ impl<'a> Exchange<'a> {
         }
         Ok(request.body(Empty::new())?)
     }
+}
+
+fn has_valid_escapes(path: &str) -> bool {
+    path.split('%').skip(1).all(|rest| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2)
 }
 
 fn is_host(header_name: &str) -> bool {

@@ -82,6 +82,7 @@ async fn careless_paths_become_valid_requests() {
     for (path, expect) in [
         ("", "/"),
         ("ok", "/ok"),
+        ("/100%", "/100%25"),
         ("?a=b", "/?a=b"),
         ("/a b#c", "/a%20b"),
         ("/a%2Fb", "/a%2Fb"),

@@ -151,3 +151,12 @@ fn node_pressure_is_a_disruption() {
     world.run_to(5);
     assert!(conditions(&world).contains(&"DisruptionTarget=True".to_owned()));
 }
+
+#[test]
+fn memory_limit_is_reported_in_whole_bytes() {
+    let mut limited = container("a");
+    limited["resources"] = json!({"limits": {"memory": "107374182400m"}});
+    let mut world = World::new(spec(&[limited]), |_, _| Behavior::Serve);
+    world.run_to(1);
+    assert_eq!(world.status()["containerStatuses"][0]["resources"]["limits"]["memory"], "107374183");
+}
