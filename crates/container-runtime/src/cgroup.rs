@@ -111,9 +111,12 @@ impl Cgroups {
         files.read(self.is_unified())
     }
 
-    /// Returns whether the cgroup supports a v2 swap limit.
+    /// Returns whether the cgroup supports a swap limit.
     pub(crate) fn has_swap(&self, cgroup: &Path) -> bool {
-        matches!(self, Self::Unified(root) if root.join(relative(cgroup)).join("memory.swap.max").exists())
+        match self {
+            Self::Unified(root) => root.join(relative(cgroup)).join("memory.swap.max").exists(),
+            Self::PerController(root) => root.join("memory/memory.memsw.limit_in_bytes").exists(),
+        }
     }
 
     /// Sets a cgroup's limits, creating it if necessary.

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 pub(crate) use mounts::enclosing_mount;
 pub(crate) use process::{arguments, exec};
-pub(crate) use resources::linux_resources;
+pub(crate) use resources::{forbid_swap, linux_resources};
 use serde_json::{Value, json};
 pub(crate) use user::{ResolvedUser, UserDatabase};
 

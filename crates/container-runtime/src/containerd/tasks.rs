@@ -122,6 +122,9 @@ impl Containerd {
         let mut limits = oci::linux_resources(resources, self.shared.cgroups.is_unified());
         if let Some(cgroup) = record.labels.get(labels::CGROUP) {
             self.shared.cgroups.omit_unsupported(Path::new(cgroup), &mut limits);
+            if self.shared.cgroups.has_swap(Path::new(cgroup)) {
+                oci::forbid_swap(&mut limits);
+            }
         }
 
         let encoded = prost_types::Any { type_url: RESOURCES_TYPE.to_owned(), value: limits.to_string().into_bytes() };

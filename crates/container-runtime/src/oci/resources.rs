@@ -13,6 +13,9 @@ const CPU_PERIOD: u64 = 100_000;
 /// Returns a new container's cgroup settings.
 pub(super) fn build(input: &Input<'_>) -> Value {
     let mut all = linux_resources(&input.spec.resources, input.cgroup_unified);
+    if input.has_swap {
+        forbid_swap(&mut all);
+    }
 
     let privileged = input.spec.security.privileged;
     let mut rules = vec![json!({ "allow": privileged, "access": "rwm" })];
@@ -55,4 +58,11 @@ pub(crate) fn linux_resources(requested: &Resources, unified: bool) -> Value {
     }
 
     all
+}
+
+/// Sets the limit on memory plus swap to the memory limit. Cgroup v1 has no limit on swap alone.
+pub(crate) fn forbid_swap(resources: &mut Value) {
+    if let Some(memory) = resources.get_mut("memory") {
+        memory["swap"] = memory["limit"].clone();
+    }
 }

@@ -86,3 +86,27 @@ async fn repeated_stop_sends_one_signal() {
     assert_eq!(fs::read_to_string(layer.join("signals")).expect("reads"), "TERM\n");
     host.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn memory_limit_leaves_no_swap_after_a_resize() {
+    // Prints the bytes of swap that the container may use, with cgroup v2 or v1.
+    const SWAP: &str = "cd /sys/fs/cgroup; cat memory.swap.max || \
+        echo $(($(cat memory/memory.memsw.limit_in_bytes) - $(cat memory/memory.limit_in_bytes)))";
+
+    let host = Host::start().await;
+    let pod = pod(&host, "swap").await;
+    let mut spec = pod.spec("limited", SLEEP);
+    spec.resources.memory_bytes_max = Some(64 << 20);
+    let cgroup = crate::suite::sandbox_spec("swap").cgroup_parent;
+    pod.runtime.set_cgroup_limits(&cgroup, &Default::default()).await.expect("creates the pod's cgroup");
+
+    let id = pod.run(&spec).await;
+    assert_eq!(exec_output(&pod, &id, SWAP).await, "0\n", "this test needs swap accounting");
+
+    for bytes in [128 << 20, 32 << 20] {
+        spec.resources.memory_bytes_max = Some(bytes);
+        pod.runtime.update(&id, &spec.resources, &[("size".into(), bytes.to_string())].into()).await.expect("resizes");
+        assert_eq!(exec_output(&pod, &id, SWAP).await, "0\n");
+    }
+    host.stop().await;
+}
