@@ -16,7 +16,7 @@ pub(super) enum FetchError {
     Request { url: String, cause: http_client::Error },
     #[error(transparent)]
     Body(#[from] http_client::Error),
-    #[error("unexpected status from {url}: {status}{}", .message.as_ref().map(|text| format!(": {text}")).unwrap_or_default())]
+    #[error("unexpected status: {status} from {url:?}{}", .message.as_ref().map(|text| format!(": {text}")).unwrap_or_default())]
     Status { url: String, status: StatusCode, message: Option<String> },
     #[error("authorization failed: {0}")]
     Challenge(&'static str),
