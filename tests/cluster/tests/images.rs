@@ -110,8 +110,8 @@ fn cached_image(kubectl: &Kubectl) -> Result<()> {
     create_and_check(kubectl, "a", &pod("asks", "Never", &[]), never)?;
     let present =
         "Container image \"127.0.0.1:5000/team/app:1\" already present on machine and can be accessed by the pod";
-    create_and_check(kubectl, "a", &pod("asks", "IfNotPresent", &["wrong", "right"]), READY)?;
-    kubectl.prints("describe -n a pod asks", "", &[present])?;
+    create_and_check(kubectl, "a", &pod("asks", "IfNotPresent", &["wrong", "none", "right"]), READY)?;
+    kubectl.prints("describe -n a pod asks", "", &[present, "FailedToRetrieveImagePullSecret"])?;
     run(kubectl, GONE)
 }
 

@@ -163,7 +163,7 @@ fn pull(run: &mut PlanRun<'_>, view: &View<'_>, attempt: u32) {
 }
 
 /// Warns about missing pull secrets in upstream's wording. The pull proceeds without them.
-fn warn_missing_secrets(run: &mut PlanRun<'_>) {
+pub(super) fn warn_missing_secrets(run: &mut PlanRun<'_>) {
     let named = run.input.pod.spec.image_pull_secrets.iter().map(|one| one.name.as_str());
     let is_missing = |name: &&str| matches!(run.input.references.secret(name), Reference::Missing);
     let mut missing: Vec<&str> = named.filter(is_missing).collect();

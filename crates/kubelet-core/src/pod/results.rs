@@ -175,6 +175,8 @@ fn created(run: &mut PlanRun<'_>, name: &str, attempt: u32, failure: Option<&str
 pub(super) fn report_image_present(run: &mut PlanRun<'_>, name: &str, attempt: u32) {
     let Some((kind, spec)) = run.input.pod.container(name) else { return };
     if run.container_history(name).pulled_for != Some(attempt) {
+        super::launch::warn_missing_secrets(run);
+
         let image = quote(&spec.image);
         let text = format!("Container image {image} already present on machine and can be accessed by the pod");
         run.event(PodEvent::of_container(false, "Pulled", (kind, name), text));
