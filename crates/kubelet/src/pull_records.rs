@@ -82,7 +82,7 @@ pub struct PullRecords {
 #[serde(rename_all = "camelCase", default)]
 struct RecordsFile {
     /// Whether the earlier records were unreadable. If so, every image without a record must be verified.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_lost: bool,
     /// Repositories with an authenticated pull in progress. An entry remains after a crash.
     #[serde(rename = "underWay")]
@@ -369,10 +369,16 @@ mod tests {
     fn unreadable_records_grant_no_access() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(NAME), "x").unwrap();
-        let pulled = PullRecords::open(dir.path().join(NAME), SealKey::from_bytes([1; 32]));
+        let open = || PullRecords::open(dir.path().join(NAME), SealKey::from_bytes([1; 32]));
+
+        let pulled = open();
         let found = image("a", "d");
         assert!(!pulled.may_use("a", &found, &[]));
         pulled.record_pull("a", &found, None).unwrap();
         assert!(pulled.may_use("a", &found, &[]));
+
+        let restarted = open();
+        assert!(restarted.may_use("a", &found, &[]));
+        assert!(!restarted.may_use("private", &image("private", "other"), &[]));
     }
 }
