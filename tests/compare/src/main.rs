@@ -10,6 +10,7 @@ mod mutate;
 mod normalize;
 mod reads;
 mod report;
+mod scheduler;
 mod schema;
 mod server;
 mod session;
@@ -31,8 +32,14 @@ use crate::session::Session;
 #[command(name = "cargo xtask compare")]
 struct Options {
     /// Admin kubeconfig of the kube-apiserver. Use a disposable server: this command writes to it
-    #[arg(long, value_name = "KUBECONFIG")]
-    reference: PathBuf,
+    #[arg(long, value_name = "KUBECONFIG", required_unless_present = "scheduler")]
+    reference: Option<PathBuf>,
+    /// Compare Mesh's scheduler with this kube-scheduler binary instead
+    #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["reference", "mesh"])]
+    scheduler: Option<PathBuf>,
+    /// Number of scenarios for --scheduler. Select one with `--only NUMBER`
+    #[arg(long, default_value_t = 60)]
+    scenarios: usize,
     /// Admin kubeconfig of a disposable Mesh cluster [default: start a node]
     #[arg(long, value_name = "KUBECONFIG")]
     mesh: Option<PathBuf>,
@@ -77,7 +84,12 @@ fn main() -> ExitCode {
 
 /// Returns whether the servers behaved the same.
 fn run(options: &Options) -> Result<bool> {
-    let reference = Server::connect(&options.reference).context("cannot connect to the kube-apiserver")?;
+    if let Some(program) = &options.scheduler {
+        return scheduler::run(program, options.seed, options.scenarios, &options.only);
+    }
+
+    let reference = options.reference.as_ref().context("--reference is required")?;
+    let reference = Server::connect(reference).context("cannot connect to the kube-apiserver")?;
     let (kubeconfig, _cluster) = match &options.mesh {
         Some(path) => (path.clone(), None),
         None => {
