@@ -7,9 +7,12 @@ mod clusters;
 mod containers;
 mod guest;
 mod host_services;
+mod hosts;
 mod image;
+mod iscsi;
 mod lifecycle;
 mod node;
+mod selinux;
 mod volumes;
 
 use std::fs;
@@ -23,7 +26,7 @@ use node::Node;
 use crate::host::kubectl;
 use crate::host::packages::{self, RequiredTool};
 use crate::workspace::{Features, Workspace};
-use crate::{package, system};
+use crate::{build, package, system};
 
 /// Flags of `cargo xtask vm-test`.
 #[derive(Debug, clap::Args)]
@@ -39,6 +42,9 @@ pub(crate) struct Options {
     /// Create the node with this older package, and run the `upgrade` scenario before all others
     #[arg(long, value_name = "DEB")]
     upgrade_from: Option<PathBuf>,
+    /// Use this binary of `tests/csi-driver` instead of building one
+    #[arg(long, value_name = "FILE")]
+    csi_driver: Option<PathBuf>,
 }
 
 /// A test that starts without pods, and restores the settings of the machine that it changes.
@@ -66,6 +72,20 @@ const SCENARIOS: &[Scenario] = &[
     ("firewalld", host_services::firewalld),
     // This one is last, because it can leave the node tainted with memory pressure.
     ("memory", lifecycle::memory),
+];
+
+/// A test that changes the host permanently. It gets a fresh machine with one node.
+struct HostScenario {
+    name: &'static str,
+    kernel_arguments: &'static str,
+    run: fn(&mut Node) -> Result<()>,
+}
+
+const HOST_SCENARIOS: &[HostScenario] = &[
+    HostScenario { name: "containerd-2", kernel_arguments: "", run: hosts::containerd_2 },
+    HostScenario { name: "iscsi", kernel_arguments: "", run: iscsi::volumes },
+    HostScenario { name: "missing-features", kernel_arguments: "", run: hosts::missing_features },
+    HostScenario { name: "selinux", kernel_arguments: selinux::KERNEL_ARGUMENTS, run: selinux::enforcing },
 ];
 
 /// A test that creates a cluster of several nodes. It gets a fresh machine that has the package.
@@ -98,6 +118,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         None => build_package(&root, options.binary.as_deref(), &dir.join("package"))?,
     };
     image::ensure_built(&dir)?;
+    if scenarios.contains(&"iscsi") {
+        share_csi_driver(&root, options.csi_driver.clone(), &dir.join("share"))?;
+    }
 
     let mut failed = Vec::new();
     let mut report = |name: &'static str, started: Instant, result: Result<()>| match result {
@@ -111,7 +134,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let on_one_node: Vec<&Scenario> = SCENARIOS.iter().filter(|(name, _)| scenarios.contains(name)).collect();
     if !on_one_node.is_empty() {
         println!("booting the machine and installing {}", package.display());
-        let mut node = Node::install(Guest::create(&dir)?, kubectl, &package, options.upgrade_from.as_deref())?;
+        let guest = Guest::create(&dir, "")?;
+        let mut node = Node::install(guest, kubectl.clone(), &package, options.upgrade_from.as_deref())?;
 
         for (name, scenario) in on_one_node {
             let started = Instant::now();
@@ -121,9 +145,19 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         }
     }
 
+    for scenario in HOST_SCENARIOS.iter().filter(|scenario| scenarios.contains(&scenario.name)) {
+        println!("booting a fresh machine for {}", scenario.name);
+        let guest = Guest::create(&dir, scenario.kernel_arguments)?;
+        let mut node = Node::install(guest, kubectl.clone(), &package, None)?;
+
+        let started = Instant::now();
+        let result = (scenario.run)(&mut node).map_err(|error| anyhow!("{error:#}\n{}", node.diagnostics()));
+        report(scenario.name, started, result);
+    }
+
     for (name, scenario) in CLUSTER_SCENARIOS.iter().filter(|(name, _)| scenarios.contains(name)) {
         println!("booting a fresh machine for {name}");
-        let guest = Guest::create(&dir)?;
+        let guest = Guest::create(&dir, "")?;
         clusters::prepare(&guest, &root, &package)?;
 
         let started = Instant::now();
@@ -137,6 +171,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static str>> {
     let mut names: Vec<&str> = SCENARIOS.iter().map(|(name, _)| *name).collect();
+    names.extend(HOST_SCENARIOS.iter().map(|scenario| scenario.name));
     names.extend(CLUSTER_SCENARIOS.iter().map(|(name, _)| *name));
 
     for filter in filters {
@@ -145,6 +180,18 @@ fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static str>> {
     }
     let matches = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
     Ok(names.into_iter().filter(|name| matches(name) || (must_upgrade && *name == "upgrade")).collect())
+}
+
+fn share_csi_driver(root: &Path, binary: Option<PathBuf>, share: &Path) -> Result<()> {
+    let name = iscsi::DRIVER_BINARY;
+    let binary = match binary {
+        Some(binary) => binary,
+        None => build::build(root, "fast", &["-p", name])?.remove(name).context("cargo did not build the driver")?,
+    };
+
+    fs::create_dir_all(share)?;
+    fs::copy(&binary, share.join(name)).with_context(|| format!("cannot read {}", binary.display()))?;
+    Ok(())
 }
 
 fn build_package(root: &Path, binary: Option<&Path>, output: &Path) -> Result<PathBuf> {

@@ -56,7 +56,7 @@ pub(crate) async fn publish(stages: bool, request: Publish) -> Result<Empty, Sta
         fs::write(Path::new(&source).join("text"), text)?;
     }
     match request.usage.and_then(|usage| usage.device) {
-        Some(_) => device(&request.path),
+        Some(_) => device(request.attributes.get("device").map_or("/dev/zero", String::as_str), &request.path),
         None => mounted(&source, &request.path, request.read_only),
     }
 }
@@ -119,12 +119,12 @@ fn mounted(source: &str, target: &str, read_only: bool) -> Result<Empty, Status>
     Ok(Empty {})
 }
 
-/// Mounts an arbitrary device. Tests only check that it exists.
-fn device(target: &str) -> Result<Empty, Status> {
+/// Publishes the device node `source` as a block volume.
+fn device(source: &str, target: &str) -> Result<Empty, Status> {
     if !is_mounted(target) {
         fs::write(target, "")?;
         let none: Option<&str> = None;
-        mount(Some("/dev/zero"), target, none, MsFlags::MS_BIND, none).map_err(std::io::Error::from)?;
+        mount(Some(source), target, none, MsFlags::MS_BIND, none).map_err(std::io::Error::from)?;
     }
     Ok(Empty {})
 }

@@ -3,7 +3,7 @@
 rm -f root/usr/sbin/policy-rc.d
 # Scenarios start these services when they need them.
 chroot root systemctl disable NetworkManager NetworkManager-wait-online firewalld nfs-server nfs-blkmap fsidd rpcbind \
-    rpcbind.socket apt-daily.timer apt-daily-upgrade.timer docker docker.socket
+    rpcbind.socket apt-daily.timer apt-daily-upgrade.timer docker docker.socket iscsid iscsid.socket open-iscsi tgt
 # These only slow down the boot: profiles of desktop programs, terminals and first-boot updates.
 find root/etc/apparmor.d -maxdepth 1 -type f ! -name runc ! -name crun ! -name unprivileged_userns -delete
 chroot root systemctl mask getty.target getty-static.service serial-getty@ttyS0.service ldconfig.service \
@@ -51,6 +51,8 @@ RestartSec=2
 WantedBy=multi-user.target
 END
 chroot root systemctl enable agent systemd-networkd systemd-resolved
+# SELinux is active only if the kernel's command line selects it. Labelling in the emulator would take many minutes.
+chroot root setfiles -F -m /etc/selinux/default/contexts/files/file_contexts /
 cp root/boot/vmlinuz-* vmlinuz
 cp root/boot/initrd.img-* initrd
 rm -f base.raw

@@ -30,10 +30,14 @@ const QEMU: &str = "-accel tcg -icount shift=0 -cpu Nehalem -smp 1 -m 2048 -disp
     -device virtio-rng-pci -virtfs local,path=share,mount_tag=share,security_model=none \
     -device virtio-serial-pci -chardev stdio,id=jobs -device virtserialport,chardev=jobs,name=jobs";
 
+const KERNEL_ARGUMENTS: &str = "root=/dev/vda rw console=ttyS0 quiet mitigations=off net.ifnames=0";
+
 /// A running machine. Dropping it cuts the power.
 pub(super) struct Guest {
     dir: PathBuf,
     qemu: Child,
+    /// Additions to the kernel's command line.
+    kernel_arguments: &'static str,
     jobs: Cell<u32>,
     /// The ports on the host's loopback address that lead to the machine's ports 6443 and 80.
     pub(super) api_port: u16,
@@ -42,7 +46,7 @@ pub(super) struct Guest {
 
 impl Guest {
     /// Boots a machine with a fresh copy of the image in `dir`.
-    pub(super) fn create(dir: &Path) -> Result<Self> {
+    pub(super) fn create(dir: &Path, kernel_arguments: &'static str) -> Result<Self> {
         let arguments = ["create", "-q", "-f", "qcow2", "-F", "raw", "-b", "base.raw", "disk.qcow2"];
         system::run(Command::new("qemu-img").args(arguments).current_dir(dir))?;
         let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
@@ -50,8 +54,8 @@ impl Guest {
             let (api, http) = (bind()?, bind()?);
             (api.local_addr()?.port(), http.local_addr()?.port())
         };
-        let qemu = spawn(dir, api_port, http_port)?;
-        let mut guest = Self { dir: dir.to_owned(), qemu, jobs: Cell::new(0), api_port, http_port };
+        let qemu = spawn(dir, kernel_arguments, api_port, http_port)?;
+        let mut guest = Self { dir: dir.to_owned(), qemu, kernel_arguments, jobs: Cell::new(0), api_port, http_port };
         guest.await_agent()?;
         Ok(guest)
     }
@@ -80,6 +84,12 @@ impl Guest {
         self.boot()
     }
 
+    /// Reboots with other additions to the kernel's command line.
+    pub(super) fn reboot_with(&mut self, kernel_arguments: &'static str) -> Result<()> {
+        self.kernel_arguments = kernel_arguments;
+        self.reboot()
+    }
+
     /// Cuts the power, which loses the machine's page cache, and boots it again.
     pub(super) fn power_cycle(&mut self) -> Result<()> {
         self.qemu.kill()?;
@@ -88,7 +98,7 @@ impl Guest {
     }
 
     fn boot(&mut self) -> Result<()> {
-        self.qemu = spawn(&self.dir, self.api_port, self.http_port)?;
+        self.qemu = spawn(&self.dir, self.kernel_arguments, self.api_port, self.http_port)?;
         self.await_agent()
     }
 
@@ -119,7 +129,7 @@ impl Drop for Guest {
     }
 }
 
-fn spawn(dir: &Path, api_port: u16, http_port: u16) -> Result<Child> {
+fn spawn(dir: &Path, kernel_arguments: &str, api_port: u16, http_port: u16) -> Result<Child> {
     let jobs = dir.join("share/jobs");
     if jobs.exists() {
         fs::remove_dir_all(&jobs)?;
@@ -129,7 +139,7 @@ fn spawn(dir: &Path, api_port: u16, http_port: u16) -> Result<Child> {
     let nic = format!("user,model=virtio-net-pci,restrict=on,{},{}", forward(api_port, 6443), forward(http_port, 80));
     let mut qemu = Command::new("qemu-system-x86_64");
     qemu.args(QEMU.split_whitespace()).args(["-nic", &nic]);
-    qemu.args(["-append", "root=/dev/vda rw console=ttyS0 quiet mitigations=off net.ifnames=0"]);
+    qemu.args(["-append", &format!("{KERNEL_ARGUMENTS} {kernel_arguments}")]);
     qemu.current_dir(dir).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().context("cannot start QEMU")
 }
 

@@ -9,8 +9,12 @@ use anyhow::Result;
 use crate::system;
 
 /// The build stages: a name and a shell script that runs in the VM directory. The first takes several minutes.
-const STAGES: [(&str, &str); 2] =
-    [("install", include_str!("install.sh")), ("configure", include_str!("configure.sh"))];
+const STAGES: [(&str, &str); 4] = [
+    ("install", include_str!("install.sh")),
+    ("extend", include_str!("extend.sh")),
+    ("selinux", include_str!("selinux.sh")),
+    ("configure", include_str!("configure.sh")),
+];
 
 /// Ensures that `dir` has an up-to-date `base.raw`, `vmlinuz` and `initrd`.
 pub(super) fn ensure_built(dir: &Path) -> Result<()> {

@@ -60,7 +60,12 @@ impl Node {
         self.kubectl_with(arguments, "")
     }
 
-    fn kubectl_with(&self, arguments: &str, input: &str) -> Result<String> {
+    /// Runs a shell script in a pod's first container and returns its trimmed output.
+    pub(super) fn exec(&self, pod: &str, script: &str) -> Result<String> {
+        self.kubectl_with(&format!("exec -i {pod} -- sh -e"), script).with_context(|| format!("`{script}` failed"))
+    }
+
+    pub(super) fn kubectl_with(&self, arguments: &str, input: &str) -> Result<String> {
         let mut command = Command::new(&self.kubectl);
         command.env("KUBECONFIG", self.guest.shared("kubeconfig")).env("KUBECACHEDIR", self.guest.shared("cache"));
         command.arg(format!("--server=https://127.0.0.1:{}", self.guest.api_port));
