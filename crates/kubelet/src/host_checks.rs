@@ -8,7 +8,7 @@ mod network;
 use std::sync::Arc;
 use std::time::Duration;
 
-use container_runtime::{ContainerRuntime, HostReport};
+use container_runtime::{ContainerRuntime, HostProblem, HostReport};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kubelet_core::node::HostHealth;
@@ -127,7 +127,7 @@ pub(crate) async fn run(kubelet: Arc<KubeletContext>, uses_host_network: bool) {
         let runtime = &*kubelet.runtime;
         let report = if uses_host_network { check_host(runtime).await } else { runtime.check_host().await };
 
-        announce(&kubelet, &checks.report().unwrap_or_default(), &report);
+        log_changes(&checks.report().unwrap_or_default(), &report);
         report
     };
 
@@ -139,7 +139,7 @@ pub(crate) async fn run(kubelet: Arc<KubeletContext>, uses_host_network: bool) {
         }
     };
 
-    tokio::join!(checks.follow(check), follow_outages);
+    tokio::join!(checks.follow(check), follow_outages, record_events(&kubelet));
 }
 
 fn next_health(previous: HostHealth, report: &HostReport, now: Timestamp) -> HostHealth {
@@ -155,19 +155,39 @@ fn next_health(previous: HostHealth, report: &HostReport, now: Timestamp) -> Hos
     }
 }
 
-/// Logs each new problem, and records an Event for it.
-fn announce(kubelet: &KubeletContext, previous: &HostReport, report: &HostReport) {
-    // Messages contain the ID of the test container, so the fix identifies a problem.
-    let new = report.problems.iter().filter(|problem| previous.problems.iter().all(|known| known.fix != problem.fix));
-    for problem in new {
-        let reason = if problem.blocks_pods {
+/// Records an Event for each new problem, until dropped.
+async fn record_events(kubelet: &KubeletContext) {
+    let mut changes = kubelet.host_checks.changes();
+    changes.mark_changed();
+
+    // The first checks can finish before the API accepts this node's Events.
+    if kubelet.node.subscribe().wait_for(Option::is_some).await.is_err() {
+        return;
+    }
+
+    let mut previous = HostReport::default();
+    while changes.changed().await.is_ok() {
+        let report = kubelet.host_checks.report().unwrap_or_default();
+        for problem in new_problems(&previous, &report) {
+            let reason = if problem.blocks_pods { "HostCheckFailed" } else { "HostFeatureMissing" };
+            kubelet.recorder.node(&kubelet.name, "Warning", reason, &problem.to_string());
+        }
+        previous = report;
+    }
+}
+
+fn new_problems<'a>(previous: &HostReport, report: &'a HostReport) -> impl Iterator<Item = &'a HostProblem> {
+    // A message can contain temporary paths, so the fix identifies a problem.
+    report.problems.iter().filter(|problem| previous.problems.iter().all(|known| known.fix != problem.fix))
+}
+
+fn log_changes(previous: &HostReport, report: &HostReport) {
+    for problem in new_problems(previous, report) {
+        if problem.blocks_pods {
             warn!(%problem, "this node cannot run pods");
-            "HostCheckFailed"
         } else {
             warn!(%problem, "pods run without a feature of the host");
-            "HostFeatureMissing"
-        };
-        kubelet.recorder.node(&kubelet.name, "Warning", reason, &problem.to_string());
+        }
     }
 
     if !previous.problems.is_empty() && *report == HostReport::default() {
@@ -180,7 +200,7 @@ mod tests {
     use std::cell::RefCell;
     use std::future::ready;
 
-    use container_runtime::{HostPart, HostProblem};
+    use container_runtime::HostPart;
     use tokio::time::{Instant, timeout};
 
     use super::*;

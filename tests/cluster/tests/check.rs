@@ -93,8 +93,8 @@ fn healthy(sandbox: &Sandbox, node: &str) -> Result<()> {
 /// Runs the preflight checks on the test host, with one port in use.
 fn preflight() -> Result<()> {
     let taken = TcpListener::bind("127.0.0.1:0")?;
-    let ended = Program::new(mesh(), "check --pre -o json --data-dir /none/such --api-listen")
-        .arg(taken.local_addr()?.to_string());
+    let arguments = "check --pre -o json --data-dir /none/such --containerd-socket /none/such.sock --api-listen";
+    let ended = Program::new(mesh(), arguments).arg(taken.local_addr()?.to_string());
     let results = CheckResults::of(&ended.limit(RUN_LIMIT).run()?)?;
     results.expect("ports", "fail", "--api-listen")?;
     results.expect("user", "ok", "root")?;

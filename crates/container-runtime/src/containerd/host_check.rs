@@ -45,7 +45,7 @@ enum CheckError {
 
 impl CheckError {
     /// Returns what the error proves about the host, or `None` if containerd was only slow or unreachable.
-    fn problem(&self) -> Option<HostProblem> {
+    fn problem(&self, id: &str) -> Option<HostProblem> {
         let (part, fix) = match self {
             Self::Record(status) | Self::Snapshot(status) | Self::Task(status) if is_unanswered(status) => return None,
             Self::Record(_) => (HostPart::Snapshotter, "make containerd's root directory writable"),
@@ -53,8 +53,10 @@ impl CheckError {
             Self::Handler(_) | Self::Task(_) => (HostPart::OciRuntime, RUNTIME_FIX),
         };
 
+        // The Node's status would otherwise change with every attempt.
+        let message = self.to_string().replace(id, "ID");
+
         // DiskPressure reports a full disk, and evicts only as many pods as necessary.
-        let message = self.to_string();
         let is_disk_full = message.contains("no space left on device");
         let fix = if is_disk_full { "free some space on containerd's disk" } else { fix };
 
@@ -86,7 +88,7 @@ impl Containerd {
             report.untested.extend([HostPart::Snapshotter, HostPart::OciRuntime]);
         } else if let Err(error) = self.create_test_container(&id).await {
             debug!(%error, "cannot create the test container");
-            let problem = error.problem();
+            let problem = error.problem(&id);
 
             report.untested.extend([HostPart::Snapshotter, HostPart::OciRuntime]);
             report.untested.retain(|part| problem.as_ref().is_none_or(|problem| problem.part != *part));
@@ -223,7 +225,7 @@ mod tests {
 
     #[test]
     fn slow_containerd_and_full_disk_do_not_block_pods() {
-        let blocks_pods = |status| CheckError::Task(status).problem().map(|problem| problem.blocks_pods);
+        let blocks_pods = |status| CheckError::Task(status).problem("test").map(|problem| problem.blocks_pods);
 
         assert_eq!(blocks_pods(Status::unknown("runc: executable file not found")), Some(true));
         assert_eq!(blocks_pods(Status::unknown("mkdir: no space left on device")), Some(false));
