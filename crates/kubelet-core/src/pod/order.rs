@@ -71,12 +71,22 @@ fn start_in_order(run: &mut PlanRun<'_>, views: &[&View<'_>], sandbox: &Sandbox)
             is_held |= holds_for_hook(run, view);
         } else if !is_held {
             launch(run, view, sandbox);
-            // A container with a waiting reason has had its turn. Its backoff does not delay the others.
-            is_held = run.is_busy(&view.key()) || run.container_history(view.name()).waiting.is_none();
+            is_held = !has_had_turn(run, view, sandbox);
         } else if views[..index].iter().all(|earlier| earlier.spec.image != view.spec.image) {
             prefetch_image(run, view);
         }
     }
+}
+
+/// Returns whether a container that is due has already tried to start, so that later ones no longer wait for it.
+fn has_had_turn(run: &mut PlanRun<'_>, view: &View<'_>, sandbox: &Sandbox) -> bool {
+    // If a failed start takes longer than the backoff, the container is retried without ever waiting.
+    let failed_to_start = matches!(view.state, AttemptState::Exited(exit) if exit.message.is_some());
+    if failed_to_start && view.is_in(sandbox) {
+        return true;
+    }
+
+    !run.is_busy(&view.key()) && run.container_history(view.name()).waiting.is_some()
 }
 
 /// Returns whether later containers must wait for this one's postStart hook, or for its stop after the hook failed.

@@ -39,6 +39,16 @@ fn steps(sequences: &[StepSequence]) -> Vec<String> {
 }
 
 #[test]
+fn retry_of_a_failed_start_does_not_hold_the_next_container() {
+    let mut world = World::new(spec(&[container("a")]), |_, _| Behavior::Unstartable);
+    world.run_to(5);
+    world.object.as_mut().unwrap()["spec"]["containers"] = json!([container("a"), container("b")]);
+
+    let plan = once(&world, &world.history, &[container_key("a")], &[]);
+    assert!(plan.sequences.iter().any(|sequence| sequence.key == container_key("b")));
+}
+
+#[test]
 fn pre_stop_hook_runs_first_and_shares_grace_period() {
     let mut one = container("a");
     one["lifecycle"] = json!({"preStop": {"exec": {"command": ["bye"]}}});
