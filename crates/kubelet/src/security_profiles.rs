@@ -13,6 +13,7 @@ use container_runtime::{AppArmor, Seccomp};
 use kubelet_core::model::Pod;
 use kubelet_core::node::app_armor;
 use kubelet_core::pod_history::PodFailure;
+use kubelet_core::root_dir::Root;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::sync::Mutex;
@@ -34,19 +35,21 @@ const BYTES_MAX: u64 = 1 << 20;
 
 /// Resolves a container's seccomp profile, reading its file if it has one.
 ///
+/// The file is in `own_dir`, or else in the kubelet's root directory, where tools that install profiles put it.
+///
 /// # Errors
-/// Fails if the file does not exist under `dir` or is too large.
-pub async fn seccomp(dir: &Path, profile: &Seccomp) -> Result<Seccomp, String> {
-    match profile {
-        Seccomp::Unconfined | Seccomp::RuntimeDefault | Seccomp::Profile { .. } => Ok(profile.clone()),
-        Seccomp::Localhost(file) => {
-            let (dir, file, name) = (dir.to_owned(), file.clone(), dir.join(file).display().to_string());
-            let text = blocking(move || read(&dir, file)).await;
-            let text =
-                text.map_err(|why| format!("cannot load seccomp profile {}: {why}", api::gotext::quote(&name)))?;
-            Ok(Seccomp::Profile { name, text })
-        }
-    }
+/// Fails if the file does not exist or is too large.
+pub async fn seccomp(own_dir: &Path, root: &Root, profile: &Seccomp) -> Result<Seccomp, String> {
+    let Seccomp::Localhost(file) = profile.clone() else { return Ok(profile.clone()) };
+
+    let own_file = tokio::fs::symlink_metadata(own_dir.join(&file)).await;
+    let is_missing = own_file.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    let dir = if is_missing { root.join("seccomp") } else { own_dir.to_owned() };
+
+    let name = dir.join(&file).display().to_string();
+    let text = blocking(move || read(&dir, file)).await;
+    let text = text.map_err(|why| format!("cannot load seccomp profile {}: {why}", api::gotext::quote(&name)))?;
+    Ok(Seccomp::Profile { name, text })
 }
 
 /// Checks that a pod's AppArmor profiles can be enforced, and loads the default profile if it is missing.
@@ -189,6 +192,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn profile_in_the_data_dir_hides_one_in_the_kubelet_root() {
+        let dir = tempfile::tempdir().unwrap();
+        let profile = Seccomp::Localhost("a.json".into());
+
+        for name in ["seccomp", "own"] {
+            std::fs::create_dir(dir.path().join(name)).unwrap();
+            std::fs::write(dir.path().join(name).join("a.json"), name).unwrap();
+
+            let found = seccomp(&dir.path().join("own"), &Root::new(dir.path()), &profile).await.unwrap();
+            assert!(matches!(found, Seccomp::Profile { text, .. } if *text == *name.as_bytes()));
+        }
+    }
+
+    #[tokio::test]
     async fn profiles_are_read_only_from_profile_dir() {
         let dir = tempfile::tempdir().unwrap();
         let directory = dir.path().join("seccomp");
@@ -197,7 +214,8 @@ mod tests {
         std::fs::write(dir.path().join("b.json"), "{}").unwrap();
         std::os::unix::fs::symlink("../b.json", directory.join("b.json")).unwrap();
         std::fs::write(directory.join("long.json"), vec![b' '; 1 + usize::try_from(BYTES_MAX).unwrap()]).unwrap();
-        let load = async |file: &str| seccomp(&directory, &Seccomp::Localhost(file.into())).await;
+        let root = Root::new(dir.path());
+        let load = async |file: &str| seccomp(&directory, &root, &Seccomp::Localhost(file.into())).await;
         let found = load("profiles/a.json").await.unwrap();
         assert!(matches!(found, Seccomp::Profile { text, .. } if *text == *b"{}"));
         for bad in ["../b.json", "b.json", "long.json", "profiles", "none.json"] {

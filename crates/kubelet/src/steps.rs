@@ -137,8 +137,9 @@ impl<'a> StepExecutor<'a> {
                     log_links::prepare(&self.kubelet.paths.collected, log_path)?;
                 }
                 let mut runtime_spec = spec.clone();
+                let root = self.kubelet.node_info().root.clone();
                 runtime_spec.security.seccomp =
-                    security_profiles::seccomp(&self.kubelet.paths.seccomp, &spec.security.seccomp).await?;
+                    security_profiles::seccomp(&self.kubelet.paths.seccomp, &root, &spec.security.seccomp).await?;
                 runtime_spec.security.app_armor =
                     security_profiles::resolve_app_armor(&spec.security.app_armor).await?;
                 if let Some(object) = self.kubelet.pod(&self.worker.uid)
