@@ -16,9 +16,9 @@ use api_client::{Api, ClusterBackend};
 pub use kubelet::host_checks::{HostChecks, check_host};
 /// Path of the logind override that sets the maximum shutdown delay.
 pub use kubelet::node_shutdown::OVERRIDE as LOGIND;
+use kubelet::node_status::{CloudSettings, Registration};
 pub use kubelet::volumes::cleanup::remove_all_pods;
 pub use kubelet::volumes::mounts::unshare;
-use kubelet::node_status::{CloudSettings, Registration};
 use kubelet::{Membership, Running, Setup};
 use net_cluster::NodeId;
 use net_pod::pod::{is_family_supported, overlay_address};

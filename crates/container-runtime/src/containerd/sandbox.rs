@@ -71,11 +71,18 @@ impl Containerd {
         for container in self.containers_of(id).await? {
             self.remove_container(&container).await?;
         }
-        let Some(record) = self.record(id.as_str()).await? else { return Ok(()) };
-        if let Some(cgroup) = record.labels.get(labels::CGROUP) {
-            let (cgroups, cgroup) = (self.shared.cgroups.clone(), cgroup.clone());
+
+        let Some(mut record) = self.record(id.as_str()).await? else { return Ok(()) };
+        let cgroup = record.labels.remove(labels::CGROUP).unwrap_or_default();
+
+        // A pod's sandboxes share its cgroup, and removing that kills its processes. It goes with the last sandbox.
+        // Without the lock, two removals could each leave it to the other.
+        let _turn = self.shared.operations.lock(&cgroup).await;
+        if self.records(labels::SANDBOX, Some((labels::CGROUP, &cgroup))).await?.len() == 1 {
+            let cgroups = self.shared.cgroups.clone();
             blocking("remove a pod's cgroup", move || cgroups.remove(cgroup.as_ref())).await?;
         }
+
         self.delete_record(id.as_str()).await
     }
 

@@ -145,3 +145,23 @@ async fn container_or_its_replacement_runs_after_a_cancelled_start() {
     }
     host.stop().await;
 }
+
+/// A reboot leaves the old sandbox, which is removed once its last container has been pruned.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removing_another_sandbox_of_a_pod_spares_its_containers() {
+    let host = Host::start().await;
+    let pod = pod(&host, "rebooted").await;
+
+    let mut spec = crate::suite::sandbox_spec("rebooted");
+    spec.attempt += 1;
+    let other = pod.runtime.run_sandbox(&spec).await.expect("creates a sandbox");
+
+    let id = pod.run(&pod.spec("app", &["/bin/sleep", "600"])).await;
+    pod.runtime.remove_sandbox(&other).await.expect("removes");
+    assert_eq!(exec_output(&pod, &id, "echo alive").await, "alive\n");
+
+    let runtime = pod.runtime.clone();
+    pod.end().await;
+    assert!(runtime.usage(vec![spec.cgroup_parent]).await.expect("responds").is_empty(), "the cgroup is left");
+    host.stop().await;
+}
