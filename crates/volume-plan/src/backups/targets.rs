@@ -42,6 +42,11 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
 }
 
 fn update(cluster: &Cluster, target: &mut Target, is_wanted: bool) {
+    // The newer backups may be on the node that the volume has just moved to, so the next one is due at once.
+    if target.is_retired && is_wanted {
+        target.attempted_at = 0;
+    }
+
     if target.is_retired == is_wanted {
         target.is_retired = !is_wanted;
         target.since = cluster.now;

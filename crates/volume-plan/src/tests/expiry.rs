@@ -24,6 +24,18 @@ fn replaced_peer_keeps_its_history_for_as_long_as_the_retention_asks() {
 }
 
 #[test]
+fn volume_that_moves_to_its_peer_is_backed_up_elsewhere_at_once() {
+    let mut fixture = Fixture::new("backup=peer");
+    fixture.cluster.nodes[1].stores_backups = false;
+    fixture.after(0);
+
+    for (node, backup) in [("c", "Backup node a"), ("a", "Backup node c")] {
+        fixture.volume().node = node.into();
+        assert_contains(&fixture.after(1).join(", "), backup);
+    }
+}
+
+#[test]
 fn repository_stays_if_its_successor_has_lost_its_backups() {
     let mut fixture = Fixture::new("backup=peer");
     fixture.after(0);
