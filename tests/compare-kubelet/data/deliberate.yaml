@@ -42,6 +42,22 @@
   fact: ^condition (Containers)?Ready$
   reference: ^False ContainersNotReady$
   mesh: ^False PodFailed$
+- quote: has `etc-hosts` even if every container mounts its own
+  fact: ^host /etc-hosts$
+  reference: absent
+- quote: a missing limit defaults to the pod-level limit
+  traits: ^pod-resources$
+  fact: ^content /downward/.*/cpu$
+  reference: 000$
+  mesh: ^500$
+- quote: stays true when a sidecar stops before any main container has run
+  traits: cannot
+  fact: ^condition Initialized$
+  reference: ^False ContainersNotInitialized$
+  mesh: ^True $
+- quote: A completed main container that is removed from containerd stays completed
+  traits: ^finished-container-is-pruned$
+  fact: ^(history|status (restartCount|state|ready|started)|condition (Containers)?Ready|namespace |\w+Probe |preStop )
 
 # Older kubelets
 - quote: name version 1.36 in their `User-Agent`

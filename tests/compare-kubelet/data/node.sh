@@ -57,6 +57,9 @@ ip address add $address/24 dev eth0
 ip link set unplugged up
 ip link set eth0 up
 
+mkdir -p /var/lib/kubelet/seccomp
+echo '{"defaultAction": "SCMP_ACT_ALLOW"}' >/var/lib/kubelet/seccomp/allow.json
+
 install -D "$data/cni.json" /run/cni/10.conflist
 ptp=$(PATH=/usr/lib/cni:/usr/libexec/cni:/opt/cni/bin command -v ptp) ||
     { echo "no CNI plugins: install containernetworking-plugins" >&2; exit 2; }
@@ -65,7 +68,8 @@ containerd --config "$data/containerd-$side.toml" >"$logs/containerd.log" 2>&1 &
 await test -S /run/containerd/containerd.sock
 
 if [ "$side" = reference ]; then
-    "$MESH_BIN" up --config "$data/mesh.yaml" --name api --no-pods >"$logs/mesh.log" 2>&1 &
+    # In the kubelet's session, the API server would get too little CPU time, and statuses would lag.
+    setsid "$MESH_BIN" up --config "$data/mesh.yaml" --name api --no-pods >"$logs/mesh.log" 2>&1 &
 else
     "$MESH_BIN" up --config "$data/mesh.yaml" --name compare >"$logs/mesh.log" 2>&1 &
 fi

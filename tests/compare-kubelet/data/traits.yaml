@@ -246,7 +246,7 @@
 - name: seccomp
   percent: 8
   spec: {securityContext: {seccompProfile: {type: RuntimeDefault}}}
-  container: {securityContext: {seccompProfile: {any: [null, {type: Unconfined}]}}}
+  container: {securityContext: {seccompProfile: {any: [null, {type: Unconfined}, {type: Localhost, localhostProfile: allow.json}]}}}
 
 # Namespaces and names
 - name: host-network

@@ -1,4 +1,4 @@
-//! Turns a journal into the facts that are compared. Everything that is left out or replaced is in this file.
+//! Turns a journal into the facts that are compared, without the values that depend on chance.
 
 use std::sync::LazyLock;
 

@@ -10,6 +10,10 @@ use serde_json::Value;
 use crate::case::Case;
 use crate::json::text;
 
+/// Parts of the warnings that a busy kubelet reports if its watch of a Secret or ConfigMap has not started yet, or has
+/// stopped already. They do not affect the pod.
+const CACHE_RACES: [&str; 2] = [" cache: timed out waiting for the condition", "\" not registered"];
+
 /// Something that happened in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Milestone {
@@ -138,8 +142,7 @@ impl Journal {
             return;
         }
 
-        // The kubelet gives a new watch one second, and retries at once on a machine that is too busy for that.
-        if text(&event["message"]).contains(" cache: timed out waiting for the condition") {
+        if CACHE_RACES.iter().any(|words| text(&event["message"]).contains(words)) {
             return;
         }
 

@@ -37,6 +37,9 @@ pub(super) fn progress(journal: &Journal) -> Progress {
     if journal.pod["spec"]["activeDeadlineSeconds"] == 1 {
         return awaiting("the deadline");
     }
+    if items(&status["conditions"]).iter().any(|condition| condition["type"] == "PodResizeInProgress") {
+        return awaiting("the resize");
+    }
     if status["startTime"].is_null() {
         return awaiting("a status");
     }
@@ -46,7 +49,9 @@ pub(super) fn progress(journal: &Journal) -> Progress {
 
     let mut progress = Progress::Settled;
     for container in &containers {
-        if is_blocked(container) {
+        // The status can still show an error after the container has started.
+        let is_running = journal.containers.get(container.name).is_some_and(|inside| inside.process.is_some());
+        if is_blocked(container) && !is_running {
             progress = Progress::Blocked;
             if container.role == Role::Init || container.role == Role::Sidecar {
                 break;
@@ -69,7 +74,8 @@ fn awaiting(step: &str) -> Progress {
 
 /// Returns whether the runtime has repeatedly failed to start a container. Its status then goes round in circles.
 pub(super) fn fails_to_start(container: &Container<'_>) -> bool {
-    container.status["lastState"]["terminated"]["reason"] == "StartError"
+    let failed = |state: &str| container.status[state]["terminated"]["reason"] == "StartError";
+    failed("lastState") || (failed("state") && container.status["restartCount"] != 0)
 }
 
 fn is_blocked(container: &Container<'_>) -> bool {
