@@ -30,10 +30,10 @@ pub(crate) const TAKEN: &[KubectlCase] = &[
     row("wait -n NS --for=condition=Ready pod/ported pod/beside pod/patient --timeout=90s", &["condition met"]),
     becomes("exec -n NS beside -- timeout 3 wget -q -O - http://127.0.0.1:8088/", &["hello"]),
     row("exec -n NS beside -- sh -c 'timeout 3 wget -q -O - http://$HOST_IP:8088/'", &["hello"]),
-    // An image volume is read-only and not executable.
+    // An image volume is read-only, and its programs can run.
     row("exec -n NS beside -- ls /tools/bin/busybox /part/busybox", &["/tools/bin/busybox\n", "/part/busybox"]),
     fails("exec -n NS beside -- touch /tools/new", "", &["Read-only file system"]),
-    fails("exec -n NS beside -- /tools/bin/busybox true", "", &["ermission denied"]),
+    row("exec -n NS beside -- /tools/bin/busybox echo runs", &["runs"]),
     // All devices are in use.
     with("apply -n NS -f -", URGENT, &["pod/hurried created"]),
     row("wait -n NS --for=condition=Ready pod/hurried --timeout=90s", &["condition met"]),
