@@ -284,7 +284,9 @@ fn remove_tree(cgroup: &Path, depth: usize) -> io::Result<()> {
     }
     kill_all(cgroup);
     match fs::remove_dir(cgroup) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        // For a controller that it could not mount, systemd leaves a read-only directory. There, removing a missing
+        // cgroup fails with EROFS instead of ENOENT.
+        Err(error) if cgroup.exists() => Err(error),
         _ => Ok(()),
     }
 }
