@@ -73,6 +73,11 @@ impl Reclaim {
         // An operator who deletes objects to make space should not wait for the back-off.
         self.attempt.take_if(|last| usage.state_bytes < last.usage.state_bytes - last.usage.state_bytes / 16);
         self.attempt.take_if(|last| usage.appended >= last.usage.appended + USEFUL_BYTES);
+
+        // The entry that filled the disk may have been applied only after the last attempt began. That snapshot then
+        // lacks it, and its whole segment stays.
+        self.attempt.take_if(|last| usage.appended == last.usage.appended && usage.snapshot >= last.usage.last_applied);
+
         if self.attempt.as_ref().is_some_and(|last| last.at.elapsed() < last.pause) {
             return false;
         }
@@ -110,6 +115,18 @@ mod tests {
         assert!(reclaim.wants_snapshot(Usage { state_bytes: 1000, ..FULL }));
         assert!(!reclaim.wants_snapshot(Usage { is_full: false, ..FULL }) && reclaim.wants_snapshot(FULL));
         assert!(reclaim.wants_snapshot(Usage { appended: USEFUL_BYTES, ..FULL }), "it filled up again");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn snapshot_that_missed_an_entry_in_flight_is_repeated_at_once() {
+        let mut reclaim = Reclaim::default();
+        assert!(reclaim.wants_snapshot(FULL));
+
+        let applied = Usage { last_applied: 51, ..FULL };
+        assert!(!reclaim.wants_snapshot(applied), "a failed snapshot backs off");
+        assert!(!reclaim.wants_snapshot(Usage { snapshot: 50, appended: 1, ..applied }), "so does a growing log");
+        assert!(reclaim.wants_snapshot(Usage { snapshot: 50, ..applied }));
+        assert!(!reclaim.wants_snapshot(Usage { snapshot: 50, ..applied }));
     }
 
     #[test]
