@@ -19,6 +19,7 @@ mod subnet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use actors::data_dir::marker::NodeMarker;
 use anyhow::{Context, Result, bail, ensure};
 pub(crate) use node::{Component, Node};
 use serde::{Deserialize, Serialize};
@@ -213,7 +214,10 @@ impl Sandbox {
         let mut killed = 0;
         for node in self.nodes() {
             killed += node.kill_all()?;
+            // A node with its own disk keeps this outside the sandbox, where it would block the next one of that name.
+            NodeMarker::remove(&node.data_dir());
         }
+
         network::remove(self)?;
         for dir in [self.run(), self.persistent_dir()] {
             mounts::remove_all(&dir)?;
