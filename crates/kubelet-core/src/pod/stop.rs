@@ -54,10 +54,14 @@ pub(super) fn request(run: &mut PlanRun<'_>, view: &View<'_>, request: StopReque
 
 /// Plans the next step for each container that must stop, on request or because the pod is terminating.
 pub(super) fn advance(run: &mut PlanRun<'_>) {
-    let mut stopping = run.views();
-    stopping.retain(|view| view.is_running() && deadline(run, view).is_some());
+    // A container whose start is in flight may already run, although the runtime has yet to report it.
+    let is_terminating = run.history.ending.is_some();
+    let may_run = |view: &View<'_>| view.is_running() || (is_terminating && run.in_flight(&view.key()));
 
-    for (index, view) in stopping.iter().enumerate() {
+    let mut stopping = run.views();
+    stopping.retain(|view| may_run(view) && deadline(run, view).is_some());
+
+    for (index, view) in stopping.iter().enumerate().filter(|(_, view)| view.is_running()) {
         let Some(deadline) = deadline(run, view) else { continue };
         announce(run, view, "");
         if run.must_wait(&format!("container/{}", view.name())) {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::world::container_key;
 use super::*;
 use crate::model::Pod;
+use crate::observed::ContainerState;
 use crate::pod::{plan, plan_orphan};
 use crate::step::Hook;
 use crate::{Input, Outcome, PodHistory, SequenceKey, Step, StepResult, StepSequence};
@@ -46,6 +47,26 @@ fn retry_of_a_failed_start_does_not_hold_the_next_container() {
 
     let plan = once(&world, &world.history, &[container_key("a")], &[]);
     assert!(plan.sequences.iter().any(|sequence| sequence.key == container_key("b")));
+}
+
+#[test]
+fn sidecar_waits_for_a_container_whose_start_is_not_observed_yet() {
+    let mut sidecar = container("side");
+    sidecar["restartPolicy"] = "Always".into();
+    let mut pod = spec(&[container("app")]);
+    pod["initContainers"] = json!([sidecar]);
+
+    let mut world = World::new(pod, |_, _| Behavior::Serve);
+    world.run_to(1);
+    world.observed.containers[1].state = ContainerState::Created;
+    world.delete(30);
+
+    let stops_sidecar = |in_flight: &[SequenceKey]| {
+        let plan = once(&world, &world.history, in_flight, &[]);
+        plan.sequences.iter().any(|sequence| sequence.key == container_key("side"))
+    };
+    assert!(!stops_sidecar(&[container_key("app")]));
+    assert!(stops_sidecar(&[]));
 }
 
 #[test]
