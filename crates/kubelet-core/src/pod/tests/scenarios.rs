@@ -7,6 +7,7 @@ use crate::observed::ContainerState;
 use crate::shutdown;
 
 mod disruptions;
+mod image_updates;
 mod probing;
 mod starting;
 mod stopping;
@@ -43,6 +44,8 @@ enum Action {
     ShutDown(i64),
     RemoveManifest,
     UpdateImage(&'static str),
+    /// Lets a container that would exit keep running from now on.
+    Repair(&'static str),
     RestartKubelet,
     Reboot,
     /// Stops the sandbox, but not its containers.
@@ -169,6 +172,9 @@ impl Action {
                         .filter(|spec| spec["name"] == name)
                         .for_each(|spec| spec["image"] = "img:2".into());
                 }
+            }
+            Self::Repair(name) => {
+                world.behaviors.insert(name.to_owned(), Behavior::Serve);
             }
             Self::RestartKubelet => world.restart(),
             Self::Reboot => world.reboot(),

@@ -16,6 +16,15 @@ fn node_restarts() {
             status: "Running: Completed 0 ready, running 0 ready, Completed 0 ready, running 0 ready",
         },
         Scenario {
+            name: "a kubelet restart keeps probed containers started and ready",
+            policies: ANY,
+            containers: &["side startup=until:6 readiness=until:17", "app startup=until:6 readiness=until:12"],
+            actions: &[(18, RestartKubelet)],
+            until: 18,
+            timeline: "0 start side, 5 start app",
+            status: "Running: running 0 ready, running 0 ready",
+        },
+        Scenario {
             name: "a kubelet restart during a hook does not block the pod",
             policies: ANY,
             containers: &["a postStart=9", "b"],

@@ -85,6 +85,15 @@ fn sidecar_probes() {
             status: "Pending: running 1 unready, PodInitializing 0 unready",
         },
         Scenario {
+            name: "the startup probe resumes after a crash",
+            policies: ANY,
+            containers: &["side fails=1 startup=from:3", "app"],
+            actions: &[(1, Repair("side"))],
+            until: 9,
+            timeline: "0 start side, 1 start side, 6 start app",
+            status: "Running: running 1 ready, running 0 ready",
+        },
+        Scenario {
             name: "a liveness failure restarts only the sidecar",
             policies: ANY,
             containers: &["side liveness=until:0 readiness=until:0", "app"],
@@ -116,6 +125,15 @@ fn probe_timing() {
             until: 30,
             timeline: "0 start app, 0 postStart app",
             status: "Running: running 0 ready",
+        },
+        Scenario {
+            name: "readiness is probed during the preStop hook of a hung container",
+            policies: ANY,
+            containers: &["app liveness=until:0 readiness=until:12 preStop=25"],
+            actions: &[],
+            until: 30,
+            timeline: "0 start app, 10 preStop app",
+            status: "Running: running 0 unready",
         },
         Scenario {
             name: "only readiness is probed during termination",
