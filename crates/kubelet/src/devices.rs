@@ -195,9 +195,7 @@ impl DeviceManager {
                     known.others.push(held);
                     continue;
                 }
-                // The devices of a finished init container can be reused by later containers. A sidecar restarts.
-                let is_init = pod.spec.init_containers.iter().any(|init| init.name == one.name && !init.is_sidecar());
-                let is_done = is_init && matches!(one.state, ContainerState::Exited(_));
+                let is_done = has_released_devices(pod, &one.name, &one.state);
                 known.own.insert(one.name, (held, is_done));
             }
         }
@@ -209,6 +207,12 @@ impl DeviceManager {
         }
         known
     }
+}
+
+/// Returns whether later containers of the pod may reuse a container's devices. A sidecar that has exited restarts.
+fn has_released_devices(pod: &Pod, container: &str, state: &ContainerState) -> bool {
+    let runs_once = pod.spec.init_containers.iter().any(|init| init.name == container && !init.is_sidecar());
+    runs_once && matches!(state, ContainerState::Exited(_))
 }
 
 /// Returns a pod's containers that have allocations, oldest first, with their devices.

@@ -207,6 +207,18 @@ mod tests {
     use crate::devices::wire;
 
     #[test]
+    fn the_pods_own_mount_wins_over_the_plugins() {
+        let own = Mount { source: "/volume".into(), target: "/data".into(), ..Mount::default() };
+        let mut spec = ContainerSpec { mounts: vec![own.clone()], ..ContainerSpec::default() };
+        let offered = wire::Mount { source: "/".into(), target: "/data".into(), ..wire::Mount::default() };
+
+        apply_response(ContainerResponse { mounts: vec![offered], ..Default::default() }, &mut spec).unwrap();
+
+        assert_eq!(spec.mounts.len(), 2);
+        assert_eq!(spec.mounts[1], own);
+    }
+
+    #[test]
     fn missing_host_path_becomes_a_directory() {
         let dir = tempfile::tempdir().unwrap();
         let (file, missing) = (dir.path().join("file"), dir.path().join("a/b"));

@@ -94,3 +94,23 @@ fn container_gets_only_free_devices() {
     assert_eq!(known.own("main", "r").map(BTreeSet::len), Some(1));
     assert!(known.taken("main", "other").is_empty());
 }
+
+#[test]
+fn only_a_finished_init_container_releases_its_devices() {
+    let pod = api_json::json!({
+        "metadata": { "name": "p", "namespace": "n", "uid": "u" },
+        "spec": {
+            "initContainers": [{ "name": "setup" }, { "name": "side", "restartPolicy": "Always" }],
+            "containers": [{ "name": "main" }],
+        },
+    });
+    let pod = Pod::read(&pod).unwrap();
+    let time = jiff::Timestamp::UNIX_EPOCH;
+    let exit = observed::Exit { code: Some(0), oom_killed: false, started_at: time, finished_at: time, message: None };
+    let exited = ContainerState::Exited(exit);
+
+    assert!(has_released_devices(&pod, "setup", &exited));
+    assert!(!has_released_devices(&pod, "setup", &ContainerState::Created));
+    assert!(!has_released_devices(&pod, "side", &exited));
+    assert!(!has_released_devices(&pod, "main", &exited));
+}
