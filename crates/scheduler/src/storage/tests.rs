@@ -220,6 +220,15 @@ fn enforces_volume_limits() {
     snapshot.storage.set_claim("n/other", Some(claimed("w")));
     let why = place(&pod(), &snapshot).unwrap_err();
     assert!(why.reasons.contains_key("node(s) exceed max volume count"), "{why:?}");
+
+    // A nominated pod reserves its slot against pods of the same or a lower priority.
+    let other = Pod::read(&there).unwrap();
+    snapshot.remove_pod(&other.key());
+    for (priority, fits) in [(-1, true), (0, false), (1, false)] {
+        snapshot.nominate(&Pod { priority, ..other.clone() }.into(), "b");
+        assert_eq!(place(&pod(), &snapshot).is_ok(), fits, "priority {priority}");
+        snapshot.withdraw(&other.key());
+    }
 }
 
 #[test]
