@@ -64,7 +64,7 @@ enum Xtask {
     /// Give Mesh and an upstream program the same input, and print every difference
     #[command(disable_help_flag = true)]
     Compare {
-        /// Options of the comparison. See `cargo xtask compare --help` and `cargo xtask compare --help --kubelet`
+        /// Options of the comparison. See `cargo xtask compare --help`, also with `--kubelet` or `--ingress`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },

@@ -26,14 +26,14 @@ const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         name: "root",
         advice: ROOT_ADVICE,
-        tests: "test(/_as_root$/) | binary(contract) | binary(nodes) | package(kube-rs) \
+        tests: "test(/_as_root$/) | binary(contract) | binary(nodes) | binary(references) | package(kube-rs) \
                 | (package(net-pod) & test(/^(announce|overlay|pod|policies|services)::tests::/))",
         is_met: system::is_root,
     },
     Prerequisite {
         name: "/dev/net/tun",
         advice: "run `modprobe tun`",
-        tests: "binary(nodes) | package(kube-rs) | (package(net-pod) & test(/^overlay::tests::/))",
+        tests: "binary(nodes) | binary(references) | package(kube-rs) | (package(net-pod) & test(/^overlay::tests::/))",
         is_met: || Path::new("/dev/net/tun").exists(),
     },
     Prerequisite {

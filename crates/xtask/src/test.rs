@@ -11,11 +11,18 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 use crate::host::packages::{self, PACKAGES, RequiredTool};
-use crate::host::{kubectl, nextest, python_client};
+use crate::host::{kubectl, nextest, python_client, traefik};
 use crate::{build, prerequisites, previous_release, system, workspace};
+
+/// What to build. Any smaller selection has other features, so its dependencies would be compiled a second time.
+pub(crate) const TARGETS: [&str; 3] = ["--workspace", "--bins", "--tests"];
+
+pub(crate) const NGINX: RequiredTool =
+    RequiredTool { program: "nginx", package: "nginx", reason: "is a reference for the ingress" };
 
 /// The programs that the default tests need.
 const TEST_PACKAGES: &[RequiredTool] = &[
+    NGINX,
     RequiredTool { program: "curl", package: "curl", reason: "calls a cluster from outside" },
     RequiredTool { program: "docker-registry", package: "docker-registry", reason: "serves images to pull" },
     RequiredTool { program: "pebble", package: "pebble", reason: "is the ACME server for the tests" },
@@ -95,15 +102,13 @@ struct Suite {
 }
 
 impl Suite {
-    const TARGETS: [&str; 3] = ["--workspace", "--bins", "--tests"];
-
     fn build(root: &Path) -> Result<Self> {
         let tools = root.join("target/tools");
-        let path = env::join_paths(kubectl::dir(&tools)?.into_iter().chain(system::search_path()))?;
+        let provided = [kubectl::dir(&tools)?, traefik::dir(&tools)?];
+        let path = env::join_paths(provided.into_iter().flatten().chain(system::search_path()))?;
         let nextest = nextest::program(&tools)?;
 
-        // Built without the tests, the binary would have other features, and its dependencies would be compiled twice.
-        let mesh = build::build(root, "fast", &Self::TARGETS)?.remove("mesh").context("cargo did not build mesh")?;
+        let mesh = build::build(root, "fast", &TARGETS)?.remove("mesh").context("cargo did not build mesh")?;
 
         Ok(Self { root: root.to_owned(), nextest, path, mesh })
     }
@@ -161,7 +166,7 @@ impl Suite {
 
     fn nextest(&self, subcommand: &str, tier: Tier, filters: &[String], filterset: &str) -> Command {
         let mut command = build::without_package_variables(Command::new(&self.nextest));
-        command.args(["nextest", subcommand, "--locked", "--cargo-profile", "fast"]).args(Self::TARGETS);
+        command.args(["nextest", subcommand, "--locked", "--cargo-profile", "fast"]).args(TARGETS);
         command.args(["--filterset", filterset]).args(filters);
         if tier == Tier::All {
             command.arg("--ignore-default-filter");

@@ -5,8 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
+use super::download;
 use super::packages::{self, RequiredTool};
 use crate::system::{self, output};
 
@@ -83,31 +84,14 @@ fn source(repositories: &str, architecture: &str) -> Result<Source> {
         return Ok(Source::Debian { mirror: mirror.to_owned() });
     }
 
-    let architecture = match architecture {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => bail!("no download is known for {other}"),
-    };
+    let architecture = download::go_architecture(architecture)?;
     Ok(Source::Upstream { url: format!("{UPSTREAM}/{architecture}/kubectl") })
 }
 
 /// Downloads an executable, and checks it against the checksum beside it.
 fn download(url: &str, program: &Path) -> Result<()> {
-    let curl = || {
-        let mut command = Command::new("curl");
-        command.args(["--fail", "--location", "--silent", "--show-error", "--connect-timeout", "30"]);
-        command
-    };
-
-    let partial = program.with_extension("partial");
-    let expected = output(curl().arg(format!("{url}.sha256")))?;
-    output(curl().arg("--output").arg(&partial).arg(url))?;
-
-    let actual = output(Command::new("sha256sum").stdin(fs::File::open(&partial)?))?;
-    ensure!(actual.split_whitespace().next() == expected.split_whitespace().next(), "{url} has the wrong checksum");
-
-    fs::set_permissions(&partial, fs::Permissions::from_mode(0o755))?;
-    Ok(fs::rename(&partial, program)?)
+    download::verified(url, &format!("{url}.sha256"), program)?;
+    Ok(fs::set_permissions(program, fs::Permissions::from_mode(0o755))?)
 }
 
 /// Unpacks the package without installing it, using package lists that are separate from the machine's.
