@@ -73,6 +73,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pod.js",
     "revisions.js",
     "screen.js",
+    "secrets.js",
     "sign_in.js",
     "style.css",
     "table.js",

@@ -6,6 +6,7 @@ import { diff } from './diff.js';
 import { button, h, put } from './dom.js';
 import { editable, field, MANAGER } from './edit.js';
 import { byObject, href } from './kinds.js';
+import { concealed, isSensitive } from './secrets.js';
 import { documents, parse } from './yaml.js';
 
 const APPLY = 'application/apply-patch+yaml';
@@ -59,6 +60,14 @@ async function send({ text, kind, namespace, name }, { dryRun, force }) {
   return { before: before && editable(before, kind), after: editable(await response.text(), kind) };
 }
 
+/** Renders the result of a dry run. For an existing Secret, it has stored values that the user did not type. */
+function changes(kind, before, after) {
+  const lines = diff(before ?? '', after);
+  if (!lines) return h('p.quiet', 'No changes.');
+
+  return before !== null && isSensitive(kind, before) ? concealed('Show the changes and the Secret’s values', () => lines) : lines;
+}
+
 export function editNew(frame, kind) {
   dialog(
     kind ? `New ${kind.kind}` : 'Create from YAML',
@@ -94,9 +103,9 @@ export function editNew(frame, kind) {
           const results = await each(true);
           put(
             outcome,
-            results.map(([{ title }, { before, after }]) => [
+            results.map(([{ title, kind }, { before, after }]) => [
               h('h3', title, h('span.count', before === null ? 'new' : '')),
-              diff(before ?? '', after) || h('p.quiet', 'No changes.'),
+              changes(kind, before, after),
             ]),
           );
         }),

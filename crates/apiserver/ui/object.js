@@ -2,7 +2,7 @@
 
 import { buttons, listLink } from './actions.js';
 import { json, pathOf, query } from './api.js';
-import { chip, throttle, h, put, state, userText } from './dom.js';
+import { button, chip, throttle, h, put, state, userText } from './dom.js';
 import { editor } from './edit.js';
 import { events } from './events.js';
 import { usageGraphs } from './history.js';
@@ -13,6 +13,7 @@ import { nodeState } from './overview.js';
 import { details } from './parts.js';
 import { containers, followUsage } from './pod.js';
 import { revisions } from './revisions.js';
+import { concealed, isSensitive } from './secrets.js';
 import { terminal } from './terminal.js';
 import { ago, level } from './format.js';
 
@@ -109,7 +110,14 @@ function yamlOf(it) {
     const why = allowed('update', it.kind, { name: it.name })
       ? null
       : `You do not have permission to update ${it.kind.resource}${it.namespace ? ` in ${it.namespace}` : ''}`;
-    if (!it.signal.aborted) put(container, editor({ ...it, why }));
+    if (it.signal.aborted) return;
+
+    const open = () => put(container, editor({ ...it, why }));
+    if (isSensitive(it.kind, JSON.stringify(it.object.metadata.annotations ?? {}))) {
+      put(container, h('p.empty', 'The YAML contains the values of a Secret. ', button('Show YAML', open)));
+    } else {
+      open();
+    }
   });
   return container;
 }
@@ -120,7 +128,7 @@ function summary(it) {
   let uses = new Map();
   const draw = throttle(() => {
     if (signal.aborted) return;
-    put(parts.metadataSection, metadataSection(it.object));
+    put(parts.metadataSection, metadataSection(kind, it.object));
     if (kind.kind === 'Pod') put(parts.own, containers(it.object, uses));
   });
   it.listeners.add(draw);
@@ -132,13 +140,14 @@ function summary(it) {
 }
 
 /** Renders an annotation. Long ones are usually machine-generated, so they are collapsed. */
-function annotation([name, value]) {
+function annotation(kind, name, value) {
+  if (isSensitive(kind, value)) return h('div.annotation', h('span.key', name), concealed('Show', () => h('span.value', value)));
   if (value.length < LONG_ANNOTATION) return h('div.annotation', h('span.key', name), h('span.value', userText(value)));
   return h('details.annotation', h('summary', h('span.key', name)), value);
 }
 
 /** Renders labels, annotations, owners and conditions. */
-function metadataSection(object) {
+function metadataSection(kind, object) {
   const { labels = {}, annotations = {}, ownerReferences = [], creationTimestamp, finalizers = [] } = object.metadata;
   const rows = [
     ['Created', [creationTimestamp?.replace('T', ' '), h('span.quiet', ` ${ago(creationTimestamp)} ago`)]],
@@ -152,7 +161,7 @@ function metadataSection(object) {
       }),
     ],
     ['Labels', Object.entries(labels).map(([name, value]) => chip(name, value))],
-    ['Annotations', Object.entries(annotations).map(annotation)],
+    ['Annotations', Object.entries(annotations).map(([name, value]) => annotation(kind, name, value))],
     ['Finalizers', finalizers.map((name) => chip(name))],
   ];
   const all = object.status?.conditions || [];

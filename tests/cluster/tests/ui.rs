@@ -25,11 +25,20 @@ spec:
     command: [sh, -c, 'while true; do printf "\033[32mINFO\033[0m %s\n" "$WORDS"; sleep 1; done']
 "#;
 
+/// A Secret with an encoded copy of its value. `kubectl apply` adds a plain one.
+const SECRET: &str = "
+apiVersion: v1
+kind: Secret
+metadata: { name: login, annotations: { example.com/copy: c3dvcmRmaXNo } }
+stringData: { password: swordfish }
+";
+
 #[test]
 fn dashboard_works_in_browser() {
     let sandbox = Sandbox::start("ui", 1).unwrap();
     let kubectl = sandbox.newest("node-1");
     kubectl.prints("apply -f -", &POD.replace("IMAGE", BUSYBOX), &["talker created"]).unwrap();
+    kubectl.prints("apply -f -", SECRET, &["login created"]).unwrap();
     kubectl.prints("wait --for=condition=Ready pod/talker --timeout=60s", "", &["condition met"]).unwrap();
     let address = sandbox.on("node-1", "ui").run().unwrap().prints(&["/ui/#token="]).unwrap();
     let server = address.split("/ui/").next().unwrap_or_default();

@@ -64,6 +64,37 @@ def shows_the_history_of_the_node(browser):
     browser.until(f"{axis}.length > {len(hour) + 10}")
 
 
+def hides_a_secret_until_asked(browser):
+    # Includes collapsed elements, tooltips and text areas, and the value in base64.
+    content = "document.body.outerHTML + [...document.querySelectorAll('textarea')].map((area) => area.value)"
+    has_value = f"/swordfish|c3dvcmRmaXNo/.test({content})"
+
+    def reveals(label, within="body"):
+        browser.shows(label)
+        assert not browser.run(has_value), f"the value is in the page before a click on {label}"
+        browser.click(label, within)
+        browser.until(has_value)
+
+    browser.click("Secrets", "nav")
+    browser.shows("login")
+    browser.click("New Secret")
+    manifest = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "stringData": {"user": "ann"}}
+    browser.run(f"document.querySelector('textarea.code').value = {json.dumps(json.dumps(manifest))}")
+    browser.click("Review")
+    reveals("Show the changes")
+    browser.click("Cancel")
+    browser.until(f"!{has_value}")
+
+    browser.click("login", ".grid")
+    browser.shows("last-applied-configuration")
+    reveals("Show", ".annotation")
+    browser.click("Hide")
+    reveals("Show", ".data")
+
+    browser.click("YAML", ".tabs")
+    reveals("Show YAML")
+
+
 def finds_the_pod(browser, pod):
     browser.click("Pods", "nav")
     browser.until(f"document.querySelector('.grid').innerText.includes({json.dumps(pod)})")
@@ -114,6 +145,7 @@ def main(address, pod):
         signs_in(browser, address)
         shows_the_network_map(browser)
         shows_the_history_of_the_node(browser)
+        hides_a_secret_until_asked(browser)
         finds_the_pod(browser, pod)
         reads_its_log(browser)
         runs_a_command(browser)
