@@ -12,6 +12,7 @@ use api::kinds::storage_class::{
 use api::meta;
 use api_client::events::{self, Recorder};
 use api_json::{Value, json};
+use api_views::StorageClass;
 use apiserver::client::PatchType;
 use apiserver::{Client, object};
 use jiff::Timestamp;
@@ -157,7 +158,8 @@ impl Objects {
         let requested = claim.pointer("/spec/resources/requests/storage");
         let capacity = volume.pointer("/spec/capacity/storage");
         let is_applied = record.usage.is_some_and(|usage| usage.capacity == bytes(capacity));
-        if bytes(requested) > bytes(capacity) {
+
+        if should_grow(bytes(capacity), bytes(requested), inventory.class(volume).as_ref().map(StorageClass::of)) {
             patch["spec"] = json!({ "capacity": { "storage": requested } });
         } else if is_applied && !claim.is_null() && bytes(claim.pointer("/status/capacity/storage")) < bytes(capacity) {
             let status =
@@ -204,5 +206,24 @@ impl Objects {
                 Ok(false)
             }
         }
+    }
+}
+
+/// Admission checks the class only if a request is raised, but a new claim can declare itself bound to a smaller volume.
+fn should_grow(capacity: u64, requested: u64, class: Option<&StorageClass>) -> bool {
+    requested > capacity && class.is_some_and(StorageClass::allow_volume_expansion)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volume_grows_only_if_its_class_allows() {
+        let class = |allows: bool| StorageClass::from(json!({ "allowVolumeExpansion": allows }));
+
+        assert!(should_grow(1, 2, Some(&class(true))));
+        assert!(!should_grow(1, 2, Some(&class(false))));
+        assert!(!should_grow(1, 2, None));
     }
 }

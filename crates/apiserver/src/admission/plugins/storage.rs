@@ -88,14 +88,20 @@ fn forbidden(claim: &Value, why: &str) -> ApiError {
 /// # Errors
 /// 403 if the update is not allowed.
 pub(super) fn check_claim_update(view: &View, old: &Value, new: &Value) -> Guards {
-    if meta::is_being_deleted(old) {
+    let size = |claim: &Value| Quantity::from_json(claim.pointer("/spec/resources/requests/storage")?).ok();
+    let grows = size(new) > size(old);
+
+    // A new limit must not block the removal of finalizers. But a deleted claim lasts for as long as a pod uses it, and
+    // its volume would still grow.
+    if meta::is_being_deleted(old) && !grows {
         return Ok(Vec::new());
     }
+
     let mut guards = check_limit_ranges(view, new)?;
-    let size = |claim: &Value| Quantity::from_json(claim.pointer("/spec/resources/requests/storage")?).ok();
-    if size(new) <= size(old) {
+    if !grows {
         return Ok(guards);
     }
+
     if text(old, "/status/phase") != "Bound" {
         return Err(forbidden(new, "Only bound persistent volume claims can be expanded"));
     }

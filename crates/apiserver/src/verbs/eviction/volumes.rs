@@ -12,6 +12,7 @@ use api::kinds::storage_class::{LOCAL, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_MOVE_ON
 use api::meta;
 use api::status::Status;
 use api_json::Value;
+use api_views::{PersistentVolume, PersistentVolumeClaim};
 use store::{Command, Guard, Op, RequestId, View};
 
 use crate::object;
@@ -58,6 +59,12 @@ fn get(view: &View, kind: &Kind, namespace: &str, name: &str) -> Option<Value> {
     view.get(&object::key(kind, namespace, name)).map(|record| object::decode(record))
 }
 
+/// A claim can name any volume, including another namespace's. Only the volume's reference to the claim binds them.
+fn bound_volume(view: &View, claim: &Value) -> Option<Value> {
+    let volume = get(view, &PERSISTENT_VOLUME, "", PersistentVolumeClaim::of(claim).spec().volume_name())?;
+    (PersistentVolume::of(&volume).spec().claim_ref().uid() == meta::uid(claim)).then_some(volume)
+}
+
 /// Returns the volumes that must be copied first. One that is on hold already has been.
 fn to_move(view: &View, pod: &Value) -> Vec<Value> {
     if !get(view, &NODE, "", text(pod, "/spec/nodeName")).is_some_and(|node| is_true(&node, "/spec/unschedulable")) {
@@ -67,8 +74,7 @@ fn to_move(view: &View, pod: &Value) -> Vec<Value> {
     let volumes = items(pod, "/spec/volumes").iter().filter(|volume| volume.get("ephemeral").is_none());
     let claims = volumes
         .filter_map(|volume| get(view, &PERSISTENT_VOLUME_CLAIM, meta::namespace(pod), &claim_name(pod, volume)?));
-    let mut bound: Vec<Value> =
-        claims.filter_map(|claim| get(view, &PERSISTENT_VOLUME, "", text(&claim, "/spec/volumeName"))).collect();
+    let mut bound: Vec<Value> = claims.filter_map(|claim| bound_volume(view, &claim)).collect();
     bound.retain(|volume| text(volume, "/spec/csi/driver") == LOCAL);
     if bound.iter().any(|volume| meta::annotation(volume, LOCAL_HOLD).is_some()) {
         return Vec::new();
