@@ -19,6 +19,7 @@ mod create;
 mod delete;
 mod eviction;
 mod get;
+mod k3s_compat;
 mod lifecycle;
 pub(crate) mod list;
 pub mod managed_fields;

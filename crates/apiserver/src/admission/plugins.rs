@@ -7,17 +7,20 @@
 //! - NodeRestriction checks TokenRequests and PodTopologyLabels labels Bindings. Neither object is stored.
 //! - BackupTarget undoes a kubelet's change of its label before an update is validated.
 //! - BackupHooks authorizes a decided update or binding of a pod, which can call an authorization webhook.
+//! - Exposure marks a validated object according to its author.
 //! - ResourceQuota runs after the table and adds its charge to the transaction of the write.
 //! - Admission policies and webhooks run last, because they are asynchronous.
 
 pub(crate) mod backup_hooks;
 pub(crate) mod backup_target;
 pub(crate) mod certificates;
-mod default_ingress_class;
+pub(crate) mod default_ingress_class;
 mod default_toleration_seconds;
 mod dra_admin_access;
 mod dra_status;
+pub(crate) mod exposure;
 mod hardened;
+mod k3s_compat;
 mod limit_ranger;
 mod mesh_settings;
 pub mod namespace_lifecycle;
@@ -37,6 +40,8 @@ mod taint_nodes_by_condition;
 
 use api::kinds::Kind;
 use api::kinds::certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST};
+use api::kinds::endpoint_slice::ENDPOINT_SLICE;
+use api::kinds::endpoints::ENDPOINTS;
 use api::kinds::ingress::INGRESS;
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::node::NODE;
@@ -176,6 +181,11 @@ pub(super) static PLUGINS: &[Plugin] = &[
             Update(Only(&NODE), |cx, old, new| unguarded(backup_target::check_member_id(cx, new, Some(old)))),
         ],
     },
+    // Upstream has no such plugin.
+    Plugin {
+        name: "K3sCompat",
+        hooks: &[Update(Only(&NAMESPACE), |cx, old, new| unguarded(k3s_compat::check(cx, old, new)))],
+    },
     Plugin {
         name: "TaintNodesByCondition",
         hooks: &[Mutate(&NODE, |_, view, node| taint_nodes_by_condition::complete(view, node))],
@@ -273,6 +283,16 @@ pub(super) static PLUGINS: &[Plugin] = &[
         hooks: &[Update(Subresource(&POD, "resize"), |cx, old, new| {
             unguarded(pod_resize::check_fit(cx.view, old, new))
         })],
+    },
+    // Upstream has no such plugin.
+    Plugin {
+        name: "Exposure",
+        hooks: &[
+            Create(Main(&ENDPOINTS), |cx, new| unguarded(exposure::endpoints::check(cx, new, None))),
+            Update(Main(&ENDPOINTS), |cx, old, new| unguarded(exposure::endpoints::check(cx, new, Some(old)))),
+            Create(Main(&ENDPOINT_SLICE), |cx, new| unguarded(exposure::endpoints::check(cx, new, None))),
+            Update(Main(&ENDPOINT_SLICE), |cx, old, new| unguarded(exposure::endpoints::check(cx, new, Some(old)))),
+        ],
     },
     // Upstream has no such plugin.
     Plugin {

@@ -52,7 +52,11 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let admission_warnings = request.admission_warnings.clone();
     let (kind, trail) = (request.target.kind, request.audit.clone());
     audit::record_request(&request);
-    let reply = verbs::handle(shared, request).await?;
+
+    let reply = match verbs::k3s_compat::is_relevant(&request) {
+        true => Box::pin(verbs::k3s_compat::handle(shared, request)).await?,
+        false => verbs::handle(shared, request).await?,
+    };
     let reply = match kind.hooks.custom.is_some_and(|custom| custom.converts) {
         true => Box::pin(conversion::reply(shared, kind, reply)).await?,
         false => reply,

@@ -25,6 +25,7 @@ mod responses;
 mod routes;
 mod shutdown;
 mod streams;
+mod tenants;
 mod upstream;
 mod watches;
 mod webhooks;

@@ -183,20 +183,23 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
     ),
     (
         // Mesh-specific: creates the StorageClass and node labels that manifests for k3s rely on.
-        "k3s-compat-controller",
+        // The name `k3s-compat-controller` stays with the different role that release 0.2.0 needs.
+        "k3s-prerequisites-controller",
         &[
-            on(READ, "", "persistentvolumeclaims,pods,nodes"),
-            on(READ, "apps", "daemonsets"),
+            on(READ, "", "namespaces,nodes"),
+            named("patch", "", "namespaces", "kube-system"),
             on("patch", "", "nodes"),
-            on("get,create", "storage.k8s.io", "storageclasses"),
+            on("get,list,watch,create", "storage.k8s.io", "storageclasses"),
         ],
     ),
     (
         // Mesh-specific: publishes the addresses of the Ingresses in its class.
-        "ingress-controller",
+        // The name `ingress-controller` stays with the narrower role of release 0.2.0.
+        "ingress-class-controller",
         &[
             on(READ, "networking.k8s.io", "ingresses,ingressclasses"),
-            on("patch", "networking.k8s.io", "ingresses/status"),
+            on("patch", "networking.k8s.io", "ingresses,ingresses/status"),
+            on("create,delete,patch", "", "services"),
             on(READ, "", "nodes,services"),
             EVENTS,
         ],

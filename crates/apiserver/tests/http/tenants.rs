@@ -1,0 +1,109 @@
+//! A user of one namespace cannot make Mesh change cluster-wide objects.
+
+use api::kinds::storage_class::{LOCAL, LOCAL_DRAINING, LOCAL_MOVE_ON_DRAIN};
+use api_json::{Value, json};
+
+use crate::authorization::grant;
+use crate::cluster::Cluster;
+use crate::wire::{Connection, Protocol, TestRequest, check, http_request};
+
+const PODS: &str = "/api/v1/namespaces/default/pods";
+const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+const SYSTEM: &str = "/api/v1/namespaces/kube-system";
+
+fn post(path: &str, name: &str, spec: &Value) -> TestRequest {
+    http_request(&format!("POST {path}")).json(&json!({ "metadata": { "name": name }, "spec": spec }))
+}
+
+fn patch(path: &str, patch: &Value) -> TestRequest {
+    http_request(&format!("PATCH {path}")).json(patch).with("content-type", "application/merge-patch+json")
+}
+
+fn claim_spec(class: &str, size: &str) -> Value {
+    json!({ "storageClassName": class, "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": size } } })
+}
+
+async fn has_annotation(admin: &mut Connection, path: &str, key: &str) -> bool {
+    let object = check(admin, http_request(&format!("GET {path}")), 200, "").await.json();
+    api::meta::annotation(&object, key).is_some()
+}
+
+#[tokio::test]
+async fn k3s_prerequisites_need_the_permission_to_provide_them() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    let resources = ["pods", "persistentvolumeclaims", "namespaces"];
+    grant(&mut admin, "ed", json!([{ "apiGroups": [""], "resources": resources, "verbs": ["*"] }])).await;
+
+    let selector = json!({ "node-role.kubernetes.io/master": "true" });
+    let pod = json!({ "nodeSelector": selector, "containers": [{ "name": "c", "image": "i" }] });
+    let claim = claim_spec("local-path", "1Mi");
+
+    for (path, spec, key) in [(PODS, pod, "mesh.dev/label-master"), (CLAIMS, claim, "mesh.dev/create-local-path")] {
+        let created = check(&mut admin, post(path, "eds", &spec).with("impersonate-user", "ed"), 201, "").await;
+        assert!(created.header("warning").contains("administrator"));
+
+        let request = patch(SYSTEM, &json!({ "metadata": { "annotations": { key: "" } } }));
+        check(&mut admin, request.with("impersonate-user", "ed"), 403, key).await;
+
+        // An administrator asks for nothing by labelling that object, or with a dry run.
+        let mut labelled = created.json();
+        labelled["metadata"]["labels"] = json!({ "seen": "yes" });
+        check(&mut admin, http_request(&format!("PUT {path}/eds")).json(&labelled), 200, "").await;
+        check(&mut admin, post(&format!("{path}?dryRun=All"), "own", &spec), 201, "").await;
+        assert!(!has_annotation(&mut admin, SYSTEM, key).await);
+
+        check(&mut admin, post(path, "own", &spec), 201, "").await;
+        assert!(has_annotation(&mut admin, SYSTEM, key).await);
+    }
+}
+
+#[tokio::test]
+async fn deleted_claim_grows_only_if_its_class_allows() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    let claim = format!("{CLAIMS}/data");
+
+    check(&mut admin, post(CLAIMS, "data", &claim_spec("fixed", "1Mi")), 201, "").await;
+    check(&mut admin, patch(&format!("{claim}/status"), &json!({ "status": { "phase": "Bound" } })), 200, "").await;
+    check(&mut admin, http_request(&format!("DELETE {claim}")), 200, "deletionTimestamp").await;
+
+    check(&mut admin, patch(&claim, &json!({ "spec": claim_spec("fixed", "1Ti") })), 403, "must support resize").await;
+}
+
+#[tokio::test]
+async fn eviction_moves_only_a_volume_that_is_bound_to_the_claim() {
+    const VOLUME: &str = "/api/v1/persistentvolumes/data";
+
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    let moves = json!({ "metadata": { "annotations": { LOCAL_MOVE_ON_DRAIN: "true" } } });
+    check(&mut admin, patch("/apis/storage.k8s.io/v1/storageclasses/local", &moves), 200, "").await;
+    check(&mut admin, post("/api/v1/nodes", "n1", &json!({ "unschedulable": true })), 201, "").await;
+
+    let volume = json!({
+        "storageClassName": "local", "accessModes": ["ReadWriteOnce"], "capacity": { "storage": "1Mi" },
+        "csi": { "driver": LOCAL, "volumeHandle": "data" },
+        "claimRef": { "namespace": "other", "name": "data", "uid": "other" },
+    });
+    check(&mut admin, post("/api/v1/persistentvolumes", "data", &volume), 201, "").await;
+
+    let mut claim = claim_spec("local", "1Mi");
+    claim["volumeName"] = "data".into();
+    let claim = check(&mut admin, post(CLAIMS, "data", &claim), 201, "").await.json();
+
+    let pod = json!({
+        "nodeName": "n1", "containers": [{ "name": "c", "image": "i" }],
+        "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": "data" } }],
+    });
+    for (name, bound_uid, code) in [("stranger", "other", 201), ("owner", api::meta::uid(&claim), 429)] {
+        check(&mut admin, patch(VOLUME, &json!({ "spec": { "claimRef": { "uid": bound_uid } } })), 200, "").await;
+        check(&mut admin, post(PODS, name, &pod), 201, "").await;
+        let running = json!({ "status": { "phase": "Running" } });
+        check(&mut admin, patch(&format!("{PODS}/{name}/status"), &running), 200, "").await;
+
+        let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name } });
+        check(&mut admin, http_request(&format!("POST {PODS}/{name}/eviction")).json(&eviction), code, "").await;
+        assert_eq!(has_annotation(&mut admin, VOLUME, LOCAL_DRAINING).await, code == 429);
+    }
+}
