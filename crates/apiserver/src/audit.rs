@@ -2,18 +2,21 @@
 //!
 //! See <https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/>.
 
+pub(crate) mod action;
 pub(crate) mod backends;
 pub(crate) mod backup_hook;
+pub(crate) mod sign_in;
 
 use std::net::IpAddr;
 
 use api::kinds::Kind;
+use api::kinds::token::TOKEN_REVIEW;
 use api_json::{Value, json};
 use auth::Attributes;
 use auth::audit::{Level, Stage, Treatment};
 
 use crate::object;
-use crate::request::audit_trail::{AuditTrail, MAX_BODY_BYTES, Origin, ResponseStatus};
+use crate::request::audit_trail::{AuditTrail, Caller, MAX_BODY_BYTES, Origin, ResponseStatus};
 use crate::request::head::{Head, Session};
 use crate::request::{Body, Object, Payload, Reply, Request, attributes, decode};
 use crate::state::ServerState;
@@ -35,24 +38,47 @@ pub(crate) async fn begin(
     request: &Attributes<'_>,
 ) -> AuditTrail {
     let Some(treatment) = treatment(shared, request).await else { return AuditTrail::default() };
+    let peer = session.client.map(|address| address.to_canonical());
+    let caller = Caller::of(request.user, peer);
+
+    let mut forwarded = forwarded_addresses(head);
+    let mut addresses = Vec::new();
+    if let Some(peer) = peer {
+        // As upstream, a user controls every address except the last.
+        if !caller.is_anonymous() {
+            addresses = std::mem::take(&mut forwarded);
+        }
+        addresses.push(peer);
+        addresses.dedup();
+    }
+
+    // With another request's ID, an event would pass for a stage of that request.
+    let new_id = (caller.is_anonymous() && head.headers.contains_key("audit-id")).then(object::uid);
+
     let origin = Origin {
-        id: &head.audit_id,
+        caller,
+        id: new_id.as_ref().unwrap_or(&head.audit_id),
         uri: head.uri.path_and_query().map_or("/", |uri| uri.as_str()),
         user_agent: head.text(http::header::USER_AGENT).unwrap_or_default(),
-        addresses: &source_addresses(session, head),
+        addresses: &addresses,
         received: head.received,
     };
-    AuditTrail::new(&shared.audit.events, treatment, request, &origin)
+    let trail = AuditTrail::new(&shared.audit.events, treatment, request, &origin);
+
+    if new_id.is_some() {
+        trail.annotate("mesh.dev/claimed-audit-id", || head.audit_id.clone());
+    }
+    if !forwarded.is_empty() {
+        let texts: Vec<String> = forwarded.iter().map(IpAddr::to_string).collect();
+        trail.annotate("mesh.dev/claimed-source-ips", || texts.join(","));
+    }
+    trail
 }
 
-/// As upstream, the client controls every address except the last, which is that of the connection.
-fn source_addresses(session: &Session, head: &Head) -> Vec<IpAddr> {
-    let named = ["x-forwarded-for", "x-real-ip"].into_iter().filter_map(|name| head.text(name));
-    let named = named.flat_map(|list| list.split(',')).filter_map(|address| address.trim().parse().ok());
-    let mut addresses: Vec<IpAddr> = named.take(MAX_FORWARDED).collect();
-    addresses.extend(session.client.map(|address| address.to_canonical()));
-    addresses.dedup();
-    addresses
+fn forwarded_addresses(head: &Head) -> Vec<IpAddr> {
+    let lists = ["x-forwarded-for", "x-real-ip"].into_iter().filter_map(|name| head.text(name));
+    let addresses = lists.flat_map(|list| list.split(',')).filter_map(|address| address.trim().parse().ok());
+    addresses.take(MAX_FORWARDED).collect()
 }
 
 /// Starts the record of a request from a controller, the scheduler or a kubelet. `query` is appended to its URI.
@@ -60,9 +86,16 @@ pub(crate) async fn begin_internal(shared: &ServerState, request: &mut Request, 
     let attributes = attributes::attributes(&request.user, Some(request.verb), &request.target, &request.query);
     let Some(treatment) = treatment(shared, &attributes).await else { return };
 
+    // Any client can make a node review a token, by sending one to the kubelet's port.
+    let caller = match std::ptr::eq(request.target.kind, &TOKEN_REVIEW) {
+        true => Caller::Anonymous(None),
+        false => Caller::Authenticated,
+    };
+
     let id = object::uid();
     let uri = request.target.path() + query;
-    let origin = Origin { id: &id, uri: &uri, user_agent: &request.user_agent, addresses: &[], received: request.now };
+    let origin =
+        Origin { caller, id: &id, uri: &uri, user_agent: &request.user_agent, addresses: &[], received: request.now };
     let trail = AuditTrail::new(&shared.audit.events, treatment, &attributes, &origin);
     trail.record(Stage::RequestReceived);
     request.lifetime = request.lifetime.clone().holding(trail.guard());
@@ -84,6 +117,14 @@ pub(crate) fn record_reply(trail: &AuditTrail, kind: &Kind, reply: &Reply) {
         return;
     }
     record_code(trail, reply.code);
+
+    if let Payload::Object(Object::Served(review)) = &reply.payload
+        && std::ptr::eq(kind, &TOKEN_REVIEW)
+        && review["status"]["authenticated"] == true
+    {
+        trail.lift_limits();
+    }
+
     // The name of a new object can be generated.
     if let (201, Payload::Object(Object::Stored(record))) = (reply.code, &reply.payload) {
         trail.identify(&json!({ "metadata": { "name": object::name_of(&record.key) } }));
@@ -119,6 +160,5 @@ pub(crate) fn record_error(trail: &AuditTrail, error: &ApiError) {
 /// Returns the `responseStatus` of an error.
 pub(crate) fn status(error: &ApiError) -> Value {
     let api::status::Status { reason, message, .. } = &*error.status;
-    let message = &message[..message.floor_char_boundary(4096)];
     json!({ "metadata": {}, "status": "Failure", "reason": reason, "message": message, "code": error.code() })
 }

@@ -50,7 +50,12 @@ pub(crate) async fn run(
     route: &mut Route,
     trail: &mut AuditTrail,
 ) -> Result<Accepted, Rejection> {
-    let caller = match authentication::user(shared, session, head).await {
+    let authenticated = authentication::user(shared, session, head).await;
+    if let Some(credential) = audit::sign_in::credential(session, head) {
+        Box::pin(audit::sign_in::record(shared, session, credential, authenticated.as_deref())).await;
+    }
+
+    let caller = match authenticated {
         Ok(caller) => caller,
         Err(error) => {
             let trail =
@@ -59,6 +64,10 @@ pub(crate) async fn run(
             return Err(Rejection::Denied(error));
         }
     };
+    if caller.name != ANONYMOUS {
+        session.mark_authenticated();
+    }
+
     if route.may_be_stale(head) {
         Box::pin(refresh_route(shared, &caller, head, route)).await;
     }
@@ -70,6 +79,11 @@ pub(crate) async fn run(
         trail.set_impersonated(&user);
     }
     authorization::check(shared, &user, (head, destination), trail).await.map_err(Rejection::Denied)?;
+    if destination.is_long_running() {
+        // An administrator may have allowed anonymous watches.
+        session.mark_authenticated();
+    }
+
     // Monitoring queries have a `timeout` parameter in Prometheus's syntax.
     let timeout = match destination.is_long_running() || matches!(destination, Destination::Monitoring(_)) {
         true => shared.config.request_timeout(),

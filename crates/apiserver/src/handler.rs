@@ -54,7 +54,7 @@ impl Handler for HttpHandler {
 
     fn connected(&self, peer: Peer) -> Session {
         let certificate = peer.certificates.first().map(|leaf| Certificate::read(leaf));
-        Session { certificate, client: peer.address.map(|address| address.ip()) }
+        Session { certificate, client: peer.address.map(|address| address.ip()), permit: Some(peer.permit) }
     }
 
     fn handle(
@@ -79,7 +79,7 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     let upgrade = parts.extensions.remove::<OnUpgrade>();
     let mut head = Head::of(parts);
     if head.path == dashboard::sign_in::PATH {
-        let mut response = Box::pin(dashboard::sign_in::handle(shared, &head, body)).await;
+        let mut response = Box::pin(dashboard::sign_in::handle(shared, session, &head, body)).await;
         response.headers_mut().insert("audit-id", header_value(&head.audit_id));
         return response;
     }

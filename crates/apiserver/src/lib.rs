@@ -36,6 +36,7 @@ pub mod streams;
 pub mod verbs;
 
 pub use api_common::{object, status, version};
+pub use audit::action::AuditAction;
 pub use client::Client;
 pub use config::{Config, ConfigError};
 pub use credentials::secrets::{FrontProxy, Secrets, SniCertificate};

@@ -1,12 +1,12 @@
 //! The API server's interface to the rest of the node.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::catalog::Catalog;
 use api_json::Value;
+use connection_budget::Share;
 use futures::future::BoxFuture;
 use store::{Freshness, Storage};
 use tokio::net::TcpListener;
@@ -21,6 +21,7 @@ use crate::credentials::secrets::{FrontProxy, Secrets};
 use crate::credentials::tokens::{Tokens, TokensError};
 use crate::handler::HttpHandler;
 use crate::http::connection::Timeouts;
+use crate::http::handshake::Remote;
 use crate::http::listener::{Acceptor, BoxStream};
 use crate::http::tls::{TlsError, server_config};
 use crate::node_client::images::ImageBackend;
@@ -37,8 +38,8 @@ use crate::{audit, resource_metrics};
 /// Delay between checks for a quorum.
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Number of streams from other parts of the node that may wait for a connection slot.
-pub const STREAM_QUEUE: usize = 64;
+/// The limits of client connections. The store, the kubelet and requests need the rest of the process's resources.
+const SHARE: Share = Share { listener: "api", memory_percent: 18, files_percent: 60, files_max: usize::MAX };
 
 /// An API server. Clones share all state.
 #[derive(Clone, Debug)]
@@ -77,7 +78,7 @@ impl ApiServer {
             handshake: Duration::from_secs(config.handshake_timeout_seconds),
             header: Duration::from_secs(config.header_timeout_seconds),
         };
-        let max_connections = config.max_connections;
+        let share = Share { files_max: config.max_connections, ..SHARE };
         let pools = Pools::new(&config.service_ranges, &config.service_node_ports)?;
         let catalogs = Catalogs::new(resource_metrics::discovery());
         let shared =
@@ -87,7 +88,7 @@ impl ApiServer {
         add_checks(&shared);
         shared.metrics.register(|registry| shared.audit.register(registry));
         let front = Arc::new(HttpHandler(Arc::clone(&shared)));
-        Ok(Self { acceptor: Arc::new(Acceptor::new(front, tls, timeouts, max_connections)), shared })
+        Ok(Self { acceptor: Arc::new(Acceptor::new(front, tls, timeouts, share)), shared })
     }
 
     /// Returns the configuration.
@@ -125,10 +126,10 @@ impl ApiServer {
         }
     }
 
-    /// Serves one stream of TLS bytes until it closes. `client` is the remote address, if known.
-    pub fn serve_stream(&self, stream: BoxStream, client: Option<SocketAddr>) -> BoxFuture<'_, ()> {
+    /// Serves one stream of TLS bytes until it closes.
+    pub fn serve_stream(&self, stream: BoxStream, remote: Remote) -> BoxFuture<'_, ()> {
         // Boxed, so that the HTTP server is compiled in this crate (ADR 112).
-        Box::pin(self.acceptor.serve_stream(stream, client))
+        Box::pin(self.acceptor.serve_stream(stream, remote))
     }
 
     /// Keeps the RBAC index, the catalog and other caches in sync with the store. [`Self::run`] includes this. Call it
@@ -174,6 +175,16 @@ impl ApiServer {
         Client::new(Arc::clone(&self.shared))
     }
 
+    /// Records an action in the audit log, if auditing is on.
+    pub async fn audit(&self, action: audit::action::AuditAction) {
+        audit::action::record(&self.shared, action).await;
+    }
+
+    /// Like [`Self::audit`], for actions that were encoded while no server was running.
+    pub async fn audit_encoded(&self, lines: &[u8]) {
+        audit::action::record_encoded(&self.shared, lines).await;
+    }
+
     /// Signs a legacy token for the ServiceAccount named in a Secret's annotations.
     ///
     /// # Errors
@@ -200,6 +211,11 @@ impl ApiServer {
     /// Sets the checks of objects that Mesh's own components read. Only the first call has an effect.
     pub fn set_linter(&self, linter: Linter) {
         let _ = self.shared.linter.set(linter);
+    }
+
+    /// Sets the function that may change an Ingress's class. Only the first call has an effect.
+    pub fn set_ingress_mutator(&self, mutator: crate::state::IngressMutator) {
+        let _ = self.shared.ingress_mutator.set(mutator);
     }
 
     /// Returns the health checks, to which other components of the node can add.

@@ -17,7 +17,8 @@ function takeTokenFromUrl() {
 
 async function whoAmI() {
   const body = { apiVersion: 'authentication.k8s.io/v1', kind: 'SelfSubjectReview' };
-  const pending = json('/apis/authentication.k8s.io/v1/selfsubjectreviews', { method: 'POST', body });
+  // The parameter makes the server audit the request as a sign-in.
+  const pending = json('/apis/authentication.k8s.io/v1/selfsubjectreviews?dashboardSignIn=true', { method: 'POST', body });
   // Anonymous users cannot create a SelfSubjectReview, so a 403 without a token means "not signed in".
   const review = await pending.catch((error) => (error.code === 403 && !hasToken() ? null : Promise.reject(error)));
   if (!review) return null;

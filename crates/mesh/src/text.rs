@@ -33,7 +33,8 @@ pub(crate) fn printable(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         let overrides_direction = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        if overrides_direction || character.is_control() && !matches!(character, '\n' | '\t') {
+        let separates_lines = matches!(character, '\u{2028}' | '\u{2029}');
+        if overrides_direction || separates_lines || character.is_control() && !matches!(character, '\n' | '\t') {
             escaped += &format!("\\u{:04x}", u32::from(character));
         } else {
             escaped.push(character);
@@ -103,7 +104,8 @@ fn lay_out(header: &[&str], rows: impl Iterator<Item = Vec<String>>, limit: Opti
     let line = |row: &Vec<String>| {
         let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| match available {
             Some(available) if column == last => wrap(cell, available).join(&format!("\n{:start$}", "")),
-            _ => format!("{cell:width$}"),
+            // `format!` panics if a width exceeds 65,535.
+            _ => format!("{cell}{}", " ".repeat(width - cell.chars().count())),
         });
         cells.collect::<String>().trim_end().to_owned()
     };
@@ -140,6 +142,12 @@ mod tests {
             "X   Y\na   one two three four five six\n    seven eight nine"
         );
         assert_eq!(lay_out(&["X", "Y"], rows(), Some(20)), format!("X   Y\na   {text}"), "too narrow to wrap");
+    }
+
+    #[test]
+    fn lays_out_a_very_long_cell() {
+        let cell = "x".repeat(70_000);
+        assert_eq!(lay_out(&["X"], [vec![cell.clone()]].into_iter(), None), format!("X\n{cell}"));
     }
 
     #[test]

@@ -64,7 +64,7 @@ async fn check(shared: &ServerState, request: &Request, report: &Value) -> Resul
     Ok(())
 }
 
-/// Returns the query of the equivalent exec. The command comes last, because a long URI is truncated.
+/// Returns the query of the equivalent exec.
 fn exec_query(report: &Value) -> String {
     let mut query = format!("?container={}", encode(text(report, "/container")));
     for argument in items(report, "/command").iter().filter_map(Value::as_str) {

@@ -3,6 +3,7 @@
 //! The page may connect only to this server, so the server redeems the code for it. The endpoint is public, because
 //! its caller is not signed in yet. It grants nothing itself: the token that it returns is verified on every request.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api_json::{Value, json};
@@ -14,11 +15,12 @@ use hyper::body::Incoming;
 use tokio::sync::Semaphore;
 use tracing::debug;
 
+use crate::audit;
 use crate::http::accept::Encoding;
 use crate::http::body::ReplyBody;
 use crate::http::query::encode;
-use crate::identity::provider;
-use crate::request::head::Head;
+use crate::identity::{self, provider};
+use crate::request::head::{Head, Session};
 use crate::response::{error_response, plain};
 use crate::state::ServerState;
 use crate::state::access::DashboardClient;
@@ -34,7 +36,12 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limits the requests that anonymous clients can make this server send to the provider.
 static CALLS: Semaphore = Semaphore::const_new(8);
 
-pub(crate) async fn handle(shared: &ServerState, head: &Head, body: Incoming) -> Response<ReplyBody> {
+pub(crate) async fn handle(
+    shared: &Arc<ServerState>,
+    session: &Session,
+    head: &Head,
+    body: Incoming,
+) -> Response<ReplyBody> {
     let settings = shared.access.authentication.get(shared).await;
     let result = match (&head.method, settings.as_ref().and_then(|settings| settings.dashboard.as_ref())) {
         (&Method::GET, None) => Ok(json!({})),
@@ -42,10 +49,28 @@ pub(crate) async fn handle(shared: &ServerState, head: &Head, body: Incoming) ->
         (&Method::POST, Some(client)) => redeem(shared, client, body).await,
         _ => Err(ApiError::no_such_path()),
     };
+
+    if head.method == Method::POST {
+        record_attempt(shared, session, &result).await;
+    }
+
     match result {
         Ok(value) => plain(200, "application/json", value.to_string().into_bytes().into()),
         Err(error) => error_response(Encoding::Json, &error),
     }
+}
+
+/// Audits the redemption of a code, as the user whom the cluster sees in the token.
+async fn record_attempt(shared: &Arc<ServerState>, session: &Session, result: &Result<Value, ApiError>) {
+    let user = match result {
+        Ok(response) => match identity::review(shared, response["token"].as_str().unwrap_or_default(), &[]).await {
+            Some(Ok((user, _))) => Ok(user),
+            _ => Err(ApiError::unauthorized()),
+        },
+        Err(error) => Err(error.clone()),
+    };
+
+    audit::sign_in::record(shared, session, "oidc", user.as_ref()).await;
 }
 
 /// The details can name internal hosts, so they go only to the log.

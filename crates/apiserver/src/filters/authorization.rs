@@ -31,6 +31,11 @@ pub(super) async fn check(
         let result = authorizer::authorize(shared, &attributes).await;
         trail.set_decision(&result);
         authorizer::enforce(&attributes, &result)?;
+
+        // If an administrator lets anonymous clients change something, a flood must not hide those changes.
+        if user.name == ANONYMOUS && attributes.is_resource && !matches!(attributes.verb, "get" | "list" | "watch") {
+            trail.lift_limits();
+        }
     }
     if is_served { Ok(()) } else { Err(ApiError::method_not_allowed()) }
 }

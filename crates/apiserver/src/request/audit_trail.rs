@@ -1,7 +1,9 @@
 //! Collects what the audit log records about one request, and queues an `audit.k8s.io/v1` Event at each stage.
 
+mod body;
 mod event;
 mod queue;
+mod rate_limit;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,11 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use api_json::{Value, json};
 use auth::audit::{Level, Stage, Treatment};
 use auth::{Attributes, AuthzResult, User};
+use monitoring_logs::audit::truncate::ANNOTATION as TRUNCATED;
 use parking_lot::Mutex;
 
-use self::event::Event;
-pub(crate) use self::event::{Origin, ResponseStatus};
-pub(crate) use self::queue::{EventQueue, count_lines};
+pub(crate) use self::event::{Event, Origin, ResponseStatus};
+pub(crate) use self::queue::{Caller, EventQueue, count_lines};
 
 /// Maximum size of a recorded body. A larger one is left out, and the event is annotated.
 pub(crate) const MAX_BODY_BYTES: usize = 2 << 20;
@@ -30,6 +32,7 @@ struct Trail {
     queue: Arc<EventQueue>,
     treatment: Treatment,
     event: Mutex<Event>,
+    has_token: bool,
     has_ended: AtomicBool,
 }
 
@@ -41,8 +44,18 @@ impl AuditTrail {
         request: &Attributes<'_>,
         origin: &Origin<'_>,
     ) -> Self {
-        let event = Mutex::new(Event::new(treatment.level, request, origin));
-        Self(Some(Arc::new(Trail { queue: queue.clone(), treatment, event, has_ended: AtomicBool::new(false) })))
+        Self(Some(Arc::new(Trail {
+            queue: queue.clone(),
+            treatment,
+            event: Mutex::new(Event::new(treatment.level, request, origin)),
+            has_token: body::has_token(request),
+            has_ended: AtomicBool::new(false),
+        })))
+    }
+
+    /// Exempts the remaining events from the limits for anonymous clients.
+    pub(crate) fn lift_limits(&self) {
+        self.update(|event| event.caller = Caller::Authenticated);
     }
 
     /// Returns the level at which the request is recorded.
@@ -135,18 +148,20 @@ impl AuditTrail {
     }
 
     fn prepared(&self, body: Option<Value>) -> Option<Value> {
-        let Some(mut body) = body else {
-            self.annotate("audit.k8s.io/truncated", || "true".to_owned());
+        let trail = self.0.as_ref()?;
+        let caller = trail.event.lock().caller;
+        let Some(mut body) = body.filter(|body| body::fits(body, caller)) else {
+            self.annotate(TRUNCATED, || "true".to_owned());
             return None;
         };
-        if self.0.as_ref().is_some_and(|trail| trail.treatment.omit_managed_fields) {
-            let strip = |object: &mut Value| {
-                let metadata = object.get_mut("metadata").and_then(Value::as_object_mut);
-                metadata.map(|metadata| metadata.remove("managedFields"));
-            };
-            strip(&mut body);
-            body.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten().for_each(strip);
+
+        if trail.has_token {
+            body::redact_token(&mut body);
         }
+        if trail.treatment.omit_managed_fields {
+            body::remove_managed_fields(&mut body);
+        }
+
         Some(body).filter(|body| !body.is_null())
     }
 }
@@ -154,7 +169,10 @@ impl AuditTrail {
 impl Trail {
     fn record(&self, stage: Stage) {
         if self.treatment.records(stage) && !self.has_ended.load(Ordering::Relaxed) {
-            self.event.lock().encode(stage, clock::now(), |line| self.queue.push(line));
+            let mut event = self.event.lock();
+            let caller = event.caller;
+            let now = clock::now();
+            event.encode(stage, now, |line| self.queue.record(caller, line, now));
         }
     }
 }

@@ -10,6 +10,15 @@ use crate::text::{Output, printable, table};
 
 const HEADER: [&str; 7] = ["TIME", "USER", "SOURCE", "VERB", "NAMESPACE", "OBJECT", "CODE"];
 
+/// Maximum characters of a verb, which an anonymous client can choose. The widest cell widens every row.
+const VERB_WIDTH: usize = 20;
+
+/// Maximum characters of a namespace. A valid name fits.
+const NAMESPACE_WIDTH: usize = 63;
+
+/// Maximum characters of a user or an object. `-o json` prints all of it.
+const NAME_WIDTH: usize = 160;
+
 /// The filters of `mesh audit`.
 #[derive(Debug, Args)]
 pub(crate) struct AuditArgs {
@@ -60,7 +69,9 @@ pub(crate) async fn run(args: AuditArgs) -> Result<()> {
 
 fn path(args: &AuditArgs) -> String {
     let mut object = args.object.iter().flat_map(|object| object.splitn(2, '/'));
-    let (code, tail) = (args.code.map(|code| code.to_string()), args.tail.map(|tail| tail.to_string()));
+    let code = args.code.map(|code| code.to_string());
+    let tail = args.tail.map(|tail| tail.to_string());
+
     let parameters = [
         ("resource", object.next()),
         ("name", object.next()),
@@ -78,23 +89,81 @@ fn path(args: &AuditArgs) -> String {
 }
 
 fn row(event: &Value) -> Vec<String> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let joined =
-        |parts: &[&Value], with: &str| parts.iter().filter_map(|part| part.as_str()).collect::<Vec<_>>().join(with);
-    let reference = &event["objectRef"];
-    let object = match joined(&[&reference["resource"], &reference["name"], &reference["subresource"]], "/") {
-        object if object.is_empty() => text(&event["requestURI"]),
-        object => object,
-    };
-    let cells = [
-        format!("{:.19}Z", text(&event["stageTimestamp"])),
-        joined(&[&event["user"]["username"], &event["impersonatedUser"]["username"]], " as "),
-        // The client can forge the earlier addresses.
-        event["sourceIPs"].as_array().and_then(|all| all.last()).map(text).unwrap_or_default(),
-        text(&event["verb"]),
-        text(&reference["namespace"]),
-        object,
-        event["responseStatus"]["code"].as_u64().map(|code| code.to_string()).unwrap_or_default(),
-    ];
-    cells.iter().map(|cell| if cell.is_empty() { "-".to_owned() } else { printable(cell) }).collect()
+    let mut user = cell(text(&event["user"]["username"]), NAME_WIDTH);
+    if let Some(impersonated) = event["impersonatedUser"]["username"].as_str() {
+        user = format!("{user} as {}", cell(impersonated, NAME_WIDTH));
+    }
+
+    // A user can forge the earlier addresses.
+    let address = event["sourceIPs"].as_array().and_then(|addresses| addresses.last());
+    let source = address.unwrap_or(&event["annotations"]["mesh.dev/node"]);
+
+    vec![
+        cell(&format!("{:.19}Z", text(&event["stageTimestamp"])), NAME_WIDTH),
+        user,
+        cell(text(source), NAME_WIDTH),
+        cell(text(&event["verb"]), VERB_WIDTH),
+        cell(text(&event["objectRef"]["namespace"]), NAMESPACE_WIDTH),
+        object(event),
+        event["responseStatus"]["code"].as_u64().map_or_else(|| "-".to_owned(), |code| code.to_string()),
+    ]
+}
+
+fn object(event: &Value) -> String {
+    let fields = ["resource", "name", "subresource"].map(|field| text(&event["objectRef"][field]));
+    let parts: Vec<String> = fields.iter().filter(|part| !part.is_empty()).map(|part| cell(part, NAME_WIDTH)).collect();
+    if parts.is_empty() {
+        return cell(text(&event["requestURI"]), NAME_WIDTH);
+    }
+
+    let path = parts.join("/");
+    match text(&event["annotations"]["mesh.dev/count"]).parse::<u64>() {
+        Ok(count) => format!("{path} ({count} events)"),
+        Err(_) => path,
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Percent-encodes everything except visible ASCII. With spaces, or with characters that look like them, a client could
+/// draw further columns, and a whole row once the terminal wraps the line.
+fn cell(text: &str, width: usize) -> String {
+    if text.is_empty() {
+        return "-".to_owned();
+    }
+
+    let mut cell = String::new();
+    for byte in text.bytes() {
+        if cell.len() >= width {
+            return cell + "...";
+        }
+
+        if byte.is_ascii_graphic() {
+            cell.push(byte.into());
+        } else {
+            cell += &format!("%{byte:02X}");
+        }
+    }
+    cell
+}
+
+#[cfg(test)]
+mod tests {
+    use api_json::json;
+
+    use super::*;
+
+    #[test]
+    fn client_text_stays_in_its_cell() {
+        let long = "a".repeat(70_000);
+        for text in ["x\nann  delete", "x\r\t200", "\x1b[2K\x08", "x\u{2028}\u{3164}\u{202e}\u{85}", &long] {
+            for reference in [json!({ "resource": text, "namespace": text, "name": text }), Value::Null] {
+                let event = json!({ "verb": text, "requestURI": text, "objectRef": reference });
+                let printed = row(&event).concat();
+                assert!(printed.len() < 500 && printed.bytes().all(|byte| byte.is_ascii_graphic()), "{printed}");
+            }
+        }
+    }
 }

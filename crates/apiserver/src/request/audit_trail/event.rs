@@ -12,13 +12,20 @@ use auth::Attributes;
 use auth::audit::{Level, Stage};
 use jiff::Timestamp;
 use jiff::fmt::temporal::DateTimePrinter;
+use monitoring_logs::audit::truncate::{MAX_TEXT_BYTES, MAX_VERB_BYTES, truncated};
 use serde::Serialize;
 
-/// Maximum length of a text that the client chooses, such as the user agent.
-const MAX_TEXT_BYTES: usize = 1024;
+use super::Caller;
 
-/// Maximum length of the request URI, which contains the command of an exec.
-const MAX_URI_BYTES: usize = 16 << 10;
+/// Maximum length of an authenticated request's URI. It contains the command of an exec, so this is more than the
+/// server accepts over HTTP, and more than the largest backup hook needs.
+const MAX_URI_BYTES: usize = 1 << 20;
+
+/// Maximum length of each text in an anonymous client's event. A valid name fits.
+const MAX_ANONYMOUS_BYTES: usize = 256;
+
+/// Maximum length of an error message, which can repeat parts of the request.
+const MAX_MESSAGE_BYTES: usize = 4096;
 
 /// Most events at the Metadata level fit in a buffer of this size.
 const USUAL_BYTES: usize = 1024;
@@ -30,6 +37,7 @@ const INFALLIBLE: &str = "writing into memory does not fail";
 
 /// The facts about a request that authorization does not look at.
 pub(crate) struct Origin<'a> {
+    pub(crate) caller: Caller,
     pub(crate) id: &'a str,
     pub(crate) uri: &'a str,
     pub(crate) user_agent: &'a str,
@@ -46,33 +54,37 @@ pub(crate) enum ResponseStatus {
 
 /// What is known about a request so far.
 #[derive(Debug, Default)]
-pub(super) struct Event {
+pub(crate) struct Event {
+    pub(super) caller: Caller,
     /// The JSON of the fields that cannot change. For a resource request, it ends inside `objectRef`.
     start: Json,
     /// Which of the [`IDENTIFIERS`] are in `start`, or `None` if there is no `objectRef`.
     identified: Option<[bool; 3]>,
     pub(super) impersonated_user: Option<Value>,
-    pub(super) response_status: Option<ResponseStatus>,
+    pub(crate) response_status: Option<ResponseStatus>,
     pub(super) request_object: Option<Value>,
     pub(super) response_object: Option<Value>,
     /// Whether the request was authorized, and why.
     pub(super) decision: Option<(bool, String)>,
-    pub(super) annotations: BTreeMap<String, String>,
+    pub(crate) annotations: BTreeMap<String, String>,
 }
 
 impl Event {
-    pub(super) fn new(level: Level, request: &Attributes<'_>, origin: &Origin<'_>) -> Self {
+    pub(crate) fn new(level: Level, request: &Attributes<'_>, origin: &Origin<'_>) -> Self {
+        let uri_limit = limit(origin.caller, MAX_URI_BYTES);
+        let text_limit = limit(origin.caller, MAX_TEXT_BYTES);
+
         let mut json = Json(Vec::with_capacity(USUAL_BYTES));
         json.raw(r#"{"kind":"Event","apiVersion":"audit.k8s.io/v1""#);
         json.key("level").serialize(&level);
         json.text("auditID", origin.id);
-        json.key("requestURI").string(truncated(origin.uri, MAX_URI_BYTES));
-        json.key("verb").string(request.verb);
+        json.key("requestURI").string(&truncated(origin.uri, uri_limit));
+        json.key("verb").string(&truncated(request.verb, MAX_VERB_BYTES));
         json.user(request.user);
         if !origin.addresses.is_empty() {
             json.key("sourceIPs").serialize(&origin.addresses);
         }
-        json.text("userAgent", truncated(origin.user_agent, MAX_TEXT_BYTES));
+        json.text("userAgent", &truncated(origin.user_agent, text_limit));
         json.key("requestReceivedTimestamp").time(origin.received);
         if request.is_resource {
             json.key("objectRef").raw("{");
@@ -84,38 +96,45 @@ impl Event {
                 ("apiVersion", request.version),
                 ("subresource", request.subresource),
             ] {
-                json.text(key, truncated(text, MAX_TEXT_BYTES));
+                json.text(key, &truncated(text, text_limit));
             }
         }
         let identified = request.is_resource.then_some([!request.name.is_empty(), false, false]);
-        Self { start: json, identified, ..Self::default() }
+        Self { caller: origin.caller, start: json, identified, ..Self::default() }
     }
 
     /// Completes `objectRef` from an object's metadata.
     pub(super) fn identify(&mut self, object: &Value) {
         for (is_known, key) in self.identified.iter_mut().flatten().zip(IDENTIFIERS).filter(|(known, _)| !**known) {
             let text = truncated(meta::text(object, key), MAX_TEXT_BYTES);
-            self.start.text(key, text);
+            self.start.text(key, &text);
             *is_known = !text.is_empty();
         }
     }
 
     /// Passes the event of one stage to `consume`, as a line of JSON.
-    pub(super) fn encode(&mut self, stage: Stage, now: Timestamp, consume: impl FnOnce(&[u8])) {
-        let (length, json) = (self.start.0.len(), &mut self.start);
+    pub(crate) fn encode(&mut self, stage: Stage, now: Timestamp, consume: impl FnOnce(&[u8])) {
+        let json = &mut self.start;
+        let length = json.0.len();
+
         if self.identified.is_some() {
             json.raw("}");
         }
         json.key("stage").serialize(&stage);
         json.key("stageTimestamp").time(now);
         json.value("impersonatedUser", self.impersonated_user.as_ref());
-        match &self.response_status {
+        match &mut self.response_status {
             Some(ResponseStatus::Code(code)) => {
                 json.raw(r#","responseStatus":{"metadata":{},"code":"#);
                 json.serialize(code);
                 json.raw("}");
             }
-            Some(ResponseStatus::Failure(status)) => json.value("responseStatus", Some(status)),
+            Some(ResponseStatus::Failure(status)) => {
+                if let Some(Value::String(message)) = status.get_mut("message") {
+                    *message = truncated(message, limit(self.caller, MAX_MESSAGE_BYTES)).into_owned();
+                }
+                json.value("responseStatus", Some(status));
+            }
             None => {}
         }
         json.value("requestObject", self.request_object.as_ref());
@@ -127,8 +146,8 @@ impl Event {
     }
 }
 
-fn truncated(text: &str, limit: usize) -> &str {
-    &text[..text.floor_char_boundary(limit)]
+fn limit(caller: Caller, authenticated: usize) -> usize {
+    if caller.is_anonymous() { MAX_ANONYMOUS_BYTES } else { authenticated }
 }
 
 /// JSON text that is being written.
@@ -201,7 +220,7 @@ impl Json {
         self.key("annotations").raw("{");
         if let Some((is_allowed, reason)) = decision {
             self.key("authorization.k8s.io/decision").string(if *is_allowed { "allow" } else { "forbid" });
-            self.key("authorization.k8s.io/reason").string(reason);
+            self.key("authorization.k8s.io/reason").string(&truncated(reason, MAX_TEXT_BYTES));
         }
         // An admission policy's name is the prefix of its keys, and must not let it replace the decision.
         for (key, text) in others.iter().filter(|(key, _)| !key.starts_with("authorization.k8s.io/")) {
@@ -235,8 +254,14 @@ mod tests {
         for text in ["plain", "{", "\"},\"verb\":\"get", "two\nlines\\", "größe\u{0}"] {
             let user = User { name: text.into(), groups: vec![text.into()], ..User::default() };
             let request = Attributes { is_resource: true, resource: text, ..Attributes::path(&user, text, "/") };
-            let origin =
-                Origin { id: text, uri: text, user_agent: text, addresses: &[], received: Timestamp::UNIX_EPOCH };
+            let origin = Origin {
+                caller: Caller::Authenticated,
+                id: text,
+                uri: text,
+                user_agent: text,
+                addresses: &[],
+                received: Timestamp::UNIX_EPOCH,
+            };
             let mut event = Event::new(Level::Metadata, &request, &origin);
             let time = "1970-01-01T00:00:00.000000Z";
             let mut expected = json!({
