@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use ::api::address::nth;
 use apiserver::ApiServer;
+use apiserver::http::handshake::Remote;
 use auth::certificate::Revoked;
 use futures::future::BoxFuture;
 use membership::{Member, Role, member, trust};
@@ -25,6 +26,7 @@ use crate::images::push::PushedImages;
 use crate::kubelet::streams::NodeStreams;
 use crate::monitoring::history::HistoryClient;
 use crate::monitoring::metrics;
+use crate::monitoring::shed_connections::ShedConnections;
 use crate::pki::cluster_key;
 use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
 
@@ -80,8 +82,18 @@ impl Api {
         let key = cluster_key::sync(&self.context, &view, key).await?;
         let secrets = Secrets::open(&view, &key)?;
         self.start(&view, &secrets)?;
+        self.audit_spooled().await;
         self.bootstrap(&secrets).await?;
         Ok(Next::Done)
+    }
+
+    /// Records the actions from the time when the server was not running.
+    async fn audit_spooled(&self) {
+        let serving = self.context.api.borrow().clone().filter(|serving| !serving.is_draining());
+        if let Some(serving) = serving {
+            // The file is small and rarely exists, so an idle node does not start a thread for it.
+            serving.server.audit_encoded(&crate::audit::spool::take(&self.context.config.data_dir)).await;
+        }
     }
 
     fn stop(&self) {
@@ -110,11 +122,13 @@ impl Api {
             None => {
                 let server = ApiServer::new(self.context.raft.clone(), settings, &secrets)?;
                 server.set_linter(crate::lint::lint);
+                server.set_ingress_mutator(crate::lint::ingress_classes::retain_protected);
                 server.set_kubelets(Arc::new(NodeStreams::new(self.context.clone())));
                 server.set_monitoring_backend(Arc::new(HistoryClient::new(self.context.clone())));
                 server.set_image_backend(Arc::new(PushedImages(self.context.clone())));
                 let collector = metrics::collector(self.context.clone());
                 server.metrics().register(|registry| registry.register_collector(collector));
+                server.metrics().register(|registry| registry.register_collector(Box::new(ShedConnections)));
                 self.context.api.send_replace(Some(Serving::start(server)));
                 info!(listen = %self.context.config.api_listen, "API server started");
             }
@@ -203,7 +217,7 @@ impl AcceptStream for PipeAcceptor {
         let address = peers.iter().find(|peer| peer.id == from).and_then(|peer| peer.addresses.first().copied());
         Box::pin(async move {
             if let Some(server) = server {
-                server.server.serve_stream(Box::new(stream), address).await;
+                server.server.serve_stream(Box::new(stream), address.map_or(Remote::Unknown, Remote::Client)).await;
             }
         })
     }

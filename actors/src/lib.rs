@@ -5,6 +5,7 @@
 //! a table in its `actors` module. Actors of the control process share a [`context::Context`].
 
 pub mod api;
+pub mod audit;
 pub mod boot;
 mod build_id;
 mod component_metrics;

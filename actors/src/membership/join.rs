@@ -2,6 +2,7 @@
 //! members forward them.
 
 mod arrival;
+mod audit;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -46,7 +47,11 @@ impl net_cluster::Admission for Admission {
         Box::pin(async move {
             let may_forward = entry.is_none() && arrival.details.is_some();
             match self.secrets().await {
-                Ok(secrets) => self.decide(&secrets, request, &arrival, entry.unwrap_or(self.context.id())).await,
+                Ok(secrets) => {
+                    let decision = self.decide(&secrets, &request, &arrival, entry.unwrap_or(self.context.id())).await;
+                    crate::audit::record(&self.context, audit::action(&request, &arrival, &decision)).await;
+                    decision
+                }
                 Err(rejection) if may_forward => self.forward(request, &arrival).await.unwrap_or(Err(rejection)),
                 Err(rejection) => Err(rejection),
             }
@@ -70,7 +75,7 @@ impl Admission {
     }
 
     /// Decides about a request that arrived at the member `entry`.
-    async fn decide(&self, secrets: &Secrets, request: JoinRequest, arrival: &Arrival, entry: NodeId) -> Decision {
+    async fn decide(&self, secrets: &Secrets, request: &JoinRequest, arrival: &Arrival, entry: NodeId) -> Decision {
         let mut unreachable = None;
         for _ in 0..MAX_ATTEMPTS {
             let guard = self.lock.lock().await;
@@ -80,7 +85,7 @@ impl Admission {
                 return Err(JoinRejection::OtherCluster { ours: cluster.id, theirs });
             }
             let lacking = features::lacking(&view, features::RELAYS);
-            let reachability = match arrival::barrier(&request, arrival) {
+            let reachability = match arrival::barrier(request, arrival) {
                 Some(barrier) if !lacking.is_empty() => {
                     warn!(
                         node = request.name,
@@ -91,12 +96,12 @@ impl Admission {
                 }
                 barrier => Reachability { barrier, ..Reachability::default() },
             };
-            let candidate = candidate(&request, arrival, reachability);
+            let candidate = candidate(request, arrival, reachability);
             let admission = membership::admit(&view, &candidate, unix_now(), request_id());
-            match admission.map_err(|refused| to_rejection(&refused, &request))? {
+            match admission.map_err(|refused| to_rejection(&refused, request))? {
                 membership::Admission::AlreadyMember(member) => {
                     drop(guard);
-                    return self.response(secrets, &request, &member, true).await;
+                    return self.response(secrets, request, &member, true).await;
                 }
                 membership::Admission::Admit { retired: Some(old), .. } if unreachable != Some(old) => {
                     drop(guard);
@@ -111,7 +116,7 @@ impl Admission {
                     match self.context.raft.propose(command).await {
                         Ok(Outcome::Applied { .. }) => {
                             drop(guard);
-                            return self.response(secrets, &request, &member, false).await;
+                            return self.response(secrets, request, &member, false).await;
                         }
                         Ok(Outcome::Refused(_)) => {}
                         Err(_) => return Err(BUSY),

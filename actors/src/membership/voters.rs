@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use apiserver::AuditAction;
 use futures::future::BoxFuture;
 use membership::voters::{Placement, Quorum, Step, plan, successor};
 use membership::{Member, NodeId, features, former, keys, member, ranges};
@@ -75,7 +76,12 @@ impl Voters {
             return Ok(Next::After(self.pause(&quorum)));
         };
         info!(?step, "changing the voter set");
+        let action = audit_action(&step, &members);
         self.execute(step, &view, &members, term).await?;
+
+        if let Some(action) = action {
+            crate::audit::record_own(&self.context, action).await;
+        }
         Ok(Next::After(Duration::ZERO))
     }
 
@@ -163,6 +169,21 @@ impl Voters {
             response.map(drop).ok_or_else(|| Error::from(format!("{to} did not accept the cluster key")))
         };
         timeout(HAND_OVER_TIMEOUT, hand_over).await?
+    }
+}
+
+/// Describes a step for the audit log. A role decides whether a member holds the cluster's state and its keys.
+fn audit_action(step: &Step, members: &[Member]) -> Option<AuditAction> {
+    let action = |verb, id: &NodeId| {
+        let member = members.iter().find(|member| member.id == *id)?;
+        Some(AuditAction::new(verb, "members", &member.name).with("member-id", id))
+    };
+
+    match step {
+        Step::SetRole(id, role) => Some(action("update", id)?.with("role", format!("{role:?}").to_lowercase())),
+        Step::Remove(id) => action("delete", id),
+        // Each of these accompanies a change of role.
+        Step::AddLearner(_) | Step::DropLearner(_) | Step::SetVoters(_) => None,
     }
 }
 

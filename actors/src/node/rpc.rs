@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use apiserver::AuditAction;
+use auth::User;
 use futures::future::BoxFuture;
 use membership::NodeId;
 use net_cluster::calls::{
@@ -31,23 +33,31 @@ use crate::pki::secrets::Secrets;
 use crate::pki::{certificate, cluster_key, rotation};
 use crate::proxy::routes;
 
+/// Whether the audit log records a call. It must if the call hands out credentials or changes the membership.
+#[derive(Clone, Copy)]
+enum Audit {
+    Skip,
+    Record { verb: &'static str, resource: &'static str },
+}
+
 /// The unary methods that [`Rpc::handle`] serves.
-const UNARY_METHODS: [Method; 15] = [
-    SET_REACHABILITY,
-    MEMBERS,
-    MEMBERS_SINCE,
-    LEAVE,
-    ANNOUNCE,
-    SET_ADDRESSES,
-    SETTINGS,
-    TAKE_KEY,
-    CERTIFY,
-    CERTIFY_KUBELET,
-    WHOSE,
-    INDIRECT_PROBE,
-    GIVE_KEY,
-    ROTATION,
-    ECHO,
+const UNARY_METHODS: &[(Method, Audit)] = &[
+    (SET_REACHABILITY, Audit::Skip),
+    (MEMBERS, Audit::Skip),
+    (MEMBERS_SINCE, Audit::Skip),
+    (LEAVE, Audit::Record { verb: "leave", resource: "members" }),
+    (ANNOUNCE, Audit::Skip),
+    (SET_ADDRESSES, Audit::Skip),
+    (SETTINGS, Audit::Skip),
+    // The leader records the promotion that the key is for.
+    (TAKE_KEY, Audit::Skip),
+    (CERTIFY, Audit::Record { verb: "create", resource: "nodecertificates" }),
+    (CERTIFY_KUBELET, Audit::Record { verb: "create", resource: "kubeletcertificates" }),
+    (WHOSE, Audit::Skip),
+    (INDIRECT_PROBE, Audit::Skip),
+    (GIVE_KEY, Audit::Record { verb: "get", resource: "clusterkeys" }),
+    (ROTATION, Audit::Skip),
+    (ECHO, Audit::Skip),
 ];
 
 /// The error for a state without a cluster record.
@@ -97,8 +107,10 @@ impl Serve for Rpc {
             _ if crate::volumes::METHODS.contains(&method) => {
                 Box::pin(crate::volumes::serve(context, id, method, channel))
             }
-            _ if UNARY_METHODS.contains(&method) => Box::pin(async move { self.handle(caller, method, channel).await }),
-            _ => return self.raft.clone().serve(caller, method, channel),
+            _ => match UNARY_METHODS.iter().find(|(unary, _)| *unary == method) {
+                Some(&(_, audit)) => Box::pin(async move { self.handle(caller, method, audit, channel).await }),
+                None => return self.raft.clone().serve(caller, method, channel),
+            },
         };
         Box::pin(async move {
             if let Err(error) = handler.await {
@@ -113,17 +125,39 @@ impl Serve for Rpc {
 }
 
 impl Rpc {
-    async fn handle(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), Error> {
+    async fn handle(&self, caller: Caller, method: Method, audit: Audit, mut channel: Channel) -> Result<(), Error> {
         let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
-        let response = match (method, caller) {
-            (TAKE_KEY, _) => self.take_key(&request)?,
+
+        // The caller's name is unknown once it has left.
+        let action = self.audit_action(caller, audit);
+        let response = self.respond(caller, method, &request).await;
+        if let Some(action) = action {
+            Box::pin(crate::audit::record(&self.context, action.with_success(response.is_ok()))).await;
+        }
+
+        channel.send(&response?).await?;
+        Ok(channel.finish().await?)
+    }
+
+    fn audit_action(&self, caller: Caller, audit: Audit) -> Option<AuditAction> {
+        let Audit::Record { verb, resource } = audit else { return None };
+        let Caller::Member(id, _) = caller else { return None };
+
+        let peers = self.context.peers.load();
+        let name = peers.iter().find(|peer| peer.id == id).map_or_else(|| id.to_string(), |peer| peer.name.clone());
+        Some(AuditAction::new(verb, resource, &name).by(User::node(&name)))
+    }
+
+    async fn respond(&self, caller: Caller, method: Method, request: &[u8]) -> Result<Vec<u8>, Error> {
+        Ok(match (method, caller) {
+            (TAKE_KEY, _) => self.take_key(request)?,
             (CERTIFY, Caller::Member(id, _)) => {
-                serde_json::to_vec(&certificate::sign(&self.context, id, &request).await?)?
+                serde_json::to_vec(&certificate::sign(&self.context, id, request).await?)?
             }
             (CERTIFY_KUBELET, Caller::Member(id, _)) => {
-                serde_json::to_vec(&certificate::sign_kubelet(&self.context, id, &request).await?)?
+                serde_json::to_vec(&certificate::sign_kubelet(&self.context, id, request).await?)?
             }
-            (WHOSE, _) => serde_json::to_vec(&certificate::authenticate_locally(&self.context, &request).await?)?,
+            (WHOSE, _) => serde_json::to_vec(&certificate::authenticate_locally(&self.context, request).await?)?,
             (GIVE_KEY, _) => {
                 let held = self.context.cluster_key.borrow().clone().ok_or("this node has no cluster key")?;
                 let key = Secrets::key_of(&self.context.view().await?, &held)
@@ -132,7 +166,7 @@ impl Rpc {
             }
             (ROTATION, _) => serde_json::to_vec(&rotation::VoterStatus::local(&self.context))?,
             (INDIRECT_PROBE, _) => {
-                let about = serde_json::from_slice(&request)?;
+                let about = serde_json::from_slice(request)?;
                 serde_json::to_vec(&failure_detector::probe_for_voter(&self.context, about).await)?
             }
             (ECHO, _) => ping::encode_response(&self.context)?,
@@ -141,35 +175,33 @@ impl Rpc {
                 Vec::new()
             }
             (SETTINGS, Caller::Member(id, _)) => {
-                update_settings(&self.context, id, serde_json::from_slice(&request)?).await?;
+                update_settings(&self.context, id, serde_json::from_slice(request)?).await?;
                 Vec::new()
             }
             (ANNOUNCE, Caller::Member(id, _)) => {
-                record::set_pods(&self.context, id, serde_json::from_slice(&request)?).await?;
+                record::set_pods(&self.context, id, serde_json::from_slice(request)?).await?;
                 Vec::new()
             }
             (SET_ADDRESSES, Caller::Member(id, _)) => {
-                serde_json::to_vec(&record::set(&self.context, id, serde_json::from_slice(&request)?).await?)?
+                serde_json::to_vec(&record::set(&self.context, id, serde_json::from_slice(request)?).await?)?
             }
             (SET_REACHABILITY, Caller::Member(id, _)) => serde_json::to_vec(
-                &reachability::record::set(&self.context, id, serde_json::from_slice(&request)?).await?,
+                &reachability::record::set(&self.context, id, serde_json::from_slice(request)?).await?,
             )?,
             (MEMBERS, _) => {
                 let view =
-                    self.membership_feed.wait_for_change(&self.context, serde_json::from_slice(&request)?).await?;
+                    self.membership_feed.wait_for_change(&self.context, serde_json::from_slice(request)?).await?;
                 serde_json::to_vec(&self.context.feed_of(&view).ok_or(NO_CLUSTER)?)?
             }
             (MEMBERS_SINCE, _) => {
-                let seen = serde_json::from_slice(&request)?;
+                let seen = serde_json::from_slice(request)?;
                 serde_json::to_vec(
                     &FeedUpdate::of(&self.membership_feed.wait_for_change(&self.context, seen).await?, seen)
                         .ok_or(NO_CLUSTER)?,
                 )?
             }
             _ => return Err("unknown method".into()),
-        };
-        channel.send(&response).await?;
-        Ok(channel.finish().await?)
+        })
     }
 
     fn take_key(&self, key: &[u8]) -> Result<Vec<u8>, Error> {

@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use apiserver::AuditAction;
 use membership::recover::{Recovery, RecoveryError, from_survivor};
 use membership::trust::{Authorities, put_secret};
 use membership::{keys, member, token};
@@ -17,6 +18,7 @@ use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use store::{Incarnation, Op, RECOVERY_JUMP, State, View};
 use wal::{FileDisk, KeyRing};
 
+use crate::audit;
 use crate::context::{request_id, unix_now};
 use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, LOG, Membership};
 use crate::membership::join::peer;
@@ -173,6 +175,7 @@ impl Survivor {
     /// # Errors
     /// See [`RecoverError`]. The node then continues as before.
     pub fn recover(mut self) -> Result<Recovered, RecoverError> {
+        let action = audit_action("recover", &self.recovery, self.key.is_none());
         if self.key.is_none() {
             self.renew_secrets()?;
         }
@@ -182,6 +185,8 @@ impl Survivor {
         let state = write(&data_dir, &disk_key, recorded, identity.id(), &recovery)?;
         let old_dir = data_dir.path(&format!("{OLD_LOG}-{}", recovery.cluster.incarnation));
         swap(&data_dir.path(NEW_LOG), &data_dir.path(LOG))?;
+        audit::spool::append(&data_dir.path(""), action);
+
         drop(old);
         moved(&data_dir.path(NEW_LOG), std::fs::rename(data_dir.path(NEW_LOG), &old_dir))?;
         save_membership(&data_dir, &mut known, &state, recovery.cluster.incarnation)?;
@@ -198,6 +203,17 @@ impl Survivor {
         cluster_key::save(&self.data_dir, &key)?;
         Ok(())
     }
+}
+
+/// Describes a recovery or a restore for the audit log.
+pub(crate) fn audit_action(verb: &'static str, recovery: &Recovery, has_new_authorities: bool) -> AuditAction {
+    let removed: Vec<&str> = recovery.forgotten.iter().map(|member| member.name.as_str()).collect();
+
+    AuditAction::new(verb, "clusters", &recovery.cluster.id)
+        .by(audit::current_user())
+        .with("node", &recovery.voter.name)
+        .with("removed-members", removed.join(","))
+        .with("new-authorities", has_new_authorities)
 }
 
 /// Returns the operations that replace the cluster's secrets. Members then get new certificates, ServiceAccount tokens

@@ -169,9 +169,15 @@ impl Restore {
     /// # Errors
     /// See [`RestoreError`]. No node starts in the data directory after a failure.
     pub fn restore(self, new_authorities: bool) -> Result<u64, RestoreError> {
-        let (data_dir, into) = (self.data_dir.clone(), self.into.clone());
+        let data_dir = self.data_dir.clone();
+        let into = self.into.clone();
+        let action =
+            recover::audit_action("restore", &self.recovery, new_authorities).with("revision", self.header.revision);
+
         let revision = self.write(new_authorities).inspect_err(|_| discard(&into))?;
         move_into_place(&data_dir, &into)?;
+
+        crate::audit::spool::append(&into, action);
         Ok(revision)
     }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 mod addresses;
 pub(crate) mod api_probe;
+mod audit;
 mod backup;
 pub(crate) mod backup_key;
 pub(crate) mod client;
@@ -27,7 +28,7 @@ mod volumes;
 pub(crate) const SOCKET: &str = "mesh.sock";
 
 /// A request from a CLI command to the local node.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Request {
     /// Returns the node's status.

@@ -22,7 +22,7 @@ pub(crate) mod pod_range;
 mod recover;
 mod remove;
 pub(crate) mod restore;
-mod revoke;
+pub(crate) mod revoke;
 mod rotate;
 pub(crate) mod snapshot;
 pub(crate) mod status;
@@ -127,6 +127,7 @@ fn daemon_runtime(name: &str, threads: Option<usize>) -> Result<Arc<Runtime>> {
         builder.worker_threads(threads);
     }
     let runtime = Arc::new(builder.enable_all().thread_name(name).build()?);
+    connection_budget::raise_open_file_limit();
     runtime.spawn(crate::memory::release_when_idle());
     runtime.spawn(crate::memory::switch_allocator_when_large());
     Ok(runtime)

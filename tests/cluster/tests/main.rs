@@ -1,6 +1,7 @@
 //! Tests with real nodes. They share one binary, because linking and linting sixty would take minutes.
 
 mod addresses;
+mod audit;
 mod autoscaling;
 mod backup;
 mod bad_commands;
@@ -18,6 +19,8 @@ mod dev;
 mod devices;
 mod dual_stack;
 mod examples;
+mod exposure;
+mod fairness;
 mod full_disk;
 mod gates;
 mod heal_disk;
@@ -26,6 +29,7 @@ mod heal_node;
 mod helm;
 mod images;
 mod ingress;
+mod ingress_classes;
 mod jobs;
 mod json;
 mod kubectl;

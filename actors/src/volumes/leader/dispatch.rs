@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apiserver::AuditAction;
 use futures::future::select_all;
 use net_cluster::calls::{GRANT, VOLUME_TASK};
 use net_cluster::{Dial, NodeId, Protocol};
@@ -38,7 +39,31 @@ impl Dispatcher {
             }
         };
 
-        self.send(assignment, permit).await.unwrap_or_else(Report::failed)
+        let report = self.send(assignment, permit).await.unwrap_or_else(Report::failed);
+        self.audit(assignment, &report).await;
+        report
+    }
+
+    /// Records a task that copies data to or from a repository, whether a schedule or a user asked for it.
+    async fn audit(&self, assignment: &Assignment, report: &Report) {
+        let verb = match assignment.task {
+            Task::Backup { .. } => "create",
+            Task::Restore(..) => "restore",
+            _ => return,
+        };
+
+        for part in &assignment.parts {
+            let volume = &part.subject.volume;
+            let Some(repository) = &part.repository else { continue };
+            let (Location::Peer(location) | Location::S3(location)) = &repository.location;
+
+            let action = AuditAction::new(verb, "backups", &volume.claim)
+                .in_namespace(&volume.namespace)
+                .with("location", location)
+                .with("repository", &repository.path)
+                .with_success(report.error.is_none());
+            crate::audit::record_own(&self.context, action).await;
+        }
     }
 
     async fn send(&self, assignment: &Assignment, permit: Option<Permit>) -> Result<Report, Error> {

@@ -4,11 +4,11 @@
 use actors::Node;
 use actors::store::backup::Backup;
 use anyhow::{Result, anyhow};
+use api_json::Value;
 use net_cluster::Channel;
 use tokio::sync::mpsc;
 use tracing::info;
 
-use super::AdminResponse;
 use crate::command::backup::BackupInfo;
 
 /// Number of buffered chunks: one is encoded while another is sent. A slow disk or pipe applies backpressure to the
@@ -18,18 +18,17 @@ const BUFFERED_CHUNKS: usize = 2;
 /// Maximum frame size in bytes. A chunk may span several frames.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// Sends the response, then the archive. On failure the channel closes without the final empty frame.
-pub(super) async fn send(node: &Node, mut channel: Channel) -> Result<()> {
-    let taken = Backup::take(node.context()).await;
-    let response: AdminResponse = match &taken {
-        Ok(backup) => {
-            let header = backup.header();
-            Ok(api_json::to_value(BackupInfo { cluster: header.cluster.clone(), revision: header.revision })?)
-        }
-        Err(error) => Err(error.to_string()),
-    };
-    channel.send(&serde_json::to_vec(&response)?).await?;
-    let Ok(backup) = taken else { return Ok(channel.finish().await?) };
+/// Takes a backup, and returns it with the response that precedes its archive.
+pub(super) async fn take(node: &Node) -> Result<(Value, Backup)> {
+    let backup = Backup::take(node.context()).await?;
+    let header = backup.header();
+    let info = BackupInfo { cluster: header.cluster.clone(), revision: header.revision };
+
+    Ok((api_json::to_value(info)?, backup))
+}
+
+/// Sends the archive. On failure the final empty frame is missing.
+pub(super) async fn send(backup: Backup, channel: &mut Channel) -> Result<()> {
     info!(revision = backup.header().revision, "taking a backup");
     let (sender, mut pieces) = mpsc::channel(BUFFERED_CHUNKS);
     // Encoding is CPU-bound, so keep it off the threads that serve clients.
@@ -47,6 +46,5 @@ pub(super) async fn send(node: &Node, mut channel: Channel) -> Result<()> {
         }
     }
     encoder.await.map_err(|error| anyhow!(error))?;
-    channel.send(b"").await?;
-    Ok(channel.finish().await?)
+    Ok(channel.send(b"").await?)
 }

@@ -7,7 +7,7 @@ use api_json::{Value, json};
 use serde::{Deserialize, Serialize};
 
 /// A request about the generations of the recovery key.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum KeyRequest {
     /// Returns [`recovery_key::Generations`].

@@ -12,17 +12,20 @@ use actors::Node;
 use actors::context::Context;
 use actors::membership::{removal, upgrade};
 use actors::pki::secrets::KubeconfigUser;
+use actors::store::backup::Backup;
 use anyhow::{Context as _, Result, anyhow, bail};
 use api_json::{Value, json};
 use membership::Role;
 use net_cluster::{Channel, Dial, Protocol};
+use tokio::net::unix::UCred;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 use tracing::debug;
 
 use super::secrets::voter_secrets;
 use super::{
-    AdminResponse, Down, Request, backup, credentials, images, paths, ping, pod_ranges, raft, status, tokens, volumes,
+    AdminResponse, Down, Request, audit, backup, credentials, images, paths, ping, pod_ranges, raft, status, tokens,
+    volumes,
 };
 
 /// Maximum request size in bytes.
@@ -84,26 +87,48 @@ impl Server {
 
 /// Serves one request. Returns a reason if the node must now shut down.
 async fn serve_connection(node: &Node, stream: UnixStream) -> Result<Option<ShutdownReason>> {
+    let client = stream.peer_cred()?;
     let (reader, writer) = stream.into_split();
     let mut channel = Channel::new(reader, writer);
     let frame = timeout(REQUEST_TIMEOUT, channel.receive_within(REQUEST_BYTES_MAX)).await??.unwrap_or_default();
     let request: Request = serde_json::from_slice(&frame)?;
-    if let Request::Backup = request {
-        backup::send(node, channel).await?;
-        return Ok(None);
-    }
+
     let shutdown = match request {
         Request::Leave | Request::LeaveDeletingVolumes => Some(ShutdownReason::Left),
         Request::Down => Some(ShutdownReason::Down),
         _ => None,
     };
-    let response: AdminResponse = handle(node, request).await.map_err(|error| crate::telemetry::chain(&error));
+
+    let mut archive = None;
+    let outcome = handle_audited(node, &request, client, &mut archive).await;
+    let response: AdminResponse = outcome.map_err(|error| crate::telemetry::chain(&error));
+
     channel.send(&serde_json::to_vec(&response)?).await?;
+    if let Some(archive) = archive {
+        backup::send(archive, &mut channel).await?;
+    }
     channel.finish().await?;
     Ok(shutdown.filter(|_| response.is_ok()))
 }
 
-async fn handle(node: &Node, request: Request) -> Result<Value> {
+/// Handles a request, and audits it before the client receives anything.
+async fn handle_audited(node: &Node, request: &Request, client: UCred, archive: &mut Option<Backup>) -> Result<Value> {
+    let context = node.context();
+    let Some(attempt) = audit::describe(request, &Value::Null, &context.name) else {
+        return handle(node, request.clone(), archive).await;
+    };
+
+    // The client's process may have exited by the time that the request is done.
+    let user = tokio::task::spawn_blocking(move || actors::audit::local_user(client.uid(), client.pid())).await?;
+    let outcome = handle(node, request.clone(), archive).await;
+
+    let completed = outcome.as_ref().ok().and_then(|response| audit::describe(request, response, &context.name));
+    actors::audit::record(context, completed.unwrap_or(attempt).by(user).with_success(outcome.is_ok())).await;
+    outcome
+}
+
+/// Returns the response. Sets `archive` if a backup follows it.
+async fn handle(node: &Node, request: Request, archive: &mut Option<Backup>) -> Result<Value> {
     let context = node.context();
     match request {
         Request::Status { wait_seconds } => Ok(api_json::to_value(status::of(node, wait_seconds).await?)?),
@@ -159,8 +184,11 @@ async fn handle(node: &Node, request: Request) -> Result<Value> {
             let down = Down { name: context.name.clone(), pid: std::process::id(), state_dir };
             Ok(api_json::to_value(down)?)
         }
-        // `serve_connection` handles backups, because the archive follows the response.
-        Request::Backup => bail!("a backup request must be streamed"),
+        Request::Backup => {
+            let (response, backup) = backup::take(node).await?;
+            *archive = Some(backup);
+            Ok(response)
+        }
         Request::Ping { node, limit_millis } => {
             Ok(api_json::to_value(ping::ping(context, &node, Duration::from_millis(limit_millis)).await?)?)
         }

@@ -42,7 +42,7 @@ fn read(file: &Path) -> Result<Vec<Vec<u8>>> {
 }
 
 /// Returns the DER-encoded client certificates in a kubeconfig or PEM file.
-fn certificates(text: &str) -> Vec<Vec<u8>> {
+pub(crate) fn certificates(text: &str) -> Vec<Vec<u8>> {
     let config: Value = serde_saphyr::from_str(text).unwrap_or_default();
     let users = config["users"].as_array().into_iter().flatten();
     let data = users.filter_map(|user| user["user"]["client-certificate-data"].as_str());
