@@ -1,5 +1,6 @@
 //! Checks an object, when it is written, for settings that Mesh's own components cannot honour.
 
+pub(crate) mod ingress_classes;
 mod volumes;
 
 use api::field::{Errors, Path};
@@ -12,6 +13,7 @@ use api::kinds::secret::SECRET;
 use api::kinds::storage_class::STORAGE_CLASS;
 use api::meta;
 use api_json::Value;
+use api_views::{Ingress, IngressClass};
 use apiserver::object;
 use ingress_routes::ingress;
 use ingress_routes::settings::Settings;
@@ -26,6 +28,12 @@ pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: 
     if std::ptr::eq(kind, &INGRESS) {
         return lint_ingress(view, new, old, errors);
     }
+    if std::ptr::eq(kind, &INGRESS_CLASS) {
+        ingress_classes::check_class(IngressClass::of(new), old, errors);
+    }
+    if let Some(warning) = ingress_classes::route_warning(view, kind) {
+        return vec![warning];
+    }
     if std::ptr::eq(kind, &STORAGE_CLASS) || std::ptr::eq(kind, &PERSISTENT_VOLUME_CLAIM) {
         return volumes::policy(std::ptr::eq(kind, &STORAGE_CLASS), new, old, errors);
     }
@@ -39,7 +47,9 @@ pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: 
     let mut reject =
         |key: &str, why: String| errors.push(api::field::Kind::Invalid, &Path::new("data").key(key), None, why);
     if key == ingresses::settings_key() {
-        Settings::read(new).1.into_iter().for_each(|(key, why)| reject(&key, why));
+        let (settings, invalid) = Settings::read(new);
+        invalid.into_iter().for_each(|(key, why)| reject(&key, why));
+        return Vec::from_iter(ingress_classes::adoption_warning(&settings));
     } else if key == custom_dns::key() {
         match dns::Custom::parse(&CustomDns::of(new).corefiles) {
             Ok((_, warnings)) => return warnings,
@@ -54,16 +64,11 @@ pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: 
 }
 
 fn lint_ingress(view: &View, new: &Value, old: Option<&Value>, errors: &mut Errors) -> Vec<String> {
-    let ((settings, _, served), class) = (ingresses::read_settings(view), ingress::class(new));
-    if !served.contains(class) {
-        let is_known =
-            class.is_empty() || served.is_empty() || view.get(&object::key(&INGRESS_CLASS, "", class)).is_some();
-        let warning = format!(
-            "IngressClass {class:?} does not exist; to have Mesh serve it, add it to adopt-classes in ConfigMap \
-             kube-system/mesh-ingress"
-        );
-        return if is_known { Vec::new() } else { vec![warning] };
+    let (settings, _) = ingresses::read_settings(view);
+    if !settings.classes.serves(ingress::class(new)) {
+        return Vec::from_iter(settings.classes.missing_controller(Ingress::of(new)));
     }
+
     let mut report = ingress::read_in(new, &settings, &|key| ingresses::lookup(view, key)).report;
     report.problems.retain(|problem| {
         let value = meta::annotation(new, &problem.annotation);

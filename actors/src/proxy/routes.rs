@@ -6,12 +6,15 @@
 //! serves. The control process passes the result on to the data plane.
 
 mod claims;
+pub(super) mod classes;
 pub(crate) mod custom_dns;
 mod follow;
 pub(crate) mod ingresses;
 mod policies;
+pub(crate) mod problems;
 mod publish;
 mod reader;
+pub(crate) mod stand_ins;
 mod wire;
 mod workers;
 

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use ingress_routes::Source;
+use ingress_routes::ingress::PORTS;
 use ipnet::IpNet;
 use net_cluster::NodeId;
 use net_pod::announce::ServiceAddress;
@@ -181,6 +184,10 @@ impl Services {
             let key = ObjectKey::new(&object.namespace, &object.name);
             let read = match object.kind {
                 ObjectKind::Pools | ObjectKind::Excluded => continue,
+                ObjectKind::Route => {
+                    table.set_shared_ports(shared_ports(json.as_deref()));
+                    continue;
+                }
                 ObjectKind::Service => read(json, Service::read).map(|one| table.set_service(key, one)),
                 ObjectKind::EndpointSlice => read(json, Slice::read).map(|one| table.set_slice(key, one)),
                 ObjectKind::Pod => read(json, HostPorts::read).map(|one| table.set_pod(key, one)),
@@ -202,6 +209,12 @@ impl Services {
     pub(crate) async fn remove() -> Result<(), Error> {
         Ok(Nft::default().remove().await?)
     }
+}
+
+/// Returns the node ports that the cluster-wide source shares between the ingress proxy and Traefik.
+fn shared_ports(json: Option<&[u8]>) -> BTreeSet<SocketAddr> {
+    let shared = json.and_then(|json| Source::decode(json).ok()?.settings?.shared_ports).unwrap_or_default();
+    shared.addresses.iter().flat_map(|ip| PORTS.map(|port| SocketAddr::new(*ip, port))).collect()
 }
 
 fn read<T, E>(json: Option<Vec<u8>>, read: impl Fn(&[u8]) -> Result<Option<T>, E>) -> Result<Option<T>, E> {

@@ -5,7 +5,7 @@
 //! evaluation, exposes it through the [`View`], and enqueues each object whose result changes. The user installs the
 //! Gateway API CRDs; without them the controller does nothing.
 
-mod service;
+pub(crate) mod service;
 
 use std::sync::Arc;
 

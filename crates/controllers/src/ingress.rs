@@ -1,211 +1,181 @@
-//! Publishes the addresses of all serving nodes in the status of Mesh's Ingresses, and reports unsupported parts as
-//! Events.
+//! Publishes the addresses of Mesh's Ingresses, reports their problems as Events, gives dedicated classes their
+//! Services, and hands Ingresses over to Traefik and back.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/ingress/>.
 //!
-//! Each voter translates the Ingresses for the proxies, and enqueues one here when the report on it changes.
+//! Each voter translates the Ingresses for the proxies, and enqueues one here when the report on it changes. A key
+//! without a name stands for a whole namespace.
 
+mod address;
+mod allowlists;
+#[cfg(test)]
+mod class_tests;
+mod handover;
+mod status;
+#[cfg(test)]
+mod tests;
+mod traefik;
+
+use std::collections::BTreeSet;
+
+pub use address::{class_addresses, is_class_service, with_aliases};
+use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::ingress::INGRESS;
+use api::kinds::ingress_class::INGRESS_CLASS;
 use api::kinds::node::NODE;
 use api::kinds::service::SERVICE;
 use api::meta;
-use api_json::{Value, json};
-use api_views::Ingress;
-use ingress_routes::{IngressAddress, Name, gateway, ingress, ingress_address};
+use api_json::Value;
+use api_views::{Ingress, IngressClass};
+use ingress_routes::claims;
+use ingress_routes::ingress::MIDDLEWARE_GROUPS;
+use ingress_routes::settings::Settings;
 use jiff::Timestamp;
+use status::StatusInputs;
+pub use traefik::{TRAEFIK_LABEL, TRAEFIK_MISSING, is_traefik_service, shared_ports};
 
-use crate::{
-    Action, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change, node_addresses,
-};
+use crate::{Action, Change, Controller, Event, Key, Kinds, Plan, View, Watch, change, load_balancer, node_addresses};
 
 /// The Ingress controller.
 pub const CONTROLLER: Controller = Controller {
     name: "ingress",
-    account: "ingress-controller",
+    account: "ingress-class-controller",
     watches: &[
-        Watch { kinds: Kinds::One(&INGRESS), keys: change::itself },
+        Watch { kinds: Kinds::One(&INGRESS), keys: of_ingress },
+        Watch { kinds: Kinds::One(&INGRESS_CLASS), keys: |_, keys| keys.push(ALL) },
         Watch { kinds: Kinds::One(&NODE), keys: |change, keys| node_addresses::of_node(change, ALL, keys) },
-        Watch { kinds: Kinds::One(&SERVICE), keys: |change, keys| node_addresses::of_service(change, ALL, keys) },
+        Watch { kinds: Kinds::One(&SERVICE), keys: of_service },
+        Watch { kinds: Kinds::One(&CONFIG_MAP), keys: of_settings },
+        Watch { kinds: Kinds::Group(MIDDLEWARE_GROUPS[0]), keys: of_traefik_object },
+        Watch { kinds: Kinds::Group(MIDDLEWARE_GROUPS[1]), keys: of_traefik_object },
     ],
     on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
-/// The key for all Ingresses.
+const COMPONENT: &str = "ingress-controller";
+
+/// The namespace of the settings and of the classes' Services.
+const NAMESPACE: &str = "kube-system";
+
+/// The key for all Ingresses and classes.
 const ALL: Key = Key { namespace: String::new(), name: String::new() };
 
-fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let ingress_addresses = node_addresses::list(view);
-    let actions = match *key == ALL {
-        true => view.list(&INGRESS, "").flat_map(|one| sync_ingress(view, &one, &ingress_addresses, false)).collect(),
-        false => view
-            .get(&INGRESS, &key.namespace, &key.name)
-            .map(|one| sync_ingress(view, &one, &ingress_addresses, true))
-            .unwrap_or_default(),
+/// A reason why an object is not served as written.
+struct Problem {
+    object: Value,
+    reason: &'static str,
+    message: String,
+}
+
+impl Problem {
+    fn new(object: &Value, reason: &'static str, message: String) -> Self {
+        Self { object: object.clone(), reason, message }
+    }
+
+    fn into_event(self) -> Action {
+        let Self { object, reason, message } = self;
+        Action::Event(Event { about: object, component: COMPONENT, severity: "Warning", reason, message })
+    }
+}
+
+/// Returns the Ingresses and Traefik routes that lack a controller, an address or a protection, each with the reason
+/// and message of its Event.
+#[must_use]
+pub fn class_problems(view: &dyn View) -> Vec<(Value, &'static str, String)> {
+    let inputs = StatusInputs::read(view);
+
+    let mut problems = traefik::route_problems(view, &inputs.classes, "");
+    for ingress in view.ingresses().list("") {
+        problems.extend(inputs.class_problem(&ingress));
+        problems.extend(handover::ignored_protection(&ingress, &inputs.classes));
+    }
+
+    problems.into_iter().map(|problem| (problem.object, problem.reason, problem.message)).collect()
+}
+
+fn of_ingress(change: &dyn Change, keys: &mut Vec<Key>) {
+    change::itself(change, keys);
+
+    let inputs = |ingress: Ingress| (ingress.spec().clone(), ingress.metadata().annotations().clone());
+    if change.before_as().map(inputs) != change.after_as().map(inputs) {
+        keys.push(Key::new(change.namespace(), ""));
+    }
+}
+
+fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
+    let is_traefik = [change.before(), change.after()].iter().flatten().any(|service| is_traefik_service(service));
+
+    if is_traefik || is_class_service(change.namespace(), change.name()) {
+        keys.push(ALL);
+    } else {
+        node_addresses::of_service(change, ALL, keys);
+    }
+}
+
+fn of_settings(change: &dyn Change, keys: &mut Vec<Key>) {
+    if change.namespace() == NAMESPACE && [claims::CONFIG_MAP, load_balancer::settings::NAME].contains(&change.name()) {
+        keys.push(ALL);
+    }
+}
+
+fn of_traefik_object(change: &dyn Change, keys: &mut Vec<Key>) {
+    keys.push(Key::new(change.namespace(), ""));
+}
+
+fn read_settings(view: &dyn View) -> Settings {
+    let config = view.get(&CONFIG_MAP, NAMESPACE, claims::CONFIG_MAP).unwrap_or_default();
+    let classes: Vec<IngressClass> = view.ingress_classes().list("").collect();
+
+    let (settings, _) = Settings::read(&config);
+    settings.with_classes(&classes)
+}
+
+fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
+    let actions = if *key == ALL {
+        sync_all(view, now)
+    } else if key.name.is_empty() {
+        sync_namespace(view, &key.namespace, now)
+    } else {
+        sync_ingress(view, key)
     };
+
     Plan { actions, wake_at: None }
 }
 
-/// Updates an Ingress's status and records warnings. Warnings are repeated whenever the Ingress's own key runs
-/// (`warn`), so that they do not expire while they apply.
-fn sync_ingress(view: &dyn View, object: &Value, ingress_addresses: &[IngressAddress], warn: bool) -> Vec<Action> {
-    let (name, evaluator) = (Name::new(meta::namespace(object), meta::name(object)), view.gateway_evaluator());
-    let report = evaluator.findings.ingresses.get(&name).filter(|report| report.class == ingress::class(object));
-    let Some(report) = report.filter(|_| !meta::is_being_deleted(object)) else { return Vec::new() };
-    let desired: Vec<Value> =
-        ingress_addresses.iter().filter(|_| !report.is_refused()).filter_map(status_entry).collect();
-    let write = (desired != Ingress::of(object).status().load_balancer().ingress()).then(|| Action::Patch {
-        target: Target::of(&INGRESS, object),
-        part: "status",
-        patch: Patch::Merge(json!({ "status": { "loadBalancer": { "ingress": desired } } })),
-        only: Preconditions::uid(object),
-    });
-    let is_new = write.is_some();
-    let taken = ingress_address::describe_conflicts(ingress_addresses, &ingress::PORTS)
-        .filter(|_| !report.is_refused() && (warn || is_new));
-    let taken = taken.map(|message| warning(object, "PortTaken", message));
-    let rejection = evaluator.findings.rejections.get(&gateway::Key { plural: INGRESS.plural, name });
-    let messages = report.messages().into_iter().chain(rejection.into_iter().flat_map(|one| one.messages()));
-    let warnings = messages.filter(|_| warn).map(|(reason, why)| warning(object, reason, why));
-    write.into_iter().chain(warnings).chain(taken).collect()
+fn sync_all(view: &dyn View, now: Timestamp) -> Vec<Action> {
+    let inputs = StatusInputs::read(view);
+    let ingresses: Vec<Ingress> = view.ingresses().list("").collect();
+    let mut actions = Vec::new();
+
+    // First, because a new Traefik is starting meanwhile.
+    let namespaces: BTreeSet<&str> = ingresses.iter().map(|ingress| meta::namespace(ingress)).collect();
+    for namespace in namespaces {
+        actions.extend(handover::plan(view, &inputs.classes, namespace, now));
+    }
+
+    for ingress in &ingresses {
+        actions.extend(inputs.update(ingress));
+        actions.extend(inputs.class_problem(ingress).map(Problem::into_event));
+    }
+
+    actions.extend(traefik::route_problems(view, &inputs.classes, "").into_iter().map(Problem::into_event));
+    actions.extend(view.ingress_classes().list("").filter_map(|class| address::sync_service(view, &class)));
+    actions
 }
 
-/// Returns the status entry for an address, or `None` if Services occupy both ports.
-fn status_entry(address: &IngressAddress) -> Option<Value> {
-    let open = ingress::PORTS.map(|port| address.is_open(port));
-    let port = |(port, open): (u16, bool)| match open {
-        true => json!({ "port": port, "protocol": "TCP" }),
-        false => json!({ "port": port, "protocol": "TCP", "error": TAKEN }),
-    };
-    match open {
-        [true, true] => Some(json!({ "ip": address.ip })),
-        [false, false] => None,
-        _ => Some(
-            json!({ "ip": address.ip, "ports": ingress::PORTS.into_iter().zip(open).map(port).collect::<Vec<_>>() }),
-        ),
-    }
+fn sync_namespace(view: &dyn View, namespace: &str, now: Timestamp) -> Vec<Action> {
+    let classes = read_settings(view).classes;
+
+    let mut actions = handover::plan(view, &classes, namespace, now);
+    actions.extend(traefik::route_problems(view, &classes, namespace).into_iter().map(Problem::into_event));
+    actions
 }
 
-/// The status error for a port that a Service occupies.
-const TAKEN: &str = "mesh.dev/PortOfService";
+/// Updates an Ingress's status. Its warnings are repeated on every run, so that they do not expire while they apply.
+fn sync_ingress(view: &dyn View, key: &Key) -> Vec<Action> {
+    let Some(ingress) = view.ingresses().get(&key.namespace, &key.name) else { return Vec::new() };
+    let inputs = StatusInputs::read(view);
 
-fn warning(object: &Value, reason: &'static str, message: String) -> Action {
-    let (about, component) = (object.clone(), "ingress-controller");
-    Action::Event(Event { about, component, severity: "Warning", reason, message })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::world::World;
-
-    fn node(ready: &str, addresses: Value) -> Value {
-        json!({ "status": { "conditions": [{ "type": "Ready", "status": ready }], "addresses": addresses } })
-    }
-
-    fn world(annotations: Value, class: &str) -> World {
-        world_with(annotations, class, gateway::GatewayEvaluator::default())
-    }
-
-    /// The Ingress was last read with the class `mesh`.
-    fn world_with(annotations: Value, class: &str, mut evaluator: gateway::GatewayEvaluator) -> World {
-        let read = json!({ "metadata": { "annotations": annotations }, "spec": { "ingressClassName": "mesh" } });
-        evaluator.findings.ingresses.insert(Name::new("d", "web"), ingress::read(&read).report);
-        let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
-        let internal =
-            |ip: &str| json!([{ "type": "Hostname", "address": "n" }, { "type": "InternalIP", "address": ip }]);
-        let both =
-            json!([{ "type": "InternalIP", "address": "10.0.0.2" }, { "type": "ExternalIP", "address": "192.0.2.2" }]);
-        World::default()
-            .with_evaluator(evaluator)
-            .with(&NODE, "", "a", node("True", internal("10.0.0.1")))
-            .with(&NODE, "", "b", node("True", both))
-            .with(&NODE, "", "c", node("Unknown", internal("10.0.0.3")))
-            .with(
-                &INGRESS,
-                "d",
-                "web",
-                json!({
-                    "metadata": { "annotations": annotations },
-                    "spec": { "ingressClassName": class, "defaultBackend": backend },
-                }),
-            )
-    }
-
-    #[test]
-    fn publishes_every_serving_node() {
-        let written =
-            r#"patch ingresses d/web {"status":{"loadBalancer":{"ingress":[{"ip":"10.0.0.1"},{"ip":"192.0.2.2"}]}}}"#;
-        for key in [Key::new("d", "web"), ALL] {
-            assert_eq!(world(json!({}), "mesh").planned(&CONTROLLER, &key), [written]);
-            assert_eq!(world(json!({}), "nginx").planned(&CONTROLLER, &key), [""; 0]);
-        }
-    }
-
-    #[test]
-    fn reports_ports_taken_by_services() {
-        let points = json!([{ "ip": "10.0.0.1", "ipMode": "VIP" }]);
-        let service = |ports: Value| json!({ "spec": { "type": "LoadBalancer", "ports": ports }, "status": { "loadBalancer": { "ingress": points } } });
-        let one = service(json!([{ "port": 80, "protocol": "TCP" }, { "port": 443, "protocol": "UDP" }]));
-        let woken = World::keys(&CONTROLLER, &SERVICE, "a", "nginx", None, Some(one.clone()));
-        assert_eq!(woken, [ALL]);
-        let warning = world(json!({}), "mesh").with(&SERVICE, "a", "nginx", one).planned(&CONTROLLER, &ALL);
-        let ports = r#"[{"port":80,"protocol":"TCP","error":"mesh.dev/PortOfService"},{"port":443,"protocol":"TCP"}]"#;
-        let ports: Value = serde_json::from_str(ports).unwrap();
-        let points = json!({ "status": { "loadBalancer": { "ingress": [{ "ip": "10.0.0.1", "ports": ports }, { "ip": "192.0.2.2" }] } } });
-        assert_eq!(warning[0], format!("patch ingresses d/web {points}"));
-        assert!(
-            warning[1].starts_with("event PortTaken: port 80 of 10.0.0.1 is used by Service a/nginx: set pools"),
-            "{warning:?}"
-        );
-        let both = service(json!([{ "port": 80 }, { "port": 443 }]));
-        let warning = world(json!({}), "mesh").with(&SERVICE, "a", "nginx", both).planned(&CONTROLLER, &ALL);
-        assert!(warning[0].ends_with(r#"{"ingress":[{"ip":"192.0.2.2"}]}}}"#), "{warning:?}");
-    }
-
-    #[test]
-    fn warns_about_unsupported_parts() {
-        let key = Key::new("d", "web");
-        let guarded = world(json!({ "nginx.ingress.kubernetes.io/auth-url": "a" }), "mesh");
-        let [warning] = &guarded.planned(&CONTROLLER, &key)[..] else { panic!("expected one action") };
-        assert!(
-            warning.starts_with("event Refused: not served: annotation nginx.ingress.kubernetes.io/auth-url"),
-            "{warning}"
-        );
-        assert_eq!(guarded.planned(&CONTROLLER, &ALL), [""; 0]);
-        let odd = world(json!({ "nginx.ingress.kubernetes.io/mirror-host": "a" }), "mesh");
-        let all = odd.planned(&CONTROLLER, &key);
-        assert_eq!(
-            all[1],
-            "event AnnotationsIgnored: annotation nginx.ingress.kubernetes.io/mirror-host is ignored: not supported (use an \
-             HTTPRoute with a RequestMirror filter)"
-        );
-    }
-
-    #[test]
-    fn excluded_workers_are_not_advertised_and_denied_hosts_are_reported() {
-        let mut evaluator = gateway::GatewayEvaluator::default();
-        evaluator.findings.excluded_nodes.insert("a".into());
-        let rejection = ingress_routes::registry::Rejection {
-            hosts: [("a.test".into(), "other".into())].into(),
-            over_budget: false,
-        };
-        evaluator
-            .findings
-            .rejections
-            .insert(gateway::Key { plural: INGRESS.plural, name: Name::new("d", "web") }, rejection);
-        let warning = world_with(json!({}), "mesh", evaluator).planned(&CONTROLLER, &Key::new("d", "web"));
-        assert!(warning[0].ends_with(r#"{"ingress":[{"ip":"192.0.2.2"}]}}}"#), "{warning:?}");
-        assert!(
-            warning[1].starts_with("event HostnameConflict: host a.test is not served: it belongs to namespace other")
-        );
-    }
-
-    #[test]
-    fn only_address_changes_of_nodes_enqueue() {
-        let keys = |old: &str, new: &str| {
-            let node = |ready| Some(node(ready, json!([{ "type": "InternalIP", "address": "10.0.0.1" }])));
-            World::keys(&CONTROLLER, &NODE, "", "a", node(old), node(new))
-        };
-        assert_eq!((keys("True", "True"), keys("True", "Unknown")), (vec![], vec![ALL]));
-    }
+    let problems = inputs.rule_problems(&ingress).into_iter().chain(inputs.class_problem(&ingress));
+    inputs.update(&ingress).into_iter().chain(problems.map(Problem::into_event)).collect()
 }

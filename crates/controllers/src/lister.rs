@@ -38,6 +38,8 @@ listers! {
     Deployment: kinds::deployment::DEPLOYMENT, deployments;
     Endpoints: kinds::endpoints::ENDPOINTS, endpoints;
     EndpointSlice: kinds::endpoint_slice::ENDPOINT_SLICE, endpoint_slices;
+    Ingress: kinds::ingress::INGRESS, ingresses;
+    IngressClass: kinds::ingress_class::INGRESS_CLASS, ingress_classes;
     Job: kinds::job::JOB, jobs;
     Lease: kinds::lease::LEASE, leases;
     Namespace: kinds::namespace::NAMESPACE, namespaces;

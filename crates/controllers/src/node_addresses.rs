@@ -33,7 +33,13 @@ pub(crate) fn of_service(change: &dyn Change, key: Key, keys: &mut Vec<Key>) {
 
 /// Returns the addresses of all nodes that serve traffic.
 pub(crate) fn list(view: &dyn View) -> Vec<IngressAddress> {
-    let occupied_ports = occupied_ports(&view.services().selected("spec.type", "LoadBalancer").collect::<Vec<_>>());
+    let mut occupied_ports = occupied_ports(&view.services().selected("spec.type", "LoadBalancer").collect::<Vec<_>>());
+    if let Some(shared) = crate::ingress::shared_ports(view) {
+        for ports in occupied_ports.values_mut() {
+            ports.retain(|port, service| *service != shared.service || !ingress_routes::ingress::PORTS.contains(port));
+        }
+    }
+
     let excluded = view.gateway_evaluator().findings.excluded_nodes;
     let each = view.nodes().list("").filter(|node| !excluded.contains(meta::name(node))).flat_map(|node| {
         let all = addresses(&node).into_iter().map(|(ip, behind)| {

@@ -114,10 +114,11 @@ impl Tls {
     }
 
     /// Returns the configuration with the certificates for the address and port that the client connected to.
-    pub(crate) fn config(&self, client: &Client, wants_certificate: bool) -> Arc<ServerConfig> {
+    pub(crate) fn config(&self, client: &Client, name: Option<&str>, wants_certificate: bool) -> Arc<ServerConfig> {
+        let gateway = name.map_or(client.gateway, |name| client.table_address(&self.state.table.load(), name));
+
         let mut config = self.configs[usize::from(wants_certificate)].clone();
-        config.cert_resolver =
-            Arc::new(Resolver { state: self.state.clone(), gateway: client.gateway, port: client.port });
+        config.cert_resolver = Arc::new(Resolver { state: self.state.clone(), gateway, port: client.port });
         Arc::new(config)
     }
 }

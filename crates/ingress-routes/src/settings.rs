@@ -3,17 +3,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use api::kinds::read::{entries, text};
-use api::meta;
 use api_json::Value;
+use api_views::{ConfigMap, IngressClass};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::claims::Sharing;
-use crate::ingress::CONTROLLER;
-
-/// The classes that Mesh serves unless their own controller is installed, each with that controller's name.
-const ADOPTED: [(&str, &str); 2] = [("nginx", "k8s.io/ingress-nginx"), ("traefik", "traefik.io/ingress-controller")];
+use crate::classes::shared_ports::SharedPorts;
+use crate::classes::{ADOPTED, Classes};
 
 /// The settings.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +21,10 @@ pub struct Settings {
     pub external_backends: bool,
     /// Whether ExternalName Services may lead to Services of other namespaces.
     pub cross_namespace_backends: bool,
+    /// Whether the proxy keeps serving its hosts on the node ports that Traefik's Service has.
+    pub share_ports: bool,
+    /// The cluster's classes. Empty until [`Settings::with_classes`] is called.
+    pub classes: Classes,
     /// What the proxies need.
     pub proxy: ProxySettings,
 }
@@ -38,6 +39,9 @@ pub struct ProxySettings {
     pub proxy_protocol: bool,
     /// Whether requests are logged.
     pub access_log: bool,
+    /// The ports that the proxy shares with Traefik. Voters derive this from Traefik's Service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_ports: Option<SharedPorts>,
 }
 
 impl ProxySettings {
@@ -54,6 +58,8 @@ impl Default for Settings {
             adopted_classes: ADOPTED.map(|(class, _)| class.to_owned()).into(),
             external_backends: true,
             cross_namespace_backends: false,
+            share_ports: true,
+            classes: Classes::default(),
             proxy: ProxySettings::default(),
         }
     }
@@ -63,14 +69,19 @@ impl Settings {
     /// Parses the ConfigMap. Also returns each invalid key with the reason. Such a key keeps its default.
     #[must_use]
     pub fn read(config_map: &Value) -> (Self, Vec<(String, String)>) {
-        let (mut settings, mut errors) = (Self::default(), Vec::new());
-        for (key, value) in entries(config_map, "/data") {
+        let mut settings = Self::default();
+        let mut errors = Vec::new();
+
+        for (key, value) in ConfigMap::of(config_map).data() {
+            let key = key.as_str();
             let value = value.as_str().unwrap_or_default().trim_start_matches('\u{feff}').trim();
             errors.extend(settings.set(key, value).err().map(|why| (key.to_owned(), why)));
         }
+
         if settings.proxy.proxy_protocol && settings.proxy.trusted_proxies.is_empty() {
             errors.push(("proxy-protocol".into(), "requires trusted-proxies, the addresses that send it".into()));
         }
+
         let (_, invalid) = Sharing::read(config_map);
         errors.extend(invalid.iter().map(|line| ("shared-hosts".into(), format!("{line:?} must be HOST: NAMESPACE"))));
         (settings, errors)
@@ -81,6 +92,7 @@ impl Settings {
             "external-backends" => &mut self.external_backends,
             "cross-namespace-backends" => &mut self.cross_namespace_backends,
             "proxy-protocol" => &mut self.proxy.proxy_protocol,
+            "share-ports" => &mut self.share_ports,
             "access-log" => &mut self.proxy.access_log,
             "trusted-proxies" => return ranges(value).map(|ranges| self.proxy.trusted_proxies = ranges),
             "adopt-classes" if !value.is_empty() => {
@@ -90,7 +102,7 @@ impl Settings {
             "adopt-classes" | "shared-hosts" => return Ok(()),
             _ => {
                 return Err("unknown key (expected access-log, adopt-classes, cross-namespace-backends, \
-                            external-backends, proxy-protocol, shared-hosts or trusted-proxies)"
+                            external-backends, proxy-protocol, share-ports, shared-hosts or trusted-proxies)"
                     .to_owned());
             }
         };
@@ -100,23 +112,10 @@ impl Settings {
         Ok(())
     }
 
-    /// Returns the names of the classes that Mesh serves, given all IngressClasses.
+    /// Adds the cluster's IngressClasses.
     #[must_use]
-    pub fn served_classes(&self, classes: &[Value]) -> BTreeSet<String> {
-        let has_controller = |class: &&Value, controller: &str| text(class, "/spec/controller") == controller;
-        let own = classes.iter().filter(|class| has_controller(class, CONTROLLER));
-        let mut served: BTreeSet<String> = own.map(|class| meta::name(class).to_owned()).collect();
-        let is_installed = |name: &str| {
-            let controller = ADOPTED.iter().find(|(class, _)| *class == name).map(|(_, controller)| *controller);
-            classes
-                .iter()
-                .any(|class| meta::name(class) == name || controller.is_some_and(|c| has_controller(&class, c)))
-        };
-        // Deleting Mesh's own class turns the built-in ingress off.
-        if !served.is_empty() {
-            served.extend(self.adopted_classes.iter().filter(|name| !is_installed(name)).cloned());
-        }
-        served
+    pub fn with_classes(self, objects: &[IngressClass]) -> Self {
+        Self { classes: Classes::new(objects, &self.adopted_classes), ..self }
     }
 }
 
@@ -139,8 +138,9 @@ pub(crate) fn ranges(text: &str) -> Result<Vec<IpNet>, String> {
     if !text.is_empty() && list(text).next().is_none() {
         return Err(format!("{text:?} names no addresses"));
     }
-    let range = |one: &str| one.parse::<IpNet>().or_else(|_| one.parse().map(|ip: IpAddr| IpNet::from(ip)));
-    list(text).map(|one| range(one).map_err(|_| format!("{one:?} is not an IP address or CIDR"))).collect()
+
+    let range = |item: &str| item.parse::<IpNet>().or_else(|_| item.parse().map(|ip: IpAddr| IpNet::from(ip)));
+    list(text).map(|item| range(item).map_err(|_| format!("{item:?} is not an IP address or CIDR"))).collect()
 }
 
 #[cfg(test)]
@@ -148,24 +148,6 @@ mod tests {
     use api_json::json;
 
     use super::*;
-
-    #[test]
-    fn adopts_classes_whose_controller_is_not_installed() {
-        let class = |(name, controller): &(&str, &str)| json!({ "metadata": { "name": name }, "spec": { "controller": controller } });
-        let own = ("mesh", CONTROLLER);
-        for (adopt, classes, expect) in [
-            ("", &[own][..], "mesh nginx traefik"),
-            ("", &[], ""),
-            ("", &[own, ("nginx", "nginx.org/ingress-controller")], "mesh traefik"),
-            ("", &[own, ("traefik-2", "traefik.io/ingress-controller")], "mesh nginx"),
-            ("none", &[own], "mesh"),
-            ("public, nginx", &[own], "mesh nginx public"),
-        ] {
-            let (settings, _) = Settings::read(&json!({ "data": { "adopt-classes": adopt } }));
-            let served = settings.served_classes(&classes.iter().map(class).collect::<Vec<_>>());
-            assert_eq!(Vec::from_iter(served).join(" "), expect, "{adopt} {classes:?}");
-        }
-    }
 
     #[test]
     fn errors_name_the_key() {

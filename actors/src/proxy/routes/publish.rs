@@ -7,6 +7,7 @@ use api::catalog::Catalog;
 use api::kinds::ingress::INGRESS;
 use api::kinds::ingress_class::INGRESS_CLASS;
 use api::kinds::namespace::NAMESPACE;
+use api::kinds::network_policy::NETWORK_POLICY;
 use api::kinds::node::NODE;
 use api::kinds::secret::SECRET;
 use api::kinds::service::SERVICE;
@@ -23,7 +24,7 @@ use supervisor::Error;
 
 use super::claims::{CLAIMS, ClaimWriter, ENFORCED};
 use super::reader::{PendingChanges, RouteReader};
-use super::{custom_dns, ingresses, workers};
+use super::{classes, custom_dns, ingresses, workers};
 use crate::context::Context;
 use crate::controllers::Queues;
 use crate::controllers::snapshot::{Snapshot, SnapshotCache};
@@ -36,13 +37,18 @@ pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error>
     let mut catalogs = context.api.borrow().as_ref().ok_or("the API server stopped")?.server.catalog();
     let mut defined = of_gateways(&catalogs.borrow_and_update());
     let mut view = context.view().await?;
-    let kinds = [&INGRESS, &INGRESS_CLASS, &SECRET, &SERVICE, &NAMESPACE].map(|kind| object::prefix(kind, ""));
+    let kinds =
+        [&INGRESS, &INGRESS_CLASS, &SECRET, &SERVICE, &NAMESPACE, &NETWORK_POLICY].map(|kind| object::prefix(kind, ""));
     // Watch whole API groups, to cover kinds that are defined later.
     let groups = [GROUP, cluster::GROUP].map(|group| format!("{group}/").into());
     let own = [CLAIMS, ENFORCED, membership::keys::MEMBERS].map(Into::into);
-    let middlewares = MIDDLEWARE_GROUPS.map(|group| api::key::resource(group, "middlewares").into());
+    let middlewares = ["middlewares", "serverstransports", "tlsoptions"]
+        .into_iter()
+        .flat_map(|plural| MIDDLEWARE_GROUPS.map(|group| api::key::resource(group, plural).into()))
+        .collect::<Vec<_>>();
     let single = [object::prefix(&NODE, ""), ingresses::settings_key(), custom_dns::key()];
     let prefixes = kinds.into_iter().chain(groups).chain(own).chain(middlewares).chain(single);
+    let prefixes = prefixes.chain(classes::route_prefixes().map(Into::into));
     let watch = |prefix| context.raft.watch(Scope { prefix, index: None }, view.revision());
     let mut changes = select_all(prefixes.map(watch).collect::<Result<Vec<_>, _>>()?);
     let (mut reader, cache) = (RouteReader::default(), SnapshotCache::default());
@@ -101,6 +107,9 @@ fn publish(
         reader.exclude(excluded.map(|member| member.name.clone()).collect());
     }
     let mut status_changed = reader.read(view, &Snapshot::new(view.clone(), context, cache, None), changed);
+    let known = context.gateway_evaluator.borrow().findings.clone();
+    let other_contests = known.contested_hosts != reader.evaluator.findings.contested_hosts
+        || known.misdirected_hosts != reader.evaluator.findings.misdirected_hosts;
     // Subscribers wait only for the excluded nodes to change.
     let other_nodes = context.gateway_evaluator.send_if_modified(|known| {
         let is_changed = known.findings.excluded_nodes != reader.evaluator.findings.excluded_nodes;
@@ -128,7 +137,7 @@ fn publish(
             false => queues.refresh("gateway", key(one.plural, &one.name)),
         }
     }
-    if other_nodes {
+    if other_nodes || other_contests {
         ["ingress", "gateway"].into_iter().for_each(|name| queues.refresh(name, controllers::Key::new("", "")));
     }
 }

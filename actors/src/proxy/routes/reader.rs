@@ -18,16 +18,16 @@ use ingress_routes::acme::{self, DesiredCertificates};
 use ingress_routes::claims::{Claim, Sharing};
 use ingress_routes::gateway::{GROUP, GatewayEvaluator, Key};
 use ingress_routes::registry::{Registry, Rejection};
-use ingress_routes::settings::ProxySettings;
 use ingress_routes::{Name, Source, ingress};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use store::{Event, Record, View};
 
 use super::claims::{self, CLAIMS, ENFORCED};
+use super::classes::{self, ClassAddresses};
 use super::ingresses::{Ingresses, lookup, settings_key};
 use super::policies::Policies;
-use super::{ExcludedNodes, custom_dns, workers};
+use super::{ExcludedNodes, custom_dns, stand_ins, workers};
 use crate::context::{Published, RequestedCertificates};
 use crate::controllers::acme::{ACCOUNT, NAMESPACE};
 use crate::controllers::snapshot::Snapshot;
@@ -36,10 +36,11 @@ use crate::controllers::snapshot::Snapshot;
 #[derive(Debug, Default)]
 pub(super) struct PendingChanges {
     ingresses: BTreeSet<Name>,
-    /// The IngressClasses or the settings.
+    /// The IngressClasses, their Services, Traefik's routes or the settings.
     classes: bool,
     dns: bool,
     policies: bool,
+    namespaces: bool,
     others: BTreeSet<Key>,
     /// Stored host claims, by their keys.
     claims: BTreeMap<store::Key, Claim>,
@@ -62,7 +63,7 @@ impl PendingChanges {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        let is_flagged = self.classes || self.dns || self.policies || self.ownership || self.workers;
+        let is_flagged = self.classes || self.dns || self.policies || self.namespaces || self.ownership || self.workers;
         !is_flagged && self.ingresses.is_empty() && self.others.is_empty() && self.claims.is_empty()
     }
 }
@@ -81,6 +82,7 @@ pub(super) struct RouteReader {
     /// The revision that was read last.
     revision: u64,
     ingresses: Ingresses,
+    addresses: ClassAddresses,
     /// The Secrets that each object refers to. `named_by` is the reverse index.
     names: BTreeMap<ObjectRef, BTreeSet<Name>>,
     named_by: BTreeMap<Name, BTreeSet<ObjectRef>>,
@@ -97,11 +99,13 @@ impl RouteReader {
             return;
         }
         changed.ownership |= &*subject.key == ENFORCED || subject.key == settings_key();
-        changed.classes |= subject.key == settings_key();
+        changed.classes |= subject.key == settings_key() || self.addresses.is_affected_by(event);
         changed.dns |= subject.key == custom_dns::key();
         changed.ingresses.extend(self.ingresses.dependents(&subject.key));
         changed.workers |= subject.key.starts_with(membership::keys::MEMBERS);
         let Some(parts) = api::key::parse(&subject.key) else { return };
+        changed.ingresses.extend(self.ingresses.dependents(&subject.key[..subject.key.len() - parts.name.len()]));
+        changed.namespaces |= parts.plural == api::kinds::namespace::NAMESPACE.plural;
         changed.workers |= parts.plural == NODE.plural && workers::is_relabelled(event);
         if self.policies.is_affected_by(&parts, event) {
             changed.policies = true;
@@ -129,7 +133,6 @@ impl RouteReader {
             self.publish(&custom_dns::object(), custom_dns::encode(view));
         }
         if changed.classes && self.ingresses.read_settings(view) {
-            self.publish_settings();
             let prefix = object::prefix(&INGRESS, "");
             let all = view.range(&prefix, None).filter_map(|one| api::key::parse(&one.key));
             changed.ingresses.extend(all.map(|one| Name::new(one.namespace, one.name)));
@@ -156,6 +159,11 @@ impl RouteReader {
         let resolved = self.registry.resolve();
         let has_requests = resolved.iter().any(|key| self.acme_requests.contains_key(&route(key.plural, &key.name)));
         status_changed.extend(resolved.into_iter().filter(|key| self.publish_allowed(key)));
+        if changed.classes || changed.workers {
+            self.addresses = ClassAddresses::read(snapshot);
+        }
+        self.publish_cluster_source(view, snapshot, &mut secrets);
+        self.publish_stand_ins(view, changed.classes || changed.namespaces);
         if changed.policies {
             let (now, before) = self.policies.read(view);
             before.iter().filter(|object| !now.contains_key(object)).for_each(|removed| self.publish(removed, None));
@@ -177,19 +185,40 @@ impl RouteReader {
             None => reports.remove(&name),
         };
         // A canary has no listeners, and uses the certificates of its primary.
-        let object =
-            object.filter(|_| source.as_ref().is_some_and(|source| !source.listeners.is_empty())).unwrap_or_default();
+        let listens = |source: &Source| {
+            !source.listeners.is_empty() || source.dedicated.iter().any(|part| !part.listeners.is_empty())
+        };
+        let object = object.filter(|_| source.as_ref().is_some_and(listens)).unwrap_or_default();
         let named = ingress::secrets(&object).map(|secret| Name::new(meta::namespace(&object), secret)).collect();
         self.set(route(INGRESS.plural, &name), named, acme::of_ingress(&object), secrets);
         self.register(view, INGRESS.group, Key { plural: INGRESS.plural, name }, source);
     }
 
-    fn publish_settings(&mut self) {
-        let settings =
-            Some(self.ingresses.settings.proxy.clone()).filter(|settings| *settings != ProxySettings::default());
-        let json = settings
-            .and_then(|settings| serde_json::to_vec(&Source { settings: Some(settings), ..Source::default() }).ok());
-        self.publish(&route("settings", &Name::new(NAMESPACE, "proxy")), json);
+    fn publish_cluster_source(&mut self, view: &View, snapshot: &Snapshot<'_>, secrets: &mut BTreeSet<Name>) {
+        self.addresses.divide(view, snapshot, &self.ingresses.settings, &self.registry);
+        self.evaluator.findings.contested_hosts = self.addresses.contested.clone().into_iter().collect();
+        self.evaluator.findings.misdirected_hosts =
+            self.addresses.termination.misdirected.clone().into_iter().collect();
+
+        let certificates = self.addresses.termination.hosts.values().cloned().collect();
+        self.set(classes::cluster_object(), certificates, DesiredCertificates::new(), secrets);
+
+        let source = self.addresses.cluster_source(&self.ingresses.settings);
+        self.publish(&classes::cluster_object(), source.and_then(|source| serde_json::to_vec(&source).ok()));
+    }
+
+    /// The proxy stands in for other controllers only while it serves something.
+    fn publish_stand_ins(&mut self, view: &View, are_inputs_changed: bool) {
+        let object = stand_ins::object();
+
+        if self.evaluator.findings.ingresses.is_empty() && self.evaluator.gateways().next().is_none() {
+            self.publish(&object, None);
+        } else if are_inputs_changed || !self.published.contains_key(&object) {
+            self.publish(
+                &object,
+                stand_ins::encode(view, &self.ingresses.settings.classes, self.addresses.shares_ports()),
+            );
+        }
     }
 
     /// Sets the workers that may not serve.

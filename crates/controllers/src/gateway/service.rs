@@ -7,6 +7,7 @@ use api::kinds::read::items;
 use api::kinds::service::SERVICE;
 use api::meta;
 use api_json::{Value, json};
+use ingress_routes::Name;
 use ingress_routes::gateway::service::{desired, name};
 
 use crate::load_balancer::CLASS;
@@ -18,20 +19,28 @@ const APPLIED: &str = "mesh.dev/last-applied";
 
 /// Returns the write that the Gateway's Service needs, if any.
 pub(super) fn sync(view: &dyn View, gateway: &Value, class: &Value) -> Option<Action> {
-    let name = name(gateway);
+    sync_owned(view, gateway, name(gateway), desired(gateway, class))
+}
+
+/// Returns the write that makes the Service of a Gateway or an IngressClass as desired. `None` means no Service.
+pub(crate) fn sync_owned(view: &dyn View, owner: &Value, name: Name, desired: Option<Value>) -> Option<Action> {
     let existing = view.get(&SERVICE, &name.namespace, &name.name);
-    if meta::is_being_deleted(gateway) || existing.as_deref().is_some_and(meta::is_being_deleted) {
+    if meta::is_being_deleted(owner) || existing.as_deref().is_some_and(meta::is_being_deleted) {
         return None;
     }
+
     let Some(existing) = existing else {
-        let object = completed(desired(gateway, class)?);
+        let object = completed(desired?);
         return Some(Action::Create { kind: &SERVICE, namespace: name.namespace, object });
     };
-    let (target, only) = (Target::of(&SERVICE, &existing), Preconditions::unchanged(&existing));
-    let Some(desired_service) = desired(gateway, class).map(completed) else {
-        let is_owned = meta::controller_of(&existing).is_some_and(|owner| owner["uid"] == meta::uid(gateway));
+
+    let target = Target::of(&SERVICE, &existing);
+    let only = Preconditions::unchanged(&existing);
+    let Some(desired_service) = desired.map(completed) else {
+        let is_owned = meta::controller_of(&existing).is_some_and(|reference| reference["uid"] == meta::uid(owner));
         return is_owned.then_some(Action::Delete { target, only, propagation: None });
     };
+
     let is_up_to_date = has(&existing, &desired_service);
     (!is_up_to_date).then(|| Action::Patch {
         target,

@@ -18,7 +18,7 @@ use crate::source::Name;
 pub const LABEL: &str = "mesh.dev/gateway";
 
 /// The annotation that requests specific load balancer addresses.
-const REQUESTED_IPS: &str = "metallb.io/loadBalancerIPs";
+pub const REQUESTED_IPS: &str = "metallb.io/loadBalancerIPs";
 
 /// Maximum length of a Service name and of a label value.
 const NAME_MAX: usize = 63;
@@ -29,10 +29,16 @@ const UID_PART: usize = 8;
 /// Returns the name of a Gateway's Service.
 #[must_use]
 pub fn name(gateway: &Value) -> Name {
-    let prefix = format!("gateway-{}", meta::name(gateway).replace('.', "-"));
-    let uid = meta::uid(gateway);
-    let name = format!("{prefix:.*}-{uid:.UID_PART$}", NAME_MAX - UID_PART - 1);
-    Name::new(meta::namespace(gateway), &name)
+    Name::new(meta::namespace(gateway), &owned_name("gateway", gateway))
+}
+
+/// Returns the name of the Service that holds the addresses of `owner`.
+#[must_use]
+pub fn owned_name(prefix: &str, owner: &Value) -> String {
+    let start = format!("{prefix}-{}", meta::name(owner).replace('.', "-"));
+    let uid = meta::uid(owner);
+
+    format!("{start:.*}-{uid:.UID_PART$}", NAME_MAX - UID_PART - 1)
 }
 
 /// Returns the desired Service for a Gateway of this class, without its `loadBalancerClass`. Returns `None` if the

@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 
-use api::kinds::ingress::CLASS_ANNOTATION;
+use api::kinds::ingress::{CLASS_ANNOTATION, INGRESS};
 use api::kinds::ingress_class::{DEFAULT_ANNOTATION, INGRESS_CLASS};
 use api::kinds::read::text;
 use api::meta;
@@ -12,6 +12,8 @@ use api_json::Value;
 use store::{Guard, View};
 
 use crate::object;
+use crate::request::Request;
+use crate::state::ServerState;
 use crate::status::ApiError;
 
 /// Sets the default class on an Ingress that has none. If there are several defaults, the newest wins.
@@ -33,4 +35,13 @@ pub(super) fn complete(view: &View, ingress: &mut Value) -> Result<Vec<Guard>, A
         ingress["spec"]["ingressClassName"] = meta::name(&class).into();
     }
     Ok(Vec::new())
+}
+
+/// Lets the node change the class of an Ingress whose controller would ignore its protection (ADR 129).
+pub(crate) fn reassign(shared: &ServerState, view: &View, request: &Request, new: &mut Value, old: Option<&Value>) {
+    let is_ingress = std::ptr::eq(request.target.kind, &INGRESS) && request.target.sub.is_none();
+
+    if let Some(mutate) = shared.ingress_mutator.get().filter(|_| is_ingress) {
+        request.warnings.add(Vec::from_iter(mutate(view, new, old)));
+    }
 }

@@ -1,0 +1,88 @@
+//! Checks IngressClasses and Traefik's routes when they are written, and keeps protected Ingresses away from Traefik.
+
+use std::net::IpAddr;
+
+use api::field::{Errors, Path};
+use api::kinds::Kind;
+use api::kinds::service::SERVICE;
+use api::meta;
+use api_json::Value;
+use api_views::{Ingress, IngressClass};
+use apiserver::object;
+use controllers::ingress::{TRAEFIK_LABEL, TRAEFIK_MISSING};
+use ingress_routes::classes::handover::{self, Reason};
+use ingress_routes::classes::shared_ports::ROUTE_PLURALS;
+use ingress_routes::classes::{ADOPTED, ClassOwner, DEDICATED_CONTROLLER, RULES_ANNOTATION, parse_dialect};
+use ingress_routes::gateway::service::REQUESTED_IPS;
+use ingress_routes::ingress::{self, MIDDLEWARE_GROUPS};
+use ingress_routes::settings::Settings;
+use store::View;
+
+use crate::proxy::routes::ingresses::read_settings;
+
+/// The annotation that gives Gateways their own addresses. It is an easy mistake on an IngressClass.
+const GATEWAY_ADDRESSES: &str = "mesh.dev/addresses";
+
+/// The [`apiserver::state::IngressMutator`].
+pub(crate) fn retain_protected(view: &View, new: &mut Value, old: Option<&Value>) -> Option<String> {
+    let (settings, _) = read_settings(view);
+    *new = handover::on_write(Ingress::of(new), old.map(Ingress::of), &settings.classes)?.into();
+
+    let reason = Reason::Protection(handover::protection(new)?.to_owned());
+    Some(format!(
+        "{reason}, so the Ingress gets the class {} and is served on the nodes' addresses",
+        ingress::class(new)
+    ))
+}
+
+/// Rejects new annotations on one of Mesh's classes that would not have the effect that they suggest.
+pub(super) fn check_class(class: &IngressClass, old: Option<&Value>, errors: &mut Errors) {
+    let owner = ClassOwner::of(class);
+    if !owner.is_built_in() {
+        return;
+    }
+
+    for (name, value) in meta::annotations(class) {
+        let why = match name {
+            _ if old.is_some_and(|old| meta::annotation(old, name) == Some(value)) => continue,
+            RULES_ANNOTATION if parse_dialect(value).is_none() => "must be nginx, traefik or mesh".to_owned(),
+            REQUESTED_IPS | GATEWAY_ADDRESSES if owner != ClassOwner::Dedicated => {
+                format!("a class has its own address only if its controller is {DEDICATED_CONTROLLER}")
+            }
+            REQUESTED_IPS if value.split(',').any(|ip| ip.trim().parse::<IpAddr>().is_err()) => {
+                "must be IP addresses, separated by commas".to_owned()
+            }
+            _ => continue,
+        };
+
+        errors.invalid(&Path::new("metadata").child("annotations").key(name), value, &why);
+    }
+}
+
+/// Warns that further adopted classes are not separate from the others.
+pub(super) fn adoption_warning(settings: &Settings) -> Option<String> {
+    let is_default = |class: &str| ADOPTED.iter().any(|(name, _)| *name == class);
+    let added: Vec<&str> =
+        settings.adopted_classes.iter().map(String::as_str).filter(|class| !is_default(class)).collect();
+
+    (!added.is_empty()).then(|| {
+        format!(
+            "adopt-classes exposes the Ingresses of {} on every address of every node; to keep a class internal, \
+             create an IngressClass with the controller {DEDICATED_CONTROLLER}",
+            added.join(" and ")
+        )
+    })
+}
+
+/// Warns about one of Traefik's routes in a cluster without Traefik.
+pub(super) fn route_warning(view: &View, kind: &Kind) -> Option<String> {
+    if !MIDDLEWARE_GROUPS.contains(&kind.group) || !ROUTE_PLURALS.contains(&kind.plural) {
+        return None;
+    }
+
+    let (settings, _) = read_settings(view);
+    let services = object::prefix(&SERVICE, "");
+    let has_service = view.by_labels(vec![TRAEFIK_LABEL], &services, None).next().is_some();
+
+    (!has_service && !settings.classes.has(ClassOwner::Traefik)).then(|| TRAEFIK_MISSING.to_owned())
+}

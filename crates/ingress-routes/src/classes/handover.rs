@@ -1,0 +1,192 @@
+//! Decides which Ingresses Mesh retains when the real Traefik takes over their class.
+//!
+//! Traefik ignores ingress-nginx's annotations, so it would serve a protected Ingress to everyone. Only another class
+//! stops it. A retained Ingress therefore gets Mesh's class, and records its original class in an annotation.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use api::kinds::ingress::CLASS_ANNOTATION;
+use api::meta;
+use api_json::Value;
+use api_views::Ingress;
+
+use super::{ClassOwner, Classes};
+use crate::ingress;
+
+/// The annotation with the original class of a retained Ingress. It is empty if the Ingress had no class.
+pub const ORIGINAL_CLASS: &str = "mesh.dev/original-class";
+
+/// The prefix of ingress-nginx's annotations.
+pub const NGINX_PREFIX: &str = "nginx.ingress.kubernetes.io/";
+
+/// The annotation that lists an Ingress's Middlewares.
+pub const MIDDLEWARES: &str = "traefik.ingress.kubernetes.io/router.middlewares";
+
+/// The annotations of ingress-nginx that turn access control on.
+const PROTECTIONS: &[&str] = &[
+    "auth-type",
+    "auth-secret",
+    "auth-url",
+    "auth-tls-secret",
+    "allowlist-source-range",
+    "whitelist-source-range",
+    "denylist-source-range",
+    "enable-modsecurity",
+];
+
+/// The directives, or parts of them, with which a snippet can deny a request.
+const DENYING_DIRECTIVES: &[&str] = &["deny", "auth_", "return", "internal", "ssl_verify_client", "_by_lua"];
+
+/// Why Traefik cannot take over an Ingress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// It has this access control annotation of ingress-nginx.
+    Protection(String),
+    /// It relies on this feature of Mesh.
+    Feature(&'static str),
+    /// Mesh serves other paths of one of its hosts, for the Ingress of this name.
+    SharesHost(String),
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Protection(annotation) => write!(out, "Traefik does not enforce the annotation {annotation}"),
+            Self::Feature(feature) => write!(out, "Traefik's default configuration does not support {feature}"),
+            Self::SharesHost(other) => write!(out, "it shares a host with Ingress {other}, which Mesh serves"),
+        }
+    }
+}
+
+/// Returns an annotation of ingress-nginx that restricts access to the Ingress.
+#[must_use]
+pub fn protection(ingress: &Value) -> Option<&str> {
+    let protects = |(name, value): &(&str, &str)| match name.strip_prefix(NGINX_PREFIX) {
+        Some(name) if name.ends_with("-snippet") => DENYING_DIRECTIVES.iter().any(|word| value.contains(word)),
+        Some(name) => PROTECTIONS.contains(&name) && !["", "false"].contains(&value.trim()),
+        None => false,
+    };
+
+    meta::annotations(ingress).find(protects).map(|(name, _)| name)
+}
+
+/// Returns the original class of an Ingress, if it is retained.
+#[must_use]
+pub fn original_class<'a>(ingress: &'a Value, classes: &Classes) -> Option<&'a str> {
+    let has_own_class = classes.owner(ingress::class(ingress)) == Some(ClassOwner::Mesh);
+    meta::annotation(ingress, ORIGINAL_CLASS).filter(|_| has_own_class)
+}
+
+/// Returns the Ingress with Mesh's class, or `None` if the built-in ingress is turned off.
+#[must_use]
+pub fn retained(ingress: &Ingress, classes: &Classes) -> Option<Ingress> {
+    let mut retained = with_class(ingress, classes.own_class()?);
+    retained["metadata"]["annotations"][ORIGINAL_CLASS] = ingress::class(ingress).into();
+    Some(retained)
+}
+
+/// Returns the Ingress as its author wrote it.
+#[must_use]
+pub fn original(ingress: &Ingress, classes: &Classes) -> Ingress {
+    match original_class(ingress, classes) {
+        Some(class) => with_class(ingress, class),
+        None => ingress.clone(),
+    }
+}
+
+/// Sets the class where the Ingress has it now, because a new Ingress may not have both the field and the annotation.
+fn with_class(ingress: &Ingress, class: &str) -> Ingress {
+    let mut changed = ingress.clone();
+    if ingress.spec().ingress_class_name_opt().is_none() && meta::annotation(ingress, CLASS_ANNOTATION).is_some() {
+        changed["metadata"]["annotations"][CLASS_ANNOTATION] = class.into();
+    } else {
+        changed["spec"]["ingressClassName"] = if class.is_empty() { Value::Null } else { class.into() };
+    }
+
+    changed
+}
+
+/// Returns the Ingress to store in place of `new`, if Traefik must not see it even briefly.
+#[must_use]
+pub fn on_write(new: &Ingress, old: Option<&Ingress>, classes: &Classes) -> Option<Ingress> {
+    if !classes.is_for_traefik(new) {
+        return None;
+    }
+
+    // Applying a manifest again resets the class and leaves the annotation.
+    let is_reapplied = meta::annotation(new, ORIGINAL_CLASS) == Some(ingress::class(new));
+
+    // An unrelated update must not move an Ingress that Traefik already serves to another address.
+    let was_ignored = old.is_some_and(|old| classes.is_for_traefik(old) && protection(old).is_some());
+    let needs_protection = classes.has(ClassOwner::Traefik) && protection(new).is_some() && !was_ignored;
+
+    if is_reapplied || needs_protection { retained(new, classes) } else { None }
+}
+
+/// Returns the Ingresses of one namespace that Traefik cannot take over, by name. `needed_feature` returns the feature
+/// of Mesh that an Ingress relies on.
+///
+/// Other namespaces are not considered, so that no tenant can cause a change to another's Ingress.
+pub fn reasons<'a>(
+    ingresses: &'a [Ingress],
+    classes: &Classes,
+    needed_feature: impl Fn(&Ingress) -> Option<&'static str>,
+) -> BTreeMap<&'a str, Reason> {
+    let mut reasons = BTreeMap::new();
+    let mut with_mesh = Vec::new();
+    let mut undecided: BTreeMap<&str, Vec<&Ingress>> = BTreeMap::new();
+
+    for ingress in ingresses {
+        if !classes.is_for_traefik(&original(ingress, classes)) {
+            if matches!(classes.owner(ingress::class(ingress)), Some(ClassOwner::Mesh | ClassOwner::Adopted)) {
+                with_mesh.push(ingress);
+            }
+            continue;
+        }
+
+        let protected = protection(ingress).map(|annotation| Reason::Protection(annotation.to_owned()));
+        match protected.or_else(|| needed_feature(ingress).map(Reason::Feature)) {
+            Some(reason) => {
+                reasons.insert(meta::name(ingress), reason);
+                with_mesh.push(ingress);
+            }
+            None => hosts(ingress).for_each(|host| undecided.entry(host).or_default().push(ingress)),
+        }
+    }
+
+    // A host needs one controller. Otherwise the `/` of one would serve the `/admin` that the other protects.
+    while let Some(anchor) = with_mesh.pop() {
+        for sibling in hosts(anchor).filter_map(|host| undecided.get(host)).flatten() {
+            if reasons.contains_key(meta::name(sibling)) {
+                continue;
+            }
+
+            // A copy of an unprotected Ingress under Traefik's class is a deliberate migration.
+            if is_open(anchor) && paths(anchor) == paths(sibling) {
+                continue;
+            }
+
+            reasons.insert(meta::name(sibling), Reason::SharesHost(meta::name(anchor).to_owned()));
+            with_mesh.push(sibling);
+        }
+    }
+
+    reasons
+}
+
+fn is_open(ingress: &Ingress) -> bool {
+    let middlewares = meta::annotation(ingress, MIDDLEWARES);
+    protection(ingress).is_none() && middlewares.is_none()
+}
+
+/// Returns the host patterns of an Ingress. One without rules has a default backend, for every host.
+pub fn hosts(ingress: &Ingress) -> impl Iterator<Item = &str> {
+    let rules = ingress.spec().rules();
+    rules.iter().map(|rule| rule.host()).chain(rules.is_empty().then_some(""))
+}
+
+fn paths(ingress: &Ingress) -> BTreeSet<(&str, &str)> {
+    let rules = ingress.spec().rules().iter();
+    rules.flat_map(|rule| rule.http().paths().iter().map(|path| (rule.host(), path.path()))).collect()
+}
