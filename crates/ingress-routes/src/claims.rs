@@ -95,32 +95,53 @@ impl Ledger {
         self.0.get(host).is_some_and(|holders| holders.keys().any(|holder| holder.namespace == namespace))
     }
 
-    /// Decides a new claim by the most specific pattern that covers it.
+    /// Decides a new claim by the most specific pattern that covers it. The claims in `certificate_only` do not reserve
+    /// the hosts below them. Their certificates apply to such a host only if an administrator shares it.
     ///
     /// # Errors
     /// Returns the namespace that owns the host if the claim is denied.
-    pub fn decide(&self, claim: &Claim, sharing: &Sharing) -> Result<Grant, String> {
+    pub fn decide(
+        &self,
+        claim: &Claim,
+        sharing: &Sharing,
+        certificate_only: &BTreeSet<&Claim>,
+    ) -> Result<Grant, String> {
         let Claim { host, claimant } = claim;
-        let reserves = |pattern: &String| !pattern.is_empty() && (pattern == host || !is_top_level(pattern));
-        let mut covering = host::patterns(host).filter(reserves);
-        let Some((pattern, holders)) = covering.find_map(|pattern| self.0.get_key_value(&pattern)) else {
-            return Ok(Grant::default());
-        };
-        let own = holders.iter().find(|(holder, _)| holder.namespace == claimant.namespace);
-        let mut others: BTreeSet<String> = holders.keys().map(|holder| holder.namespace.clone()).collect();
-        others.remove(&claimant.namespace);
-        if own.is_none() && ![pattern, host].iter().any(|shared| sharing.allows(shared, &claimant.namespace)) {
-            let consents = |namespace: &String| {
-                holders.keys().any(|holder| holder.namespace == *namespace && holder.is_attached_to(claimant))
-            };
-            if let Some(owner) = others.iter().find(|namespace| !consents(namespace)) {
-                return Err(owner.clone());
+
+        for (pattern, holders) in host::patterns(host).filter_map(|pattern| self.0.get_key_value(&*pattern)) {
+            let is_wider = pattern != host;
+            if pattern.is_empty() || (is_wider && is_top_level(pattern)) {
+                continue;
             }
+
+            let own = holders.iter().find(|(holder, _)| holder.namespace == claimant.namespace);
+            let mut others: BTreeSet<String> = holders.keys().map(|holder| holder.namespace.clone()).collect();
+            others.remove(&claimant.namespace);
+
+            let is_shared = [pattern, host].iter().any(|shared| sharing.allows(shared, &claimant.namespace));
+            if own.is_none() && !is_shared {
+                let reserves = |holder: &Claimant| {
+                    !certificate_only.contains(&Claim { host: pattern.clone(), claimant: holder.clone() })
+                };
+                if is_wider && !holders.keys().any(reserves) {
+                    continue;
+                }
+
+                let consents = |namespace: &String| {
+                    holders.keys().any(|holder| holder.namespace == *namespace && holder.is_attached_to(claimant))
+                };
+                if let Some(owner) = others.iter().find(|namespace| !consents(namespace)) {
+                    return Err(owner.clone());
+                }
+            }
+
+            if is_wider {
+                return Ok(Grant { legacy: false, parents: others });
+            }
+            return Ok(own.map(|(_, grant)| grant.clone()).unwrap_or_default());
         }
-        Ok(match pattern == host {
-            true => own.map(|(_, grant)| grant.clone()).unwrap_or_default(),
-            false => Grant { legacy: false, parents: others },
-        })
+
+        Ok(Grant::default())
     }
 
     /// Returns a test of whether a claimant's rules and certificates for `pattern` apply to a host of that pattern.

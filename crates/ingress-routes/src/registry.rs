@@ -4,16 +4,20 @@
 //! Every voter runs a [`Registry`] and publishes only what it allows, so data planes of any version follow the
 //! decisions. The leader stores the granted claims.
 
+mod wildcards;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::{OrdMap, OrdSet};
 
 use crate::claims::{CONFIG_MAP, Claim, Claimant, Grant, Ledger, Sharing};
+use crate::classes::is_class_part;
+use crate::classes::shared_ports::Receiver;
 use crate::gateway::Key;
 use crate::host;
 use crate::ingress::Report;
 use crate::regex::budget::{self, NAMESPACE_BYTES, TOTAL_BYTES};
-use crate::source::{Name, Source};
+use crate::source::{Listener, Name, Route, Source};
 
 /// The results that the controllers report in statuses and events. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +28,10 @@ pub struct Findings {
     pub ingresses: OrdMap<Name, Report>,
     /// Names of the workers that may not serve Ingresses and Gateways.
     pub excluded_nodes: OrdSet<String>,
+    /// The host patterns that both Mesh and Traefik have on shared ports, and which of them receives each.
+    pub contested_hosts: OrdMap<String, Receiver>,
+    /// See [`crate::classes::termination::Termination::misdirected`].
+    pub misdirected_hosts: OrdMap<String, String>,
 }
 
 /// The parts of an object that are not served because of other objects.
@@ -88,6 +96,8 @@ struct Object {
     source: Source,
     /// Each claim, with the revision at which the object was first seen to make it.
     claims: BTreeMap<Claim, u64>,
+    /// The claims that only stand for a wildcard certificate.
+    certificate_only: BTreeSet<Claim>,
     decision: Decision,
 }
 
@@ -107,16 +117,24 @@ impl Registry {
             self.changed.insert(key);
             return;
         };
+
         // The creation time would let a tenant win by adding the host to an old object.
         let since = |claim: &Claim| before.as_ref().and_then(|old| old.claims.get(claim).copied()).unwrap_or(revision);
         let claims = std::mem::take(&mut source.claims).into_iter().map(|(claim, _)| (claim.clone(), since(&claim)));
         let claims: BTreeMap<Claim, u64> = claims.collect();
+        let certificate_only: BTreeSet<Claim> =
+            claims.keys().filter(|claim| wildcards::is_certificate_only(&source, claim)).cloned().collect();
+
         let same = before.filter(|old| {
-            old.claims == claims && old.source.regex_bytes == source.regex_bytes && old.source.created == source.created
+            old.claims == claims
+                && old.certificate_only == certificate_only
+                && old.source.regex_bytes == source.regex_bytes
+                && old.source.created == source.created
         });
         self.dirty |= same.is_none();
+
         let decision = same.map(|old| old.decision).unwrap_or_default();
-        self.objects.insert(key.clone(), Object { source, claims, decision });
+        self.objects.insert(key.clone(), Object { source, claims, certificate_only, decision });
         self.changed.insert(key);
     }
 
@@ -159,15 +177,25 @@ impl Registry {
         let all = || self.objects.values().flat_map(|object| &object.claims);
         let used: BTreeSet<&Claim> = all().map(|(claim, _)| claim).collect();
         self.unused = self.stored.claims().filter(|claim| !used.contains(claim)).collect();
+
         let mut pending: Vec<_> = all().filter(|(claim, _)| self.stored.get(claim).is_none()).collect();
         pending.sort_by_key(|(claim, since)| (**since, !claim.claimant.listener));
-        let (mut granted, mut unstored, mut denied) = (self.stored.clone(), Vec::new(), BTreeMap::new());
+
+        let certificate_only = self.certificate_only();
+        let mut granted = self.stored.clone();
+        let mut unstored = Vec::new();
+        let mut denied = BTreeMap::new();
         for (claim, _) in pending {
             if granted.get(claim).is_some() {
                 continue;
             }
-            let legacy = || Ok(Grant { legacy: true, ..Grant::default() });
-            match if self.enforced { granted.decide(claim, &self.sharing) } else { legacy() } {
+
+            let decision = if self.enforced {
+                granted.decide(claim, &self.sharing, &certificate_only)
+            } else {
+                Ok(Grant { legacy: true, ..Grant::default() })
+            };
+            match decision {
                 Ok(grant) => {
                     granted.insert(claim.clone(), grant.clone());
                     unstored.push((claim.clone(), grant));
@@ -175,43 +203,78 @@ impl Registry {
                 Err(owner) => _ = denied.insert(claim.clone(), owner),
             }
         }
-        (self.granted, self.unstored) = (granted, unstored);
+
+        self.granted = granted;
+        self.unstored = unstored;
         denied
+    }
+
+    /// Returns the wildcard claims for which no object has a rule.
+    fn certificate_only(&self) -> BTreeSet<&Claim> {
+        let mut claims: BTreeSet<&Claim> = self.objects.values().flat_map(|object| &object.certificate_only).collect();
+        for object in self.objects.values() {
+            for routed in object.claims.keys().filter(|claim| !object.certificate_only.contains(claim)) {
+                claims.remove(routed);
+            }
+        }
+
+        claims
     }
 
     fn over_budget(&self) -> BTreeSet<Key> {
         let mut users: Vec<_> = self.objects.iter().filter(|(_, object)| object.source.regex_bytes > 0).collect();
         users.sort_by_key(|(_, object)| object.source.created.as_str());
-        let users = users.into_iter().map(|(key, one)| (key, key.name.namespace.as_str(), one.source.regex_bytes));
+        let users =
+            users.into_iter().map(|(key, object)| (key, key.name.namespace.as_str(), object.source.regex_bytes));
         budget::over_budget(&users.collect::<Vec<_>>()).into_iter().cloned().collect()
     }
 
     /// Returns the part of an object that data planes may serve, and what was removed.
     #[must_use]
     pub fn allowed(&self, key: &Key) -> Option<(Source, Rejection)> {
-        let Object { source, claims, decision } = self.objects.get(key)?;
-        let (mut source, mut denied) = (source.clone(), BTreeMap::new());
+        let Object { source, claims, certificate_only, decision } = self.objects.get(key)?;
+        let mut source = source.clone();
+
+        let mut denied = BTreeMap::new();
         for (claim, outcome) in claims.keys().zip(&decision.claims) {
             match outcome {
                 Ok(grant) => source.claims.push((claim.clone(), grant.clone())),
                 Err(owner) => _ = denied.insert((claim.host.as_str(), &claim.claimant), owner),
             }
         }
+
         let mut rejection = Rejection { over_budget: decision.over_budget, ..Rejection::default() };
         let mut is_granted = |host: &str, claimant: Option<&Claimant>| {
             let owner = claimant.and_then(|claimant| denied.get(&(host, claimant)).map(|owner| (*owner).clone()));
             owner.map(|owner| rejection.hosts.insert(host.to_owned(), owner)).is_none()
         };
+        let mut remove_denied = |listeners: &mut Vec<Listener>, routes: &mut Vec<Route>| {
+            for claim in certificate_only.iter().filter(|claim| denied.contains_key(&(&*claim.host, &claim.claimant))) {
+                wildcards::narrow(&claim.host, listeners, routes);
+            }
+
+            listeners.retain(|listener| is_granted(&listener.host, listener.claimant.as_ref()));
+            for route in routes.iter_mut() {
+                route.hosts.retain(|host| is_granted(host, route.claimant.as_ref()));
+            }
+            routes.retain(|route| !route.hosts.is_empty());
+        };
+
         // A Gateway with dedicated addresses cannot take traffic from other tenants, so it serves denied hosts too.
-        source.listeners.retain(|listener| is_granted(&listener.host, listener.claimant.as_ref()));
-        for route in &mut source.routes {
-            route.hosts.retain(|host| is_granted(host, route.claimant.as_ref()));
+        remove_denied(&mut source.listeners, &mut source.routes);
+        for part in source.dedicated.iter_mut().filter(|part| is_class_part(part)) {
+            remove_denied(&mut part.listeners, &mut part.routes);
         }
-        source.routes.retain(|route| !route.hosts.is_empty());
+
         if decision.over_budget {
             budget::block_all(source.rules_mut());
         }
         Some((source, rejection))
+    }
+
+    /// Iterates over the allowed parts of all objects.
+    pub fn all_allowed(&self) -> impl Iterator<Item = Source> {
+        self.objects.keys().filter_map(|key| self.allowed(key)).map(|(source, _)| source)
     }
 
     /// Whether a namespace may order a certificate for a host.

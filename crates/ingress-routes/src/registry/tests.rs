@@ -186,3 +186,65 @@ fn stored_claim_format_is_stable() {
     let read: (Claim, Grant) = serde_json::from_str(sample).expect("the sample");
     assert_eq!(serde_json::to_string(&read).expect("JSON"), sample);
 }
+
+impl Cluster {
+    /// Applies an Ingress for `host` whose certificate is for `tls_host`. An empty `tls_host` means no certificate.
+    fn apply_with_tls(&mut self, id: &str, host: &str, tls_host: &str) {
+        let key = key(id);
+        let namespace = &key.name.namespace;
+        let backend = json!({ "service": { "name": namespace, "port": { "number": 80 } } });
+        let secret = if tls_host.is_empty() { "" } else { namespace };
+        let object = json!({
+            "metadata": { "namespace": namespace, "creationTimestamp": if namespace == "b" { "2020" } else { "2026" } },
+            "spec": {
+                "tls": [{ "hosts": [tls_host], "secretName": secret }],
+                "rules": [{ "host": host, "http": { "paths": [{ "path": "/", "pathType": "Prefix", "backend": backend }] } }],
+            },
+        });
+
+        self.revision += 1;
+        self.registry.set(key, Some(ingress::read(&object).source), self.revision);
+        self.store();
+    }
+}
+
+#[test]
+fn a_wildcard_certificate_reserves_no_hosts_and_stays_in_its_namespace() {
+    const WILDCARD: &str = "*.home.test";
+
+    // Namespace a has the wildcard certificate and a rule for `first`. The last columns describe b.home.test.
+    for (first, second, second_tls, shared, backend, certificates) in [
+        ("a.home.test", "b.home.test", WILDCARD, "", "b", "b"),
+        ("a.home.test", "b.home.test", "b.home.test", "", "b", "b"),
+        ("a.home.test", "b.home.test", "", "", "b", ""),
+        ("a.home.test", "b.home.test", "", "*.home.test: b", "b", "a"),
+        ("a.home.test", "a.home.test", WILDCARD, "", "404", "a"),
+        ("a.home.test", WILDCARD, WILDCARD, "", "404", "a"),
+        (WILDCARD, "b.home.test", WILDCARD, "", "a", "a"),
+        ("", "b.home.test", WILDCARD, "", "a", "a"),
+    ] {
+        let mut cluster = Cluster::new(true);
+        cluster.share(shared);
+        cluster.apply_with_tls("a/web", first, WILDCARD);
+        cluster.apply_with_tls("b/web", second, second_tls);
+
+        let case = format!("{first:?}, then {second:?} with {second_tls:?}, shared {shared:?}");
+        assert_eq!(cluster.get("b.home.test/"), backend, "{case}");
+        assert_eq!(cluster.certificates("b.home.test").join(" "), certificates, "{case}");
+        assert_eq!(cluster.get("a.home.test/"), "a", "{case}");
+        assert_eq!(cluster.certificates("a.home.test"), ["a"], "{case}");
+
+        let (_, rejection) = cluster.registry.allowed(&key("b/web")).expect("b's Ingress");
+        assert_eq!(rejection.hosts.is_empty(), backend == "b", "{case}");
+    }
+}
+
+#[test]
+fn a_wildcard_rule_in_another_ingress_still_reserves_its_hosts() {
+    let mut cluster = Cluster::new(true);
+    cluster.apply_with_tls("a/web", "a.home.test", "*.home.test");
+    cluster.apply_with_tls("a/rest", "*.home.test", "");
+    cluster.apply_with_tls("b/web", "b.home.test", "*.home.test");
+
+    assert_eq!(cluster.get("b.home.test/"), "a");
+}
