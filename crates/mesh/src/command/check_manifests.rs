@@ -1,5 +1,6 @@
 //! `mesh check --manifests`: reports what would behave differently on Mesh, by applying manifests to a throwaway cluster.
 
+mod ingresses;
 mod rules;
 
 use std::path::Path;
@@ -120,6 +121,8 @@ async fn apply(server: &ApiServer, object: &Value) -> Vec<(State, String)> {
     }
     warnings
         .into_iter()
+        // The rules report this too, and know whether the manifests run Traefik.
+        .filter(|warning| warning != controllers::ingress::TRAEFIK_MISSING)
         .map(|warning| (if warning.contains("return 503") { State::Fail } else { State::Warn }, warning))
         .collect()
 }

@@ -6,6 +6,7 @@ use api::kinds::read::{entries, items, text};
 use api::meta;
 use api_json::Value;
 
+use super::ingresses::ClassInventory;
 use crate::check::State;
 
 /// Volume types that Mesh cannot mount.
@@ -46,13 +47,14 @@ const K3S_GROUPS: &[(&str, &str)] = &[
     ("helm.cattle.io/", "install the Helm controller (see docs/install/from-k3s.md)"),
     ("k3s.cattle.io/", "it is internal to k3s, so leave it out"),
     ("upgrade.cattle.io/", "use `mesh upgrade`"),
-    ("traefik.", "install Traefik's CRDs; Mesh reads only Middlewares"),
+    ("traefik.", "install Traefik (see docs/networking/traefik.md); for Middlewares, its CRDs are enough"),
 ];
 
 /// What the manifests define for each other.
 pub(super) struct Inventory {
     storage_classes: BTreeSet<String>,
     images: BTreeSet<String>,
+    ingress_classes: ClassInventory,
 }
 
 impl Inventory {
@@ -62,9 +64,10 @@ impl Inventory {
             "PersistentVolume" => text(one, "/spec/storageClassName"),
             _ => "",
         });
-        let containers = objects.filter_map(pod_spec).flat_map(|spec| items(spec, "/containers"));
+        let containers = objects.clone().filter_map(pod_spec).flat_map(|spec| items(spec, "/containers"));
         Self {
             storage_classes: volumes.chain(["", "local", "local-path"]).map(str::to_owned).collect(),
+            ingress_classes: ClassInventory::of(objects),
             images: containers.map(|container| text(container, "/image").to_owned()).collect(),
         }
     }
@@ -117,6 +120,8 @@ pub(super) fn check(object: &Value, inventory: &Inventory) -> Vec<(State, String
     found.extend(k3s_labels.map(|(key, _)| {
         (State::Warn, format!("only k3s sets the label {key} like this; add it with `kubectl label node`"))
     }));
+    let class_warning = inventory.ingress_classes.check(object, |program| inventory.runs(program));
+    found.extend(class_warning.map(|message| (State::Warn, message)));
     let is_traefik =
         meta::api_version(object).starts_with("traefik.") && kind != "Middleware" && !inventory.runs("traefik");
     let mut annotations =
@@ -127,18 +132,12 @@ pub(super) fn check(object: &Value, inventory: &Inventory) -> Vec<(State, String
         (
             is_traefik,
             State::Fail,
-            "Mesh does not serve this kind; use an Ingress or a Gateway API route, or install Traefik",
+            "Mesh does not serve this kind; install Traefik (see docs/networking/traefik.md), or use an Ingress",
         ),
         (
             object["provisioner"] == "rancher.io/local-path" && !inventory.runs("local-path-provisioner"),
             State::Fail,
             "its provisioner is part of k3s; leave the class out, and Mesh creates its own local-path",
-        ),
-        (
-            kind == "IngressClass"
-                && ["traefik", "nginx"].into_iter().any(|name| meta::name(object) == name && !inventory.runs(name)),
-            State::Warn,
-            "Mesh serves Ingresses of this class only if the class does not exist; leave it out, or install its controller",
         ),
         (
             kind == "Service" && !items(object, "/spec/externalIPs").is_empty(),
