@@ -7,7 +7,9 @@ mod disk;
 mod expressions;
 mod host_files;
 mod http;
+mod http2;
 mod images;
+mod ingress_requests;
 mod monitoring;
 mod names;
 mod nodes;
@@ -25,6 +27,7 @@ pub const TARGETS: &[Target] = &[
     http::ACCEPT,
     http::SELECTORS,
     http::CONTINUE,
+    http2::FRAMES,
     credentials::CERTIFICATE,
     credentials::TOKEN,
     credentials::IMPERSONATION,
@@ -58,7 +61,11 @@ pub const TARGETS: &[Target] = &[
     settings::RECOVERY_KEY,
     s3::RESPONSE,
     backups::LABELS,
+    ingress_requests::HOST,
+    ingress_requests::PATH,
+    ingress_requests::REWRITE,
     routes::ANNOTATIONS,
+    routes::MIDDLEWARE,
     routes::REGEX,
     routes::SOURCE,
     expressions::EXPRESSION,
