@@ -4,6 +4,7 @@
 //! in-flight requests finish with the state that they started with. Caching and compression are not supported.
 
 mod body;
+mod buffers;
 mod certificates;
 mod client_certificates;
 mod external;
@@ -17,6 +18,8 @@ mod passthrough;
 mod passwords;
 mod pool;
 mod serve;
+mod shared_ports;
+mod short_reads;
 #[cfg(test)]
 mod tests;
 mod upstreams;
@@ -28,6 +31,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 pub use certificates::{CertificateError, Certificates};
+use connection_budget::{Budget, Share};
 use ingress_routes::Table;
 use ipnet::IpNet;
 pub use listen::bind_shared;
@@ -36,9 +40,8 @@ use serve::Mode;
 use tokio::sync::Semaphore;
 pub use upstreams::{Network, UpstreamEndpoint, Upstreams};
 
-/// Maximum concurrent client connections. Others wait in the listen backlog. Each may need a second file descriptor for
-/// a pod, and the process has 20,000.
-const CONNECTIONS_MAX: usize = 8192;
+/// The limits that all ports share. The rest is for the data plane's other listeners and for idle backend connections.
+const SHARE: Share = Share { listener: "ingress", memory_percent: 45, files_percent: 70, files_max: usize::MAX };
 
 /// Maximum concurrent mirrored requests. Further ones are skipped.
 const MIRRORS_MAX: usize = 256;
@@ -49,7 +52,7 @@ struct State {
     table: ArcSwap<Table>,
     upstreams: ArcSwap<Upstreams>,
     certificates: ArcSwap<Certificates>,
-    connection_permits: Arc<Semaphore>,
+    budget: Budget,
     /// Permits for mirrored requests.
     mirror_permits: Arc<Semaphore>,
     network: ArcSwap<Network>,
@@ -78,11 +81,15 @@ impl Proxy {
     /// Creates a proxy whose listening sockets have this `SO_MARK`, by which nftables rules recognize them.
     #[must_use]
     pub fn marked(mark: Option<u32>) -> Self {
+        Self::with_budget(mark, Budget::new(SHARE))
+    }
+
+    fn with_budget(mark: Option<u32>, budget: Budget) -> Self {
         let state = Arc::new(State {
             table: ArcSwap::default(),
             upstreams: ArcSwap::default(),
             certificates: ArcSwap::default(),
-            connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            budget,
             mirror_permits: Arc::new(Semaphore::new(MIRRORS_MAX)),
             network: ArcSwap::default(),
             external: external::ExternalHosts::default(),
@@ -124,7 +131,10 @@ impl Proxy {
 
     /// Sets the cluster's addresses. Endpoints that are already known keep their source address.
     pub fn set_network(&self, network: Network) {
-        self.state.network.store(Arc::new(network));
+        // A new value makes the proxy check the addresses of all external backends again.
+        if **self.state.network.load() != network {
+            self.state.network.store(Arc::new(network));
+        }
     }
 
     /// Returns the access log and request metrics.

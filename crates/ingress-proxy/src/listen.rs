@@ -18,7 +18,7 @@ use crate::serve::{Mode, Server};
 use crate::{State, certificates};
 
 /// The listen backlog.
-const BACKLOG: i32 = 1024;
+const BACKLOG: i32 = 4096;
 
 /// The proxy's listeners by port.
 #[derive(Debug)]

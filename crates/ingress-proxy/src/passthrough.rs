@@ -79,6 +79,10 @@ impl AsyncRead for Replayed {
         if self.first.has_remaining() {
             let count = self.first.len().min(into.remaining());
             into.put_slice(&self.first.split_to(count));
+            if self.first.is_empty() {
+                // Free the buffer, because the connection may last for days.
+                self.first = Bytes::new();
+            }
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut self.stream).poll_read(cx, into)

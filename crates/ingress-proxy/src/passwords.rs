@@ -1,60 +1,64 @@
 //! Verifies passwords against the hashes of `htpasswd` files. See
 //! <https://httpd.apache.org/docs/2.4/misc/password_encryptions.html>.
 
+mod queue;
+
 use std::collections::HashSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ingress_routes::Name;
 use md5::{Digest, Md5};
 use parking_lot::Mutex;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
-use tokio::sync::Semaphore;
+
+use self::queue::Queue;
 
 /// Maximum number of remembered passwords. When it is reached, all are forgotten.
 const CACHE_MAX: usize = 4096;
-
-/// Maximum number of passwords that wait to be hashed.
-const QUEUE_MAX: usize = 64;
 
 /// Longer passwords are wrong without being hashed. `htpasswd` accepts 255 bytes.
 const PASSWORD_BYTES: usize = 256;
 
 /// Hashes one password at a time, so that guessing cannot take more than one CPU, and remembers the correct ones.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Verifier {
     correct: Mutex<HashSet<Vec<u8>>>,
-    queue: Semaphore,
-    worker: Arc<Semaphore>,
-}
-
-impl Default for Verifier {
-    fn default() -> Self {
-        Self { correct: Mutex::default(), queue: Semaphore::new(QUEUE_MAX), worker: Arc::new(Semaphore::new(1)) }
-    }
+    queue: Arc<Queue>,
 }
 
 impl Verifier {
-    /// Returns whether the password is correct, or `None` if too many are waiting.
-    pub(crate) async fn verify(&self, hash: &str, password: &[u8]) -> Option<bool> {
-        let key = digest(&SHA256, &[hash.as_bytes(), b":", password].concat()).as_ref().to_vec();
-        if password.len() > PASSWORD_BYTES || self.correct.lock().contains(&key) {
-            return Some(password.len() <= PASSWORD_BYTES);
+    /// Returns whether the password is correct, or `None` if this site or client has too many waiting.
+    pub(crate) async fn verify(&self, site: &Name, client: IpAddr, hash: &str, password: &[u8]) -> Option<bool> {
+        if password.len() > PASSWORD_BYTES {
+            return Some(false);
         }
-        let _place = self.queue.try_acquire().ok()?;
-        let turn = self.worker.clone().acquire_owned().await.ok()?;
+
+        let key = digest(&SHA256, &[hash.as_bytes(), b":", password].concat()).as_ref().to_vec();
+        if self.correct.lock().contains(&key) {
+            return Some(true);
+        }
+
+        let turn = self.queue.join(site, client, hash).await.ok()?;
         // A browser sends many requests at once.
         if self.correct.lock().contains(&key) {
             return Some(true);
         }
-        let (hash, password) = (hash.to_owned(), password.to_vec());
+
+        let hash = hash.to_owned();
+        let password = password.to_vec();
         // The task keeps the turn even if the client disconnects.
         let (is_correct, _turn) = tokio::task::spawn_blocking(move || (matches(&hash, &password), turn)).await.ok()?;
-        let mut correct = self.correct.lock();
-        if correct.len() >= CACHE_MAX {
-            correct.clear();
+
+        if is_correct {
+            let mut correct = self.correct.lock();
+            if correct.len() >= CACHE_MAX {
+                correct.clear();
+            }
+            correct.insert(key);
         }
-        correct.extend(is_correct.then_some(key));
         Some(is_correct)
     }
 }
@@ -106,7 +110,9 @@ mod tests {
             "$1$b.Fvkgm7$QkOF/.bv.ngfmlGxSHlHa.",
         ] {
             for (password, expect) in [("a pass phrase of 27 letters", true), ("other", false), ("", false)].repeat(2) {
-                assert_eq!(verifier.verify(hash, password.as_bytes()).await, Some(expect), "{hash} {password}");
+                let verified =
+                    verifier.verify(&Name::default(), [192, 0, 2, 1].into(), hash, password.as_bytes()).await;
+                assert_eq!(verified, Some(expect), "{hash} {password}");
             }
         }
     }

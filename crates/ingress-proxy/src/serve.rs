@@ -2,13 +2,15 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use hyper::Request;
+use connection_budget::http::Meter;
+use connection_budget::{Cost, Permit, Source};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
+use hyper::{Request, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulShutdown;
@@ -17,13 +19,17 @@ use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tracing::debug;
 
+use crate::buffers::{
+    BACKEND_STREAM_WINDOW, CONNECTION_WINDOW, HEAD_BYTES, HEADERS_MAX, PROFILE, SEND_BUFFER, STREAM_WINDOW,
+    STREAMS_MAX, TLS_SEND_BUFFER, TUNNEL, UNSENT_BYTES_MAX,
+};
 use crate::certificates::Tls;
 use crate::client_certificates::Presented;
+use crate::forwarded::Origin;
 use crate::handler::{Client, handle_request};
 use crate::{State, forwarded, passthrough};
 
@@ -35,18 +41,6 @@ const IDLE: Duration = Duration::from_secs(60);
 
 /// `TCP_USER_TIMEOUT`: the connection fails if the client is gone or stops reading for this long.
 const USER_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Maximum request head size in bytes. Larger requests get 431.
-const HEAD_BYTES: usize = 64 << 10;
-
-/// Maximum number of request headers.
-const HEADERS_MAX: usize = 128;
-
-/// Maximum concurrent HTTP/2 streams per connection.
-const STREAMS_MAX: u32 = 128;
-
-/// Delay after `accept` fails, for example when out of file descriptors.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// A client connection, with or without TLS.
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -72,84 +66,73 @@ pub(crate) struct Server {
     pub(crate) graceful: Arc<Mutex<Option<GracefulShutdown>>>,
 }
 
-/// Tracks a connection's active requests and idle time.
-#[derive(Debug)]
-pub(crate) struct Activity {
-    requests: AtomicUsize,
-    since: Instant,
-    /// When the last request finished, in milliseconds after `since`.
-    last: AtomicU64,
+/// hyper's connection. Its type is erased, because rustc cannot prove it `Send` inside an `async fn`.
+type HttpConnection = Pin<Box<dyn Future<Output = Result<(), crate::body::Error>> + Send>>;
+
+/// The state that the requests of one connection share.
+struct Session {
+    state: Arc<State>,
+    client: Client,
+    meter: Arc<Meter>,
 }
 
-impl Activity {
-    fn new() -> Self {
-        Self { requests: AtomicUsize::new(0), since: Instant::now(), last: AtomicU64::new(0) }
-    }
-
-    /// Returns how long the connection has had no request.
-    fn idle(&self) -> Duration {
-        match self.requests.load(Ordering::Relaxed) {
-            0 => self.since.elapsed().saturating_sub(Duration::from_millis(self.last.load(Ordering::Relaxed))),
-            _ => Duration::ZERO,
+impl Client {
+    /// Counts the connection towards the client that a trusted proxy currently uses it for. An HTTP/2 connection carries
+    /// many clients at once, so it stays the proxy's.
+    pub(crate) fn attribute_to(&self, origin: Origin, version: Version) {
+        if origin.is_forwarded && version < Version::HTTP_2 {
+            self.permit.set_source(Source::of(origin.address));
         }
-    }
-}
-
-/// Counts as an active request until dropped.
-struct Busy(Arc<Activity>);
-
-impl Busy {
-    fn new(activity: &Arc<Activity>) -> Self {
-        activity.requests.fetch_add(1, Ordering::Relaxed);
-        Self(activity.clone())
-    }
-}
-
-impl Drop for Busy {
-    fn drop(&mut self) {
-        let now = u64::try_from(self.0.since.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.0.last.store(now, Ordering::Relaxed);
-        self.0.requests.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Server {
     /// Accepts connections until aborted.
     pub(crate) async fn accept(self: Arc<Self>, listener: TcpListener) {
-        while let Ok(permit) = self.state.connection_permits.clone().acquire_owned().await {
-            match listener.accept().await {
-                Ok((stream, client)) => drop(tokio::spawn(self.clone().connection(stream, client, permit))),
-                Err(error) => {
-                    debug!(%error, port = self.port, "cannot accept a connection");
-                    sleep(PAUSE).await;
-                }
-            }
+        loop {
+            let (stream, client, permit) = self.state.budget.accept(&listener).await;
+            let server = self.clone();
+            tokio::spawn(async move {
+                permit.until_shed(pin!(server.connection(stream, client, permit.clone()))).await;
+            });
         }
     }
 
-    async fn connection(self: Arc<Self>, mut stream: TcpStream, client: SocketAddr, permit: OwnedSemaphorePermit) {
+    /// Serves one connection. Later phases are boxed, so that a client that sends nothing costs little.
+    async fn connection(&self, mut stream: TcpStream, client: SocketAddr, permit: Permit) {
         // The connection works without these options.
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(USER_TIMEOUT));
+        let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+
         let Some(mut client) = self.client(&stream, client, permit) else { return };
         let table = self.state.table.load_full();
         let has_header = table.settings.proxy_protocol && table.settings.trusts(client.address);
+        if table.settings.shared_ports.is_some() && client.gateway.is_none() {
+            client.shared_address = stream.local_addr().ok().map(|local| local.ip().to_canonical());
+        }
         drop(table);
         if has_header {
             match timeout(CLIENT_TIMEOUT, forwarded::read_proxy_header(&mut stream)).await {
                 Ok(Ok(address)) => client.address = address.unwrap_or(client.address),
                 failed => return debug!(?failed, proxy = %client.address, "expected a PROXY protocol header"),
             }
+            client.permit.set_source(Source::of(client.address));
         }
-        match (client.secure, self.check_port(&client, Table::has_passthrough)) {
-            (false, _) => self.serve(stream, client).await,
-            (true, true) => self.pass_or_terminate(stream, client).await,
-            (true, false) => self.terminate(stream, client).await,
+
+        // Readiness alone could be left over from the PROXY protocol header.
+        let limit = if client.secure { CLIENT_TIMEOUT } else { IDLE };
+        let Ok(Ok(1)) = timeout(limit, stream.peek(&mut [0])).await else { return };
+
+        match (client.secure, client.shared_address.is_some() || self.check_port(&client, Table::has_passthrough)) {
+            (false, _) => Box::pin(self.serve(stream, client)).await,
+            (true, true) => Box::pin(self.pass_or_terminate(stream, client)).await,
+            (true, false) => Box::pin(self.terminate(stream, client)).await,
         }
     }
 
     /// Returns `None` if the original destination belongs to no Gateway.
-    fn client(&self, stream: &TcpStream, from: SocketAddr, permit: OwnedSemaphorePermit) -> Option<Client> {
+    fn client(&self, stream: &TcpStream, from: SocketAddr, permit: Permit) -> Option<Client> {
         let (gateway, port, secure) = match self.mode {
             Mode::Translated => {
                 let to = original_destination(stream)?;
@@ -161,11 +144,12 @@ impl Server {
         Some(Client {
             address: from.ip().to_canonical(),
             gateway,
+            shared_address: None,
             port,
             secure,
             server_name: None,
             certificates: None,
-            _permit: Arc::new(permit),
+            permit,
         })
     }
 
@@ -176,13 +160,21 @@ impl Server {
 
     /// On a port with passthrough routes, the SNI name decides whether TLS is terminated here.
     async fn pass_or_terminate(&self, stream: TcpStream, client: Client) {
+        let hello = client.permit.charge(Cost::TLS_HANDSHAKE);
         let Ok(Ok((stream, host))) = timeout(CLIENT_TIMEOUT, passthrough::read_client_hello(stream)).await else {
             return;
         };
-        let rule = self.state.table.load().at(client.gateway, client.port).and_then(|at| at.stream(client.port, &host));
+        drop(hello);
+
+        let rule =
+            client.table_for_server_name(&self.state.table.load(), &host).and_then(|at| at.stream(client.port, &host));
         match rule {
-            Some(rule) => passthrough::pass(&self.state, &rule, stream).await,
-            None => self.terminate(stream, client).await,
+            Some(rule) => {
+                // The requests are encrypted, so the connection never counts as idle.
+                let _tunnel = client.permit.busy(TUNNEL);
+                passthrough::pass(&self.state, &rule, stream).await;
+            }
+            None => Box::pin(self.terminate(stream, client)).await,
         }
     }
 
@@ -192,16 +184,22 @@ impl Server {
             return;
         }
         let handshake = async {
+            let _buffers = client.permit.charge(Cost::TLS_HANDSHAKE);
             let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
             let name = start.client_hello().server_name().map(host::of_authority);
             let wants =
                 |table: &Table| table.wants_client_certificate(client.port, name.as_deref().unwrap_or_default());
             let wants = self.state.table.load().at(client.gateway, client.port).is_some_and(wants);
-            Ok::<_, std::io::Error>((start.into_stream(self.tls.config(&client, wants)).await?, name, wants))
+            let mut stream = start.into_stream(self.tls.config(&client, name.as_deref(), wants)).await?;
+            stream.get_mut().1.set_buffer_limit(Some(TLS_SEND_BUFFER));
+            Ok::<_, std::io::Error>((Box::new(stream), name, wants))
         };
-        match timeout(CLIENT_TIMEOUT, handshake).await {
+        match timeout(CLIENT_TIMEOUT, Box::pin(handshake)).await {
             Ok(Ok((stream, name, wants))) => {
-                let certificates = wants.then(|| Presented::new(stream.get_ref().1.peer_certificates()));
+                let chain = stream.get_ref().1.peer_certificates();
+                client.permit.charge_until_closed(Cost::tls_session(chain.unwrap_or_default()));
+
+                let certificates = wants.then(|| Presented::new(chain));
                 self.serve(stream, Client { server_name: name.map(Arc::from), certificates, ..client }).await;
             }
             Ok(Err(error)) => debug!(%error, "TLS handshake failed"),
@@ -210,30 +208,42 @@ impl Server {
     }
 
     async fn serve(&self, stream: impl Stream, client: Client) {
-        let activity = Arc::new(Activity::new());
-        let (state, busy) = (self.state.clone(), activity.clone());
-        let service = service_fn(move |request: Request<Incoming>| {
-            let (state, client, busy) = (state.clone(), client.clone(), Busy::new(&busy));
-            async move {
-                let response = handle_request(&state, &client, request).await;
-                Ok::<_, Infallible>(response.map(|body| crate::body::until_sent(body, busy)))
-            }
-        });
-        let builder = builder();
-        let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
-        let Some(connection) = self.graceful.lock().as_ref().map(|all| all.watch(connection.into_owned())) else {
-            return;
-        };
-        let mut connection = std::pin::pin!(connection);
+        let permit = client.permit.clone();
+        let (meter, stream) = Meter::new(stream, permit.clone(), &PROFILE);
+        let session = Arc::new(Session { state: self.state.clone(), client, meter: meter.clone() });
+        let Some(mut connection) = self.start_http(stream, session) else { return };
+
         loop {
-            let left = IDLE.saturating_sub(activity.idle());
+            let left = IDLE.saturating_sub(permit.idle_time().unwrap_or_default());
             if left.is_zero() {
                 return;
             }
-            if let Ok(ended) = timeout(left, connection.as_mut()).await {
+            if let Ok(ended) = timeout(left, meter.drive(Pin::new(&mut connection))).await {
                 return ended.unwrap_or_else(|error| debug!(%error, "client connection failed"));
             }
         }
+    }
+
+    /// Returns `None` if the port is shutting down.
+    fn start_http(&self, stream: impl Stream, session: Arc<Session>) -> Option<HttpConnection> {
+        let service = service_fn(move |request: Request<Incoming>| {
+            let mut busy = session.meter.begin(&request);
+            let session = session.clone();
+            // Unboxed, the handler's memory would stay allocated while an HTTP/1 connection is idle.
+            Box::pin(async move {
+                let response = handle_request(&session.state, &session.client, request).await;
+                if response.version() == Version::HTTP_2 {
+                    busy.add_bytes(BACKEND_STREAM_WINDOW as usize);
+                }
+
+                Ok::<_, Infallible>(session.meter.respond(busy, response))
+            })
+        });
+
+        let builder = builder();
+        let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+        let connection = self.graceful.lock().as_ref()?.watch(connection.into_owned());
+        Some(Box::pin(connection))
     }
 }
 
@@ -256,7 +266,8 @@ fn builder() -> Builder<TokioExecutor> {
         .max_headers(HEADERS_MAX);
     let mut http2 = builder.http2();
     http2.timer(TokioTimer::new()).max_header_list_size(u32::try_from(HEAD_BYTES).unwrap_or(u32::MAX));
-    http2.max_concurrent_streams(STREAMS_MAX).adaptive_window(true);
+    http2.max_concurrent_streams(STREAMS_MAX).max_send_buf_size(SEND_BUFFER);
+    http2.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
     http2.keep_alive_interval(CLIENT_TIMEOUT).keep_alive_timeout(CLIENT_TIMEOUT);
     builder
 }
