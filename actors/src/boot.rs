@@ -79,8 +79,8 @@ pub(crate) struct Booted {
 }
 
 /// Binds the API port.
-pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
-    TcpListener::bind(address).await.map_err(|source| StartError::Listen { address, source })
+pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
+    crate::secure_serving::bind(address).map_err(|source| StartError::Listen { address, source })
 }
 
 /// Runs all startup steps up to and including starting Raft.
@@ -243,6 +243,7 @@ async fn assemble(
         paths: watch::Sender::new(None),
         dataplane: Default::default(),
         routes: watch::Sender::new(None),
+        route_problems: Default::default(),
         gateway_evaluator: Default::default(),
         requested_certificates: Default::default(),
         pulled: Arc::new(pulled),

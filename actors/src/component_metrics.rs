@@ -12,6 +12,7 @@ use apiserver::http::body::ReplyBody;
 use apiserver::http::connection::{Handler, Peer};
 use apiserver::object;
 use apiserver::state::health::Health;
+use connection_budget::Share;
 use controllers::metrics_services::{self, CONTROLLER_MANAGER, Component, NAMESPACE, SCHEDULER};
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
@@ -33,8 +34,8 @@ use crate::monitoring::process;
 use crate::secure_serving::auth::{Attributes, DelegatingAuthorizer};
 use crate::secure_serving::{self, metrics_page, text};
 
-/// Maximum concurrent connections per port.
-const CONNECTIONS: usize = 64;
+/// The limits of each port.
+const SHARE: Share = Share::small("metrics", 256);
 
 /// Returns the supervision settings for [`MetricsPorts`].
 pub(crate) fn rules() -> Rules<()> {
@@ -89,7 +90,7 @@ impl MetricsPorts {
             authorizer: DelegatingAuthorizer::new(crate::kubelet::api(context), context.clone()),
             health: Health::default(),
         });
-        let serve = secure_serving::serve("metrics port", context.clone(), server, listener, CONNECTIONS);
+        let serve = secure_serving::serve("metrics port", context.clone(), server, listener, SHARE);
         servers.entry(component.port).or_default().spawn(serve);
         Ok(())
     }
@@ -113,18 +114,14 @@ struct MetricsServer {
 }
 
 impl MetricsServer {
-    async fn route(
-        &self,
-        request: Request<()>,
-        certificate: Option<&[u8]>,
-    ) -> Result<Response<ReplyBody>, Response<ReplyBody>> {
+    async fn route(&self, request: Request<()>, peer: &Peer) -> Result<Response<ReplyBody>, Response<ReplyBody>> {
         match request.uri().path() {
             "/metrics" => {
-                self.authorizer.authorize(&request, &[Attributes::Path("/metrics")], certificate).await?;
+                self.authorizer.authorize(&request, &[Attributes::Path("/metrics")], peer).await?;
                 Ok(metrics_page(self.metrics().await))
             }
             "/metrics/slis" => {
-                self.authorizer.authorize(&request, &[Attributes::Path("/metrics/slis")], certificate).await?;
+                self.authorizer.authorize(&request, &[Attributes::Path("/metrics/slis")], peer).await?;
                 Ok(metrics_page(self.health.slis()))
             }
             path @ ("/healthz" | "/livez" | "/readyz") => {
@@ -153,21 +150,14 @@ impl MetricsServer {
 }
 
 impl Handler for MetricsServer {
-    /// The client's certificate, if it presented one.
-    type Session = Option<Vec<u8>>;
+    type Session = Peer;
 
-    fn connected(&self, peer: Peer) -> Option<Vec<u8>> {
-        peer.certificates.first().map(|certificate| certificate.to_vec())
+    fn connected(&self, peer: Peer) -> Peer {
+        peer
     }
 
-    fn handle(
-        self: Arc<Self>,
-        certificate: Arc<Option<Vec<u8>>>,
-        request: Request<Incoming>,
-    ) -> BoxFuture<'static, Response<ReplyBody>> {
-        Box::pin(async move {
-            self.route(request.map(drop), certificate.as_deref()).await.unwrap_or_else(|rejection| rejection)
-        })
+    fn handle(self: Arc<Self>, peer: Arc<Peer>, request: Request<Incoming>) -> BoxFuture<'static, Response<ReplyBody>> {
+        Box::pin(async move { self.route(request.map(drop), &peer).await.unwrap_or_else(|rejection| rejection) })
     }
 
     fn on_panic(&self) -> Response<ReplyBody> {

@@ -4,3 +4,4 @@ pub(crate) mod history;
 pub mod metrics;
 pub mod network_map;
 pub(crate) mod process;
+pub(crate) mod shed_connections;

@@ -12,7 +12,9 @@ use apiserver::http::body::ReplyBody;
 use apiserver::http::connection::{Handler, Timeouts};
 use apiserver::http::listener::Acceptor;
 use apiserver::http::tls;
+use connection_budget::Share;
 use http::{HeaderValue, Response, StatusCode, header};
+use nix::sys::socket::{Backlog, listen};
 use supervisor::Error;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -31,17 +33,19 @@ pub(crate) const TIMEOUTS: Timeouts = Timeouts { handshake: Duration::from_secs(
 /// Binds a port.
 pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let listener = std::net::TcpListener::bind(address)?;
+    // The default backlog of 128 overflows in a burst of connections.
+    listen(&listener, Backlog::MAXCONN)?;
     listener.set_nonblocking(true)?;
     TcpListener::from_std(listener)
 }
 
-/// Serves at most `connections` at a time and renews the certificate, until the future is dropped.
+/// Serves connections within `share` and renews the certificate, until the future is dropped.
 pub(crate) async fn serve<H: Handler>(
     name: &str,
     context: Arc<Context>,
     handler: Arc<H>,
     listener: TcpListener,
-    connections: usize,
+    share: Share,
 ) {
     // The certificate is signed by the current CA and names the addresses in the member's record.
     let inputs = |feed: &Option<Arc<Feed>>| {
@@ -52,7 +56,7 @@ pub(crate) async fn serve<H: Handler>(
     let mut signed_for = inputs(&feed.borrow());
     let first = wait_for_tls_config(&context).await;
     info!(listen = listener.local_addr().ok().map(tracing::field::display), "the {name} is listening");
-    let acceptor = Acceptor::new(handler, first, TIMEOUTS, connections);
+    let acceptor = Acceptor::new(handler, first, TIMEOUTS, share);
     let renewing = async {
         loop {
             let changed = feed.wait_for(|feed| inputs(feed) != signed_for);

@@ -9,17 +9,21 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver::ApiServer;
+use apiserver::http::handshake::Remote;
+use connection_budget::{Budget, Cost, Permit, Share, Source};
 use membership::reachability::Layout;
 use net_cluster::NodeId;
 use net_cluster::pipe::PipeListener;
 use net_pod::dataplane::{Handover, HandoverMessage};
+use net_pod::pod::overlay_address;
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, watch};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -31,8 +35,15 @@ use crate::context::Context;
 /// Delay after a failed `accept`, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Maximum client connections, local or relayed. Equal to the API server's limit.
-const CONNECTIONS: usize = 8192;
+/// The limits of the connections that this process relays. With the allowance for new clients, they fit into the 2,048
+/// streams of one voter's QUIC connection. The API server limits its own connections.
+const PIPE_SHARE: Share = Share { listener: "api-pipe", memory_percent: 12, files_percent: 25, files_max: 1792 };
+
+/// The copy buffers and the QUIC stream of a relayed connection.
+const PIPE_BUFFERS: Cost = Cost::memory(48 << 10);
+
+/// Timeout for a relayed client's first byte, the same as the API server's for the handshake.
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long clients are held back from a new API server that has no quorum or has not loaded its rules yet. After that
 /// it serves what it can.
@@ -76,9 +87,9 @@ impl ApiPort {
                 if let Err(error) = handover.close().await {
                     warn!(%error, "the data plane failed to close the previous API socket");
                 }
-                listen(config.api_listen).await?
+                listen(config.api_listen)?
             }
-            (None, None) => listen(config.api_listen).await?,
+            (None, None) => listen(config.api_listen)?,
         };
         let (socket, handover) = (Mutex::new(Some(Arc::new(socket))), watch::Sender::new(handover));
         Ok(Self { socket, handover, ready: watch::Sender::default(), tasks: Mutex::default() })
@@ -200,10 +211,10 @@ impl ApiPort {
 
     /// Passes each client connection to the local API server, or relays it to a voter.
     async fn accept(self: Arc<Self>, context: Arc<Context>, socket: Arc<TcpListener>, pipe: Arc<PipeListener>) {
-        let slots = Arc::new(Semaphore::new(CONNECTIONS));
-        let (mut ready, mut handover) = (self.ready.subscribe(), self.handover.subscribe());
+        let pipes = Budget::new(PIPE_SHARE);
+        let mut ready = self.ready.subscribe();
+        let mut handover = self.handover.subscribe();
         loop {
-            let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let here = *ready.borrow_and_update();
             // With no data plane and no voter to relay to, clients wait until the local server is ready.
             let here =
@@ -221,18 +232,41 @@ impl ApiPort {
                     continue;
                 }
             };
-            let (server, pipe) = (context.api.borrow().clone(), pipe.clone());
-            tokio::spawn(async move {
-                // Responses are small and latency-sensitive, so disable Nagle's algorithm.
-                let _ = stream.set_nodelay(true);
-                match server {
-                    Some(running) => running.server.serve_stream(Box::new(stream), Some(client)).await,
-                    None => pipe.pipe(stream).await,
-                }
-                drop(slot);
-            });
+
+            // Responses are small and latency-sensitive, so disable Nagle's algorithm.
+            let _ = stream.set_nodelay(true);
+
+            let server = context.api.borrow().clone();
+            if let Some(running) = server {
+                let remote = classify(&context, client);
+                tokio::spawn(async move { running.server.serve_stream(Box::new(stream), remote).await });
+            } else {
+                tokio::spawn(relay(pipe.clone(), stream, pipes.admit(Source::of(client.ip()))));
+            }
         }
     }
+}
+
+/// Returns whether a connection comes from an address that a member's data plane relays from.
+fn classify(context: &Context, client: SocketAddr) -> Remote {
+    let feed = context.feed.borrow().clone();
+    let is_member = feed.iter().flat_map(|feed| &feed.members).any(|member| {
+        let direct = member.addresses.iter().chain(&member.api_addresses).map(SocketAddr::ip);
+        let overlay = member.pod_ranges.iter().filter_map(|range| overlay_address(*range));
+        direct.chain(overlay).any(|address| address == client.ip().to_canonical())
+    });
+
+    if is_member { Remote::Member(client) } else { Remote::Client(client) }
+}
+
+/// Relays a client to a voter. A client that sends nothing costs the voter nothing.
+async fn relay(pipe: Arc<PipeListener>, stream: TcpStream, permit: Permit) {
+    let relaying = pin!(async {
+        if timeout(FIRST_BYTE_TIMEOUT, stream.readable()).await.is_ok() {
+            permit.relay_to_api(PIPE_BUFFERS, Box::pin(pipe.pipe(stream))).await;
+        }
+    });
+    permit.until_shed(relaying).await;
 }
 
 /// Returns the inherited socket if it listens on the configured address.

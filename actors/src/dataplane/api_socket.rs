@@ -5,26 +5,30 @@
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use connection_budget::{Budget, Permit, Share, Source};
 use net_pod::dataplane::{Handover, HandoverListener, HandoverMessage};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use super::relay::{Relay, carry};
+use super::relay::{RELAYED, Relay, carry};
 use super::successor;
 
 /// How long clients of a single voter wait for its control process, enough for a restart with a large state. After
 /// that, connections are refused.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Maximum concurrent relayed connections. Each takes two file descriptors. Further clients wait in the backlog.
-const RELAYS: usize = 4096;
+/// The limits of relayed connections. Each takes two file descriptors, and the ingress proxy has most of them.
+static BUDGET: LazyLock<Budget> = LazyLock::new(|| {
+    Budget::new(Share { listener: "api-relay", memory_percent: 12, files_percent: 15, files_max: 8192 })
+});
 
 /// Delay after a failed `accept`, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -127,8 +131,13 @@ impl ApiSocket {
     fn resume_relay(self: &Arc<Self>, sockets: Vec<OwnedFd>) -> io::Result<()> {
         let Ok([client, voter]) = <[OwnedFd; 2]>::try_from(sockets) else { return Ok(()) };
         let open = |socket: OwnedFd| TcpStream::from_std(socket.into());
-        let (client, voter) = (open(client)?, open(voter)?);
-        self.relayed.spawn(self.clone().carry(client, voter));
+        let client = open(client)?;
+        let voter = open(voter)?;
+
+        let permit = BUDGET.admit(client.peer_addr().map(|address| Source::of(address.ip())).unwrap_or_default());
+        // The connection's age is unknown, and most that are open at any moment carry watches.
+        permit.mark_authenticated();
+        self.relayed.spawn(self.clone().carry(client, voter, permit));
         Ok(())
     }
 
@@ -143,7 +152,7 @@ impl ApiSocket {
 
     async fn follow(self: &Arc<Self>) {
         let mut changes = self.state.subscribe();
-        let (permits, mut relays) = (Arc::new(Semaphore::new(RELAYS)), false);
+        let mut relays = false;
         loop {
             let using = self.using.lock().await;
             let state = changes.borrow_and_update().clone();
@@ -168,7 +177,7 @@ impl ApiSocket {
                     }
                 }
                 Some(socket) => tokio::select! {
-                    never = self.accept(&socket, &state.voters, &permits) => match never {
+                    never = self.accept(&socket, &state.voters) => match never {
                         Ok(never) => match never {},
                         Err(error) => {
                             warn!(%error, "failed to accept an API connection");
@@ -215,29 +224,35 @@ impl ApiSocket {
         self: &Arc<Self>,
         socket: &std::net::TcpListener,
         voters: &Arc<[SocketAddr]>,
-        permits: &Arc<Semaphore>,
     ) -> io::Result<std::convert::Infallible> {
         // Register the socket with the event loop only while accepting. Otherwise every client would wake this process.
         let listener = TcpListener::from_std(socket.try_clone()?)?;
         loop {
-            let permit = permits.clone().acquire_owned().await.map_err(io::Error::other)?;
-            let (mut client, _) = listener.accept().await?;
-            let (keeper, voters) = (self.clone(), voters.clone());
-            self.relayed.spawn(async move {
-                let _ = client.set_nodelay(true);
-                match keeper.relay.connect(&mut client, &voters, RETURN_TIMEOUT).await {
-                    Ok(voter) => keeper.carry(client, voter).await,
-                    Err(error) => debug!(%error, "failed to relay an API connection"),
-                }
-                drop(permit);
-            });
+            let (client, _, permit) = BUDGET.accept(&listener).await;
+            self.relayed.spawn(self.clone().start_relay(client, voters.clone(), permit));
         }
     }
 
-    async fn carry(self: Arc<Self>, mut client: TcpStream, mut voter: TcpStream) {
-        let carried = carry(&mut client, &mut voter, &self.stop).await;
+    async fn start_relay(self: Arc<Self>, mut client: TcpStream, voters: Arc<[SocketAddr]>, permit: Permit) {
+        let _ = client.set_nodelay(true);
+
+        let connected =
+            permit.until_shed(pin!(self.relay.connect(&mut client, &permit, &voters, RETURN_TIMEOUT))).await;
+        match connected {
+            Some(Ok(voter)) => self.carry(client, voter, permit).await,
+            Some(Err(error)) => debug!(%error, "failed to relay an API connection"),
+            None => {}
+        }
+    }
+
+    async fn carry(self: Arc<Self>, mut client: TcpStream, mut voter: TcpStream, permit: Permit) {
+        let carried = {
+            let copying = pin!(carry(&mut client, &mut voter, &self.stop));
+            permit.until_shed(pin!(permit.relay_to_api(RELAYED, copying))).await
+        };
+
         let control = self.state.borrow().control.clone();
-        if let (Ok(()), true, Some(control)) = (&carried, self.stop.is_cancelled(), control)
+        if let (Some(Ok(())), true, Some(control)) = (&carried, self.stop.is_cancelled(), control)
             && let Err(error) = control.send(HandoverMessage::Relay, &[&client, &voter]).await
         {
             debug!(%error, "failed to hand over a relayed connection");

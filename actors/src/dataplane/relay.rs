@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use connection_budget::{Charge, Cost, Permit, Source};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -27,11 +28,17 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// TLS record type of a handshake message (RFC 8446 §5.1).
 const HANDSHAKE: u8 = 22;
 
+/// TLS record type of an alert.
+const ALERT: u8 = 21;
+
 /// Size of a TLS record header.
 const HEADER: usize = 5;
 
 /// Copy buffer size.
 const BUFFER: usize = 16 << 10;
+
+/// The socket to the voter, and a copy buffer for each direction.
+pub(super) const RELAYED: Cost = Cost { bytes: 2 * BUFFER, files: 1 };
 
 /// Chooses a voter for each client connection.
 #[derive(Debug, Default)]
@@ -58,19 +65,23 @@ impl Relay {
     pub(super) async fn connect(
         &self,
         client: &mut TcpStream,
+        permit: &Permit,
         voters: &[SocketAddr],
         last_timeout: Duration,
     ) -> io::Result<TcpStream> {
-        let hello = timeout(CLIENT_HELLO_TIMEOUT, read_client_hello(client)).await??;
+        let source = Source::of(client.peer_addr()?.ip());
+        let (hello, _copies) = timeout(CLIENT_HELLO_TIMEOUT, read_client_hello(client, permit)).await??;
         if !self.pending_hellos.lock().insert(hello.clone()) {
             return Err(io::Error::other("relay loop detected: no voter responds"));
         }
         let _waiting = Waiting(self, &hello);
+        let _connecting = permit.busy(RELAYED);
+
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         for at in 0..voters.len() {
             let voter = voters[(at + turn) % voters.len()];
             let limit = if at + 1 == voters.len() { last_timeout } else { RESPONSE_TIMEOUT };
-            match timeout(limit, send_client_hello(voter, &hello)).await {
+            match timeout(limit, send_client_hello(voter, source, &hello)).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => debug!(%voter, %error, "skipping a voter"),
                 Err(_) => debug!(%voter, "skipping a voter: no response within {limit:?}"),
@@ -80,27 +91,44 @@ impl Relay {
     }
 }
 
-/// Reads the client's first TLS record.
-async fn read_client_hello(client: &mut TcpStream) -> io::Result<Vec<u8>> {
+/// Reads the client's first TLS record, and charges for the three copies that relaying it takes.
+async fn read_client_hello(client: &mut TcpStream, permit: &Permit) -> io::Result<(Vec<u8>, Charge)> {
     let mut record = vec![0; HEADER];
     client.read_exact(&mut record).await?;
     if record[0] != HANDSHAKE {
         return Err(io::Error::new(ErrorKind::InvalidData, "the client does not speak TLS"));
     }
     let length = usize::from(u16::from_be_bytes([record[3], record[4]]));
+    let copies = permit.charge(Cost::memory(3 * length));
     record.resize(HEADER + length, 0);
     client.read_exact(&mut record[HEADER..]).await?;
-    Ok(record)
+    Ok((record, copies))
 }
 
-/// Sends the ClientHello and returns once the first byte of a response is available, without consuming it.
-async fn send_client_hello(voter: SocketAddr, hello: &[u8]) -> io::Result<TcpStream> {
+/// Names the client to the voter, sends the ClientHello, and returns once a response is available.
+async fn send_client_hello(voter: SocketAddr, source: Source, hello: &[u8]) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect(voter).await?;
+    let response = send_and_peek(&mut stream, &[&source.preamble(), hello].concat()).await;
+    if response.is_ok_and(|first| first != ALERT) {
+        return Ok(stream);
+    }
+
+    // Release 0.2 rejects the preamble, and so does the data plane of a voter that is restarting.
+    drop(stream);
+    let mut stream = TcpStream::connect(voter).await?;
+    send_and_peek(&mut stream, hello).await?;
+    Ok(stream)
+}
+
+/// Returns the first byte of the response without consuming it.
+async fn send_and_peek(stream: &mut TcpStream, bytes: &[u8]) -> io::Result<u8> {
     stream.set_nodelay(true)?;
-    stream.write_all(hello).await?;
-    match stream.peek(&mut [0]).await? {
+    stream.write_all(bytes).await?;
+
+    let mut first = [0];
+    match stream.peek(&mut first).await? {
         0 => Err(ErrorKind::UnexpectedEof.into()),
-        _ => Ok(stream),
+        _ => Ok(first[0]),
     }
 }
 
@@ -135,11 +163,17 @@ async fn copy_one_way(from: ReadHalf<'_>, mut to: WriteHalf<'_>, leave: &Cancell
 
 #[cfg(test)]
 mod tests {
+    use connection_budget::{Budget, Share};
     use tokio::net::TcpListener;
 
     use super::*;
 
     const HELLO: &[u8] = &[HANDSHAKE, 3, 1, 0, 3, 1, 2, 3];
+
+    async fn connect(relay: &Relay, client: &mut TcpStream, voters: &[SocketAddr]) -> io::Result<TcpStream> {
+        let permit = Budget::new(Share::small("test", 8)).admit(Source::default());
+        relay.connect(client, &permit, voters, RESPONSE_TIMEOUT).await
+    }
 
     async fn pair() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -155,8 +189,13 @@ mod tests {
         let (mut near, mut far) = pair().await;
         near.write_all(HELLO).await.unwrap();
         let relay = Relay::default();
-        let refuse = async { drop(dead.accept().await.unwrap()) };
+        let refuse = async move { drop(dead.accept().await.unwrap()) };
         let response = async {
+            // Like release 0.2, this voter rejects the preamble.
+            let mut rejected = live.accept().await.unwrap().0;
+            assert_eq!(rejected.read_u8().await.unwrap(), Source::PREAMBLE_TAG);
+            rejected.write_u8(ALERT).await.unwrap();
+
             let mut stream = live.accept().await.unwrap().0;
             let mut read = [0; HELLO.len()];
             stream.read_exact(&mut read).await.unwrap();
@@ -164,8 +203,7 @@ mod tests {
             stream.write_all(b"hello").await.unwrap();
             stream
         };
-        let (voter, (), mut server) =
-            tokio::join!(relay.connect(&mut far, &voters, RESPONSE_TIMEOUT), refuse, response);
+        let (voter, (), mut server) = tokio::join!(connect(&relay, &mut far, &voters), refuse, response);
         let (mut voter, leave) = (voter.unwrap(), CancellationToken::new());
         assert!(relay.pending_hellos.lock().is_empty());
         let talk = async {
@@ -198,15 +236,16 @@ mod tests {
         let (mut near, mut far) = pair().await;
         near.write_all(HELLO).await.unwrap();
         let round = async {
+            let mut with_preamble = own.accept().await.unwrap().0;
+            connect(&relay, &mut with_preamble, &voters).await.unwrap_err();
+            drop(with_preamble);
+
             let mut again = own.accept().await.unwrap().0;
-            relay.connect(&mut again, &voters, RESPONSE_TIMEOUT).await.unwrap_err()
+            connect(&relay, &mut again, &voters).await.unwrap_err()
         };
-        let (first, second) = tokio::join!(relay.connect(&mut far, &voters, RESPONSE_TIMEOUT), round);
+        let (first, second) = tokio::join!(connect(&relay, &mut far, &voters), round);
         assert!(first.is_err() && second.to_string().contains("relay loop"), "{second}");
         near.write_all(b"GET / HTTP/1.1").await.unwrap();
-        assert_eq!(
-            relay.connect(&mut far, &voters, RESPONSE_TIMEOUT).await.unwrap_err().kind(),
-            ErrorKind::InvalidData
-        );
+        assert_eq!(connect(&relay, &mut far, &voters).await.unwrap_err().kind(), ErrorKind::InvalidData);
     }
 }

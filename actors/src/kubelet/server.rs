@@ -20,6 +20,7 @@ use apiserver::http::body::ReplyBody;
 use apiserver::http::connection::{Handler, Peer};
 use apiserver::state::health::Health;
 use apiserver::streams::Duplex;
+use connection_budget::Share;
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -39,8 +40,8 @@ use crate::context::pod_streams::NodeEndpoint;
 use crate::secure_serving::auth::{Attributes, DelegatingAuthorizer};
 use crate::secure_serving::{self, TIMEOUTS};
 
-/// Maximum concurrent connections.
-const CONNECTIONS: usize = 256;
+/// The limits of direct connections.
+const SHARE: Share = Share::small("kubelet", 1024);
 
 /// Maximum concurrent exec, port-forward and log streams.
 const STREAMS: usize = 256;
@@ -79,9 +80,7 @@ pub(crate) fn start(context: &Arc<Context>, kubelet: &Running, listener: Option<
     context.streams.set_kubelet_server(&(port.clone() as Arc<dyn NodeEndpoint>));
     tasks.spawn(async move {
         match listener {
-            Some(listener) => {
-                secure_serving::serve("kubelet API", port.context.clone(), port, listener, CONNECTIONS).await
-            }
+            Some(listener) => secure_serving::serve("kubelet API", port.context.clone(), port, listener, SHARE).await,
             // Keep the server alive for requests that come through the API server.
             None => std::future::pending().await,
         }
@@ -119,21 +118,16 @@ impl KubeletServer {
 }
 
 impl Handler for KubeletServer {
-    /// The client's certificate, if it presented one.
-    type Session = Option<Vec<u8>>;
+    type Session = Peer;
 
-    fn connected(&self, peer: Peer) -> Option<Vec<u8>> {
-        peer.certificates.first().map(|certificate| certificate.to_vec())
+    fn connected(&self, peer: Peer) -> Peer {
+        peer
     }
 
-    fn handle(
-        self: Arc<Self>,
-        certificate: Arc<Option<Vec<u8>>>,
-        request: Request<Incoming>,
-    ) -> BoxFuture<'static, Response<ReplyBody>> {
+    fn handle(self: Arc<Self>, peer: Arc<Peer>, request: Request<Incoming>) -> BoxFuture<'static, Response<ReplyBody>> {
         Box::pin(async move {
             let required = Attributes::of_kubelet_path(request.uri().path());
-            match self.authorizer.authorize(&request, &required, certificate.as_deref()).await {
+            match self.authorizer.authorize(&request, &required, &peer).await {
                 Ok(()) => handlers::handle(&self, request).await,
                 Err(rejection) => rejection,
             }

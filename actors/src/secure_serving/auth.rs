@@ -13,6 +13,7 @@ use api_client::Api;
 use api_json::{Value, json};
 use apiserver::ApiError;
 use apiserver::http::body::ReplyBody;
+use apiserver::http::connection::Peer;
 use apiserver::http::origin;
 use http::{Method, Request, Response, StatusCode, header};
 use parking_lot::Mutex;
@@ -66,14 +67,16 @@ impl DelegatingAuthorizer {
         &self,
         request: &Request<B>,
         required: &[Attributes],
-        certificate: Option<&[u8]>,
+        peer: &Peer,
     ) -> Result<(), Response<ReplyBody>> {
+        let certificate = peer.certificates.first().map(|leaf| &leaf[..]);
+
         // As upstream does, fall back to the token if the certificate is invalid.
         let mut rejection = super::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
         for credential in credentials(request, certificate) {
             match self.authorize_credential(request, required, credential).await {
                 Err(response) if response.status() == StatusCode::UNAUTHORIZED => rejection = response,
-                result => return result,
+                result => return result.inspect(|()| peer.permit.mark_authenticated()),
             }
         }
         Err(rejection)

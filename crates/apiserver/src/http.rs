@@ -4,6 +4,7 @@ pub mod accept;
 pub mod body;
 mod coalesce;
 pub mod connection;
+pub mod handshake;
 pub mod listener;
 pub mod origin;
 pub mod query;

@@ -26,7 +26,11 @@ pub(crate) async fn switch_allocator_when_large() {
         // An idle process gains nothing from the switch.
         let before = std::mem::replace(&mut checked, busy());
         if checked.saturating_sub(before) >= SIZE_PERIOD / 20 && anonymous_kib() >= Some(LARGE_KIB) {
-            return malloc_tuning::use_mimalloc();
+            // mimalloc maps 128 MiB or more at once, which an rlimit counts as used.
+            if connection_budget::address_space_limit().is_none() {
+                malloc_tuning::use_mimalloc();
+            }
+            return;
         }
     }
 }

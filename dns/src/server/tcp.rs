@@ -1,13 +1,14 @@
 //! Serves DNS over TCP (RFC 7766). The queries on a connection are handled sequentially.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use connection_budget::{Budget, Cost, Permit, Share};
 use hickory_proto::op::ResponseCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -15,8 +16,11 @@ use super::Shared;
 use super::message::{InvalidQuery, Question, TCP_MAX};
 use super::resolve::{self, Resolution};
 
-/// Maximum connections per address. Others wait in the listen backlog.
-const CONNECTIONS: usize = 256;
+/// The limits of each listening address.
+const SHARE: Share = Share::small("dns", 1024);
+
+/// A query while it is read and resolved.
+const QUERY: Cost = Cost::memory(2 * MAX_QUERY_SIZE);
 
 /// A connection is closed if reading a query or writing a response takes longer than this.
 const IDLE: Duration = Duration::from_secs(10);
@@ -24,39 +28,34 @@ const IDLE: Duration = Duration::from_secs(10);
 /// Maximum query size in bytes.
 const MAX_QUERY_SIZE: usize = 4096;
 
-/// Delay after `accept` fails, for example when out of file descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
-
 /// Serves a listener until the future is dropped.
 pub(super) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS));
+    let budget = Budget::new(SHARE);
     let mut connections = tokio::task::JoinSet::new();
     loop {
+        let (stream, _, permit) = budget.accept(&listener).await;
         while connections.try_join_next().is_some() {}
-        let Ok(permit) = permits.clone().acquire_owned().await else { return };
-        match listener.accept().await {
-            Ok((stream, _)) => {
-                shared.metrics.connections.inc();
-                let shared = shared.clone();
-                connections.spawn(async move {
-                    if let Err(error) = serve_connection(&shared, stream).await {
-                        debug!(%error, "DNS connection failed");
-                    }
-                    drop(permit);
-                });
+        shared.metrics.connections.inc();
+
+        let shared = shared.clone();
+        connections.spawn(async move {
+            let serving = pin!(serve_connection(&shared, stream, &permit));
+            if let Some(Err(error)) = permit.until_shed(serving).await {
+                debug!(%error, "DNS connection failed");
             }
-            Err(error) => {
-                debug!(%error, "cannot accept a DNS connection");
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
+        });
     }
 }
 
-async fn serve_connection(shared: &Shared, mut stream: TcpStream) -> io::Result<()> {
+async fn serve_connection(shared: &Shared, mut stream: TcpStream, permit: &Permit) -> io::Result<()> {
     stream.set_nodelay(true)?;
+    let _buffers = permit.charge(QUERY);
+
     while let Some(packet) = timeout(IDLE, read(&mut stream)).await?? {
+        let _resolving = permit.busy(Cost::default());
         let Some(answer) = answer(shared, &packet).await else { return Ok(()) };
+
+        let _unsent = permit.charge(Cost::memory(2 * answer.len()));
         let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
         timeout(IDLE, stream.write_all(&[&length.to_be_bytes(), &*answer].concat())).await??;
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use apiserver::monitoring::NodeQueryError;
 use bytes::Bytes;
+use connection_budget::shed_samples;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt};
 use kubelet::KubeletContext;
@@ -89,7 +90,8 @@ async fn collect(
         let at = accounts.at.as_millisecond();
         // Write the object metrics first, so that they are complete for every timestamp in the store.
         files.objects.lock().record(at, objects)?;
-        let others = [host::samples(Path::new("/")), ingress::observe::read_metrics(&state_dir)].concat();
+        let others =
+            [host::samples(Path::new("/")), ingress::observe::read_metrics(&state_dir), shed_samples()].concat();
         let metrics = stats::samples(&accounts, &others);
         let mut store = files.store.lock();
         store.append(at, &metrics)?;

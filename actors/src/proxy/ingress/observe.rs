@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use connection_budget::{shed_samples, wait_for_shedding};
 use ingress_proxy::{Observer, Sample};
 use kubelet::orphans::INGRESS_LOGS;
 use tokio::time::{Instant, sleep};
@@ -21,13 +22,17 @@ const METRICS_INTERVAL: Duration = Duration::from_secs(10);
 /// The size at which the log moves to the archive.
 const ROTATE_BYTES: u64 = 10 << 20;
 
-/// Writes the files whenever requests have been served, until the future is dropped.
+/// Writes the files whenever requests have been served or connections shed, until the future is dropped.
 pub(crate) async fn run(observer: Arc<Observer>, data_dir: PathBuf, state_dir: PathBuf) {
     // The file is missing on most nodes.
     let _ = fs::remove_file(state_dir.join(METRICS));
     let mut was_failing = false;
     loop {
-        observer.changed().await;
+        tokio::select! {
+            () = observer.changed() => {}
+            () = wait_for_shedding() => {}
+        }
+
         let due = Instant::now() + METRICS_INTERVAL;
         let mut is_due = false;
         while !is_due {
@@ -50,7 +55,7 @@ fn write(observer: &Observer, data_dir: &Path, state_dir: Option<&Path>) -> io::
     let (lines, dropped) = observer.take_log();
     if let Some(state_dir) = state_dir {
         let path = state_dir.join(METRICS);
-        fs::write(path.with_extension("new"), serde_json::to_vec(&observer.samples())?)?;
+        fs::write(path.with_extension("new"), serde_json::to_vec(&[observer.samples(), shed_samples()].concat())?)?;
         fs::rename(path.with_extension("new"), path)?;
     }
     if !lines.is_empty() {

@@ -4,10 +4,13 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use connection_budget::http::{Meter, Profile};
+use connection_budget::{Cost, Permit};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Method, StatusCode, Version, header};
@@ -16,16 +19,17 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsAcceptor;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::debug;
 
 use super::body::ReplyBody;
 use super::coalesce::{CoalescingStream, drive};
+use super::handshake::Accepted;
 
 /// Maximum concurrent streams per HTTP/2 connection. client-go multiplexes all watches over one connection.
 const MAX_STREAMS: u32 = 1000;
@@ -54,13 +58,33 @@ const POLLS_TO_FLUSH: usize = 2;
 /// Maximum size of the request headers, as in Go's `net/http`.
 const MAX_HEAD_BYTES: u32 = 1 << 20;
 
+/// A connection that has not authenticated this long after its first request takes no further requests. Upstream closes
+/// it at once, but a browser loads the dashboard's files without credentials.
+const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(10);
+
+/// How long such a connection may take to finish its requests, and how often that is checked.
+const ANONYMOUS_DRAIN: Duration = Duration::from_secs(60);
+const ANONYMOUS_DRAIN_POLL: Duration = Duration::from_secs(3);
+
+const PROFILE: Profile = Profile {
+    head_bytes: MAX_HEAD_BYTES as usize,
+    window_bytes: CONNECTION_WINDOW as usize,
+    request: Cost::memory(24 << 10),
+    upgrade: Cost::memory(0),
+    // The buffers of rustls and of `CoalescingStream`.
+    blocked_output: Cost::memory(128 << 10),
+    read_ahead_chunks: 0,
+};
+
 /// What is known about the client before its first request.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Peer {
     /// The remote address, for a TCP connection.
     pub address: Option<SocketAddr>,
     /// The client certificate chain verified in the handshake, leaf first.
     pub certificates: Vec<CertificateDer<'static>>,
+    /// The handler marks it when a request authenticates. Otherwise the connection is closed soon.
+    pub permit: Permit,
 }
 
 /// Handles requests.
@@ -102,71 +126,96 @@ pub struct ShutdownSignal {
 
 /// Serves a connection until it closes. An accepted client always gets a response to its first request, even during
 /// shutdown.
-pub async fn serve<H: Handler>(
+pub(super) async fn serve<H: Handler>(
     handler: Arc<H>,
     io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    address: Option<SocketAddr>,
-    tls: Arc<ServerConfig>,
+    accepted: Accepted,
     timeouts: Timeouts,
-    ShutdownSignal { stop, pending_notice }: ShutdownSignal,
+    shutdown: ShutdownSignal,
 ) {
-    let handshake = tokio::time::timeout(timeouts.handshake, TlsAcceptor::from(tls).accept(io));
+    let address = accepted.remote.address();
     let late = async {
-        stop.cancelled().await;
-        tokio::time::sleep(FIRST_REQUEST_GRACE).await;
+        shutdown.stop.cancelled().await;
+        sleep(FIRST_REQUEST_GRACE).await;
     };
     let stream = tokio::select! {
-        done = handshake => match done {
+        done = timeout(timeouts.handshake, accepted.handshake(io)) => match done {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return debug!(%error, ?address, "TLS handshake failed"),
             Err(_) => return debug!(?address, "TLS handshake timed out"),
         },
         () = late => return,
     };
+
+    let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    accepted.permit.charge_until_closed(Cost::tls_session(&certificates));
+    let peer = Peer { address, certificates, permit: accepted.permit };
+    Box::pin(serve_http(handler, stream, peer, timeouts.header, shutdown)).await;
+}
+
+async fn serve_http<H: Handler>(
+    handler: Arc<H>,
+    stream: Box<TlsStream<impl AsyncRead + AsyncWrite + Unpin + Send + 'static>>,
+    peer: Peer,
+    header_timeout: Duration,
+    ShutdownSignal { stop, pending_notice }: ShutdownSignal,
+) {
+    let address = peer.address;
+    let permit = peer.permit.clone();
+    let session = Arc::new(handler.connected(peer));
     let multiplexed = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-    let certificates =
-        stream.get_ref().1.peer_certificates().map(|c| c.iter().cloned().map(CertificateDer::into_owned).collect());
-    let session = Arc::new(handler.connected(Peer { address, certificates: certificates.unwrap_or_default() }));
+    let (meter, stream) = Meter::new(stream, permit.clone(), &PROFILE);
+
     let got_request = CancellationToken::new();
-    let (first, ending) = (got_request.clone(), stop.clone());
-    let service = service_fn(move |request| {
-        first.cancel();
+    let closing = stop.child_token();
+    let service = service_fn(|request| {
+        got_request.cancel();
+        let busy = meter.begin(&request);
         let response = handle_catching_panics(Arc::clone(&handler), Arc::clone(&session), request);
-        let ending = ending.clone();
+        let closing = closing.clone();
+        let meter = meter.clone();
         async move {
-            let response = response.await;
-            if ending.is_cancelled() && !multiplexed { response.map(with_connection_close) } else { response }
+            let mut response = response.await;
+            if !multiplexed && closing.is_cancelled() {
+                response = with_connection_close(response);
+            }
+            Ok::<_, Infallible>(meter.respond(busy, response))
         }
     });
-    let builder = builder(timeouts.header);
+
+    let builder = builder(header_timeout);
     let gather = CoalescingStream::new(stream);
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(gather.clone()), service);
-    tokio::pin!(connection);
-    let outcome = tokio::select! {
-        outcome = drive(connection.as_mut(), &gather) => outcome,
-        () = first_request_timeout(timeouts.header, &got_request) => return debug!(?address, "timed out waiting for the first request"),
-        () = stop.cancelled() => {
-            let pending_notice = Some(pending_notice).filter(|_| multiplexed && got_request.is_cancelled());
-            // HTTP/2 can send GOAWAY at any time and still serve requests that were already sent (RFC 9113 §6.8).
-            // HTTP/1.1 can only announce the close in a response. Wait before closing an idle connection, so that the
-            // close does not race with the client's next request.
-            let due = async {
-                let _ = tokio::time::timeout(FIRST_REQUEST_GRACE, got_request.cancelled()).await;
-                if !multiplexed {
-                    tokio::time::sleep(SHUTDOWN_IDLE_DELAY).await;
-                }
-            };
-            tokio::select! {
-                outcome = drive(connection.as_mut(), &gather) => outcome,
-                () = due => {
-                    connection.as_mut().graceful_shutdown();
-                    drive_and_notify(drive(connection.as_mut(), &gather), pending_notice).await
-                }
-            }
+    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(gather.clone()), service));
+    let serving = pin!(async {
+        tokio::select! {
+            outcome = drive(connection.as_mut(), &gather) => return outcome,
+            () = closing.cancelled() => {}
         }
-    };
-    if let Err(error) = outcome {
-        debug!(%error, ?address, "connection failed");
+
+        let pending_notice = Some(pending_notice).filter(|_| multiplexed && got_request.is_cancelled());
+        tokio::select! {
+            outcome = drive(connection.as_mut(), &gather) => return outcome,
+            () = wait_until_closable(&got_request, multiplexed) => {}
+        }
+
+        connection.as_mut().graceful_shutdown();
+        drive_and_notify(drive(connection.as_mut(), &gather), pending_notice).await
+    });
+
+    tokio::select! {
+        outcome = meter.drive(serving) => outcome.unwrap_or_else(|error| debug!(%error, ?address, "connection failed")),
+        () = expire_unauthenticated(&permit, header_timeout, &got_request, &closing) => {
+            debug!(?address, "closing an unauthenticated connection");
+        }
+    }
+}
+
+/// HTTP/2 can send GOAWAY at any time and still serve requests that were already sent (RFC 9113 §6.8). HTTP/1.1 can only
+/// announce the close in a response, so this waits to avoid a race with the client's next request.
+async fn wait_until_closable(got_request: &CancellationToken, multiplexed: bool) {
+    let _ = timeout(FIRST_REQUEST_GRACE, got_request.cancelled()).await;
+    if !multiplexed {
+        sleep(SHUTDOWN_IDLE_DELAY).await;
     }
 }
 
@@ -190,9 +239,33 @@ fn with_connection_close(mut response: Response<ReplyBody>) -> Response<ReplyBod
     response
 }
 
-/// Resolves if the first request does not arrive in time. The HTTP library has no timeout before that request.
-async fn first_request_timeout(timeout: Duration, got_request: &CancellationToken) {
-    if tokio::time::timeout(timeout, got_request.cancelled()).await.is_ok() {
+/// Closes a connection that does not authenticate in time: gracefully through `closing`, and then by resolving.
+async fn expire_unauthenticated(
+    permit: &Permit,
+    header_timeout: Duration,
+    got_request: &CancellationToken,
+    closing: &CancellationToken,
+) {
+    // The HTTP library has no timeout before the first request.
+    if timeout(header_timeout, got_request.cancelled()).await.is_err() {
+        return;
+    }
+
+    sleep(ANONYMOUS_LIFETIME).await;
+    if !permit.is_authenticated() {
+        closing.cancel();
+
+        // A client can ignore GOAWAY, or never read its response.
+        let drained = async {
+            sleep(ANONYMOUS_DRAIN_POLL).await;
+            while permit.idle_time().is_none_or(|idle| idle < ANONYMOUS_DRAIN_POLL) {
+                sleep(ANONYMOUS_DRAIN_POLL).await;
+            }
+        };
+        let _ = timeout(ANONYMOUS_DRAIN, drained).await;
+    }
+
+    if permit.is_authenticated() {
         std::future::pending().await
     }
 }
@@ -217,11 +290,11 @@ async fn handle_catching_panics<H: Handler>(
     handler: Arc<H>,
     session: Arc<H::Session>,
     request: Request<Incoming>,
-) -> Result<Response<ReplyBody>, Infallible> {
+) -> Response<ReplyBody> {
     let is_bare = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
     let response = AssertUnwindSafe(Arc::clone(&handler).handle(session, request));
     let response = response.catch_unwind().await.unwrap_or_else(|_| handler.on_panic());
-    Ok(if is_bare { without_body(response) } else { response })
+    if is_bare { without_body(response) } else { response }
 }
 
 /// Strips the body for HEAD. The library does this for HTTP/1 but not for HTTP/2, where clients abort if they get a

@@ -1,23 +1,22 @@
 //! Accepts a bounded number of connections, from a TCP listener and from byte streams forwarded by other nodes. Shuts
 //! them down gracefully.
 
-use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use connection_budget::{Budget, Permit, Share, Source};
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use super::connection::{Handler, ShutdownSignal, Timeouts, serve};
-
-/// Delay after a failed `accept` (for example, out of file descriptors), to avoid spinning.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+use super::handshake::{Accepted, Remote};
 
 /// Time limit for notifying all clients of a shutdown. No reply is awaited.
 const ANNOUNCE_LIMIT: Duration = Duration::from_secs(1);
@@ -35,7 +34,7 @@ pub struct Acceptor<H> {
     handler: Arc<H>,
     tls: ArcSwap<ServerConfig>,
     timeouts: Timeouts,
-    permits: Arc<Semaphore>,
+    budget: Budget,
     tasks: TaskTracker,
     stop: CancellationToken,
     /// Tracks connections whose clients have not been notified of the shutdown yet.
@@ -43,13 +42,13 @@ pub struct Acceptor<H> {
 }
 
 impl<H: Handler> Acceptor<H> {
-    /// Serves at most `max_connections` at a time with `handler`.
-    pub fn new(handler: Arc<H>, tls: ServerConfig, timeouts: Timeouts, max_connections: usize) -> Self {
+    /// Serves connections with `handler`, within `share`.
+    pub fn new(handler: Arc<H>, tls: ServerConfig, timeouts: Timeouts, share: Share) -> Self {
         Self {
             handler,
             tls: ArcSwap::from_pointee(tls),
             timeouts,
-            permits: Arc::new(Semaphore::new(max_connections)),
+            budget: Budget::new(share),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             pending_notices: TaskTracker::new(),
@@ -63,42 +62,25 @@ impl<H: Handler> Acceptor<H> {
 
     /// Accepts connections until [`Self::stop`].
     pub async fn accept(&self, listener: TcpListener) {
-        loop {
-            let Some(permit) = self.acquire_permit().await else { return };
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = self.stop.cancelled() => return,
-            };
-            match accepted {
-                Ok((tcp, address)) => self.spawn_tcp(tcp, address, permit),
-                Err(error) => {
-                    warn!(%error, "cannot accept connection");
-                    tokio::time::sleep(ACCEPT_RETRY).await;
-                }
+        while let Some((tcp, address, permit)) = self.stop.run_until_cancelled(self.budget.accept(&listener)).await {
+            if let Err(error) = tcp.set_nodelay(true) {
+                warn!(%error, "cannot set TCP_NODELAY");
             }
+            tokio::spawn(self.serve(tcp, Remote::Client(address), permit));
         }
     }
 
     /// Accepts streams from other parts of the node until the channel closes or [`Self::stop`] is called.
     pub async fn accept_streams(&self, mut streams: mpsc::Receiver<BoxStream>) {
-        loop {
-            let Some(permit) = self.acquire_permit().await else { return };
-            tokio::select! {
-                stream = streams.recv() => match stream {
-                    Some(stream) => self.spawn(stream, None, permit),
-                    None => return,
-                },
-                () = self.stop.cancelled() => return,
-            }
+        while let Some(Some(stream)) = self.stop.run_until_cancelled(streams.recv()).await {
+            tokio::spawn(self.serve(stream, Remote::Unknown, self.budget.admit(Source::default())));
         }
     }
 
-    /// Serves one stream until it closes. `client` is the remote address, if known.
-    pub async fn serve_stream(&self, stream: impl Stream, client: Option<SocketAddr>) {
-        let Some(_permit) = self.acquire_permit().await else { return };
-        let tls = self.tls.load_full();
-        let served = serve(Arc::clone(&self.handler), stream, client, tls, self.timeouts, self.shutdown_signal());
-        self.tasks.track_future(served).await;
+    /// Serves one stream until it closes.
+    pub async fn serve_stream(&self, stream: impl Stream, remote: Remote) {
+        let source = remote.address().map(|address| Source::of(address.ip())).unwrap_or_default();
+        self.serve(stream, remote, self.budget.admit(source)).await;
     }
 
     /// Notifies every client of the shutdown, so that none sends another request on its connection. Returns when all
@@ -120,33 +102,15 @@ impl<H: Handler> Acceptor<H> {
         }
     }
 
-    async fn acquire_permit(&self) -> Option<OwnedSemaphorePermit> {
-        tokio::select! {
-            // Prefer the permit, so that a client accepted before shutdown is served.
-            biased;
-            permit = Arc::clone(&self.permits).acquire_owned() => permit.ok(),
-            () = self.stop.cancelled() => None,
-        }
-    }
+    fn serve<S: Stream>(&self, stream: S, remote: Remote, permit: Permit) -> impl Future<Output = ()> + use<H, S> {
+        let handler = Arc::clone(&self.handler);
+        let accepted = Accepted { remote, permit: permit.clone(), tls: self.tls.load_full() };
+        let timeouts = self.timeouts;
+        let shutdown = ShutdownSignal { stop: self.stop.clone(), pending_notice: self.pending_notices.token() };
 
-    fn shutdown_signal(&self) -> ShutdownSignal {
-        ShutdownSignal { stop: self.stop.clone(), pending_notice: self.pending_notices.token() }
-    }
-
-    fn spawn_tcp(&self, tcp: TcpStream, address: SocketAddr, permit: OwnedSemaphorePermit) {
-        if let Err(error) = tcp.set_nodelay(true) {
-            warn!(%error, "cannot set TCP_NODELAY");
-        }
-        self.spawn(tcp, Some(address), permit);
-    }
-
-    fn spawn(&self, stream: impl Stream, address: Option<SocketAddr>, permit: OwnedSemaphorePermit) {
-        let (handler, tls) = (Arc::clone(&self.handler), self.tls.load_full());
-        let (timeouts, end) = (self.timeouts, self.shutdown_signal());
-        self.tasks.spawn(async move {
-            serve(handler, stream, address, tls, timeouts, end).await;
-            drop(permit);
-        });
+        self.tasks.track_future(async move {
+            permit.until_shed(pin!(serve(handler, stream, accepted, timeouts, shutdown))).await;
+        })
     }
 }
 

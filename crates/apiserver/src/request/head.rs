@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use auth::certificate::Certificate;
 use auth::user::CertificateError;
+use connection_budget::Permit;
 use http::{HeaderMap, Method, Uri, header};
 
 use super::route;
@@ -17,9 +18,18 @@ pub struct Session {
     pub certificate: Option<Result<Certificate, CertificateError>>,
     /// The client's address, if known.
     pub client: Option<IpAddr>,
+    /// The connection's place in the listener's budget.
+    pub permit: Option<Permit>,
 }
 
 impl Session {
+    /// Keeps the connection open, however many strangers connect.
+    pub(crate) fn mark_authenticated(&self) {
+        if let Some(permit) = &self.permit {
+            permit.mark_authenticated();
+        }
+    }
+
     /// Returns the client certificate if it identifies a user.
     pub(crate) fn certificate(&self) -> Option<&Certificate> {
         self.certificate.as_ref().and_then(|read| read.as_ref().ok())

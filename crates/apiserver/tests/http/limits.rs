@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use api_json::json;
+use apiserver::http::handshake::Remote;
 use bytes::Bytes;
+use connection_budget::Source;
 use futures::channel::{mpsc, oneshot};
 use futures::{StreamExt, stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -128,6 +130,46 @@ async fn panic_fails_only_one_request() {
         let reply = admin.send(post(PANICS)).await;
         assert_eq!((reply.code, &reply.json()["reason"]), (500, &json!("InternalError")));
         check(&mut admin, http_request(&format!("GET {MAPS}")), 200, "").await;
+    }
+}
+
+#[tokio::test]
+async fn strangers_do_not_displace_a_user_at_the_same_address() {
+    let cluster = Cluster::with(|config| config.max_connections = 8).await;
+    for protocol in BOTH {
+        let mut admin = cluster.admin(protocol).await;
+        check(&mut admin, http_request("GET /version"), 200, "major").await;
+
+        let mut strangers = Vec::new();
+        for _ in 0..20 {
+            strangers.push(tokio::net::TcpStream::connect(cluster.address).await.unwrap());
+        }
+
+        check(&mut cluster.admin(protocol).await, http_request("GET /version"), 200, "major").await;
+        check(&mut admin, http_request("GET /version"), 200, "major").await;
+    }
+}
+
+#[tokio::test]
+async fn closes_anonymous_connection_that_ignores_goaway() {
+    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    const GET_LIVEZ: &[u8] = b"\0\0\x0d\x01\x05\0\0\0\x01\x82\x87\x04\x06/livez\x01\x01a";
+
+    let cluster = Cluster::new().await;
+    tokio::time::pause();
+
+    for (identity, is_closed) in [(ClientIdentity::Anonymous, true), (ClientIdentity::Admin, false)] {
+        let (mut near, far) = tokio::io::duplex(16 << 10);
+        let server = cluster.server.clone();
+        tokio::spawn(async move { server.serve_stream(Box::new(far), Remote::Unknown).await });
+
+        // The preamble of a relaying member must not disturb the handshake.
+        near.write_all(&Source::default().preamble()).await.unwrap();
+        let mut stream = cluster.over(near, &identity, Protocol::H2).await;
+        stream.write_all(&[PREFACE, GET_LIVEZ].concat()).await.unwrap();
+
+        let ended = tokio::time::timeout(Duration::from_secs(20), stream.read_to_end(&mut Vec::new())).await;
+        assert_eq!(ended.is_ok(), is_closed);
     }
 }
 

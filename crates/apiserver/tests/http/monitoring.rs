@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api_json::{Map, Value, json};
+use apiserver::http::handshake::Remote;
 use apiserver::monitoring::{MonitoringBackend, Node, NodeQuery, NodeQueryError};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -176,7 +177,7 @@ async fn stalled_readers_do_not_block_state_metrics() {
     for _ in 0..6 {
         let (ours, theirs) = tokio::io::duplex(4096);
         let server = cluster.server.clone();
-        tokio::spawn(async move { server.serve_stream(Box::new(theirs), None).await });
+        tokio::spawn(async move { server.serve_stream(Box::new(theirs), Remote::Unknown).await });
         let mut reader =
             Connection::new(cluster.over(ours, &ClientIdentity::Admin, Protocol::H1).await, Protocol::H1).await;
         let response = reader.begin(http_request("GET /mesh/v1/state-metrics")).await.unwrap();

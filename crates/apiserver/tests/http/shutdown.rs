@@ -22,7 +22,7 @@ async fn serves_handed_over_stream() {
         let (near, far) = tokio::io::duplex(16 << 10);
         let serving = tokio::spawn({
             let server = cluster.server.clone();
-            async move { server.serve_stream(Box::new(far), None).await }
+            async move { server.serve_stream(Box::new(far), apiserver::http::handshake::Remote::Unknown).await }
         });
         let stream = cluster.over(near, &ClientIdentity::User(&cluster.authority, "jane"), protocol).await;
         let mut jane = Connection::new(stream, protocol).await;

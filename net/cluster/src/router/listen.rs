@@ -1,11 +1,12 @@
 //! Accepts the TCP connections of members, and of joining nodes, whose network blocks UDP.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use connection_budget::{Budget, Cost, Permit, Share};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -17,11 +18,11 @@ use crate::hints::canonical;
 use crate::limit::PerKeyLimit;
 use crate::{Caller, Protocol, key, tls};
 
-/// Maximum connections that are still in their handshake or belong to non-members.
-const UNAUTHORIZED_MAX: usize = 128;
+/// The limits of connections that are still in their handshake or belong to non-members.
+const SHARE: Share = Share::small("relay", 256);
 
-/// Maximum of those per source address, so that one host cannot lock all others out.
-const UNAUTHORIZED_PER_ADDRESS: usize = 16;
+/// The TLS buffers and the send queue of a non-member.
+const JOINER: Cost = Cost::memory(384 << 10);
 
 /// Maximum connections per member: one in use, and a few that are about to time out.
 const PER_MEMBER: usize = 8;
@@ -29,7 +30,7 @@ const PER_MEMBER: usize = 8;
 /// How long a non-member may stay connected, which is enough to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Pause before binding or accepting is tried again.
+/// Pause before binding is tried again.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// Who may connect over TCP.
@@ -64,21 +65,19 @@ impl Router {
             warn!("cannot configure TLS; nodes whose network blocks UDP cannot connect");
             return std::future::pending().await;
         };
-        let (acceptor, members) = (TlsAcceptor::from(Arc::new(config)), PerKeyLimit::new(PER_MEMBER));
-        let (unauthorized, sources) =
-            (Arc::new(Semaphore::new(UNAUTHORIZED_MAX)), PerKeyLimit::new(UNAUTHORIZED_PER_ADDRESS));
+        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let members = PerKeyLimit::new(PER_MEMBER);
+        let budget = Budget::new(SHARE);
+
         let mut connections = JoinSet::new();
         loop {
-            let Ok((stream, from)) = listener.accept().await else {
-                sleep(RETRY).await;
-                continue;
-            };
+            let (stream, _, permit) = budget.accept(&listener).await;
             while connections.try_join_next().is_some() {}
-            if let Some(permits) = sources.take(from.ip()).zip(unauthorized.clone().try_acquire_owned().ok()) {
-                let (router, acceptor, members) = (self.clone(), acceptor.clone(), members.clone());
-                connections
-                    .spawn(async move { router.serve_stream(stream, &acceptor, audience, &members, permits).await });
-            }
+
+            let router = self.clone();
+            let acceptor = acceptor.clone();
+            let members = members.clone();
+            connections.spawn(async move { router.serve_stream(stream, &acceptor, audience, &members, permit).await });
         }
     }
 
@@ -102,19 +101,30 @@ impl Router {
         acceptor: &TlsAcceptor,
         audience: Audience,
         members: &Arc<PerKeyLimit>,
-        unauthorized: (impl Send, OwnedSemaphorePermit),
+        permit: Permit,
     ) -> Option<()> {
         let from: SocketAddr = canonical(tcp::configure(&stream).and_then(|()| stream.peer_addr()).ok()?);
-        let accepted = timeout(CONNECT_TIMEOUT, acceptor.accept(stream)).await.ok()?;
+        let handshake = async {
+            stream.readable().await?;
+            let _buffers = permit.charge(Cost::TLS_HANDSHAKE);
+            acceptor.accept(stream).await
+        };
+        let accepted = permit.until_shed(pin!(timeout(CONNECT_TIMEOUT, handshake))).await?.ok()?;
         let stream = accepted.inspect_err(|error| debug!(%from, %error, "TLS handshake failed")).ok()?;
         let key = key::of_certificate(stream.get_ref().1.peer_certificates()?.first()?)?;
-        let (mut changes, is_member) = (self.peers.changes(), || self.peers.load().caller(&key) != Caller::Anonymous);
+
+        let mut changes = self.peers.changes();
+        let is_member = || self.peers.load().caller(&key) != Caller::Anonymous;
         if !is_member() {
             let (_, serve) = (audience == Audience::Joiners).then(|| self.streams.add(stream, from))?;
-            return timeout(JOIN_TIMEOUT, serve).await.ok();
+            let _joining = permit.busy(JOINER);
+            return permit.until_shed(pin!(timeout(JOIN_TIMEOUT, serve))).await?.ok();
         }
-        let _permit = members.take(key)?;
-        drop(unauthorized);
+
+        // Members have their own limit, so that strangers cannot displace them.
+        let _member_permit = members.take(key)?;
+        drop(permit);
+
         let removed = async { changes.wait_for(|_| !is_member()).await.map(drop).ok() };
         tokio::select! {
             () = self.streams.add(stream, from).1 => Some(()),

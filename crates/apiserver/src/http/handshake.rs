@@ -1,0 +1,63 @@
+//! Starts a client connection: a relaying member's preamble, if there is one, and then the TLS handshake.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use connection_budget::{Cost, Permit, Source};
+use rustls::ServerConfig;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// The other end of a connection.
+#[derive(Clone, Copy, Debug)]
+pub enum Remote {
+    /// A stream without an address.
+    Unknown,
+    /// A client, or a proxy that passes on whatever its clients send.
+    Client(SocketAddr),
+    /// A member's address. The client that it names in a preamble gets its own share of the connections. That name
+    /// is used for nothing else, because pods can connect from their node's address.
+    Member(SocketAddr),
+}
+
+impl Remote {
+    pub(super) fn address(self) -> Option<SocketAddr> {
+        match self {
+            Self::Unknown => None,
+            Self::Client(address) | Self::Member(address) => Some(address),
+        }
+    }
+}
+
+/// A connection before its handshake.
+pub(super) struct Accepted {
+    pub(super) remote: Remote,
+    pub(super) permit: Permit,
+    pub(super) tls: Arc<ServerConfig>,
+}
+
+impl Accepted {
+    /// Performs the handshake. TLS state is boxed, and allocated only when the client has sent something.
+    pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        mut stream: S,
+    ) -> io::Result<Box<TlsStream<S>>> {
+        let mut first = stream.read_u8().await?;
+        if first == Source::PREAMBLE_TAG {
+            let mut named = [0; 8];
+            stream.read_exact(&mut named).await?;
+            if matches!(self.remote, Remote::Member(_)) {
+                self.permit.set_source(Source::from_preamble(named));
+            }
+            first = stream.read_u8().await?;
+        }
+
+        let _buffers = self.permit.charge(Cost::TLS_HANDSHAKE);
+        let acceptor = TlsAcceptor::from(self.tls.clone());
+        // Reading one byte into an empty buffer cannot fail.
+        let handshake = Box::pin(acceptor.accept_with(stream, |session| drop(session.read_tls(&mut &[first][..]))));
+        handshake.await.map(Box::new)
+    }
+}
