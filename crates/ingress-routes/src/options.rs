@@ -3,12 +3,20 @@
 //! Older data planes ignore these options, so each rule of an Ingress that is unsafe without them is
 //! [guarded](crate::Rule::guarded). Types that control access reject unknown fields, which blocks the Ingress.
 
+mod pattern;
+mod steps;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ipnet::IpNet;
+pub use pattern::{InvalidPattern, Pattern, PatternWork, TooMuchWork};
 use serde::{Deserialize, Serialize};
+pub use steps::{
+    AddressStrategy, Allowlist, ErrorPage, ForwardAuth, Headers, LimitKey, PathEdit, Step, UrlEdit, UrlRedirect,
+};
 
-use crate::source::Backend;
+use crate::source::{Backend, Filter, PathChange};
 use crate::template::Template;
 
 /// The options of one Ingress.
@@ -27,7 +35,7 @@ pub struct Options {
     pub redirect: Option<(u16, Template)>,
     /// Request headers to set. An empty value removes the header.
     pub request_headers: Vec<(String, Template)>,
-    /// The first of these prefixes that the path has is removed.
+    /// The first of these prefixes that the path has is removed. [`Self::steps`] take its place.
     pub strip_prefixes: Vec<String>,
     /// Added to the path after [`Self::strip_prefixes`].
     pub add_prefix: String,
@@ -35,6 +43,104 @@ pub struct Options {
     pub connect_timeout: Option<u64>,
     /// How long an endpoint may accept no more of the request body, in milliseconds.
     pub send_timeout: Option<u64>,
+    /// Traefik's Middlewares, in order. They run after [`Self::access`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<Step>,
+    /// Set if other fields restate the steps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Summary>,
+    /// The options of some backends, by the name of their Service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub services: BTreeMap<String, ServiceOptions>,
+    /// Adapts the URLs and cookies in a backend's response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub response_rewrites: Option<ResponseRewrites>,
+    /// Whether a request that arrived over TLS is also forwarded over TLS.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_scheme: bool,
+}
+
+impl Options {
+    /// Whether the options admit only some clients.
+    #[must_use]
+    pub fn is_restricted(&self) -> bool {
+        let Access { basic, external, client_ca, .. } = &self.access;
+        basic.is_some() || external.is_some() || client_ca.is_some() || self.steps.iter().any(Step::is_access_check)
+    }
+
+    /// Iterates over the authentication servers and the backends of error pages.
+    pub(crate) fn backends(&self) -> impl Iterator<Item = &Backend> {
+        let external = self.access.external.iter().flat_map(|auth| &auth.backend);
+        external.chain(self.steps.iter().filter_map(Step::backend))
+    }
+}
+
+/// Marks an Ingress whose steps are restated for data planes of release 0.2.0. A proxy that runs the steps skips the
+/// allowlist, basic and external authentication, limits, request headers and [some filters](Self::includes).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Summary {
+    /// Whether the rules' redirect to HTTPS also restates a step.
+    pub redirects: bool,
+}
+
+impl Summary {
+    /// Whether filters of this kind are part of a summary.
+    #[must_use]
+    pub fn includes(filter: &Filter) -> bool {
+        match filter {
+            Filter::ResponseHeaders(_) | Filter::Cors(_) => true,
+            Filter::Rewrite(rewrite) => matches!(rewrite.path, Some(PathChange::Full(_))),
+            _ => false,
+        }
+    }
+}
+
+/// What Traefik's annotations on a Service add to its backends.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ServiceOptions {
+    /// Applies if the backend speaks HTTPS.
+    pub tls: Option<Arc<BackendTls>>,
+    /// Whether an endpoint gets its own address as the host.
+    pub hides_host: bool,
+    /// Timeout for connecting to an endpoint, in milliseconds.
+    pub connect_timeout: Option<u64>,
+    /// Timeout for the response's headers, in milliseconds.
+    pub response_timeout: Option<u64>,
+}
+
+/// How the proxy starts TLS with a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct BackendTls {
+    /// The name to send and to verify. Empty means the endpoint's own name or address.
+    pub server_name: String,
+    /// Whether the server's certificate is verified.
+    pub verifies: bool,
+    /// The trusted CAs, in PEM. Empty means those of the node.
+    pub cas: String,
+}
+
+/// Substitutions in a backend's response.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ResponseRewrites {
+    /// Replaces the start of the URL in `Location` and `Refresh`.
+    pub location: Option<Substitution>,
+    /// Replaces a cookie's whole domain.
+    pub cookie_domain: Option<Substitution>,
+    /// Replaces the start of a cookie's path.
+    pub cookie_path: Option<Substitution>,
+}
+
+/// Text and its replacement. Their variables can refer only to the scheme and the host.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Substitution {
+    /// The text that the backend sends.
+    pub from: Template,
+    /// The text that the client receives.
+    pub to: Template,
 }
 
 /// The checks that a request must pass.
@@ -49,14 +155,9 @@ pub struct Access {
     pub any: bool,
     /// Requires a client certificate, for every path of the Ingress's hosts.
     pub client_ca: Option<ClientCa>,
-}
-
-impl Access {
-    /// Whether any request can be denied.
-    #[must_use]
-    pub fn is_restricted(&self) -> bool {
-        self.basic.is_some() || self.external.is_some() || self.client_ca.is_some()
-    }
+    /// Set if there are steps without a [`Summary`]. Release 0.2.0 does not know this field, and blocks the Ingress.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_steps: bool,
 }
 
 /// HTTP basic authentication (RFC 7617).
@@ -121,6 +222,10 @@ pub struct Affinity {
     pub cookie: String,
     /// Its attributes, each starting with `; `.
     pub attributes: String,
+}
+
+impl Affinity {
+    pub(crate) const DEFAULT_COOKIE: &str = "INGRESSCOOKIE";
 }
 
 /// Limits on each client.

@@ -6,6 +6,20 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Template(String);
 
+/// Why text is not a template.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TemplateError {
+    /// Its expansion could be too long.
+    #[error("must have at most {} bytes and {} variables", Template::MAX_BYTES, Template::MAX_VARIABLES)]
+    TooLarge,
+    /// It cannot be part of a header.
+    #[error("must be one line of text")]
+    ControlCharacter,
+    /// It names a variable that is not a [`Variable`].
+    #[error("the variable ${0} is not supported")]
+    UnknownVariable(String),
+}
+
 /// A part of a request that a template can refer to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Variable<'a> {
@@ -66,17 +80,22 @@ impl Template {
     ///
     /// # Errors
     /// Fails for an unknown variable, and for text that cannot be part of a header.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, TemplateError> {
         if text.len() > Self::MAX_BYTES || text.matches('$').count() > Self::MAX_VARIABLES {
-            return Err(format!("must have at most {} bytes and {} variables", Self::MAX_BYTES, Self::MAX_VARIABLES));
+            return Err(TemplateError::TooLarge);
         }
         if text.contains(char::is_control) {
-            return Err("must be one line of text".to_owned());
+            return Err(TemplateError::ControlCharacter);
         }
-        match text.split('$').skip(1).map(split_name).find(|(name, _)| Variable::named(name).is_none()) {
-            Some((name, _)) => Err(format!("the variable ${name} is not supported")),
+
+        match names(text).find(|name| Variable::named(name).is_none()) {
+            Some(name) => Err(TemplateError::UnknownVariable(name.to_owned())),
             None => Ok(Self(text.to_owned())),
         }
+    }
+
+    pub(crate) fn variables(&self) -> impl Iterator<Item = Variable<'_>> {
+        names(&self.0).filter_map(Variable::named)
     }
 
     /// Returns the text as written.
@@ -97,6 +116,10 @@ impl Template {
     }
 }
 
+fn names(text: &str) -> impl Iterator<Item = &str> {
+    text.split('$').skip(1).map(|part| split_name(part).0)
+}
+
 /// Splits the text after a `$` into the variable's name and the rest.
 fn split_name(text: &str) -> (&str, &str) {
     let braced = text.strip_prefix('{').and_then(|text| text.split_once('}'));
@@ -113,7 +136,7 @@ mod tests {
     fn expands_known_variables_and_rejects_others() {
         let expand = |text| Template::parse(text).map(|template| template.expand(|variable| format!("<{variable:?}>")));
         assert_eq!(expand("a://$host${uri}x?$arg_b"), Ok(r#"a://<Host><Path>x?<Parameter("b")>"#.into()));
-        assert_eq!(expand("$ssl_protocol"), Err("the variable $ssl_protocol is not supported".into()));
+        assert_eq!(expand("$ssl_protocol"), Err(TemplateError::UnknownVariable("ssl_protocol".into())));
         assert!(expand("a\nb").is_err() && expand("5$").is_err());
     }
 }

@@ -1,113 +1,29 @@
-//! Reads an Ingress's annotations, and decides what follows from one that is invalid or unsupported.
+//! Hands an object's annotations to their readers, and decides what follows from one that is invalid or unsupported.
 //!
-//! If such an annotation may restrict access, the Ingress is blocked and its paths respond with 503. Any other has no
-//! effect. Both are reported.
+//! If such an annotation affects routing or access, the Ingress is blocked and its paths respond with 503. Any other has
+//! no effect. Both are reported (ADR 127).
+
+mod catalog;
+mod unknown;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use api::meta;
 use api_json::Value;
+use catalog::{Impact, NGINX_PREFIX, Support, TRAEFIK_PREFIX};
 
+use super::values::{self, ValueError};
 use crate::options::{Canary, Options};
-use crate::settings::boolean;
-use crate::source::{BackendProtocol, Rule, ToHttps};
-
-/// The ingress-nginx annotation prefix.
-const NGINX: &str = "nginx.ingress.kubernetes.io/";
-
-/// Prefixes of other controllers, whose annotations may also restrict access.
-const OTHERS: &[&str] = &[
-    "ingress.kubernetes.io/",
-    "traefik.ingress.kubernetes.io/",
-    "haproxy.org/",
-    "haproxy-ingress.github.io/",
-    "nginx.org/",
-    "konghq.com/",
-    "appgw.ingress.kubernetes.io/",
-    "alb.ingress.kubernetes.io/",
-    "haproxy.com/",
-    "nginx.com/",
-    "higress.io/",
-    "k8s.apisix.apache.org/",
-    "ingress.cilium.io/",
-    "zalando.org/",
-];
-
-/// Substrings of annotation names that indicate access control, in any controller.
-const ACCESS_CONTROL: &[&str] = &[
-    "auth",
-    "satisfy",
-    "modsecurity",
-    "owasp",
-    "snippet",
-    "whitelist",
-    "allowlist",
-    "denylist",
-    "blacklist",
-    "allow-list",
-    "deny-list",
-    "middlewares",
-    "plugins",
-    "blocklist",
-    "cidrs",
-    "plugin-config",
-    "policies",
-    "skipper-filter",
-    "canary",
-    "backend-protocol",
-    "entrypoints",
-    "waf",
-    "jwt",
-    "oidc",
-];
-
-/// Substrings of annotation names that restrict access to a whole host, whichever Ingress serves the path. Most concern
-/// client certificates.
-const HOST_ACCESS_CONTROL: &[&str] =
-    &["auth-tls", "client-ca", "client-crt", "mutual-auth", "tls.options", "server-snippet", "passthrough"];
+use crate::source::{BackendProtocol, Dialect, Rule, ToHttps};
 
 /// Annotations of other controllers, each with the value that disables plain HTTP.
 const TLS_ONLY: &[(&str, &str)] = &[
     ("kubernetes.io/ingress.allow-http", "false"),
     ("ingress.kubernetes.io/force-ssl-redirect", "true"),
-    ("traefik.ingress.kubernetes.io/router.tls", "true"),
     ("haproxy.org/ssl-redirect", "true"),
     ("nginx.org/redirect-to-https", "true"),
     ("konghq.com/protocols", "https"),
-];
-
-/// ingress-nginx annotations that make no difference in Mesh, whatever their value.
-const NEUTRAL: &[&str] = &[
-    "auth-cache-key",
-    "auth-cache-duration",
-    "auth-keepalive",
-    "auth-keepalive-requests",
-    "auth-keepalive-share-vars",
-    "auth-keepalive-timeout",
-    "affinity-mode",
-    "enable-rewrite-log",
-    "proxy-buffering",
-    "proxy-buffers-number",
-    "proxy-buffer-size",
-    "proxy-busy-buffers-size",
-    "proxy-max-temp-file-size",
-    "proxy-request-buffering",
-    "proxy-http-version",
-    "client-body-buffer-size",
-    "service-upstream",
-    "http2-push-preload",
-    "connection-proxy-header",
-];
-
-/// Parts of annotation names, each with the alternative to suggest.
-const ALTERNATIVES: &[(&str, &str)] = &[
-    ("mirror", "use an HTTPRoute with a RequestMirror filter"),
-    ("next-upstream", "use an HTTPRoute with a retry policy"),
-    ("headers", "use more_set_headers in a configuration-snippet, or an HTTPRoute"),
-    ("access-log", "set access-log in ConfigMap kube-system/mesh-ingress"),
-    ("default-backend", "use spec.defaultBackend"),
-    ("canary-by-header-pattern", "use canary-by-header-value"),
-    ("", "use the equivalent that docs/networking/ingress-annotations.md lists, or install that controller"),
 ];
 
 /// An annotation that is not honoured.
@@ -143,62 +59,127 @@ pub(super) struct Behaviour {
     /// Whether serving the Ingress without `options` is unsafe even though they deny no request.
     pub(super) needs_guard: bool,
     pub(super) backend_protocol: BackendProtocol,
-    /// Whether paths are regular expressions.
-    pub(super) regex: bool,
-    /// Further hosts for the first rule.
-    pub(super) aliases: Vec<String>,
-    pub(super) app_root: Option<String>,
-    pub(super) www_redirect: bool,
     pub(super) passthrough: bool,
     pub(super) canary: Option<Canary>,
+    /// The Services whose annotations have been read, each with the protocol that they name.
+    pub(super) service_protocols: BTreeMap<String, Option<BackendProtocol>>,
+    /// The problems with those annotations.
+    pub(super) service_problems: Vec<Problem>,
 }
 
-/// The annotations that have not been read yet, and the problems found so far. An empty annotation counts as absent.
+impl Behaviour {
+    /// Whether the Ingress admits only some clients.
+    pub(super) fn is_restricted(&self) -> bool {
+        !self.rule.clients.is_empty() || !self.rule.refused_clients.is_empty() || self.options.is_restricted()
+    }
+}
+
+/// The annotations that have not been read yet, and the problems found so far.
 pub(super) struct Annotations<'a> {
-    unread: BTreeMap<&'a str, &'a str>,
+    unread: BTreeMap<String, &'a str>,
+    dialect: Dialect,
     problems: Vec<Problem>,
 }
 
 /// Adds ingress-nginx's prefix to a name that has none.
 fn qualified(name: &str) -> String {
-    if name.contains('/') { name.to_owned() } else { format!("{NGINX}{name}") }
+    if name.contains('/') { name.to_owned() } else { format!("{NGINX_PREFIX}{name}") }
 }
 
 impl<'a> Annotations<'a> {
-    pub(super) fn of(object: &'a Value) -> Self {
-        let all = meta::annotations(object).map(|(name, value)| (name, value.trim()));
-        Self { unread: all.filter(|(_, value)| !value.is_empty()).collect(), problems: Vec::new() }
+    pub(super) fn of(ingress: &'a Value, dialect: Dialect) -> Self {
+        Self::with_prefix(ingress, "", dialect)
     }
 
+    /// Takes only the annotations whose names start with `prefix`.
+    pub(super) fn with_prefix(object: &'a Value, prefix: &str, dialect: Dialect) -> Self {
+        let mut annotations = Self { unread: BTreeMap::new(), dialect, problems: Vec::new() };
+
+        for (name, value) in meta::annotations(object) {
+            // Traefik ignores the case of its options.
+            let name = if name.starts_with(TRAEFIK_PREFIX) { name.to_ascii_lowercase() } else { name.to_owned() };
+            if !name.starts_with(prefix) {
+                continue;
+            }
+
+            if annotations.unread.insert(name.clone(), value).is_some_and(|earlier| earlier != value) {
+                annotations.unusable(&name, "is set twice, in different capitalizations");
+            }
+        }
+        annotations
+    }
+
+    /// Whether a value must be spelled as the class's own controller requires. Mesh's class is more lenient.
+    pub(super) fn is_strict(&self) -> bool {
+        self.dialect != Dialect::Mesh
+    }
+
+    /// Returns a value as written, even if it is empty.
+    pub(super) fn raw(&mut self, name: &str) -> Option<&'a str> {
+        self.unread.remove(&qualified(name))
+    }
+
+    /// Returns a value without surrounding white space. An empty annotation counts as absent.
     pub(super) fn text(&mut self, name: &str) -> Option<&'a str> {
-        self.unread.remove(&*qualified(name))
+        Some(self.raw(name)?.trim()).filter(|text| !text.is_empty())
     }
 
     /// Returns the parsed value, or records why it is malformed.
-    pub(super) fn parse<T>(&mut self, name: &str, parse: impl FnOnce(&'a str) -> Result<T, String>) -> Option<T> {
-        parse(self.text(name)?).map_err(|why| self.record(name, why, true)).ok()
+    pub(super) fn parse<T, E: Display>(
+        &mut self,
+        name: &str,
+        parse: impl FnOnce(&'a str) -> Result<T, E>,
+    ) -> Option<T> {
+        parse(self.text(name)?).map_err(|why| self.invalid(name, why)).ok()
     }
 
     /// Like [`Self::parse`], for a value that can be unusable without being malformed.
-    pub(super) fn resolve<T>(&mut self, name: &str, resolve: impl FnOnce(&'a str) -> Result<T, String>) -> Option<T> {
+    pub(super) fn resolve<T, E: Display>(
+        &mut self,
+        name: &str,
+        resolve: impl FnOnce(&'a str) -> Result<T, E>,
+    ) -> Option<T> {
         resolve(self.text(name)?).map_err(|why| self.unusable(name, why)).ok()
     }
 
+    pub(super) fn boolean(&mut self, name: &str) -> Option<bool> {
+        let text = self.raw(name).filter(|text| !text.trim().is_empty())?;
+        let text = if self.is_strict() { text } else { &text.trim().to_ascii_lowercase() };
+
+        values::boolean(text).map_err(|why| self.invalid(name, why)).ok()
+    }
+
     pub(super) fn flag(&mut self, name: &str) -> bool {
-        self.parse(name, boolean).unwrap_or_default()
+        self.boolean(name).unwrap_or_default()
     }
 
     pub(super) fn number<T: std::str::FromStr>(&mut self, name: &str) -> Option<T> {
-        self.parse(name, |text| text.parse().map_err(|_| "must be a whole number".to_owned()))
+        self.parse(name, |text| text.parse().map_err(|_| ValueError::Expected("a whole number")))
     }
 
-    pub(super) fn has_problem(&self, name: &str) -> bool {
-        self.problems.iter().any(|problem| problem.annotation == qualified(name))
+    pub(super) fn choice(&mut self, name: &str, choices: &'static [&'static str]) -> Option<&'static str> {
+        let ignores_case = !self.is_strict();
+
+        self.parse(name, |text| {
+            let matches = |choice: &&str| *choice == text || ignores_case && choice.eq_ignore_ascii_case(text);
+            choices.iter().copied().find(matches).ok_or(ValueError::Choice(choices))
+        })
+    }
+
+    /// Whether there is a problem with an annotation whose name starts with `start`.
+    pub(super) fn has_problem(&self, start: &str) -> bool {
+        let start = qualified(start);
+        self.problems.iter().any(|problem| problem.annotation.starts_with(&start))
+    }
+
+    /// Records that an annotation is malformed.
+    pub(super) fn invalid(&mut self, name: &str, why: impl Display) {
+        self.record(name, why.to_string(), true);
     }
 
     /// Records that an annotation is unsupported, or names an object that cannot be used.
-    pub(super) fn unusable(&mut self, name: &str, why: impl Into<String>) {
-        self.record(name, why.into(), false);
+    pub(super) fn unusable(&mut self, name: &str, why: impl Display) {
+        self.record(name, why.to_string(), false);
     }
 
     /// Records that part of an annotation has no effect, and that the rest is safe without it.
@@ -207,38 +188,93 @@ impl<'a> Annotations<'a> {
     }
 
     fn record(&mut self, name: &str, why: String, is_invalid: bool) {
-        let mentions = |words: &[&str]| words.iter().any(|word| name.contains(word));
-        let effect = match (mentions(HOST_ACCESS_CONTROL), mentions(ACCESS_CONTROL)) {
-            (true, _) => Effect::BlocksHosts,
-            (_, true) => Effect::BlocksPaths,
-            _ => Effect::Ignored,
-        };
-        self.problems.push(Problem { annotation: qualified(name), why, is_invalid, effect });
+        let annotation = qualified(name);
+        let impact = catalog::find(&annotation).map_or(Impact::Access, |entry| entry.impact);
+
+        // Mesh applies these annotations in every class, so the Ingress may depend on them in any.
+        let effect = effect(&annotation, impact, Dialect::Mesh);
+        self.problems.push(Problem { annotation, why, is_invalid, effect });
     }
 
-    /// Returns all problems, including the annotations of ingress controllers that nothing has read.
+    /// Completes the behaviour of an Ingress after all readers have run, and returns all problems.
     pub(super) fn finish(mut self, behaviour: &mut Behaviour) -> Vec<Problem> {
-        for (name, value) in std::mem::take(&mut self.unread) {
-            let is_for_controller = [NGINX].iter().chain(OTHERS).any(|prefix| name.starts_with(prefix));
-            let is_neutral = name.strip_prefix(NGINX).is_some_and(|name| NEUTRAL.contains(&name));
-            if TLS_ONLY.contains(&(name, value)) {
+        for (name, value) in TLS_ONLY {
+            if self.unread.get(*name).is_some_and(|own| own.trim().eq_ignore_ascii_case(value)) {
+                self.unread.remove(*name);
                 behaviour.rule.to_https = ToHttps::Always;
-            } else if is_for_controller && !is_neutral && !["false", "none"].contains(&value) {
-                let alternative =
-                    ALTERNATIVES.iter().find(|(part, _)| name.contains(part)).map_or("", |(_, text)| text);
-                self.unusable(name, format!("not supported ({alternative})"));
             }
         }
+
+        if behaviour.passthrough && behaviour.is_restricted() {
+            self.unusable("ssl-passthrough", "cannot be combined with authentication or source ranges");
+        }
+
+        self.report_unread();
+        self.check_canary(behaviour);
+        super::summary::add(behaviour);
         self.problems
+    }
+
+    fn check_canary(&mut self, behaviour: &mut Behaviour) {
+        if behaviour.canary.is_none() {
+            return;
+        }
+
+        // Traefik has no canaries. It would enforce the Middlewares, which a canary drops.
+        let middlewares = super::middlewares::ANNOTATION;
+        if self.dialect != Dialect::Nginx && (!behaviour.options.steps.is_empty() || self.has_problem(middlewares)) {
+            behaviour.canary = None;
+            self.unusable(middlewares, "cannot be used on a canary (put it on the primary Ingress)");
+            return;
+        }
+
+        if self.has_problem("canary-") {
+            behaviour.canary = Some(Canary::default());
+            self.ignored("canary", "it receives no requests, because one of its conditions is unusable".to_owned());
+        }
+    }
+
+    /// Returns all problems of an object that is not an Ingress.
+    pub(super) fn into_problems(mut self) -> Vec<Problem> {
+        self.report_unread();
+        self.problems
+    }
+
+    fn report_unread(&mut self) {
+        for (annotation, value) in std::mem::take(&mut self.unread) {
+            let value = value.trim();
+            let is_off = value.is_empty() || value.eq_ignore_ascii_case("false");
+
+            let (impact, advice) = match catalog::find(&annotation).map(|entry| (entry.support, entry.impact)) {
+                Some((Support::Neutral, _)) => continue,
+                Some((Support::Honoured, _)) => (Impact::Harmless, "it belongs on another kind of object".to_owned()),
+                Some(_) if value.is_empty() || is_off && annotation.starts_with(NGINX_PREFIX) => continue,
+                Some((Support::Missing(advice), impact)) => (impact, advice.to_owned()),
+                None if is_off || value == "none" => continue,
+                None => match unknown::assess(&annotation) {
+                    Some(assessment) => assessment,
+                    None => continue,
+                },
+            };
+
+            let effect = effect(&annotation, impact, self.dialect);
+            let why = format!("not supported ({advice})");
+            self.problems.push(Problem { annotation, why, is_invalid: false, effect });
+        }
     }
 }
 
-/// Parses a header or cookie name.
-pub(super) fn token(text: &str) -> Result<String, String> {
-    text.parse::<http::HeaderName>().map(|_| text.to_owned()).map_err(|_| format!("{text:?} is not a valid name"))
-}
+fn effect(annotation: &str, impact: Impact, dialect: Dialect) -> Effect {
+    let is_for_class = match dialect {
+        Dialect::Mesh => true,
+        Dialect::Nginx => annotation.starts_with("nginx."),
+        Dialect::Traefik => annotation.starts_with(TRAEFIK_PREFIX),
+    };
 
-/// Parses text that becomes part of a header value.
-pub(super) fn line(text: &str) -> Result<String, String> {
-    if text.contains(char::is_control) { Err("must be one line of text".to_owned()) } else { Ok(text.to_owned()) }
+    match impact {
+        Impact::Harmless => Effect::Ignored,
+        Impact::Routing if !is_for_class => Effect::Ignored,
+        Impact::Routing | Impact::Access => Effect::BlocksPaths,
+        Impact::HostAccess => Effect::BlocksHosts,
+    }
 }

@@ -1,90 +1,140 @@
-//! The nginx snippets that Mesh understands: those that only set headers.
+//! The nginx snippets that Mesh understands: those that only set and remove headers.
 
-use super::annotations::{line, token};
+use std::iter::Peekable;
+use std::str::Chars;
+
+use super::values::{ValueError, header_name, is_upgrade_header, line, token};
 use crate::source::HeaderChange;
-use crate::template::Template;
+use crate::template::{Template, TemplateError};
 
 /// Maximum size of a snippet in bytes. Every rule has a copy of its response headers.
 const MAX_BYTES: usize = 8 << 10;
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SnippetError {
+    #[error("must be at most {MAX_BYTES} bytes")]
+    TooLarge,
+    #[error("a quotation mark is not closed")]
+    OpenQuote,
+    #[error("{0:.80} is not supported (a snippet can only set and remove headers)")]
+    Directive(String),
+    #[error("only proxy_set_header is supported")]
+    ResponseHeader,
+    #[error("response headers cannot use variables")]
+    Variable,
+    #[error(transparent)]
+    Value(#[from] ValueError),
+    #[error(transparent)]
+    Template(#[from] TemplateError),
+}
+
 /// The effect of a snippet.
-#[derive(Debug, Default, PartialEq)]
 pub(super) struct Headers {
     pub(super) request: Vec<(String, Template)>,
-    pub(super) response: HeaderChange,
+    /// In the order in which nginx applies them, which depends on their kind and not on their position.
+    pub(super) response: Vec<HeaderChange>,
 }
 
-pub(super) fn parse(text: &str) -> Result<Headers, String> {
+pub(super) fn parse(text: &str) -> Result<Headers, SnippetError> {
     if text.len() > MAX_BYTES {
-        return Err(format!("must be at most {MAX_BYTES} bytes"));
+        return Err(SnippetError::TooLarge);
     }
-    let constant = |value: &str| {
-        if value.contains('$') { Err("response headers cannot use variables".into()) } else { line(value.trim()) }
-    };
-    let mut headers = Headers::default();
+
+    let mut request = Vec::new();
+    let mut hidden = HeaderChange::default();
+    let mut replaced = HeaderChange::default();
+    let mut added = HeaderChange::default();
+    let mut added_on_success = HeaderChange { skips_errors: true, ..HeaderChange::default() };
+
     for directive in directives(text)? {
-        match directive.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-            // Mesh relays WebSocket upgrades by itself, and must stay in control of the message framing.
-            ["proxy_set_header", name, _] if ["upgrade", "connection"].contains(&&*name.to_ascii_lowercase()) => {}
-            ["proxy_http_version", "1.1"] => {}
-            ["proxy_set_header", name, value] => headers.request.push((request_header(name)?, Template::parse(value)?)),
-            ["add_header", name, value] | ["add_header", name, value, "always"] => {
-                headers.response.add.push((token(name)?, constant(value)?));
-            }
-            ["more_set_headers", ref fields @ ..] => {
+        let words: Vec<&str> = directive.iter().map(String::as_str).collect();
+        // These modules' options and wildcards select responses and headers.
+        let is_selector =
+            |word: &&str| word.starts_with('-') || word.split(':').next().is_some_and(|name| name.contains('*'));
+
+        match words[..] {
+            ["proxy_set_header", name, _] if is_upgrade_header(name) => {}
+            ["proxy_http_version", "1.1"] | ["proxy_buffering", "off"] | ["proxy_cache_bypass", _] => {}
+            ["proxy_set_header", name, value] => request.push((header_name(name)?, Template::parse(value)?)),
+            ["proxy_hide_header", name] => hidden.remove.push(token(name)?),
+            ["add_header", name, value] => added_on_success.add.push((header_name(name)?, constant(value)?)),
+            ["add_header", name, value, "always"] => added.add.push((header_name(name)?, constant(value)?)),
+            [kind @ ("more_set_headers" | "more_clear_headers"), ref fields @ ..]
+                if !fields.iter().any(is_selector) =>
+            {
                 for field in fields {
-                    let (name, value) = field.split_once(':').ok_or(format!("{field:?} must be \"Name: value\""))?;
-                    headers.response.set.push((token(name.trim())?, constant(value)?));
+                    let (name, value) = field.split_once(':').unwrap_or((field, ""));
+                    replace(&mut replaced, name.trim(), if kind == "more_set_headers" { value } else { "" })?;
                 }
             }
-            ["more_clear_headers" | "proxy_hide_header", name] if !name.contains('*') => {
-                headers.response.remove.push(token(name)?)
-            }
-            _ => {
-                let directive = directive.join(" ");
-                return Err(format!("{directive:.80} is not supported (a snippet can only set and remove headers)"));
-            }
+            _ => return Err(SnippetError::Directive(words.join(" "))),
         }
     }
-    Ok(headers)
+
+    let mut response = vec![hidden, replaced, added, added_on_success];
+    response.retain(|change| change.set.len() + change.add.len() + change.remove.len() > 0);
+    Ok(Headers { request, response })
 }
 
-/// Parses the name of a request header that an Ingress may set.
-pub(super) fn request_header(name: &str) -> Result<String, String> {
-    match name.to_ascii_lowercase().as_str() {
-        "content-length" | "transfer-encoding" | "connection" | "upgrade" | "te" => {
-            Err(format!("the header {name} cannot be set"))
-        }
-        lower => token(lower),
+/// Parses a snippet that may set only request headers.
+pub(super) fn parse_request_headers(text: &str) -> Result<Vec<(String, Template)>, SnippetError> {
+    let headers = parse(text)?;
+    if headers.response.is_empty() { Ok(headers.request) } else { Err(SnippetError::ResponseHeader) }
+}
+
+/// Sets a header, or removes it if the value is empty. The last directive for a header wins.
+fn replace(change: &mut HeaderChange, name: &str, value: &str) -> Result<(), SnippetError> {
+    let value = constant(value)?;
+    change.remove.retain(|removed| !removed.eq_ignore_ascii_case(name));
+
+    if value.is_empty() {
+        change.remove.push(token(name)?);
+    } else {
+        change.set.push((header_name(name)?, value));
     }
+    Ok(())
+}
+
+fn constant(value: &str) -> Result<String, SnippetError> {
+    if value.contains('$') { Err(SnippetError::Variable) } else { Ok(line(value.trim())?) }
 }
 
 /// Splits a snippet into directives, and those into words.
-fn directives(text: &str) -> Result<Vec<Vec<String>>, String> {
-    let (mut all, mut words, mut chars) = (Vec::new(), Vec::new(), text.chars().peekable());
+fn directives(text: &str) -> Result<Vec<Vec<String>>, SnippetError> {
+    let mut directives = Vec::new();
+    let mut words = Vec::new();
+    let mut chars = text.chars().peekable();
+
     while let Some(first) = chars.next() {
         match first {
-            ';' => all.push(std::mem::take(&mut words)),
-            '#' => _ = chars.find(|c| *c == '\n'),
-            '"' | '\'' => {
-                let mut word = String::new();
-                loop {
-                    match chars.next().ok_or("a quotation mark is not closed")? {
-                        '\\' => word.extend(chars.next()),
-                        c if c == first => break,
-                        c => word.push(c),
-                    }
+            ';' => directives.push(std::mem::take(&mut words)),
+            '#' => _ = chars.find(|next| *next == '\n'),
+            '"' | '\'' => words.push(quoted(&mut chars, first)?),
+            _ if first.is_ascii_whitespace() => {}
+            _ => {
+                let rest = std::iter::from_fn(|| chars.next_if(|next| !next.is_ascii_whitespace() && *next != ';'));
+                let word: String = std::iter::once(first).chain(rest).collect();
+                // An escaped separator would make nginx split the rest differently.
+                if word.contains('\\') {
+                    return Err(SnippetError::Directive(word));
                 }
                 words.push(word);
             }
-            c if c.is_whitespace() => {}
-            _ => {
-                let rest = std::iter::from_fn(|| chars.next_if(|c| !c.is_whitespace() && *c != ';'));
-                words.push(std::iter::once(first).chain(rest).collect());
-            }
         }
     }
-    all.push(words);
-    all.retain(|words| !words.is_empty());
-    Ok(all)
+
+    directives.push(words);
+    directives.retain(|words| !words.is_empty());
+    Ok(directives)
+}
+
+fn quoted(chars: &mut Peekable<Chars<'_>>, quote: char) -> Result<String, SnippetError> {
+    let mut word = String::new();
+    loop {
+        match chars.next().ok_or(SnippetError::OpenQuote)? {
+            '\\' => word.push(chars.next_if(|next| matches!(next, '"' | '\'' | '\\')).unwrap_or('\\')),
+            next if next == quote => return Ok(word),
+            next => word.push(next),
+        }
+    }
 }
