@@ -33,6 +33,11 @@ pub(crate) fn text(text: impl Into<Bytes>) -> Body {
     Full::new(text.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
+/// Returns the body of a backend's response.
+pub(crate) fn relayed(body: Incoming) -> Body {
+    body.map_err(Error::from).boxed_unsync()
+}
+
 /// A body that holds a value until it is sent or dropped.
 struct Holding<T> {
     body: Body,
@@ -70,16 +75,43 @@ impl<T: Unpin> HttpBody for Holding<T> {
     }
 }
 
+/// Measures how long a body has had no frame ready. The time that its consumer takes between frames does not count.
+struct IdleTimer {
+    limit: Duration,
+    /// Created lazily, because most bodies arrive in one piece.
+    timer: Option<Pin<Box<Sleep>>>,
+    is_running: bool,
+}
+
+impl IdleTimer {
+    fn new(limit: Duration) -> Self {
+        Self { limit, timer: None, is_running: false }
+    }
+
+    fn stop(&mut self) {
+        self.is_running = false;
+    }
+
+    /// Starts the timer if it is stopped.
+    fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(self.limit)));
+        if !self.is_running {
+            timer.as_mut().reset(Instant::now() + self.limit);
+            self.is_running = true;
+        }
+
+        timer.as_mut().poll(cx)
+    }
+}
+
 /// A response body that fails if the backend sends nothing for too long.
 struct WithReadTimeout {
     body: Body,
-    limit: Duration,
-    /// Runs only while waiting for the backend, not for a slow client.
-    timer: Option<Pin<Box<Sleep>>>,
+    idle: IdleTimer,
 }
 
 pub(crate) fn with_read_timeout(body: Body, limit: Duration) -> Body {
-    WithReadTimeout { body, limit, timer: None }.boxed_unsync()
+    WithReadTimeout { body, idle: IdleTimer::new(limit) }.boxed_unsync()
 }
 
 impl HttpBody for WithReadTimeout {
@@ -87,12 +119,13 @@ impl HttpBody for WithReadTimeout {
     type Error = Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
-        let (frame, limit) = (Pin::new(&mut self.body).poll_frame(cx), self.limit);
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
         if frame.is_ready() {
-            self.timer = None;
+            self.idle.stop();
             return frame;
         }
-        ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(cx));
+
+        ready!(self.idle.poll_expired(cx));
         Poll::Ready(Some(Err("timed out reading the response body".into())))
     }
 
@@ -109,6 +142,11 @@ impl HttpBody for WithReadTimeout {
 #[derive(Debug, thiserror::Error)]
 #[error("the body is larger than allowed")]
 pub(crate) struct TooLarge;
+
+/// A client sent no part of its request's body for too long.
+#[derive(Debug, thiserror::Error)]
+#[error("timed out reading the request body")]
+pub(crate) struct ClientTimedOut;
 
 /// Frames buffered for a mirror. If the mirror falls further behind, its copy is aborted.
 const COPY_FRAMES: usize = 64;
@@ -137,19 +175,35 @@ impl HttpBody for MirroredBody {
 pub(crate) struct ForwardedBody {
     body: Incoming,
     copies: Vec<(mpsc::Sender<Bytes>, Arc<AtomicBool>)>,
+    /// The bytes that may still follow.
     left: Option<u64>,
-    idle_timer: Option<Pin<Box<Sleep>>>,
-    pub(crate) progress: Progress,
+    idle: IdleTimer,
+    progress: Option<Progress>,
 }
 
-/// When a part of a request body was last forwarded, and whether it was the last part.
-pub(crate) type Progress = Arc<Mutex<(Instant, bool)>>;
+/// The stage that a request's body is in.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Upload {
+    WaitingForClient,
+    /// The backend last accepted a part at this time.
+    WaitingForBackend(Instant),
+    Finished(Instant),
+}
+
+pub(crate) type Progress = Arc<Mutex<Upload>>;
 
 impl ForwardedBody {
     /// `limit` is the maximum size in bytes.
     pub(crate) fn new(body: Incoming, limit: Option<u64>) -> Self {
-        let progress = Arc::new(Mutex::new((Instant::now(), body.is_end_stream())));
-        Self { body, copies: Vec::new(), left: limit, idle_timer: None, progress }
+        Self { body, copies: Vec::new(), left: limit, idle: IdleTimer::new(IDLE_TIMEOUT), progress: None }
+    }
+
+    /// Returns `None` if the body is empty.
+    pub(crate) fn track_progress(&mut self) -> Option<Progress> {
+        if !self.body.is_end_stream() {
+            self.progress = Some(Arc::new(Mutex::new(Upload::WaitingForBackend(Instant::now()))));
+        }
+        self.progress.clone()
     }
 
     /// Returns a copy of the body for a mirror.
@@ -157,9 +211,25 @@ impl ForwardedBody {
         if self.body.is_end_stream() {
             return empty();
         }
-        let ((sender, frames), whole) = (mpsc::channel(COPY_FRAMES), Arc::new(AtomicBool::new(false)));
+
+        let (sender, frames) = mpsc::channel(COPY_FRAMES);
+        let whole = Arc::new(AtomicBool::new(false));
         self.copies.push((sender, whole.clone()));
         MirroredBody { frames, whole }.boxed_unsync()
+    }
+
+    fn report(&self, stage: Upload) {
+        if let Some(progress) = &self.progress {
+            *progress.lock() = stage;
+        }
+    }
+
+    fn feed_copies(&mut self, data: Option<&Bytes>, is_last: bool) {
+        self.copies.retain(|(copy, whole)| {
+            let is_intact = data.is_none_or(|data| copy.try_send(data.clone()).is_ok());
+            whole.store(is_intact && is_last, Ordering::Release);
+            is_intact && !is_last
+        });
     }
 }
 
@@ -168,38 +238,25 @@ impl HttpBody for ForwardedBody {
     type Error = Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
-        let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) else {
-            // Create the timer lazily, because most bodies arrive in one piece.
-            let idle_timer = self.idle_timer.get_or_insert_with(|| Box::pin(sleep(IDLE_TIMEOUT)));
-            ready!(idle_timer.as_mut().poll(cx));
-            return Poll::Ready(Some(Err("timed out reading the request body".into())));
+        let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx)? else {
+            self.report(Upload::WaitingForClient);
+            ready!(self.idle.poll_expired(cx));
+            return Poll::Ready(Some(Err(ClientTimedOut.into())));
         };
-        if let Some(idle_timer) = &mut self.idle_timer {
-            idle_timer.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
+        self.idle.stop();
+
+        // Nothing follows the trailers.
+        let data = frame.as_ref().and_then(Frame::data_ref);
+        let is_last = data.is_none() || self.body.is_end_stream();
+        let now = Instant::now();
+        self.report(if is_last { Upload::Finished(now) } else { Upload::WaitingForBackend(now) });
+
+        if let Some((left, data)) = self.left.zip(data) {
+            self.left = Some(left.checked_sub(data.len() as u64).ok_or(TooLarge)?);
         }
-        *self.progress.lock() = (Instant::now(), frame.is_none() || self.body.is_end_stream());
-        let frame = frame.map(|frame| frame.map_err(Error::from));
-        let length =
-            frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref().map(Bytes::len)).unwrap_or_default();
-        if let Some(left) = &mut self.left {
-            match left.checked_sub(length as u64) {
-                Some(less) => *left = less,
-                None => return Poll::Ready(Some(Err(TooLarge.into()))),
-            }
-        }
-        match frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref)) {
-            Some(Ok(Some(data))) => {
-                let ended = self.body.is_end_stream();
-                self.copies.retain(|(copy, whole)| {
-                    let taken = copy.try_send(data.clone()).is_ok();
-                    whole.store(taken && ended, Ordering::Release);
-                    taken
-                });
-            }
-            None => self.copies.drain(..).for_each(|(_, whole)| whole.store(true, Ordering::Release)),
-            _ => {}
-        }
-        Poll::Ready(frame)
+
+        self.feed_copies(data, is_last);
+        Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -208,5 +265,25 @@ impl HttpBody for ForwardedBody {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_consumer_does_not_use_up_the_idle_timeout() {
+        let mut idle = IdleTimer::new(IDLE_TIMEOUT);
+        assert!(idle.poll_expired(&mut Context::from_waker(Waker::noop())).is_pending());
+
+        idle.stop();
+        tokio::time::advance(IDLE_TIMEOUT * 2).await;
+
+        let resumed = Instant::now();
+        std::future::poll_fn(|cx| idle.poll_expired(cx)).await;
+        assert_eq!(resumed.elapsed(), IDLE_TIMEOUT);
     }
 }

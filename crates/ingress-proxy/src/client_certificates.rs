@@ -13,9 +13,10 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use x509_parser::parse_x509_certificate;
 use x509_parser::x509::X509Name;
 
 /// The prefix of the headers that describe the certificate to the backend.
@@ -90,56 +91,68 @@ impl Presented {
         Arc::new(Self { chain: chain.unwrap_or_default().to_vec(), accepted: Mutex::default() })
     }
 
-    fn verify(&self, leaf: &CertificateDer<'_>, ca: &ClientCa) -> Result<(), String> {
+    fn verify(&self, leaf: &CertificateDer<'_>, ca: &ClientCa) -> Checked<()> {
         let now = clock::unix_seconds();
-        if self
-            .accepted
-            .lock()
-            .as_ref()
-            .is_some_and(|(known, at)| known == ca && (0..VERIFIED_SECONDS).contains(&(now - at)))
-        {
+        let is_recent = |(known, at): &(ClientCa, i64)| known == ca && (0..VERIFIED_SECONDS).contains(&(now - at));
+        if self.accepted.lock().as_ref().is_some_and(is_recent) {
             return Ok(());
         }
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca.pem.as_bytes()).flatten());
-        let revoked = CertificateRevocationListDer::pem_slice_iter(ca.pem.as_bytes()).collect::<Result<Vec<_>, _>>();
-        let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), tls_compat::provider());
-        let verifier = builder
-            .with_crls(revoked.map_err(|error| error.to_string())?)
-            .build()
-            .map_err(|error| error.to_string())?;
+
+        let verifier =
+            verifier(ca, now).ok_or_else(|| rustls::Error::General("the CA is invalid or expired".into()))?;
         let intermediates = &self.chain[1..self.chain.len().min(ca.depth.saturating_add(1))];
         let time = UnixTime::since_unix_epoch(std::time::Duration::from_secs(now.unsigned_abs()));
-        verifier.verify_client_cert(leaf, intermediates, time).map_err(|error| error.to_string())?;
+        verifier.verify_client_cert(leaf, intermediates, time)?;
+
         *self.accepted.lock() = Some((ca.clone(), now));
         Ok(())
     }
 }
 
+/// OpenSSL rejects an expired CA or revocation list, which rustls accepts by default.
+fn verifier(ca: &ClientCa, now: i64) -> Option<Arc<dyn ClientCertVerifier>> {
+    let is_current = |root: &CertificateDer<'_>| {
+        let Ok((_, root)) = parse_x509_certificate(root) else { return false };
+        (root.validity().not_before.timestamp()..=root.validity().not_after.timestamp()).contains(&now)
+    };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca.pem.as_bytes()).flatten().filter(is_current));
+
+    let revoked =
+        CertificateRevocationListDer::pem_slice_iter(ca.pem.as_bytes()).collect::<Result<Vec<_>, _>>().ok()?;
+    let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), tls_compat::provider());
+    builder.with_crls(revoked).enforce_revocation_expiration().build().ok()
+}
+
+/// Whether a certificate is only self-signed or from another CA. `optional_no_ca` tolerates nothing else.
+fn is_unknown_issuer(error: &rustls::Error) -> bool {
+    use CertificateError::{BadSignature, Other, UnknownIssuer};
+
+    matches!(error, rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature | Other(_)))
+}
+
 /// Returns the headers for the backend, or `None` if the request is denied.
 pub(crate) fn check(presented: Option<&Presented>, ca: &ClientCa) -> Option<HeaderMap> {
-    let mut fields = vec![("verify", "NONE".to_owned())];
-    match presented.and_then(|presented| Some((presented, presented.chain.first()?))) {
-        None if ca.optional => {}
-        None => return None,
-        Some((presented, leaf)) => {
-            fields[0].1 = match presented.verify(leaf, ca) {
-                Ok(()) => "SUCCESS".to_owned(),
-                Err(why) if ca.allows_unverified => format!("FAILED:{why}"),
-                Err(_) => return None,
-            };
-            let (_, parsed) = x509_parser::parse_x509_certificate(leaf).ok()?;
-            fields.extend([
-                ("subject-dn", distinguished(parsed.subject())),
-                ("issuer-dn", distinguished(parsed.issuer())),
-            ]);
-            fields.extend(ca.forwards_certificate.then(|| ("cert", escape(&pem(leaf)))));
-        }
-    }
-    let header = |(name, value): (&str, String)| {
-        Some((format!("{HEADER_PREFIX}{name}").parse::<http::HeaderName>().ok()?, value.try_into().ok()?))
+    let mut headers = HeaderMap::new();
+    let Some((presented, leaf)) = presented.and_then(|presented| Some((presented, presented.chain.first()?))) else {
+        headers.insert("ssl-client-verify", http::HeaderValue::from_static("NONE"));
+        return ca.optional.then_some(headers);
     };
-    fields.into_iter().map(header).collect()
+
+    let outcome = match presented.verify(leaf, ca) {
+        Ok(()) => "SUCCESS".to_owned(),
+        Err(error) if ca.allows_unverified && is_unknown_issuer(&error) => format!("FAILED:{error}"),
+        Err(_) => return None,
+    };
+
+    let (_, parsed) = parse_x509_certificate(leaf).ok()?;
+    headers.insert("ssl-client-verify", outcome.try_into().ok()?);
+    headers.insert("ssl-client-subject-dn", distinguished(parsed.subject()).try_into().ok()?);
+    headers.insert("ssl-client-issuer-dn", distinguished(parsed.issuer()).try_into().ok()?);
+    if ca.forwards_certificate {
+        headers.insert("ssl-client-cert", escape(&pem(leaf)).try_into().ok()?);
+    }
+    Some(headers)
 }
 
 /// Formats a name as in RFC 4514. Escaping keeps one attribute from passing for two.

@@ -30,10 +30,7 @@ impl Origin {
             return direct;
         }
         // Each proxy appends, so only the last entries can be believed.
-        let last_first = |name| {
-            let lists = headers.get_all(name).into_iter().rev().map(|value| value.to_str().unwrap_or_default());
-            lists.flat_map(|list| list.rsplit(',')).map(str::trim)
-        };
+        let last_first = |name| crate::headers::list(headers, name).rev();
         let mut address = client.address;
         for hop in last_first("x-forwarded-for") {
             let hop = hop.parse().or_else(|_| hop.parse().map(|with_port: std::net::SocketAddr| with_port.ip()));

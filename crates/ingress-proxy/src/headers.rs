@@ -1,8 +1,12 @@
 //! Removes hop-by-hop headers (RFC 9110, section 7.6.1) and adds the customary forwarding headers.
 
-use http::header::{self, HeaderMap, HeaderName, HeaderValue};
-use ingress_routes::source::HeaderChange;
+use std::borrow::Cow;
 
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::{Response, StatusCode};
+use ingress_routes::source::{Filter, HeaderChange};
+
+use crate::client_certificates;
 use crate::forwarded::Origin;
 
 /// Headers that apply to a single connection.
@@ -18,35 +22,89 @@ const HOP_BY_HOP: [HeaderName; 8] = [
 ];
 
 /// Name prefixes of the forwarding headers, which only the proxy may set.
-const FORWARDING_PREFIXES: &[&str] =
-    &["x-forwarded-", "x-real-ip", "forwarded", "x-original-forwarded-for", "x-scheme"];
+const FORWARDING_PREFIXES: &[&str] = &["x-forwarded-", "x-real-ip", "forwarded", "x-original-forwarded-", "x-scheme"];
+
+/// Holds the `X-Forwarded-For` that the proxy received.
+pub(crate) const ORIGINAL_FORWARDED_FOR: &str = "x-original-forwarded-for";
+
+/// Iterates over the items of a header that is a list. An item that is not text reads as `?`.
+pub(crate) fn list<'a>(headers: &'a HeaderMap, name: &'static str) -> impl DoubleEndedIterator<Item = &'a str> {
+    let items = headers.get_all(name).into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    items.map(|item| std::str::from_utf8(item).unwrap_or("?").trim())
+}
 
 /// Removes hop-by-hop headers, including those listed in `Connection`.
 pub(crate) fn strip(headers: &mut HeaderMap) {
-    let named = headers.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
-    let named: Vec<HeaderName> =
-        named.flat_map(|value| value.split(',')).filter_map(|name| name.trim().parse().ok()).collect();
-    named.iter().chain(&HOP_BY_HOP).for_each(|name| _ = headers.remove(name));
+    let present = list(headers, "connection").filter(|name| headers.contains_key(*name));
+    let named: Vec<HeaderName> = present.filter_map(|name| name.parse().ok()).collect();
+
+    for name in named.iter().chain(&HOP_BY_HOP) {
+        headers.remove(name);
+    }
 }
 
-/// Removes the headers whose names match. Some servers treat `_` as `-`, so both spellings are removed.
+/// Like [`strip`], for a request.
+pub(crate) fn strip_request(headers: &mut HeaderMap) {
+    strip(headers);
+
+    // The server itself sends 100 Continue when the body is first read.
+    headers.remove(header::EXPECT);
+    // hyper forwards only announced trailers. Some servers merge them into the headers, after all checks.
+    headers.remove(header::TRAILER);
+}
+
+/// Returns a lower-case name as servers may read it. CGI and PHP make no difference between `-`, `_` and `.`.
+pub(crate) fn folded(name: &str) -> Cow<'_, str> {
+    let is_unusual = |character: char| !character.is_ascii_alphanumeric() && character != '-';
+    if name.contains(is_unusual) { name.replace(is_unusual, "-").into() } else { name.into() }
+}
+
+/// Removes the headers whose [`folded`] names match.
 pub(crate) fn remove_matching(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
-    let found: Vec<HeaderName> =
-        headers.keys().filter(|name| matches(&name.as_str().replace('_', "-"))).cloned().collect();
-    found.iter().for_each(|name| _ = headers.remove(name));
+    let matching: Vec<HeaderName> = headers.keys().filter(|name| matches(&folded(name.as_str()))).cloned().collect();
+    for name in matching {
+        headers.remove(name);
+    }
+}
+
+/// Returns a copy of the named headers.
+pub(crate) fn select(headers: &HeaderMap, names: &[impl AsRef<str>]) -> HeaderMap {
+    let is_named = |name: &HeaderName| names.iter().any(|own| name == own.as_ref());
+    headers.iter().filter(|(name, _)| is_named(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+/// Like [`select`], and keeps the header by which the proxy detects that a request leads back to it.
+pub(crate) fn select_for_subrequest(headers: &HeaderMap, names: &[String]) -> HeaderMap {
+    let mut selected = select(headers, names);
+    selected.extend(select(headers, &["cdn-loop"]));
+    selected
 }
 
 /// Sets the forwarding headers as ingress-nginx does, and removes any that the client sent.
 pub(crate) fn set_forwarded(headers: &mut HeaderMap, origin: Origin, host: &HeaderValue) {
-    let original = headers.get("x-forwarded-for").cloned();
+    let received: Vec<HeaderValue> = headers.get_all("x-forwarded-for").iter().cloned().collect();
     let host = headers.get("x-forwarded-host").filter(|_| origin.is_forwarded).unwrap_or(host).clone();
-    // CGI applications would read `Proxy` as the HTTP_PROXY variable (CVE-2016-5385).
-    remove_matching(headers, |name| name == "proxy" || FORWARDING_PREFIXES.iter().any(|start| name.starts_with(start)));
-    if let Ok(address) = HeaderValue::from_str(&origin.address.to_string()) {
+
+    remove_matching(headers, |name| {
+        // CGI applications would read `Proxy` as the HTTP_PROXY variable (CVE-2016-5385).
+        name == "proxy"
+            || FORWARDING_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            || !origin.is_forwarded && name.starts_with(client_certificates::HEADER_PREFIX)
+    });
+
+    for hops in received {
+        headers.append(ORIGINAL_FORWARDED_FOR, hops);
+    }
+    describe_origin(headers, origin, host);
+}
+
+/// Sets the headers for the client's address, and for the scheme, host and port that it requested.
+pub(crate) fn describe_origin(headers: &mut HeaderMap, origin: Origin, host: HeaderValue) {
+    if let Ok(address) = HeaderValue::try_from(origin.address.to_string()) {
         headers.insert("x-forwarded-for", address.clone());
         headers.insert("x-real-ip", address);
     }
-    headers.extend(original.map(|value| (HeaderName::from_static("x-original-forwarded-for"), value)));
+
     headers.insert("x-forwarded-host", host);
     headers.insert("x-forwarded-port", origin.port.into());
     for name in ["x-forwarded-proto", "x-forwarded-scheme", "x-scheme"] {
@@ -56,11 +114,13 @@ pub(crate) fn set_forwarded(headers: &mut HeaderMap, origin: Origin, host: &Head
 
 /// Replaces every spelling of each header in `new`. An empty value only removes the header.
 pub(crate) fn replace(headers: &mut HeaderMap, new: &HeaderMap) {
-    if !new.is_empty() {
-        remove_matching(headers, |name| new.keys().any(|own| own.as_str().replace('_', "-") == name));
-        new.iter()
-            .filter(|(_, value)| !value.is_empty())
-            .for_each(|(name, value)| _ = headers.append(name, value.clone()));
+    if new.is_empty() {
+        return;
+    }
+
+    remove_matching(headers, |name| new.keys().any(|own| folded(own.as_str()) == name));
+    for (name, value) in new.iter().filter(|(_, value)| !value.is_empty()) {
+        headers.append(name, value.clone());
     }
 }
 
@@ -71,19 +131,57 @@ pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
         .find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
+pub(crate) fn parse((name, value): &(String, String)) -> Option<(HeaderName, HeaderValue)> {
+    Some((name.parse().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
+}
+
 /// Applies a header modifier filter.
 pub(crate) fn change(headers: &mut HeaderMap, change: &HeaderChange) {
-    let parse = |(name, value): &(String, String)| {
-        Some((name.parse::<HeaderName>().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
-    };
-    change.set.iter().filter_map(parse).for_each(|(name, value)| _ = headers.insert(name, value));
-    change.add.iter().filter_map(parse).for_each(|(name, value)| _ = headers.append(name, value));
-    change.remove.iter().for_each(|name| _ = headers.remove(name.as_str()));
+    for (name, value) in change.set.iter().filter_map(parse) {
+        headers.insert(name, value);
+    }
+    headers.extend(change.add.iter().filter_map(parse));
+    for name in &change.remove {
+        headers.remove(name);
+    }
+}
+
+/// Like [`change`], and removes the client's other spellings of each header that is set or removed.
+pub(crate) fn change_request(headers: &mut HeaderMap, modifier: &HeaderChange) {
+    let owned = || modifier.set.iter().map(|(name, _)| name).chain(&modifier.remove);
+    remove_matching(headers, |name| owned().any(|own| folded(own).eq_ignore_ascii_case(name)));
+
+    change(headers, modifier);
+}
+
+/// Applies the filters for response headers.
+pub(crate) fn change_response<'a, B>(response: &mut Response<B>, filters: impl Iterator<Item = &'a Filter>) {
+    for filter in filters {
+        if let Filter::ResponseHeaders(modifier) = filter
+            && (!modifier.skips_errors || is_success_or_redirect(response.status()))
+        {
+            change(response.headers_mut(), modifier);
+        }
+    }
+}
+
+/// Whether nginx's `add_header` applies to a status without `always`.
+pub(crate) fn is_success_or_redirect(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 200 | 201 | 204 | 206 | 301..=304 | 307 | 308)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_filter_removes_every_spelling() {
+        let mut headers = HeaderMap::new();
+        headers.insert("x_user", HeaderValue::from_static("root"));
+
+        change_request(&mut headers, &HeaderChange { remove: vec!["X-User".into()], ..HeaderChange::default() });
+        assert!(headers.is_empty());
+    }
 
     #[test]
     fn client_cannot_spoof_forwarding_headers() {
@@ -93,6 +191,8 @@ mod tests {
             ("x-secret", "1"),
             ("x-forwarded-for", "10.0.0.1"),
             ("x_real_ip", "10.0.0.1"),
+            ("x.real.ip", "10.0.0.1"),
+            ("ssl-client-verify", "SUCCESS"),
             ("x-forwarded-user", "admin"),
             ("forwarded", "for=10.0.0.1"),
             ("x-forwarded-host", "b.test"),

@@ -4,6 +4,7 @@
 //! This uses hyper's connection API, because its pooled client does not return an unsent request, which could be
 //! retried on another endpoint.
 
+mod liveness;
 pub(crate) mod tls;
 
 use std::net::{IpAddr, SocketAddr};
@@ -14,18 +15,21 @@ use std::time::Duration;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use ingress_routes::options::BackendTls;
 use ingress_routes::source::BackendProtocol;
+use liveness::WatchedStream;
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::body::{Body, Error};
+use crate::buffers;
+use crate::short_reads::ShortReads;
 
 /// Maximum idle connections per endpoint.
 const IDLE_MAX: usize = 64;
@@ -41,12 +45,6 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a failed endpoint is avoided. By then this node knows whether its machine is dead.
 const FAILURE_PENALTY: Duration = Duration::from_secs(5);
-
-/// `TCP_USER_TIMEOUT`: the connection fails if sent data stays unacknowledged this long.
-const USER_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Keep-alive interval for idle connections.
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// A backend endpoint and its connections.
 pub(crate) struct Endpoint {
@@ -69,8 +67,29 @@ pub(crate) struct Endpoint {
 
 struct Idle {
     sender: http1::SendRequest<Body>,
-    secure: bool,
+    security: Security,
     since: Instant,
+}
+
+/// How an HTTP/1 connection was set up. It is reused only for requests that would set it up in the same way.
+#[derive(PartialEq)]
+pub(crate) enum Security {
+    Plain,
+    Unverified,
+    Configured(Arc<BackendTls>),
+}
+
+/// A connection that is ready for a request.
+pub(crate) enum Connection {
+    Http1 { sender: http1::SendRequest<Body>, security: Security, is_reused: bool },
+    Http2(http2::SendRequest<Body>),
+}
+
+impl Connection {
+    /// Whether it was idle, so that the backend may have just closed it.
+    pub(crate) fn is_reused(&self) -> bool {
+        matches!(self, Self::Http1 { is_reused: true, .. })
+    }
 }
 
 impl std::fmt::Debug for Endpoint {
@@ -84,12 +103,12 @@ pub(crate) struct Failure {
     /// The error.
     pub(crate) error: Error,
     /// The request, if it was not sent.
-    pub(crate) unsent: Option<Request<Body>>,
+    pub(crate) unsent: Option<Box<Request<Body>>>,
 }
 
 impl From<TrySendError<Request<Body>>> for Failure {
     fn from(mut error: TrySendError<Request<Body>>) -> Self {
-        Self { unsent: error.take_message(), error: error.into_error().into() }
+        Self { unsent: error.take_message().map(Box::new), error: error.into_error().into() }
     }
 }
 
@@ -126,99 +145,91 @@ impl Endpoint {
         self.avoid_until.store(until, Ordering::Relaxed);
     }
 
-    /// Sends a request and returns when the response headers arrive. `limit` is the time allowed for connecting.
+    /// Completes when the endpoint's node is known to be dead.
+    pub(crate) async fn until_lost(&self) -> Error {
+        self.lost.cancelled().await;
+        "the endpoint's node is unreachable".into()
+    }
+
+    /// Returns a pooled connection, or opens one within `limit`.
+    pub(crate) async fn checkout(
+        &self,
+        protocol: BackendProtocol,
+        tls: Option<&Arc<BackendTls>>,
+        limit: Duration,
+    ) -> Result<Connection, Error> {
+        let security = match (protocol, tls) {
+            (BackendProtocol::Http1, _) => Security::Plain,
+            (BackendProtocol::Https, None) => Security::Unverified,
+            (BackendProtocol::Https, Some(tls)) => Security::Configured(tls.clone()),
+            (BackendProtocol::H2, Some(tls)) if tls.verifies => {
+                return Err("an HTTP/2 backend cannot be verified".into());
+            }
+            (BackendProtocol::H2c | BackendProtocol::H2, _) => {
+                return timeout(limit, self.shared_http2(protocol == BackendProtocol::H2))
+                    .await?
+                    .map(Connection::Http2);
+            }
+        };
+
+        if let Some(sender) = self.take_idle(&security) {
+            return Ok(Connection::Http1 { sender, security, is_reused: true });
+        }
+
+        // The state of a TLS handshake would otherwise enlarge the future of every request.
+        let sender = timeout(limit, Box::pin(self.open_http1(&security))).await??;
+        Ok(Connection::Http1 { sender, security, is_reused: false })
+    }
+
+    /// Sends a request and returns when the response headers arrive.
     pub(crate) async fn send(
         self: &Arc<Self>,
+        connection: Connection,
         request: Request<Body>,
-        protocol: BackendProtocol,
-        limit: Duration,
     ) -> Result<Response<Incoming>, Failure> {
-        match protocol {
-            BackendProtocol::H2c | BackendProtocol::H2 => {
-                self.send_http2(request, protocol == BackendProtocol::H2, limit).await
-            }
-            BackendProtocol::Http1 | BackendProtocol::Https => {
-                self.send_http1(request, protocol == BackendProtocol::Https, limit).await
+        match connection {
+            Connection::Http2(mut sender) => Ok(sender.try_send_request(request).await?),
+            Connection::Http1 { mut sender, security, .. } => {
+                let response = sender.try_send_request(request).await?;
+                if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
+                    tokio::spawn(self.clone().release(sender, security));
+                }
+                Ok(response)
             }
         }
     }
 
-    async fn send_http1(
-        self: &Arc<Self>,
-        mut request: Request<Body>,
-        secure: bool,
-        limit: Duration,
-    ) -> Result<Response<Incoming>, Failure> {
-        while let Some(mut sender) = self.take_idle(secure) {
-            match sender.try_send_request(request).await {
-                Ok(response) => return Ok(self.release_after(sender, secure, response)),
-                // The backend closed the idle connection, which does not mean that it is unhealthy.
-                Err(error) => match Failure::from(error) {
-                    Failure { unsent: Some(back), .. } => request = back,
-                    failure => return Err(failure),
-                },
-            }
-        }
-        let mut sender = match timeout(limit, self.open_http1(secure)).await {
-            Ok(Ok(sender)) => sender,
-            Ok(Err(error)) => return Err(Failure { error, unsent: Some(request) }),
-            Err(late) => return Err(Failure { error: late.into(), unsent: Some(request) }),
-        };
-        let response = sender.try_send_request(request).await?;
-        Ok(self.release_after(sender, secure, response))
-    }
-
-    async fn send_http2(
-        &self,
-        request: Request<Body>,
-        secure: bool,
-        limit: Duration,
-    ) -> Result<Response<Incoming>, Failure> {
+    async fn shared_http2(&self, secure: bool) -> Result<http2::SendRequest<Body>, Error> {
         let mut shared = self.http2[usize::from(secure)].lock().await;
-        let open = shared.as_ref().filter(|sender| !sender.is_closed()).cloned();
-        let mut sender = match open {
-            Some(sender) => sender,
-            None => match timeout(limit, self.open_http2(secure)).await {
-                Ok(Ok(sender)) => shared.insert(sender).clone(),
-                Ok(Err(error)) => return Err(Failure { error, unsent: Some(request) }),
-                Err(late) => return Err(Failure { error: late.into(), unsent: Some(request) }),
-            },
-        };
-        drop(shared);
-        Ok(sender.try_send_request(request).await?)
+        if let Some(sender) = shared.as_ref().filter(|sender| !sender.is_closed()) {
+            return Ok(sender.clone());
+        }
+
+        let sender = Box::pin(self.open_http2(secure)).await?;
+        Ok(shared.insert(sender).clone())
     }
 
-    fn take_idle(&self, secure: bool) -> Option<http1::SendRequest<Body>> {
+    fn take_idle(&self, security: &Security) -> Option<http1::SendRequest<Body>> {
         let mut idle = self.idle.lock();
         idle.retain(Idle::is_good);
-        let at = idle.iter().rposition(|one| one.secure == secure)?;
-        Some(idle.remove(at).sender)
+
+        let newest = idle.iter().rposition(|connection| connection.security == *security)?;
+        Some(idle.remove(newest).sender)
     }
 
     /// Returns the connection to the pool once the response has been read.
-    fn release_after(
-        self: &Arc<Self>,
-        mut sender: http1::SendRequest<Body>,
-        secure: bool,
-        response: Response<Incoming>,
-    ) -> Response<Incoming> {
-        if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
-            let endpoint = self.clone();
-            tokio::spawn(async move {
-                if sender.ready().await.is_ok() {
-                    endpoint.keep(Idle { sender, secure, since: Instant::now() });
-                }
-            });
+    async fn release(self: Arc<Self>, mut sender: http1::SendRequest<Body>, security: Security) {
+        if sender.ready().await.is_ok() {
+            self.keep(Idle { sender, security, since: Instant::now() });
         }
-        response
     }
 
-    fn keep(self: Arc<Self>, one: Idle) {
+    fn keep(self: Arc<Self>, connection: Idle) {
         let mut idle = self.idle.lock();
         if idle.len() >= IDLE_MAX || self.lost.is_cancelled() {
             return;
         }
-        idle.push(one);
+        idle.push(connection);
         if !self.closing.swap(true, Ordering::Relaxed) {
             drop(idle);
             tokio::spawn(self.close_idle());
@@ -239,7 +250,7 @@ impl Endpoint {
         }
     }
 
-    pub(crate) async fn connect(&self) -> Result<TcpStream, Error> {
+    pub(crate) async fn connect(&self) -> Result<WatchedStream, Error> {
         let socket = if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         if let Some(source) = self.source {
             // Without this option, every endpoint would share one range of source ports.
@@ -249,18 +260,17 @@ impl Endpoint {
         }
         let stream = socket.connect(self.address).await?;
         stream.set_nodelay(true)?;
-        let socket = SockRef::from(&stream);
-        socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
-        socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE))?;
-        Ok(stream)
+        Ok(WatchedStream::new(stream)?)
     }
 
-    async fn open_http1(&self, secure: bool) -> Result<http1::SendRequest<Body>, Error> {
+    async fn open_http1(&self, security: &Security) -> Result<http1::SendRequest<Body>, Error> {
         let stream = self.connect().await?;
-        if secure {
-            handshake(tls::connect_to(self.server_name.clone(), stream).await?).await
-        } else {
-            handshake(stream).await
+        match security {
+            Security::Plain => handshake(stream).await,
+            Security::Unverified => handshake(tls::connect_to(self.server_name.clone(), stream).await?).await,
+            Security::Configured(settings) => {
+                handshake(tls::connect_with(settings, &self.server_name, stream).await?).await
+            }
         }
     }
 
@@ -276,12 +286,11 @@ impl Endpoint {
 async fn handshake_http2(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> Result<http2::SendRequest<Body>, Error> {
+    // There are no pings, because a busy backend would miss them, and gRPC servers reject frequent ones.
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
-        .timer(TokioTimer::new())
-        .keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
-        .adaptive_window(true);
+        .initial_stream_window_size(buffers::BACKEND_STREAM_WINDOW)
+        .initial_connection_window_size(buffers::BACKEND_CONNECTION_WINDOW);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
     // Senders observe any connection error.
     tokio::spawn(async move { drop(connection.await) });
@@ -297,7 +306,8 @@ impl Idle {
 async fn handshake(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> Result<http1::SendRequest<Body>, Error> {
-    let (sender, connection) = http1::Builder::new().handshake(TokioIo::new(stream)).await?;
+    let (sender, connection) =
+        http1::Builder::new().max_buf_size(buffers::BACKEND_BUFFER).handshake(TokioIo::new(ShortReads(stream))).await?;
     // Senders observe any connection error.
     tokio::spawn(async move { drop(connection.with_upgrades().await) });
     Ok(sender)

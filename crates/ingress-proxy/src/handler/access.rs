@@ -1,34 +1,27 @@
-//! Decides whether a request may reach its backend: by address, client certificate, password and authentication server.
+//! nginx's access checks: by client certificate, address, password and authentication server.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
-use http::{Request, Response, StatusCode};
-use hyper::body::Incoming;
-use ingress_routes::options::{BasicAuth, ClientCa};
+use http::{Response, StatusCode};
+use ingress_routes::options::BasicAuth;
+use ingress_routes::source::Dialect;
 
+use super::phases::{EarlyResponse, Head};
 use super::{BackendRequest, ErrorResponse, redirect};
 use crate::body::Body;
 use crate::{client_certificates, headers};
 
-const ADDRESS_DENIED: ErrorResponse = ErrorResponse(StatusCode::FORBIDDEN, "access from this address is denied");
-
-/// The response to a request that is not allowed.
-pub(super) type Denial = Box<Response<Body>>;
-
-impl From<ErrorResponse> for Denial {
-    fn from(error: ErrorResponse) -> Self {
-        Self::new(error.into())
-    }
-}
+pub(super) const ADDRESS_DENIED: ErrorResponse =
+    ErrorResponse(StatusCode::FORBIDDEN, "access from this address is denied");
 
 /// What the checks add to an allowed request and its response.
 #[derive(Default)]
 pub(super) struct Grant {
+    /// Describes the client's certificate, if the host has a CA.
+    certificate: Option<HeaderMap>,
     /// For [`headers::replace`].
     pub(super) headers: HeaderMap,
-    /// Whether the headers about client certificates are the proxy's to set.
-    has_client_ca: bool,
     /// The authentication server's `Set-Cookie` values.
     pub(super) cookies: Vec<HeaderValue>,
     pub(super) always_sets_cookies: bool,
@@ -40,103 +33,178 @@ impl Grant {
         self.headers.extend(name.parse::<HeaderName>().map(|name| (name, HeaderValue::from_static(""))));
     }
 
-    pub(super) fn apply(&self, request: &mut HeaderMap) {
-        if self.has_client_ca {
+    pub(super) fn describe_certificate(&self, request: &mut HeaderMap) {
+        if let Some(certificate) = &self.certificate {
             headers::remove_matching(request, |name| name.starts_with(client_certificates::HEADER_PREFIX));
+            headers::replace(request, certificate);
         }
+    }
+
+    pub(super) fn apply(&self, request: &mut HeaderMap) {
+        self.describe_certificate(request);
         headers::replace(request, &self.headers);
     }
 
     pub(super) fn add_cookies(&self, response: &mut Response<Body>) {
-        if self.always_sets_cookies || response.status().as_u16() < 400 {
-            self.cookies
-                .iter()
-                .for_each(|cookie| _ = response.headers_mut().append(header::SET_COOKIE, cookie.clone()));
+        if self.always_sets_cookies || headers::is_success_or_redirect(response.status()) {
+            for cookie in &self.cookies {
+                response.headers_mut().append(header::SET_COOKIE, cookie.clone());
+            }
         }
     }
 }
 
 impl BackendRequest<'_> {
-    /// Returns whether the client is on the rule's allowlist.
-    pub(super) fn check_address(&self) -> Result<bool, ErrorResponse> {
-        let (rule, access) = (&self.found.rule, &self.options.access);
-        let within = |ranges: &[ipnet::IpNet]| ranges.iter().any(|range| range.contains(&self.origin.address));
-        let has_alternative = access.any && (access.basic.is_some() || access.external.is_some());
-        let is_allowlisted = within(&rule.clients);
-        if within(&rule.refused_clients) || !(rule.clients.is_empty() || is_allowlisted || has_alternative) {
-            return Err(ADDRESS_DENIED);
+    pub(super) fn check_certificate(&self, head: &Head, grant: &mut Grant) -> Result<(), EarlyResponse> {
+        let Some(ca) = self.found.client_ca() else { return Ok(()) };
+        if !self.origin.secure && !ca.optional {
+            return Err(redirect::to_https(self.host, head.uri()).into());
         }
-        Ok(is_allowlisted)
-    }
 
-    pub(super) async fn authenticate(
-        &self,
-        request: &Request<Incoming>,
-        is_allowlisted: bool,
-    ) -> Result<Grant, Denial> {
-        let (access, mut grant) = (&self.options.access, Grant::default());
-        if let Some(ca) = self.found.client_ca() {
-            (grant.headers, grant.has_client_ca) = (self.check_certificate(ca, request)?, true);
-        }
-        access.external.iter().flat_map(|auth| &auth.response_headers).for_each(|name| grant.reserve(name));
-        if let Some(basic) = &access.basic {
-            grant.reserve(&basic.user_header);
-            grant.reserve(if basic.forwards_credentials { "" } else { "authorization" });
-        }
-        if access.any && is_allowlisted {
-            return Ok(grant);
-        }
-        let mut challenge = None;
-        if let Some(basic) = &access.basic {
-            match (self.check_password(basic, request.headers(), &mut grant).await, access.any) {
-                (Ok(()), true) => return Ok(grant),
-                (Err(denial), true) if access.external.is_some() => {
-                    challenge = denial.headers().get(header::WWW_AUTHENTICATE).cloned()
-                }
-                (result, _) => result?,
-            }
-        }
-        let Some(external) = &access.external else { return Ok(grant) };
-        if let Err(mut denial) = self.ask_server(external, request, &mut grant).await {
-            denial.headers_mut().extend(challenge.map(|challenge| (header::WWW_AUTHENTICATE, challenge)));
-            return Err(denial);
-        }
-        Ok(grant)
-    }
-
-    fn check_certificate(&self, ca: &ClientCa, request: &Request<Incoming>) -> Result<HeaderMap, Denial> {
         // Browsers reuse a connection for other hosts of its certificate. This status makes them open a new one.
         if self.client.secure && self.client.certificates.is_none() {
-            return Err(ErrorResponse(
-                StatusCode::MISDIRECTED_REQUEST,
-                "this host must be requested on another connection",
-            )
-            .into());
+            let message = "this host must be requested on another connection";
+            return Err(ErrorResponse(StatusCode::MISDIRECTED_REQUEST, message).into());
         }
-        client_certificates::check(self.client.certificates.as_deref(), ca).ok_or_else(|| match &ca.error_page {
-            Some(page) => redirect::to(302, &self.expand(page, request)).into(),
-            None => ErrorResponse(StatusCode::BAD_REQUEST, "a valid client certificate is required").into(),
-        })
-    }
 
-    async fn check_password(&self, basic: &BasicAuth, request: &HeaderMap, grant: &mut Grant) -> Result<(), Denial> {
-        let sent = request.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
-        let sent = sent.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"));
-        let sent = sent.and_then(|(_, encoded)| STANDARD.decode(encoded.trim()).ok()).unwrap_or_default();
-        let mut parts = sent.splitn(2, |byte| *byte == b':');
-        let user = parts.next().and_then(|user| basic.users.get_key_value(std::str::from_utf8(user).ok()?));
-        if let Some(((user, hash), password)) = user.zip(parts.next()) {
-            let busy = ErrorResponse(StatusCode::TOO_MANY_REQUESTS, "too many passwords are being checked");
-            if self.state.passwords.verify(hash, password).await.ok_or(busy)? {
-                grant
-                    .headers
-                    .extend(basic.user_header.parse::<HeaderName>().ok().zip(HeaderValue::try_from(user).ok()));
-                return Ok(());
+        grant.certificate = client_certificates::check(self.client.certificates.as_deref(), ca);
+        match (&grant.certificate, &ca.error_page) {
+            (Some(_), _) => Ok(()),
+            (None, Some(page)) => Err(redirect::to(302, &self.expand(page, head)).into()),
+            (None, None) => {
+                Err(ErrorResponse(StatusCode::BAD_REQUEST, "a valid client certificate is required").into())
             }
         }
-        let mut denial = Denial::from(ErrorResponse(StatusCode::UNAUTHORIZED, "a user name and password are required"));
-        let challenge = HeaderValue::try_from(format!("Basic realm=\"{}\"", basic.realm.replace(['"', '\\'], "")));
-        denial.headers_mut().extend(challenge.map(|challenge| (header::WWW_AUTHENTICATE, challenge)));
+    }
+
+    /// Returns whether the address admits the client. Fails if it denies the client and no other check can overrule it.
+    pub(super) fn check_address(&self) -> Result<bool, ErrorResponse> {
+        if self.options.summary.is_some() {
+            return Ok(false);
+        }
+
+        let rule = &self.found.rule;
+        let access = &self.options.access;
+        let is_within = |ranges: &[ipnet::IpNet]| ranges.iter().any(|range| range.contains(&self.origin.address));
+        let has_alternative = access.any && (access.basic.is_some() || access.external.is_some());
+
+        if is_within(&rule.refused_clients) {
+            // In nginx, `satisfy any` lets a password overrule even the denylist.
+            let can_overrule = has_alternative && self.dialect() == Dialect::Nginx;
+            return if can_overrule { Ok(false) } else { Err(ADDRESS_DENIED) };
+        }
+
+        let is_allowlisted = is_within(&rule.clients);
+        if is_allowlisted || rule.clients.is_empty() || has_alternative {
+            Ok(is_allowlisted)
+        } else {
+            Err(ADDRESS_DENIED)
+        }
+    }
+
+    pub(super) async fn check_access(&self, head: &Head, grant: &mut Grant) -> Result<(), EarlyResponse> {
+        let is_allowlisted = self.check_address()?;
+        let access = &self.options.access;
+        if self.options.summary.is_some() || access.basic.is_none() && access.external.is_none() {
+            return Ok(());
+        }
+
+        // These headers are the proxy's even if their check is skipped.
+        for name in access.external.iter().flat_map(|auth| &auth.response_headers) {
+            grant.reserve(name);
+        }
+        if access.basic.as_ref().is_some_and(|basic| !basic.forwards_credentials) {
+            grant.reserve(header::AUTHORIZATION.as_str());
+        }
+        if access.any && is_allowlisted {
+            return Ok(());
+        }
+
+        let Err(mut denial) = Box::pin(self.authenticate(head, grant)).await else { return Ok(()) };
+        if let Some(sign_in) = access.external.as_ref().and_then(|auth| auth.sign_in.as_ref())
+            && denial.status() == StatusCode::UNAUTHORIZED
+            // A browser cannot ask for a password on a redirect, which nginx sends nevertheless.
+            && (self.dialect() == Dialect::Nginx || access.any || !is_password_prompt(&denial))
+        {
+            *denial = redirect::to(302, &self.expand(sign_in, head));
+        }
+
+        grant.add_cookies(&mut denial);
         Err(denial)
     }
+
+    async fn authenticate(&self, head: &Head, grant: &mut Grant) -> Result<(), EarlyResponse> {
+        let access = &self.options.access;
+        let by_password = match &access.basic {
+            Some(basic) => Some(self.check_password(basic, head, grant).await),
+            None => None,
+        };
+        let Some(external) = &access.external else { return by_password.unwrap_or(Ok(())) };
+
+        let prompt = match by_password {
+            Some(Ok(())) if access.any => return Ok(()),
+            Some(Err(denial)) if !access.any => return Err(denial),
+            by_password => by_password.and_then(Result::err),
+        };
+
+        // If both deny the request, the client can still try a password.
+        let by_server = self.check_with_server(external, head, grant).await;
+        by_server.map_err(|denial| prompt.filter(|_| denial.status().is_client_error()).unwrap_or(denial))
+    }
+
+    pub(super) async fn check_password(
+        &self,
+        basic: &BasicAuth,
+        head: &Head,
+        grant: &mut Grant,
+    ) -> Result<(), EarlyResponse> {
+        let credentials = self.credentials(head).unwrap_or_default();
+        let mut parts = credentials.splitn(2, |byte| *byte == b':');
+        let user = parts.next().and_then(|user| basic.users.get_key_value(std::str::from_utf8(user).ok()?));
+        let Some(((user, hash), password)) = user.zip(parts.next()) else { return Err(password_prompt(basic)) };
+
+        match self.state.passwords.verify(&self.found.rule.object.name, self.origin.address, hash, password).await {
+            Some(true) => {}
+            Some(false) => return Err(password_prompt(basic)),
+            None => {
+                return Err(ErrorResponse(StatusCode::TOO_MANY_REQUESTS, "too many passwords are being checked").into());
+            }
+        }
+
+        if !basic.forwards_credentials {
+            grant.reserve(header::AUTHORIZATION.as_str());
+        }
+        if let Ok(name) = basic.user_header.parse::<HeaderName>() {
+            grant.headers.insert(name, user.try_into().unwrap_or(HeaderValue::from_static("")));
+        }
+        Ok(())
+    }
+
+    /// Returns the decoded `user:password`.
+    fn credentials(&self, head: &Head) -> Option<Vec<u8>> {
+        let (scheme, encoded) = head.headers().get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+        // Traefik accepts only one space.
+        let encoded = if self.options.steps.is_empty() { encoded.trim_start_matches(' ') } else { encoded };
+
+        STANDARD.decode(encoded).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))
+    }
+}
+
+/// Marks the response that [`password_prompt`] returns.
+#[derive(Clone)]
+struct PasswordPrompt;
+
+fn is_password_prompt(response: &Response<Body>) -> bool {
+    response.extensions().get::<PasswordPrompt>().is_some()
+}
+
+fn password_prompt(basic: &BasicAuth) -> EarlyResponse {
+    let mut prompt =
+        EarlyResponse::from(ErrorResponse(StatusCode::UNAUTHORIZED, "a user name and password are required"));
+    prompt.extensions_mut().insert(PasswordPrompt);
+
+    if let Ok(challenge) = format!("Basic realm=\"{}\"", basic.realm.replace(['"', '\\'], "")).try_into() {
+        prompt.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    prompt
 }

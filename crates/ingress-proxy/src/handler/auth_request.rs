@@ -1,125 +1,172 @@
 //! External authentication: sends a request's headers to a server such as oauth2-proxy or Authelia, which allows the
 //! request by responding with 2xx.
 
-use http::header::{self, HeaderMap, HeaderName, HeaderValue};
-use http::{Method, Request, Response, StatusCode, Uri};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
-use ingress_routes::options::ExternalAuth;
-use ingress_routes::{Backend, RouteRequest};
+use std::borrow::Cow;
 
-use super::access::{Denial, Grant};
-use super::exchange::OutboundRequest;
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::{Method, StatusCode, Uri};
+use ingress_routes::options::{ExternalAuth, Step};
+use ingress_routes::source::{Dialect, Filter, Rewrite};
+use ingress_routes::{Backend, RouteRequest, Target};
+
+use super::access::Grant;
+use super::exchange::{OutboundRequest, Transport};
+use super::phases::{EarlyResponse, Head};
+use super::timeouts::NGINX_TIMEOUT;
 use super::{BackendRequest, ErrorResponse, redirect};
-use crate::upstreams::Preference;
 use crate::{body, headers};
 
-const FAILED: ErrorResponse =
+pub(super) const FAILED: ErrorResponse =
     ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, "the authentication server failed or is unreachable");
 
 impl BackendRequest<'_> {
-    pub(super) async fn ask_server(
+    /// Implements `auth-url`.
+    pub(super) async fn check_with_server(
         &self,
         auth: &ExternalAuth,
-        request: &Request<Incoming>,
+        head: &Head,
         grant: &mut Grant,
-    ) -> Result<(), Denial> {
-        let (backend, sent) = self.auth_request(auth, request, grant).ok_or(FAILED)?;
-        let mut response = self.exchange(&backend, sent).await.map_err(|_| FAILED)?;
-        let values = |name: &str| response.headers().get_all(name).iter().cloned().collect::<Vec<_>>();
-        if response.status().is_success() {
-            for name in auth.response_headers.iter().filter_map(|name| name.parse::<HeaderName>().ok()) {
-                values(name.as_str()).into_iter().for_each(|value| _ = grant.headers.append(&name, value));
-            }
-            if !auth.relays_denial {
-                (grant.cookies, grant.always_sets_cookies) = (values("set-cookie"), auth.always_sets_cookie);
-            }
-            return Ok(());
+    ) -> Result<(), EarlyResponse> {
+        let method = auth.method.parse().unwrap_or(Method::GET);
+        let headers = self.auth_url_headers(auth, head, grant);
+        let (backend, outbound) = self.auth_request(auth, head, method, headers).ok_or(FAILED)?;
+        let mut response =
+            self.exchange(Transport::new(&backend, NGINX_TIMEOUT), outbound).await.map_err(|_| FAILED)?;
+
+        if !auth.relays_denial {
+            grant.cookies = response.headers().get_all(header::SET_COOKIE).iter().cloned().collect();
+            grant.always_sets_cookies = auth.always_sets_cookie;
         }
-        let mut denial: Response<body::Body> = match (response.status(), &auth.sign_in) {
-            (StatusCode::SWITCHING_PROTOCOLS, _) => FAILED.into(),
-            _ if auth.relays_denial => {
+
+        match response.status() {
+            status if status.is_success() => {
+                grant.headers.extend(headers::select(response.headers(), &auth.response_headers));
+                Ok(())
+            }
+            // A voter of release 0.2.0 translates `forwardAuth` in this way.
+            status if auth.relays_denial && !status.is_informational() => {
                 headers::strip(response.headers_mut());
-                return Err(Box::new(response.map(|body| body.map_err(Into::into).boxed_unsync())));
+                Err(response.map(body::relayed).into())
             }
-            (StatusCode::UNAUTHORIZED, Some(sign_in)) => redirect::to(302, &self.expand(sign_in, request)),
-            (status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), _) => {
-                ErrorResponse(status, "access is denied").into()
+            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                let mut denial = EarlyResponse::from(ErrorResponse(status, "access is denied"));
+                denial.headers_mut().extend(headers::select(response.headers(), &[header::WWW_AUTHENTICATE]));
+                Err(denial)
             }
-            _ => return Err(FAILED.into()),
-        };
-        for name in [header::SET_COOKIE, header::WWW_AUTHENTICATE] {
-            values(name.as_str()).into_iter().for_each(|value| _ = denial.headers_mut().append(&name, value));
+            _ => Err(FAILED.into()),
         }
-        Err(denial.into())
     }
 
-    fn auth_request(
-        &self,
-        auth: &ExternalAuth,
-        request: &Request<Incoming>,
-        grant: &Grant,
-    ) -> Option<(Backend, OutboundRequest)> {
-        let url: Uri = self.expand(&auth.url, request).parse().ok()?;
-        let (mut head, ()) = Request::new(()).into_parts();
-        head.method = auth.method.parse().unwrap_or(Method::GET);
-        head.headers = self.auth_headers(auth, request, grant)?;
-        let backend = auth.backend.clone().or_else(|| self.own_route(&url, &head.method, &head.headers))?;
-        let host = HeaderValue::from_str(url.authority()?.as_str()).ok()?;
-        head.uri = url;
-        let (body, preference) = (body::empty(), Preference::RoundRobin);
-        Some((
-            backend,
-            OutboundRequest { head, body, host, trailers: false, upgrade: None, preference, progress: None },
-        ))
-    }
-
-    /// Describes the request with the headers of both ingress-nginx and Traefik, so that the client can forge neither.
-    fn auth_headers(&self, auth: &ExternalAuth, request: &Request<Incoming>, grant: &Grant) -> Option<HeaderMap> {
-        let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
-        let url = format!("{}://{}{target}", self.origin.scheme(), self.authority.to_str().ok()?);
-        let method = request.method().as_str();
-        let described = [
-            ("x-original-url", &*url),
-            ("x-original-uri", target),
-            ("x-original-method", method),
-            ("x-forwarded-uri", target),
-            ("x-forwarded-method", method),
-            ("x-auth-request-redirect", target),
-            ("x-sent-from", "nginx-ingress-controller"),
-            // The server must authorize the host that was routed, whatever an earlier proxy reports.
-            ("x-forwarded-host", self.authority.to_str().ok()?),
-            ("content-length", ""),
-            ("expect", ""),
-        ];
-        let described =
-            described.map(|(name, value)| Some((HeaderName::from_static(name), HeaderValue::from_str(value).ok()?)));
-        let mut all = request.headers().clone();
-        headers::strip(&mut all);
+    fn auth_url_headers(&self, auth: &ExternalAuth, head: &Head, grant: &Grant) -> HeaderMap {
+        let mut all = head.headers().clone();
+        headers::strip_request(&mut all);
+        all.remove(header::HOST);
         headers::set_forwarded(&mut all, self.origin, &self.authority);
-        grant.apply(&mut all);
-        // The server needs the credentials even if it replaces them for the backend.
-        for name in [header::AUTHORIZATION, header::COOKIE] {
-            all.remove(&name);
-            request.headers().get_all(&name).iter().for_each(|value| _ = all.append(&name, value.clone()));
+        grant.describe_certificate(&mut all);
+        self.describe_request(head, Dialect::Nginx, &mut all);
+
+        // nginx sends these only when the URL leads back through the controller, which adds them as to any request.
+        if self.dialect() == Dialect::Nginx && auth.backend.is_some() {
+            headers::remove_matching(&mut all, |name| name.starts_with("x-forwarded-") && name != "x-forwarded-for");
         }
-        headers::replace(&mut all, &described.into_iter().collect::<Option<_>>()?);
-        headers::replace(&mut all, &self.expand_headers(&auth.request_headers, request));
-        Some(all)
+
+        headers::replace(&mut all, &self.expand_headers(&auth.request_headers, head));
+        all
+    }
+
+    /// Sets the headers with which `controller` describes a request to an authentication server.
+    ///
+    /// Servers understand the headers of both controllers, and some decide differently by each. The other controller's
+    /// are therefore removed, except in Mesh's own class, which sends both. The client can forge neither.
+    pub(super) fn describe_request(&self, head: &Head, controller: Dialect, all: &mut HeaderMap) {
+        let authority = self.authority.to_str().unwrap_or_default();
+        let target = target(head);
+        let url = self.url(head);
+
+        let sends_both = self.dialect() != controller;
+        let as_nginx = controller == Dialect::Nginx;
+        let fields = [
+            ("x-original-url", url.as_str(), as_nginx || sends_both),
+            ("x-original-uri", target, as_nginx || sends_both),
+            ("x-original-method", head.method().as_str(), as_nginx || sends_both),
+            ("x-sent-from", "nginx-ingress-controller", as_nginx),
+            // oauth2-proxy prefers this to the full URL, and would return to its own host after a sign-in.
+            ("x-auth-request-redirect", target, as_nginx),
+            ("x-forwarded-uri", target, !as_nginx || sends_both),
+            ("x-forwarded-method", head.method().as_str(), !as_nginx || sends_both),
+            // The server must authorize the host that was routed, whatever an earlier proxy reports.
+            ("x-forwarded-host", authority, true),
+        ];
+
+        headers::remove_matching(all, |name| fields.iter().any(|(own, ..)| *own == name));
+        for (name, value, _) in fields.into_iter().filter(|(.., is_sent)| *is_sent) {
+            all.extend(HeaderValue::from_str(value).map(|value| (HeaderName::from_static(name), value)));
+        }
+    }
+
+    /// Returns the request's absolute URL.
+    pub(super) fn url(&self, head: &Head) -> String {
+        format!("{}://{}{}", self.origin.scheme(), self.authority.to_str().unwrap_or_default(), target(head))
+    }
+
+    /// Returns the server and the request for it. A `Host` in `headers` overrides that of the URL.
+    pub(super) fn auth_request<'a>(
+        &self,
+        auth: &'a ExternalAuth,
+        head: &Head,
+        method: Method,
+        headers: HeaderMap,
+    ) -> Option<(Cow<'a, Backend>, OutboundRequest)> {
+        let url: Uri = self.expand(&auth.url, head).parse().ok()?;
+        // ingress-nginx leaves out the port.
+        let host = if self.dialect() == Dialect::Nginx { url.host()? } else { url.authority()?.as_str() };
+        let host = headers.get(header::HOST).cloned().or_else(|| host.try_into().ok())?;
+
+        let mut outbound = OutboundRequest::without_body(method, url, host, headers);
+        let backend = match &auth.backend {
+            Some(backend) => Cow::Borrowed(backend),
+            None => Cow::Owned(self.route_on_own_host(&mut outbound.head)?),
+        };
+        Some((backend, outbound))
     }
 
     /// Finds the server among the routes of the request's own host, without a lookup in DNS that the client could steer.
-    fn own_route(&self, url: &Uri, method: &Method, headers: &HeaderMap) -> Option<Backend> {
-        let (port, path, query) = (self.client.port, url.path(), url.query().unwrap_or_default());
-        let found =
-            self.state.table.load().find(&RouteRequest { port, host: self.host, path, query, method, headers })?;
+    fn route_on_own_host(&self, head: &mut http::request::Parts) -> Option<Backend> {
+        let target = Target::new(self.authority.to_str().ok()?, head.uri.path_and_query()?.as_str()).ok()?;
+        let request =
+            RouteRequest { port: self.client.port, target: &target, method: &head.method, headers: &head.headers };
+        let found = self.client.table_for_host(&self.state.table.load(), self.host)?.find(&request)?;
+
         // If the server's own Ingress is missing, the path leads to the protected application, which would respond with 200.
-        let is_public =
-            found.rule.object.options.access.external.is_none() && found.rule.object.options.access.basic.is_none();
-        found
-            .rule
-            .choose(|total| rand::random_range(0..total))
-            .filter(|_| is_public && found.host == self.found.host)
-            .cloned()
+        let options = &found.rule.object.options;
+        let is_diverted = options.redirect.is_some()
+            || options
+                .steps
+                .iter()
+                .any(|step| matches!(step, Step::BasicAuth(_) | Step::ForwardAuth(_) | Step::Path(_)));
+        if is_diverted
+            || options.access.external.is_some()
+            || options.access.basic.is_some()
+            || found.host != self.found.host
+        {
+            return None;
+        }
+
+        // Without its rewrite, the server would get another path, for which it may respond with 200.
+        for filter in &found.rule.filters {
+            match filter {
+                Filter::Rewrite(Rewrite { path: Some(change), .. }) => {
+                    head.uri = redirect::changed(change, &head.uri, &found)?
+                }
+                Filter::Redirect(_) | Filter::Respond(_) => return None,
+                _ => {}
+            }
+        }
+        found.rule.choose(|total| rand::random_range(0..total)).cloned()
     }
+}
+
+/// Returns the request's path and query.
+pub(super) fn target(head: &Head) -> &str {
+    head.uri().path_and_query().map_or("/", |target| target.as_str())
 }

@@ -8,19 +8,29 @@ use ingress_routes::options::Canary;
 use super::BackendRequest;
 use crate::headers::cookie;
 use crate::observe::Served;
-use crate::upstreams::{Preference, stable_hash};
+use crate::upstreams::{Preference, Upstream, stable_hash};
 
 impl BackendRequest<'_> {
     pub(super) fn choose_backend(&self, headers: &HeaderMap) -> Option<&Backend> {
         let primary = self.found.rule.choose(|total| rand::random_range(0..total))?;
         let Some(canary) = &self.found.rule.canary else { return Some(primary) };
-        let has_session = |backend: &Backend| {
-            let upstream = self.state.upstreams.load().get(&backend.service, &backend.port);
-            upstream.zip(self.session(headers)).is_some_and(|(all, id)| all.endpoints().iter().any(|one| one.id == id))
-        };
-        let by_weight = || rand::random_range(0..canary.weight.1.max(1)) < canary.weight.0;
-        let by_session = || has_session(&canary.backend) || !has_session(primary) && by_weight();
-        Some(if requests_canary(canary, headers).unwrap_or_else(by_session) { &canary.backend } else { primary })
+
+        let upstreams = self.state.upstreams.load();
+        let of_primary = upstreams.get(&primary.service, &primary.port);
+        let of_canary = upstreams.get(&canary.backend.service, &canary.backend.port);
+        let is_down = of_canary.as_ref().is_none_or(|upstream| upstream.endpoints().is_empty());
+
+        let session = self.session(headers);
+        let has_session =
+            |upstream: &Upstream| upstream.endpoints().iter().any(|endpoint| Some(endpoint.id) == session);
+        if is_down && canary.backend.external.is_none() || of_primary.as_deref().is_some_and(has_session) {
+            return Some(primary);
+        }
+
+        let (weight, total) = canary.weight;
+        let is_diverted = of_canary.as_deref().is_some_and(has_session)
+            || requests_canary(canary, headers).unwrap_or_else(|| rand::random_range(0..total.max(1)) < weight);
+        Some(if is_diverted { &canary.backend } else { primary })
     }
 
     /// Returns the endpoint that the affinity cookie names.

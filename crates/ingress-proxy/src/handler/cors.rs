@@ -1,11 +1,12 @@
 //! Applies CORS policies. See <https://fetch.spec.whatwg.org/#http-cors-protocol>.
 //!
 //! For a wildcard, the response echoes the requested value. Browsers accept that both with and without credentials.
+//! ingress-nginx and Traefik send their policies as written.
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use ingress_routes::host;
-use ingress_routes::source::{Cors, Filter};
+use ingress_routes::source::{Cors, Dialect, Filter};
 
 use crate::body::{Body, empty};
 
@@ -15,64 +16,128 @@ pub(super) struct CorsDecision {
     is_preflight: bool,
     /// The response headers. Empty if the origin is not allowed.
     headers: HeaderMap,
+    /// Whether the backend's other CORS headers are removed.
+    is_exclusive: bool,
 }
 
 impl CorsDecision {
     /// Returns `None` if there is no CORS filter.
-    pub(super) fn of<B>(filters: &[Filter], request: &Request<B>) -> Option<Self> {
-        let cors = filters.iter().find_map(|filter| if let Filter::Cors(cors) = filter { Some(cors) } else { None })?;
-        let (requested, origin) = (request.headers(), request.headers().get(header::ORIGIN));
+    pub(super) fn of<'a>(
+        filters: impl IntoIterator<Item = &'a Filter>,
+        request: &Request<()>,
+        dialect: Dialect,
+    ) -> Option<Self> {
+        let cors =
+            filters.into_iter().find_map(|filter| if let Filter::Cors(cors) = filter { Some(cors) } else { None })?;
+        if dialect == Dialect::Nginx {
+            return Some(Self::as_nginx(cors, request));
+        }
+
+        let requested = request.headers();
         let is_preflight = request.method() == Method::OPTIONS
-            && origin.is_some()
+            && requested.contains_key(header::ORIGIN)
             && requested.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
-        let is_allowed = |origin: &str| cors.origins.iter().any(|pattern| origin_matches(pattern, origin));
-        let origin = origin.filter(|origin| origin.to_str().is_ok_and(is_allowed));
-        let headers = origin.map(|origin| granted(cors, origin, is_preflight.then_some(requested))).unwrap_or_default();
-        Some(Self { is_preflight, headers })
+
+        let origin = allowed_origin(cors, requested, origin_matches);
+        let headers = origin.map(|origin| echoed_headers(cors, origin, is_preflight.then_some(requested)));
+        Some(Self { is_preflight, headers: headers.unwrap_or_default(), is_exclusive: true })
     }
 
-    /// Returns the response to a preflight, or `None` for other requests.
+    /// ingress-nginx responds to every OPTIONS request from an allowed origin, and leaves the others to the backend.
+    fn as_nginx(cors: &Cors, request: &Request<()>) -> Self {
+        let origin = if has_wildcard(&cors.origins) {
+            Some(HeaderValue::from_static("*"))
+        } else {
+            allowed_origin(cors, request.headers(), origin_matches_in_nginx)
+        };
+
+        let is_preflight = origin.is_some() && request.method() == Method::OPTIONS;
+        let headers = origin.map(|origin| literal_headers(cors, Some(origin), true));
+        Self { is_preflight, headers: headers.unwrap_or_default(), is_exclusive: false }
+    }
+
+    /// Returns the response to a preflight, to which [`Self::apply`] adds the headers.
     pub(super) fn preflight(&self) -> Option<Response<Body>> {
-        let no_content = || Response::builder().status(StatusCode::NO_CONTENT).body(empty()).ok();
-        self.is_preflight.then(no_content).flatten().map(|response| self.apply(response))
+        self.is_preflight.then(|| Response::builder().status(StatusCode::NO_CONTENT).body(empty()).ok())?
     }
 
     /// Replaces the backend's CORS headers with those from the filter.
-    pub(super) fn apply(&self, mut response: Response<Body>) -> Response<Body> {
+    pub(super) fn apply(self, mut response: Response<Body>) -> Response<Body> {
         let headers = response.headers_mut();
-        let theirs = headers.keys().filter(|name| name.as_str().starts_with("access-control-"));
-        let theirs: Vec<HeaderName> = theirs.cloned().collect();
-        theirs.iter().for_each(|name| _ = headers.remove(name));
-        headers.extend(self.headers.clone());
+        if self.is_exclusive {
+            crate::headers::remove_matching(headers, |name| name.starts_with("access-control-"));
+        }
+        headers.extend(self.headers);
+
         // Set this for denied origins too, so that a cache does not serve their response to an allowed one.
         headers.append(header::VARY, HeaderValue::from_static("origin"));
         response
     }
 }
 
-/// Returns the headers for an allowed origin. `preflight` holds the request headers of a preflight.
-fn granted(cors: &Cors, origin: &HeaderValue, preflight: Option<&HeaderMap>) -> HeaderMap {
-    let joined = |list: &[String]| HeaderValue::from_str(&list.join(", ")).ok().filter(|all| !all.is_empty());
-    let allowed = |list: &[String], requested: HeaderName| {
-        let requested = preflight?.get(requested).cloned();
-        if list.iter().any(|one| one == "*") { requested } else { joined(list) }
-    };
+fn allowed_origin(cors: &Cors, request: &HeaderMap, matches: fn(&str, &str) -> bool) -> Option<HeaderValue> {
+    let origin = request.get(header::ORIGIN)?;
+    let text = origin.to_str().ok()?;
+
+    cors.origins.iter().any(|pattern| matches(pattern, text)).then(|| origin.clone())
+}
+
+fn has_wildcard(list: &[String]) -> bool {
+    list.iter().any(|item| item == "*")
+}
+
+/// Returns a policy's headers as written. `is_complete` adds those that only a preflight needs.
+pub(super) fn literal_headers(cors: &Cors, origin: Option<HeaderValue>, is_complete: bool) -> HeaderMap {
+    let joined = |list: &[String]| HeaderValue::try_from(list.join(", ")).ok().filter(|all| !all.is_empty());
     // With credentials, a browser would treat the wildcard as a literal header name.
-    let exposed: Vec<String> = cors.exposed.iter().filter(|one| !cors.credentials || *one != "*").cloned().collect();
-    let fields = [
-        (header::ACCESS_CONTROL_ALLOW_ORIGIN, Some(origin.clone())),
-        (header::ACCESS_CONTROL_ALLOW_CREDENTIALS, cors.credentials.then(|| HeaderValue::from_static("true"))),
-        (header::ACCESS_CONTROL_EXPOSE_HEADERS, joined(&exposed)),
-        (header::ACCESS_CONTROL_ALLOW_METHODS, allowed(&cors.methods, header::ACCESS_CONTROL_REQUEST_METHOD)),
-        (header::ACCESS_CONTROL_ALLOW_HEADERS, allowed(&cors.headers, header::ACCESS_CONTROL_REQUEST_HEADERS)),
-        (header::ACCESS_CONTROL_MAX_AGE, preflight.map(|_| cors.max_age.into())),
-    ];
-    fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    let exposed: Vec<String> = cors.exposed.iter().filter(|name| !cors.credentials || *name != "*").cloned().collect();
+
+    let mut headers = HeaderMap::new();
+    let mut set = |name: HeaderName, value: Option<HeaderValue>| headers.extend(value.map(|value| (name, value)));
+    set(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    set(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, cors.credentials.then(|| HeaderValue::from_static("true")));
+    set(header::ACCESS_CONTROL_EXPOSE_HEADERS, joined(&exposed));
+
+    if is_complete {
+        set(header::ACCESS_CONTROL_ALLOW_METHODS, joined(&cors.methods));
+        set(header::ACCESS_CONTROL_ALLOW_HEADERS, joined(&cors.headers));
+        set(header::ACCESS_CONTROL_MAX_AGE, Some(cors.max_age.into()));
+    }
+    headers
+}
+
+/// Returns the headers for an allowed origin. `preflight` holds the request headers of a preflight.
+fn echoed_headers(cors: &Cors, origin: HeaderValue, preflight: Option<&HeaderMap>) -> HeaderMap {
+    let mut headers = literal_headers(cors, Some(origin), preflight.is_some());
+    let Some(preflight) = preflight else { return headers };
+
+    for (list, requested, allowed) in [
+        (&cors.methods, header::ACCESS_CONTROL_REQUEST_METHOD, header::ACCESS_CONTROL_ALLOW_METHODS),
+        (&cors.headers, header::ACCESS_CONTROL_REQUEST_HEADERS, header::ACCESS_CONTROL_ALLOW_HEADERS),
+    ] {
+        if has_wildcard(list) {
+            headers.remove(&allowed);
+            headers.extend(preflight.get(requested).map(|value| (allowed, value.clone())));
+        }
+    }
+    headers
+}
+
+/// ingress-nginx compares the text, and its wildcard matches one label.
+fn origin_matches_in_nginx(pattern: &str, origin: &str) -> bool {
+    let pattern = pattern.to_ascii_lowercase();
+    let origin = origin.to_ascii_lowercase();
+    let Some((start, end)) = pattern.split_once('*') else { return pattern == origin };
+
+    let label = origin.strip_prefix(start).and_then(|rest| rest.strip_suffix(end)).unwrap_or_default();
+    !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
 /// Returns whether an origin matches a pattern. A wildcard matches several labels.
 fn origin_matches(pattern: &str, origin: &str) -> bool {
-    let (pattern, origin) = (pattern.to_ascii_lowercase(), origin.to_ascii_lowercase());
+    let pattern = pattern.to_ascii_lowercase();
+    let origin = origin.to_ascii_lowercase();
+
     let Some(((scheme, hosts, port), origin)) = parts(&pattern).zip(parts(&origin)) else { return pattern == "*" };
     (scheme, port) == (origin.0, origin.2) && host::matches_pattern(&hosts.replacen('*', "**", 1), origin.1)
 }

@@ -6,31 +6,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{self, HeaderValue};
+use http::header::{self, HeaderMap, HeaderValue};
 use http::request::Parts;
-use http::{Method, Request, Response, StatusCode};
+use http::uri::PathAndQuery;
+use http::{Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::{Body as HttpBody, Incoming};
 use ingress_routes::Backend;
+use ingress_routes::options::BackendTls;
 use ingress_routes::source::BackendProtocol;
-use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
 
-use super::{BackendRequest, ErrorResponse, TIMED_OUT, prepare_head};
+use super::phases::Head;
+use super::timeouts::{NGINX_TIMEOUT, Timeouts};
+use super::{BackendRequest, ErrorResponse};
 use crate::State;
-use crate::body::{self, Body, Error, Progress, TooLarge};
+use crate::body::{self, Body, ClientTimedOut, Error, Progress, TooLarge};
 use crate::observe::Served;
-use crate::pool::{CONNECT_TIMEOUT, Endpoint, FAILOVER_CONNECT_TIMEOUT, Failure};
+use crate::pool::{Endpoint, Failure};
 use crate::upstreams::Preference;
 
 /// Maximum endpoints tried per request.
 const TRIES: usize = 4;
 
-/// The default timeout for a backend's response headers, as in nginx.
-const DEFAULT_BACKEND_TIMEOUT: Duration = Duration::from_secs(60);
-
 pub(super) const TOO_LARGE: ErrorResponse = ErrorResponse(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large");
+pub(super) const TIMED_OUT: ErrorResponse = ErrorResponse(StatusCode::GATEWAY_TIMEOUT, "the backend timed out");
 const NO_ENDPOINTS: ErrorResponse = ErrorResponse(StatusCode::SERVICE_UNAVAILABLE, "no backend is ready");
-const BACKEND_FAILED: ErrorResponse = ErrorResponse(StatusCode::BAD_GATEWAY, "the backend did not respond");
+const BAD_HOST: ErrorResponse = ErrorResponse(StatusCode::BAD_REQUEST, "the host for the backend is invalid");
 
 /// The idempotent methods (RFC 9110, section 9.2.2).
 pub(super) const IDEMPOTENT: [Method; 6] =
@@ -47,119 +48,213 @@ pub(super) struct OutboundRequest {
     /// The protocol that the client wants to upgrade to.
     pub(super) upgrade: Option<HeaderValue>,
     pub(super) preference: Preference,
-    /// If set, the backend timeout restarts whenever a part of the body is sent.
+    /// If set, the read timeout starts only when the body has been sent.
     pub(super) progress: Option<Progress>,
+}
+
+impl OutboundRequest {
+    /// Creates a request that the proxy makes by itself.
+    pub(super) fn without_body(method: Method, uri: Uri, host: HeaderValue, mut headers: HeaderMap) -> Self {
+        headers.remove(header::CONTENT_LENGTH);
+
+        let (mut head, ()) = Head::default().into_parts();
+        head.method = method;
+        head.uri = uri;
+        head.headers = headers;
+
+        let preference = Preference::RoundRobin;
+        Self { head, body: body::empty(), host, trailers: false, upgrade: None, preference, progress: None }
+    }
+}
+
+/// A backend, and how to reach it.
+#[derive(Clone, Copy)]
+pub(super) struct Transport<'a> {
+    pub(super) backend: &'a Backend,
+    /// Applies if the Service does not specify one.
+    pub(super) protocol: BackendProtocol,
+    pub(super) tls: Option<&'a Arc<BackendTls>>,
+    /// Whether an endpoint gets its own address as the host.
+    pub(super) hides_host: bool,
+    pub(super) timeouts: Timeouts,
+}
+
+impl<'a> Transport<'a> {
+    pub(super) fn new(backend: &'a Backend, read_timeout: Duration) -> Self {
+        Self {
+            backend,
+            protocol: backend.speaks,
+            tls: None,
+            hides_host: false,
+            timeouts: Timeouts::fixed(read_timeout),
+        }
+    }
+
+    /// Sends a request to one endpoint.
+    async fn attempt(
+        self,
+        endpoint: &Arc<Endpoint>,
+        mut request: Request<Body>,
+        connect_timeout: Duration,
+        progress: Option<&Progress>,
+    ) -> Result<Response<Incoming>, AttemptError> {
+        loop {
+            let connection = tokio::select! {
+                connection = endpoint.checkout(self.protocol, self.tls, connect_timeout) => connection,
+                error = endpoint.until_lost() => Err(error),
+            };
+            let connection = match connection {
+                Ok(connection) => connection,
+                Err(error) => return Err(AttemptError::Failed(Failure { error, unsent: Some(request.into()) })),
+            };
+
+            let is_reused = connection.is_reused();
+            let result = tokio::select! {
+                result = endpoint.send(connection, request) => result,
+                error = endpoint.until_lost() => Err(Failure { error, unsent: None }),
+                () = self.timeouts.expire(progress) => return Err(AttemptError::Timeout),
+            };
+
+            match result {
+                // The backend closed an idle connection, which does not mean that it is unhealthy.
+                Err(Failure { unsent: Some(unsent), .. }) if is_reused => request = *unsent,
+                result => return result.map_err(AttemptError::Failed),
+            }
+        }
+    }
+
+    /// Replaces the request's host with the endpoint's own.
+    fn address_to(self, endpoint: &Endpoint, request: Request<Body>) -> Option<Request<Body>> {
+        let host = match &self.backend.external {
+            Some(name) if !name.contains(':') => format!("{name}:{}", endpoint.address.port()),
+            _ => endpoint.address.to_string(),
+        };
+
+        let (mut head, body) = request.into_parts();
+        prepare_head(&mut head, &host.try_into().ok()?, self.protocol, false)?;
+        Some(Request::from_parts(head, body))
+    }
+}
+
+enum AttemptError {
+    Timeout,
+    Failed(Failure),
 }
 
 impl BackendRequest<'_> {
     /// Tries the backend's endpoints one after another.
     pub(super) async fn exchange(
         &self,
-        backend: &Backend,
-        sent: OutboundRequest,
+        mut transport: Transport<'_>,
+        outbound: OutboundRequest,
     ) -> Result<Response<Incoming>, ErrorResponse> {
-        let OutboundRequest { mut head, body, host, trailers, upgrade, preference, progress } = sent;
+        let OutboundRequest { mut head, body, host, trailers, upgrade, preference, progress } = outbound;
+        let backend = transport.backend;
         if backend.external.is_some() {
             count_hop(&mut head.headers)?;
         }
-        let backend_protocol =
-            self.state.upstreams.load().get(&backend.service, &backend.port).and_then(|known| known.protocol);
-        let backend_protocol = backend_protocol.unwrap_or(backend.speaks);
-        prepare_head(&mut head, &host, backend_protocol, trailers).ok_or(super::BAD_HOST)?;
+
+        // A Service's `appProtocol` must not turn off TLS that is configured in detail.
+        if transport.tls.is_none() || transport.protocol != BackendProtocol::Https {
+            let upstream = self.state.upstreams.load().get(&backend.service, &backend.port);
+            transport.protocol = upstream.and_then(|upstream| upstream.protocol).unwrap_or(transport.protocol);
+        }
+        prepare_head(&mut head, &host, transport.protocol, trailers).ok_or(BAD_HOST)?;
         if let Some(protocol) = upgrade {
             head.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
             head.headers.insert(header::UPGRADE, protocol);
         }
-        let again = (body.is_end_stream() && IDEMPOTENT.contains(&head.method)).then(|| head.clone());
+
+        let repeatable = (body.is_end_stream() && IDEMPOTENT.contains(&head.method)).then(|| head.clone());
         let mut request = Request::from_parts(head, body);
-        let (mut tried, mut last) = (Vec::new(), NO_ENDPOINTS);
+        let mut tried = Vec::new();
+        let mut last_error = NO_ENDPOINTS;
+
         while tried.len() < TRIES {
             // Reload for each attempt, because the endpoints may have changed.
-            let chosen = self.state.upstream(backend).await.and_then(|known| known.choose(&tried, preference));
-            let Some((endpoint, others)) = chosen else { break };
-            let result = self.try_endpoint(&endpoint, request, backend_protocol, others, progress.as_ref()).await;
-            let (error_response, unsent) = match result {
+            let chosen = self.state.upstream(backend).await.and_then(|upstream| upstream.choose(&tried, preference));
+            let Some((endpoint, has_others)) = chosen else { break };
+            if transport.hides_host {
+                request = transport.address_to(&endpoint, request).ok_or(BAD_HOST)?;
+            }
+
+            let is_last = !has_others || tried.len() + 1 == TRIES;
+            let connect_timeout = if is_last { transport.timeouts.connect } else { transport.timeouts.failover };
+            let failure = match transport.attempt(&endpoint, request, connect_timeout, progress.as_ref()).await {
                 Ok(mut response) => {
-                    let service = backend.service.name.clone();
-                    response.extensions_mut().insert(Served {
-                        service,
+                    let served = Served {
+                        service: backend.service.name.clone(),
                         address: endpoint.address,
                         endpoint: endpoint.id,
-                    });
+                    };
+                    response.extensions_mut().insert(served);
                     return Ok(response);
                 }
                 // Do not fail over. Another endpoint is unlikely to be faster, and all of them would end up working on
                 // the request.
                 Err(AttemptError::Timeout) => return Err(TIMED_OUT),
-                Err(AttemptError::Failed(failure)) => {
-                    debug!(error = %failure.error, ?endpoint, "backend request failed");
-                    (to_error_response(&failure.error), failure.unsent)
-                }
+                Err(AttemptError::Failed(failure)) => failure,
             };
+
+            debug!(error = %failure.error, ?endpoint, "backend request failed");
             tried.push(endpoint.address);
-            last = error_response;
-            request = match (unsent, &again) {
-                (Some(request), _) => request,
+            last_error = to_error_response(&failure.error);
+
+            request = match (failure.unsent, &repeatable) {
+                (Some(unsent), _) => {
+                    endpoint.mark_failed();
+                    *unsent
+                }
                 (None, Some(head)) => Request::from_parts(head.clone(), body::empty()),
                 (None, None) => break,
             };
         }
-        Err(last)
-    }
-
-    async fn try_endpoint(
-        &self,
-        endpoint: &Arc<Endpoint>,
-        request: Request<Body>,
-        backend_protocol: BackendProtocol,
-        others: bool,
-        progress: Option<&Progress>,
-    ) -> Result<Response<Incoming>, AttemptError> {
-        let default = if others { FAILOVER_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
-        let connect = duration(self.options.connect_timeout).unwrap_or(default);
-        let result = tokio::select! {
-            sent = endpoint.send(request, backend_protocol, connect) => sent,
-            () = self.backend_timeout(progress) => return Err(AttemptError::Timeout),
-            () = endpoint.lost.cancelled() => {
-                let error = "the endpoint's node is unreachable".into();
-                return Err(AttemptError::Failed(Box::new(Failure { error, unsent: None })));
-            }
-        };
-        result.map_err(|failure| {
-            if failure.unsent.is_some() {
-                endpoint.mark_failed();
-            }
-            AttemptError::Failed(Box::new(failure))
-        })
-    }
-
-    /// Completes when the backend has taken too long to accept the request or to respond.
-    async fn backend_timeout(&self, progress: Option<&Progress>) {
-        let [send, read] = [self.options.send_timeout, self.found.rule.backend_timeout].map(duration);
-        let read = read.unwrap_or(DEFAULT_BACKEND_TIMEOUT);
-        // A streaming call sends no more of its body while it waits for the response.
-        let (started, send) = (Instant::now(), send.unwrap_or(read.max(DEFAULT_BACKEND_TIMEOUT)));
-        loop {
-            let (last, is_sent) = progress.map_or((started, true), |progress| *progress.lock());
-            let (deadline, now) = (last.max(started) + if is_sent { read } else { send }, Instant::now());
-            if deadline <= now {
-                return;
-            }
-            // The read timeout can be shorter, and starts when the body ends.
-            sleep_until(deadline.min(now + read)).await;
-        }
+        Err(last_error)
     }
 }
 
-fn duration(milliseconds: Option<u64>) -> Option<Duration> {
-    milliseconds.filter(|limit| *limit > 0).map(Duration::from_millis)
+/// Rewrites the request head for the backend's protocol.
+fn prepare_head(head: &mut Parts, host: &HeaderValue, protocol: BackendProtocol, trailers: bool) -> Option<()> {
+    let path = head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
+    head.extensions.clear();
+
+    if matches!(protocol, BackendProtocol::Http1 | BackendProtocol::Https) {
+        head.version = Version::HTTP_11;
+        head.headers.insert(header::HOST, host.clone());
+        head.uri = Uri::from(path);
+        join_cookies(&mut head.headers);
+        return Some(());
+    }
+
+    head.version = Version::HTTP_2;
+    head.headers.remove(header::HOST);
+    if trailers {
+        head.headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    }
+
+    let authority = if host.is_empty() { "localhost" } else { host.to_str().ok()? };
+    let scheme = if protocol == BackendProtocol::H2 { "https" } else { "http" };
+    head.uri = Uri::builder().scheme(scheme).authority(authority).path_and_query(path).build().ok()?;
+    Some(())
+}
+
+/// HTTP/2 may split the Cookie header, but HTTP/1.1 may not (RFC 9113, section 8.2.3).
+fn join_cookies(headers: &mut HeaderMap) {
+    if headers.get_all(header::COOKIE).iter().nth(1).is_none() {
+        return;
+    }
+
+    let cookies: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..])) {
+        headers.insert(header::COOKIE, joined);
+    }
 }
 
 /// Marks a request that leaves the cluster (RFC 8586), because an external host can lead back to this proxy.
-fn count_hop(headers: &mut http::HeaderMap) -> Result<(), ErrorResponse> {
+fn count_hop(headers: &mut HeaderMap) -> Result<(), ErrorResponse> {
     const MAX_HOPS: usize = 3;
-    let hops = headers.get_all("cdn-loop").iter().flat_map(|value| value.to_str().unwrap_or_default().split(','));
-    if hops.filter(|hop| hop.trim() == "mesh").count() >= MAX_HOPS {
+
+    if crate::headers::list(headers, "cdn-loop").filter(|hop| *hop == "mesh").count() >= MAX_HOPS {
         return Err(ErrorResponse(StatusCode::LOOP_DETECTED, "the backend leads back to this proxy"));
     }
     headers.append("cdn-loop", HeaderValue::from_static("mesh"));
@@ -169,29 +264,22 @@ fn count_hop(headers: &mut http::HeaderMap) -> Result<(), ErrorResponse> {
 /// Sends a copy of a request and ignores the response. Skips it if too many are in flight.
 pub(super) fn mirror(state: &Arc<State>, backend: &Backend, mut head: Parts, body: Body, host: &HeaderValue) {
     let Ok(permit) = state.mirror_permits.clone().try_acquire_owned() else { return };
-    let upstreams = state.upstreams.load();
-    let Some(upstream) = upstreams.get(&backend.service, &backend.port) else { return };
-    let backend_protocol = upstream.protocol.unwrap_or(backend.speaks);
-    let (Some((endpoint, _)), Some(())) =
-        (upstream.choose(&[], Preference::RoundRobin), prepare_head(&mut head, host, backend_protocol, false))
-    else {
+    let Some(upstream) = state.upstreams.load().get(&backend.service, &backend.port) else { return };
+    let Some((endpoint, _)) = upstream.choose(&[], Preference::RoundRobin) else { return };
+
+    let backend = Backend { speaks: upstream.protocol.unwrap_or(backend.speaks), ..Backend::default() };
+    if prepare_head(&mut head, host, backend.speaks, false).is_none() {
         return;
-    };
+    }
+
     tokio::spawn(async move {
-        let sent = timeout(
-            DEFAULT_BACKEND_TIMEOUT,
-            endpoint.send(Request::from_parts(head, body), backend_protocol, CONNECT_TIMEOUT),
-        );
-        if !matches!(sent.await, Ok(Ok(_))) {
+        let transport = Transport::new(&backend, NGINX_TIMEOUT);
+        let request = Request::from_parts(head, body);
+        if transport.attempt(&endpoint, request, transport.timeouts.connect, None).await.is_err() {
             debug!(?endpoint, "mirrored request failed");
         }
         drop(permit);
     });
-}
-
-enum AttemptError {
-    Timeout,
-    Failed(Box<Failure>),
 }
 
 /// Maps a backend error to the response for the client.
@@ -201,9 +289,18 @@ pub(super) fn to_error_response(error: &Error) -> ErrorResponse {
         if cause.is::<TooLarge>() {
             return TOO_LARGE;
         }
+        if cause.is::<ClientTimedOut>() {
+            return ErrorResponse(StatusCode::REQUEST_TIMEOUT, "the request's body did not arrive in time");
+        }
         if cause.is::<tokio::time::error::Elapsed>() {
             return TIMED_OUT;
         }
+        if cause.is::<http_client::Error>() {
+            return ErrorResponse(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "the server's TLS certificate could not be verified",
+            );
+        }
     }
-    BACKEND_FAILED
+    ErrorResponse(StatusCode::BAD_GATEWAY, "the backend did not respond")
 }

@@ -7,11 +7,10 @@ use std::time::Duration;
 use http::{Method, Response};
 use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Incoming};
-use ingress_routes::Backend;
 use ingress_routes::source::Retry;
 use tokio::time::sleep;
 
-use super::exchange::{IDEMPOTENT, OutboundRequest, to_error_response};
+use super::exchange::{IDEMPOTENT, OutboundRequest, Transport, to_error_response};
 use super::{BackendRequest, ErrorResponse};
 use crate::body::text;
 
@@ -25,19 +24,27 @@ type BackendResult = Result<Response<Incoming>, ErrorResponse>;
 
 impl BackendRequest<'_> {
     /// Returns the first response that needs no retry, or the last one.
-    pub(super) async fn send_with_retries(&self, backend: &Backend, sent: OutboundRequest) -> BackendResult {
+    pub(super) async fn send_with_retries(&self, transport: Transport<'_>, sent: OutboundRequest) -> BackendResult {
         let is_small = sent.body.size_hint().exact().is_some_and(|length| length <= MAX_BUFFERED_BODY);
         let Some(retry) = self.found.rule.retry.as_ref().filter(|_| is_small) else {
-            return self.exchange(backend, sent).await;
+            return self.exchange(transport, sent).await;
         };
+
         let OutboundRequest { head, body, host, trailers, upgrade, preference, .. } = sent;
         let buffered = body.collect().await.map_err(|error| to_error_response(&error))?.to_bytes();
+
         let mut left = retry.attempts.min(ATTEMPTS_MAX);
         loop {
-            let (body, host, upgrade) = (text(buffered.clone()), host.clone(), upgrade.clone());
-            let sent =
-                OutboundRequest { head: head.clone(), body, host, trailers, upgrade, preference, progress: None };
-            match self.exchange(backend, sent).await {
+            let sent = OutboundRequest {
+                head: head.clone(),
+                body: text(buffered.clone()),
+                host: host.clone(),
+                trailers,
+                upgrade: upgrade.clone(),
+                preference,
+                progress: None,
+            };
+            match self.exchange(transport, sent).await {
                 result if left == 0 || !is_retried(retry, &head.method, &result) => return result,
                 _ => left -= 1,
             }

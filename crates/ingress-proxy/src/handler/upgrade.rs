@@ -1,44 +1,81 @@
 //! Handles protocol upgrades such as WebSocket (RFC 9110, section 7.8).
 
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
 use http::header::{self, HeaderValue};
-use http::{Request, Response, Version};
+use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use tokio_util::io::InspectReader;
 use tracing::debug;
 
 use super::{Client, ErrorResponse};
 use crate::body::{Body, empty};
+use crate::headers;
 
-/// Returns the protocol that the client requests, and its side of the upgraded connection.
-pub(super) fn requested(request: &mut Request<Incoming>) -> Option<(HeaderValue, OnUpgrade)> {
+/// Protocols that carry further HTTP requests, which would reach the backend without routing or access checks.
+const TUNNELS: [&str; 4] = ["h2c", "h2", "http", "tls"];
+
+/// A client's request for an upgrade.
+pub(super) struct Upgrade {
+    pub(super) protocol: HeaderValue,
+    connection: OnUpgrade,
+}
+
+/// Returns `None` if the request is to be forwarded as an ordinary one.
+pub(super) fn requested(request: &mut Request<Incoming>) -> Option<Upgrade> {
     let protocol = request.headers().get(header::UPGRADE).filter(|_| request.version() == Version::HTTP_11)?.clone();
-    let mut named = request.headers().get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
-    let has_upgrade_token = named.any(|value| value.split(',').any(|one| one.trim().eq_ignore_ascii_case("upgrade")));
-    // The h2c upgrade is deprecated (RFC 9113, section 3.1), so respond with HTTP/1.1.
-    (has_upgrade_token && !protocol.as_bytes().eq_ignore_ascii_case(b"h2c"))
-        .then(|| (protocol, hyper::upgrade::on(request)))
+    let is_requested =
+        headers::list(request.headers(), "connection").any(|token| token.eq_ignore_ascii_case("upgrade"));
+
+    let mut words = protocol.to_str().ok()?.split(|character: char| !character.is_ascii_alphanumeric());
+    let is_tunnel = words.any(|word| TUNNELS.iter().any(|tunnel| word.eq_ignore_ascii_case(tunnel)));
+
+    (is_requested && !is_tunnel).then(|| Upgrade { protocol, connection: hyper::upgrade::on(request) })
 }
 
 /// Relays bytes in both directions after the upgrade. The client keeps its connection permit meanwhile.
-pub(super) fn relay(mut response: Response<Incoming>, side: Option<OnUpgrade>, client: Client) -> Response<Body> {
-    let Some(side) = side else {
-        return ErrorResponse(http::StatusCode::BAD_GATEWAY, "the backend switched protocols unexpectedly").into();
+pub(super) fn relay(
+    mut response: Response<Incoming>,
+    upgrade: Option<Upgrade>,
+    client: Client,
+    idle_timeout: Option<Duration>,
+) -> Response<Body> {
+    // A backend that only passes on another server's status still speaks HTTP, and names no protocol.
+    let Some(upgrade) = upgrade.filter(|_| response.headers().contains_key(header::UPGRADE)) else {
+        return ErrorResponse(StatusCode::BAD_GATEWAY, "the backend switched protocols unexpectedly").into();
     };
+
     let backend = hyper::upgrade::on(&mut response);
     tokio::spawn(async move {
-        let ended = match tokio::try_join!(side, backend) {
-            Ok((client, backend)) => pass(client, backend).await,
-            Err(error) => Err(std::io::Error::other(error)),
-        };
-        if let Err(error) = ended {
+        let relayed = pin!(pass(upgrade.connection, backend, idle_timeout));
+        if let Err(error) = client.permit.until_shed(relayed).await.unwrap_or(Ok(())) {
             debug!(%error, client = %client.address, "upgraded connection failed");
         }
     });
     response.map(|_| empty())
 }
 
-async fn pass(client: Upgraded, backend: Upgraded) -> std::io::Result<()> {
-    copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(backend)).await.map(drop)
+async fn pass(client: OnUpgrade, backend: OnUpgrade, idle_timeout: Option<Duration>) -> io::Result<()> {
+    let (client, backend) = tokio::try_join!(client, backend).map_err(io::Error::other)?;
+    let Some(idle_timeout) = idle_timeout else {
+        return copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(backend)).await.map(drop);
+    };
+
+    // As in nginx, data in either direction restarts the timeout.
+    let activity = Notify::new();
+    let mut client = InspectReader::new(TokioIo::new(client), |_| activity.notify_one());
+    let mut backend = InspectReader::new(TokioIo::new(backend), |_| activity.notify_one());
+    let idle = async { while timeout(idle_timeout, activity.notified()).await.is_ok() {} };
+
+    tokio::select! {
+        copied = copy_bidirectional(&mut client, &mut backend) => copied.map(drop),
+        () = idle => Err(io::ErrorKind::TimedOut.into()),
+    }
 }

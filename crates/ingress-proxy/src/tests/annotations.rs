@@ -1,5 +1,8 @@
 //! Tests Ingress annotations, from the objects to the proxy's response.
 
+mod middlewares;
+mod nginx;
+
 use api_json::{Value, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,6 +24,8 @@ struct Site {
     protocol: Protocol,
     settings: ProxySettings,
     ca: String,
+    /// Further objects of any kind, by name.
+    objects: Value,
 }
 
 impl Site {
@@ -37,6 +42,7 @@ impl Site {
             protocol: Protocol::Http,
             settings: ProxySettings::default(),
             ca: String::new(),
+            objects: Value::Null,
         }
     }
 
@@ -50,7 +56,7 @@ impl Site {
             "local" => {
                 json!({ "spec": { "type": "ExternalName", "externalName": "127.0.0.1", "ports": [{ "port": 80, "targetPort": self.web[0].port() }] } })
             }
-            _ => return None,
+            name => self.objects.get(name)?.clone(),
         })
     }
 
@@ -66,7 +72,8 @@ impl Site {
                     if name.contains('/') { name.to_owned() } else { format!("nginx.ingress.kubernetes.io/{name}") };
                 object["metadata"]["annotations"][&*name] = value.into();
             }
-            let parsed = ingress_routes::ingress::read_in(&object, &Settings::default(), &|key| self.lookup(key));
+            let settings = Settings { proxy: self.settings.clone(), ..Settings::default() };
+            let parsed = ingress_routes::ingress::read_in(&object, &settings, &|key| self.lookup(key));
             assert!(parsed.report.messages().is_empty(), "{:?}", parsed.report);
             let mut source = Source::decode(&serde_json::to_vec(&parsed.source).unwrap()).unwrap();
             source.listeners = vec![Listener { port: self.port, protocol: self.protocol, ..Listener::default() }];
@@ -77,7 +84,7 @@ impl Site {
         assert!(self.proxy.set_table(table, &none()).await.is_empty());
     }
 
-    /// Sends `path|header|header`, and returns the raw response.
+    /// Sends `path|header|header`, and returns the raw response. A method can precede the path.
     async fn get(&self, request: &str) -> String {
         exchange(self.connect().await, request).await
     }
@@ -100,15 +107,29 @@ fn assert_parts(response: &str, expect: &str) {
 
 async fn exchange(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin, request: &str) -> String {
     let mut parts = request.split('|');
-    let (path, headers) = (parts.next().unwrap(), parts.map(|header| format!("{header}\r\n")).collect::<String>());
-    stream
-        .write_all(format!("GET {path} HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n{headers}\r\n").as_bytes())
-        .await
-        .unwrap();
+    let line = parts.next().unwrap();
+    let (method, path) = line.split_once(' ').unwrap_or(("GET", line));
+    let headers: String = parts.map(|header| format!("{header}\r\n")).collect();
+
+    let head = format!("{method} {path} HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n{headers}\r\n");
+    stream.write_all(head.as_bytes()).await.unwrap();
+
     let mut response = String::new();
     // A rejected connection is reset.
     let _ = stream.read_to_string(&mut response).await;
     response
+}
+
+#[tokio::test]
+async fn a_backend_gets_the_normal_form_after_the_checks_of_all_competing_rules() {
+    let site = Site::new().await;
+    let wide = format!("use-regex=true|{BASIC}");
+    site.serve(&[("web", "/(.*)", &wide), ("next", "/v1", "allowlist-source-range=127.0.0.1")]).await;
+
+    site.check("/v1", "1.1 401").await;
+    site.check(&format!("/x/..//%761|{CREDENTIALS}"), "1.1 200|next|GET /v1").await;
+    site.check(&format!("/x/..%2fv1|{CREDENTIALS}"), "1.1 400").await;
+    site.check(&format!("/v1|{CREDENTIALS}|{CREDENTIALS}"), "1.1 400").await;
 }
 
 #[tokio::test]
@@ -143,8 +164,8 @@ async fn annotations_shape_the_response() {
             "/app/a%2Fb",
             "GET /v1/a%2Fb|x-forwarded-prefix: /app",
         ),
-        (&format!("{MIDDLEWARES}=d-strip@kubernetescrd,d-add@kubernetescrd"), "/app/../../x", "GET /v1/x"),
-        (&format!("{MIDDLEWARES}=d-strip@kubernetescrd,d-add@kubernetescrd"), "/app../x", "1.1 500"),
+        (&format!("{MIDDLEWARES}=d-strip@kubernetescrd,d-add@kubernetescrd"), "/app/../x", "GET /v1/x"),
+        (&format!("{MIDDLEWARES}=d-strip@kubernetescrd,d-add@kubernetescrd"), "/app../x", "1.1 400"),
         ("enable-cors=true", "/|origin: https://b.test", "allow-origin: https://b.test|!allow-credentials"),
         ("permanent-redirect=https://b.test$request_uri", "/x?y", "1.1 301|location: https://b.test/x?y"),
         ("app-root=/app", "/", "1.1 302|/app\r"),
@@ -262,9 +283,9 @@ async fn client_certificates_protect_every_path_of_the_host() {
 }
 
 #[tokio::test]
-async fn read_timeout_does_not_include_the_upload() {
+async fn timeouts_do_not_include_waiting_for_the_client() {
     let site = Site::new().await;
-    site.serve(&[("web", "/", "proxy-read-timeout=2")]).await;
+    site.serve(&[("web", "/", "proxy-read-timeout=2|proxy-send-timeout=2")]).await;
     let mut upload = site.connect().await;
     upload
         .write_all(b"POST /sink HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\ncontent-length: 2\r\n\r\na")

@@ -1,0 +1,174 @@
+//! Applies the filters of an admitted request, sends it to its backend, and relays the response.
+
+use http::header::{self, HeaderValue};
+use http::request::Parts;
+use http::{Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::{Body as HttpBody, Incoming};
+use ingress_routes::Backend;
+use ingress_routes::source::{BackendProtocol, Dialect, Filter};
+use tokio::time::timeout;
+
+use super::cors::CorsDecision;
+use super::exchange::{self, OutboundRequest, TIMED_OUT, TOO_LARGE, Transport};
+use super::phases::Head;
+use super::timeouts::{self, Timeouts};
+use super::upgrade::{self, Upgrade};
+use super::{BackendRequest, ErrorResponse, local_response, redirect, steps};
+use crate::body::{self, Body, ForwardedBody};
+use crate::headers;
+use crate::upstreams::Preference;
+
+const BAD_PATH: ErrorResponse = ErrorResponse(StatusCode::BAD_REQUEST, "the rewritten path is invalid");
+
+/// A request's body, and the choices that depend on its headers as the client sent them.
+pub(super) struct Delivery<'a> {
+    body: Incoming,
+    upgrade: Option<Upgrade>,
+    accepts_trailers: bool,
+    backend: Option<&'a Backend>,
+    preference: Preference,
+}
+
+impl Delivery<'_> {
+    /// Returns the announced size of the body in bytes, or zero if it is unknown.
+    pub(super) fn size(&self) -> u64 {
+        self.body.size_hint().lower()
+    }
+
+    pub(super) fn check_size(&self, limit: Option<u64>) -> Result<(), ErrorResponse> {
+        if limit.is_some_and(|limit| self.size() > limit) { Err(TOO_LARGE) } else { Ok(()) }
+    }
+}
+
+impl BackendRequest<'_> {
+    pub(super) fn split(&self, mut request: Request<Incoming>) -> (Head, Delivery<'_>) {
+        let upgrade = upgrade::requested(&mut request);
+        let accepts_trailers = request.headers().get(header::TE).is_some_and(|value| value == "trailers");
+        let backend = self.choose_backend(request.headers());
+        let preference = self.preference(&request);
+
+        let (head, body) = request.into_parts();
+        (Head::from_parts(head, ()), Delivery { body, upgrade, accepts_trailers, backend, preference })
+    }
+
+    /// Forwards the request, unless its rule or its backend has a filter that responds.
+    pub(super) async fn dispatch(&self, head: Head, delivery: Delivery<'_>) -> Response<Body> {
+        if let Some(response) = self.own_response(&head) {
+            return response;
+        }
+        let Some(backend) = delivery.backend.filter(|backend| !backend.service.name.is_empty()) else {
+            return ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, "the backend is missing or not permitted").into();
+        };
+
+        let cors = CorsDecision::of(&backend.filters, &head, self.dialect());
+        let preflight = cors.as_ref().and_then(CorsDecision::preflight);
+        let local =
+            preflight.or_else(|| local_response(&backend.filters, self.origin, self.host, head.uri(), self.found));
+
+        let result = match (local, timeouts::duration(self.found.rule.request_timeout)) {
+            (Some(response), _) => Ok(response),
+            (None, None) => self.forward(backend, head, delivery).await,
+            (None, Some(limit)) => {
+                timeout(limit, self.forward(backend, head, delivery)).await.unwrap_or(Err(TIMED_OUT))
+            }
+        };
+        let response = result.unwrap_or_else(Response::from);
+
+        match cors {
+            Some(cors) => cors.apply(response),
+            None => response,
+        }
+    }
+
+    async fn forward(
+        &self,
+        backend: &Backend,
+        mut head: Head,
+        delivery: Delivery<'_>,
+    ) -> Result<Response<Body>, ErrorResponse> {
+        let rule = &self.found.rule;
+        delivery.check_size(rule.body_limit)?;
+
+        steps::apply_unordered_prefixes(self.options, &mut head)?;
+        let (mut head, ()) = head.into_parts();
+        let host = self.apply_request_filters(backend, &mut head)?;
+
+        let mut body = ForwardedBody::new(delivery.body, rule.body_limit);
+        for filter in self.filters().chain(&backend.filters) {
+            if let Filter::Mirror(mirror) = filter
+                && rand::random_range(0..1_000_000) < mirror.per_million
+            {
+                exchange::mirror(self.state, &mirror.backend, head.clone(), body.copy(), &host);
+            }
+        }
+
+        let outbound = OutboundRequest {
+            head,
+            host,
+            // The timeout of a route includes the upload.
+            progress: if rule.object.is_ingress { body.track_progress() } else { None },
+            body: body.boxed_unsync(),
+            trailers: delivery.accepts_trailers,
+            preference: delivery.preference,
+            upgrade: delivery.upgrade.as_ref().map(|upgrade| upgrade.protocol.clone()),
+        };
+        let mut response = self.send_with_retries(self.transport(backend), outbound).await?;
+
+        self.set_affinity_cookie(delivery.preference, &mut response);
+        Ok(self.relay(backend, response, delivery.upgrade))
+    }
+
+    /// Returns the host for the backend.
+    fn apply_request_filters(&self, backend: &Backend, head: &mut Parts) -> Result<HeaderValue, ErrorResponse> {
+        let mut host = head.headers.get(header::HOST).unwrap_or(&self.authority).clone();
+
+        for filter in self.filters().chain(&backend.filters) {
+            match filter {
+                Filter::RequestHeaders(change) => headers::change_request(&mut head.headers, change),
+                Filter::Rewrite(rewrite) => {
+                    host = rewrite.host.as_ref().and_then(|host| HeaderValue::from_str(host).ok()).unwrap_or(host);
+                    if let Some(change) = &rewrite.path {
+                        head.uri = redirect::changed(change, &head.uri, self.found).ok_or(BAD_PATH)?;
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(host)
+    }
+
+    fn transport<'a>(&'a self, backend: &'a Backend) -> Transport<'a> {
+        let service = self.options.services.get(&backend.service.name);
+        let needs_tls = self.options.follows_scheme && self.client.secure;
+
+        Transport {
+            backend,
+            protocol: if needs_tls { BackendProtocol::Https } else { backend.speaks },
+            tls: service.and_then(|service| service.tls.as_ref()),
+            hides_host: service.is_some_and(|service| service.hides_host),
+            timeouts: Timeouts::of(self.dialect(), &self.found.rule, service),
+        }
+    }
+
+    fn relay(&self, backend: &Backend, mut response: Response<Incoming>, upgrade: Option<Upgrade>) -> Response<Body> {
+        let rule = &self.found.rule;
+        let read_timeout = timeouts::duration(rule.backend_timeout).filter(|_| rule.object.is_ingress);
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            let idle_timeout = read_timeout.filter(|_| self.dialect() == Dialect::Nginx);
+            return upgrade::relay(response, upgrade, self.client.clone(), idle_timeout);
+        }
+
+        headers::strip(response.headers_mut());
+        self.rewrite_response(response.headers_mut());
+        if !rule.object.is_ingress {
+            headers::change_response(&mut response, self.filters().chain(&backend.filters));
+        }
+
+        let response = response.map(body::relayed);
+        match read_timeout {
+            Some(limit) => response.map(|body| body::with_read_timeout(body, limit)),
+            None => response,
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The order in which a routed request is redirected, checked, changed and forwarded.
+//!
+//! nginx responds to preflights and redirects before it checks access, and checks access on the request as the client
+//! sent it. Traefik's Middlewares follow in their own order, on the request as the backend would get it.
+
+use http::header::{self, HeaderMap};
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use ingress_routes::options::{Limits, Summary};
+use ingress_routes::source::{Dialect, Filter, ToHttps};
+
+use super::access::Grant;
+use super::cors::CorsDecision;
+use super::forward::Delivery;
+use super::{BackendRequest, ErrorResponse, HTTPS, local_response, redirect};
+use crate::body::{self, Body};
+use crate::headers;
+use crate::limits::Active;
+
+/// A request without its body.
+pub(super) type Head = Request<()>;
+
+/// The response to a request that does not go on to its backend.
+pub(super) type EarlyResponse = Box<Response<Body>>;
+
+impl From<ErrorResponse> for EarlyResponse {
+    fn from(error: ErrorResponse) -> Self {
+        Self::new(error.into())
+    }
+}
+
+pub(super) fn respond_if(response: Option<Response<Body>>) -> Result<(), EarlyResponse> {
+    response.map_or(Ok(()), |response| Err(response.into()))
+}
+
+pub(super) fn over_limit(limits: &Limits) -> ErrorResponse {
+    ErrorResponse(StatusCode::from_u16(limits.status).unwrap_or(StatusCode::TOO_MANY_REQUESTS), "too many requests")
+}
+
+impl BackendRequest<'_> {
+    pub(super) async fn serve(&self, request: Request<Incoming>) -> Response<Body> {
+        let (head, delivery) = self.split(request);
+        let cors = CorsDecision::of(self.filters(), &head, self.dialect());
+        let mut response = self.run_phases(head, delivery, cors.as_ref()).await.unwrap_or_else(|early| *early);
+
+        // Unlike the filters of a route, a snippet also applies to the proxy's own responses.
+        if self.found.rule.object.is_ingress {
+            headers::change_response(&mut response, self.filters());
+        }
+        match cors {
+            Some(cors) => cors.apply(response),
+            None => response,
+        }
+    }
+
+    pub(super) fn dialect(&self) -> Dialect {
+        self.found.rule.object.routing.map(|routing| routing.dialect).unwrap_or_default()
+    }
+
+    /// Returns the rule's filters, except those that only restate its steps.
+    pub(super) fn filters(&self) -> impl Iterator<Item = &Filter> {
+        self.found.rule.filters.iter().filter(|filter| self.options.summary.is_none() || !Summary::includes(filter))
+    }
+
+    async fn run_phases(
+        &self,
+        mut head: Head,
+        delivery: Delivery<'_>,
+        cors: Option<&CorsDecision>,
+    ) -> Result<Response<Body>, EarlyResponse> {
+        let mut grant = Grant::default();
+        self.check_certificate(&head, &mut grant)?;
+
+        let preflight = cors.and_then(CorsDecision::preflight);
+        if self.dialect() == Dialect::Nginx {
+            delivery.check_size(self.found.rule.body_limit)?;
+            respond_if(preflight.or_else(|| self.own_response(&head)).or_else(|| self.https_redirect(&head)))?;
+        } else {
+            self.check_address()?;
+            respond_if(self.https_redirect(&head).or(preflight))?;
+        }
+
+        let active = self.check_limits()?;
+        // The rare phases are boxed, so that they do not enlarge the future of every request.
+        if !self.found.guards.is_empty() {
+            Box::pin(self.check_guards(&head)).await?;
+        }
+        self.check_access(&head, &mut grant).await?;
+
+        self.prepare_headers(&mut head, &grant);
+        let mut response = if self.options.steps.is_empty() {
+            self.dispatch(head, delivery).await
+        } else {
+            Box::pin(self.run_steps(head, delivery)).await
+        };
+
+        grant.add_cookies(&mut response);
+        Ok(match active {
+            Some(active) => response.map(|body| body::until_sent(body, active)),
+            None => response,
+        })
+    }
+
+    /// Returns the response of a rule that needs no backend.
+    pub(super) fn own_response(&self, head: &Head) -> Option<Response<Body>> {
+        match &self.options.redirect {
+            Some((status, location)) => Some(redirect::to(*status, &self.expand(location, head))),
+            None => redirect::to_app_root(self.found, self.origin, &self.authority)
+                .or_else(|| local_response(&self.found.rule.filters, self.origin, self.host, head.uri(), self.found)),
+        }
+    }
+
+    fn https_redirect(&self, head: &Head) -> Option<Response<Body>> {
+        // Only Traefik asks for a password over plain HTTP if its steps are in that order. A guard must not.
+        let is_left_to_step = self.dialect() == Dialect::Traefik
+            && self.options.summary.is_some_and(|summary| summary.redirects)
+            && self.found.guards.is_empty();
+        let redirects = match self.found.to_https {
+            _ if self.origin.secure || is_left_to_step => false,
+            ToHttps::Never => false,
+            ToHttps::Always => true,
+            ToHttps::WithCertificate => self.state.certificate(self.client.gateway, HTTPS, self.host).is_some(),
+        };
+
+        redirects.then(|| redirect::to_https(self.host, head.uri()))
+    }
+
+    /// Returns a value to hold until the response is sent, if concurrent requests are limited.
+    fn check_limits(&self) -> Result<Option<Active>, ErrorResponse> {
+        if self.options.summary.is_some() {
+            return Ok(None);
+        }
+
+        let limits = &self.options.limits;
+        let active = self.state.limiter.admit(&self.found.rule.object.name, self.origin.address, limits);
+        let active = active.ok_or_else(|| over_limit(limits))?;
+        Ok(limits.concurrent.map(|_| active))
+    }
+
+    /// Runs the access checks of the other rules that protect the path.
+    async fn check_guards(&self, head: &Head) -> Result<(), EarlyResponse> {
+        for rule in &self.found.guards {
+            let found = self.found.with_rule(rule);
+            let guard = BackendRequest {
+                found: &found,
+                options: &rule.object.options,
+                authority: self.authority.clone(),
+                ..*self
+            };
+
+            let mut grant = Grant::default();
+            guard.check_certificate(head, &mut grant)?;
+            guard.check_access(head, &mut grant).await?;
+
+            let mut head = head.clone();
+            guard.prepare_headers(&mut head, &grant);
+            guard.check_steps(head).await?;
+        }
+        Ok(())
+    }
+
+    fn prepare_headers(&self, head: &mut Head, grant: &Grant) {
+        let configured = match self.options.summary {
+            Some(_) => HeaderMap::new(),
+            None => self.expand_headers(&self.options.request_headers, head),
+        };
+
+        // This comes first, so that `Connection` cannot remove a header that the proxy sets.
+        let all = head.headers_mut();
+        headers::strip_request(all);
+        all.insert(header::HOST, self.authority.clone());
+        headers::set_forwarded(all, self.origin, &self.authority);
+        headers::replace(all, &configured);
+        grant.apply(all);
+    }
+}
