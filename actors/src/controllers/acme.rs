@@ -6,10 +6,12 @@
 //! Retry backoff is kept in memory only. A new leader retries immediately, which stays within the CAs' rate limits.
 
 mod account;
+mod backoff;
 mod order;
 mod self_check;
 #[cfg(test)]
 mod tests;
+mod transport;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -22,6 +24,7 @@ use api_client::events::{self, Recorder};
 use api_json::{Value, json};
 use apiserver::{Client, object};
 use auth::User;
+use backoff::Failure;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use ingress_routes::Name;
@@ -53,18 +56,6 @@ const PERIOD: Duration = Duration::from_secs(600);
 const CONCURRENCY: usize = 4;
 const PER_RUN: usize = 16;
 
-/// Initial backoff, doubled after each failure. Let's Encrypt allows five failures per host and hour.
-const BACKOFF: Duration = Duration::from_secs(15 * 60);
-
-/// Initial backoff if the CA was not reached, which does not count against its rate limits.
-const BACKOFF_UNREACHABLE: Duration = Duration::from_secs(60);
-
-/// Initial backoff after a rate limit error.
-const BACKOFF_RATE_LIMITED: Duration = Duration::from_secs(3600);
-
-/// Maximum backoff.
-const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3600);
-
 /// Supervision settings for [`Acme`]. Each order has its own timeout.
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "acme", deadline: Duration::from_secs(20 * 60), resync: Some((PERIOD, vec![()])) }
@@ -80,13 +71,14 @@ pub(crate) fn scope() -> Scope {
 #[error("{message}")]
 struct IssueError {
     message: String,
-    /// Backoff after the first failure of this kind.
-    pause: Duration,
+    failure: Failure,
+    /// How long the CA asked to wait.
+    retry_after: Option<Duration>,
 }
 
 impl IssueError {
     fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), pause: BACKOFF }
+        Self { message: message.into(), failure: Failure::Rejected, retry_after: None }
     }
 }
 
@@ -107,6 +99,8 @@ struct RetryState {
 
 struct FailedOrder {
     request: DesiredCertificate,
+    failure: Failure,
+    /// The number of consecutive failures of that kind.
     times: u32,
     next: Instant,
 }
@@ -225,12 +219,17 @@ impl Acme {
 
     /// Records a warning Event on the requesting objects and returns the exponential backoff.
     fn record_failure(&self, secret: Name, request: DesiredCertificate, error: &IssueError) -> Duration {
-        let times = self.tries.lock().failed.get(&secret).map_or(0, |failed| failed.times);
-        let wait = error.pause.saturating_mul(2_u32.saturating_pow(times)).min(BACKOFF_MAX);
+        let previous = self.tries.lock().failed.remove(&secret);
+        let times = previous.filter(|failed| failed.failure == error.failure).map_or(0, |failed| failed.times);
+        let wait = error.failure.delay(times, error.retry_after);
         warn!(error = %error, namespace = secret.namespace, secret = secret.name, "failed to obtain a certificate; retrying in {wait:?}");
-        let minutes = wait.as_secs().div_ceil(60);
+
+        let delay = match wait.as_secs() {
+            seconds @ ..120 => format!("{seconds} s"),
+            seconds => format!("{} min", seconds.div_ceil(60)),
+        };
         let message = format!(
-            "no certificate for {}: {error}. Retrying in {minutes} min; to retry now, remove and re-add the \
+            "no certificate for {}: {error}. Retrying in {delay}; to retry now, remove and re-add the \
              annotation {}",
             format_hosts(&request),
             acme::ANNOTATION
@@ -239,7 +238,9 @@ impl Acme {
             .requesters
             .iter()
             .for_each(|about| self.record_event(about, "Warning", "CertificateFailed", message.clone()));
-        self.tries.lock().failed.insert(secret, FailedOrder { request, times: times + 1, next: Instant::now() + wait });
+
+        let failed = FailedOrder { request, failure: error.failure, times: times + 1, next: Instant::now() + wait };
+        self.tries.lock().failed.insert(secret, failed);
         wait
     }
 

@@ -1,52 +1,21 @@
 //! Creates the ACME account once and stores it in a Secret.
 
-use std::future::Future;
-use std::pin::Pin;
-
 use api::kinds::secret::{SECRET, decoded};
 use api::meta;
 use api_json::json;
 use apiserver::{Client, object};
-use bytes::Bytes;
-use http::Request;
-use http_body_util::{BodyExt, Limited};
 use http_client::{Route, Trust};
 use ingress_routes::acme::DIRECTORY;
 use ingress_routes::acme::settings::Settings;
-use instant_acme::{Account, AccountCredentials, BodyWrapper, BytesResponse, HttpClient, NewAccount};
+use instant_acme::{Account, AccountCredentials, NewAccount};
 use store::View;
 
 use super::order::from_acme_error;
+use super::transport::AcmeHttpClient;
 use super::{IssueError, NAMESPACE};
 
 /// The Secret that holds the account key and the thumbprint for challenge responses. Voters read it.
 pub(crate) const ACCOUNT: &str = "mesh-acme-account";
-
-/// Maximum size of a response from the CA, in bytes. The largest is a certificate chain.
-const MAX_RESPONSE_BYTES: usize = 1 << 20;
-
-/// Adapts this node's HTTP client for `instant_acme`.
-pub(super) struct AcmeHttpClient(pub(super) http_client::Client);
-
-impl HttpClient for AcmeHttpClient {
-    fn request(
-        &self,
-        request: Request<BodyWrapper<Bytes>>,
-    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, instant_acme::Error>> + Send>> {
-        let http = self.0.clone();
-        Box::pin(async move {
-            let (head, body) = request.into_parts();
-            let body = match body.collect().await {
-                Ok(body) => body.to_bytes(),
-                Err(never) => match never {},
-            };
-
-            let response = http.send(Request::from_parts(head, body)).await;
-            let response = response.map_err(|error| instant_acme::Error::Other(error.into()))?;
-            Ok(BytesResponse::from(response.map(|body| Limited::new(body, MAX_RESPONSE_BYTES))))
-        })
-    }
-}
 
 /// Returns the stored account for the configured CA, or registers a new one.
 pub(super) async fn load_or_register(client: &Client, view: &View, settings: &Settings) -> Result<Account, IssueError> {
@@ -58,8 +27,8 @@ pub(super) async fn load_or_register(client: &Client, view: &View, settings: &Se
     let of_this = secret.as_ref().filter(|one| meta::annotation(one, DIRECTORY) == Some(&settings.directory));
     let stored = of_this.and_then(|secret| serde_json::from_slice(&decoded(secret, "account")?).ok());
     let named = |error| {
-        let IssueError { message, pause } = from_acme_error(&error);
-        IssueError { message: format!("{}: {message}", settings.directory), pause }
+        let error = from_acme_error(&error);
+        IssueError { message: format!("{}: {error}", settings.directory), ..error }
     };
     if let Some(stored) = stored {
         return Account::builder_with_http(http_client()).from_credentials(stored).await.map_err(named);

@@ -7,7 +7,8 @@ use instant_acme::{
     Account, AuthorizationStatus, ChallengeType, Error, Identifier, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 
-use super::{BACKOFF, BACKOFF_RATE_LIMITED, BACKOFF_UNREACHABLE, IssueError};
+use super::transport::TryLater;
+use super::{Failure, IssueError};
 
 /// Polling policy while the CA validates the challenges and while it signs.
 const POLL_POLICY: RetryPolicy =
@@ -41,6 +42,8 @@ pub(super) async fn order(account: &Account, hosts: &BTreeSet<String>) -> Result
     let mut order = account.new_order(&NewOrder::new(&hosts)).await.map_err(|error| from_acme_error(&error))?;
     match complete(&mut order).await {
         Ok(issued) => Ok(issued),
+        // A busy or unreachable CA gets no further requests.
+        Err(error @ Error::Other(_)) => Err(from_acme_error(&error)),
         // The order only reports that it failed. The reason is in the per-host authorizations.
         Err(error) => Err(first_challenge_error(&mut order)
             .await
@@ -80,19 +83,52 @@ async fn first_challenge_error(order: &mut Order) -> Option<Problem> {
 pub(super) fn from_acme_error(error: &Error) -> IssueError {
     match error {
         Error::Api(problem) => from_problem(problem),
-        Error::Timeout(_) => IssueError::new("timed out waiting for the CA"),
-        Error::Other(cause) => IssueError { message: cause.to_string(), pause: BACKOFF_UNREACHABLE },
+        Error::Timeout(next_poll) => IssueError {
+            retry_after: next_poll.map(|at| tokio::time::Instant::from_std(at) - tokio::time::Instant::now()),
+            ..IssueError::new("timed out waiting for the CA")
+        },
+        Error::Other(cause) => match cause.downcast_ref() {
+            Some(response) => from_try_later(response),
+            None => IssueError { failure: Failure::Unreachable, ..IssueError::new(cause.to_string()) },
+        },
         other => IssueError::new(other.to_string()),
     }
+}
+
+fn from_try_later(response: &TryLater) -> IssueError {
+    let retry_after = response.retry_after;
+
+    // Let's Encrypt also says `rateLimited` when it sheds load. Only the status tells the two apart.
+    if response.status.is_server_error() {
+        let message = match response.problem.as_ref().and_then(|problem| problem.detail.as_ref()) {
+            Some(detail) => format!("{response}: {detail}"),
+            None => response.to_string(),
+        };
+        return IssueError { message, failure: Failure::Busy, retry_after };
+    }
+
+    let Some(problem) = &response.problem else {
+        return IssueError { message: response.to_string(), failure: Failure::Busy, retry_after };
+    };
+
+    let failure = if retry_after.is_some() { Failure::Busy } else { Failure::RateLimited };
+    IssueError { failure, retry_after, ..from_problem(problem) }
 }
 
 fn from_problem(problem: &Problem) -> IssueError {
     let kind = problem.r#type.as_deref().unwrap_or_default();
     let kind = kind.rsplit(':').next().unwrap_or_default();
-    let detail = problem.detail.as_deref().unwrap_or("the CA rejected the request");
-    let details = problem.subproblems.iter().filter_map(|one| one.detail.as_deref());
-    let detail = [detail].into_iter().chain(details).collect::<Vec<_>>().join("; ");
+
+    let mut details = vec![problem.detail.as_deref().unwrap_or("the CA rejected the request")];
+    details.extend(problem.subproblems.iter().filter_map(|subproblem| subproblem.detail.as_deref()));
     let remedy = REMEDIES.iter().find(|(known, _)| *known == kind).map(|(_, remedy)| format!(": {remedy}"));
-    let pause = if kind == "rateLimited" { BACKOFF_RATE_LIMITED } else { BACKOFF };
-    IssueError { message: format!("{detail} ({kind}){}", remedy.unwrap_or_default()), pause }
+    let message = format!("{} ({kind}){}", details.join("; "), remedy.unwrap_or_default());
+
+    let failure = match kind {
+        "rateLimited" => Failure::RateLimited,
+        // A request that is repeated after a busy reply carries a nonce that the CA may have consumed.
+        "badNonce" => Failure::Busy,
+        _ => Failure::Rejected,
+    };
+    IssueError { message, failure, retry_after: None }
 }

@@ -17,7 +17,7 @@ use ingress_routes::acme::{DesiredCertificate, HTTP};
 use store::View;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{BACKOFF_UNREACHABLE, IssueError};
+use super::{Failure, IssueError};
 
 /// Time allowed for the challenge configuration to reach all nodes.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -50,7 +50,8 @@ pub(super) async fn wait_for_nodes(
                 "no node serves the ACME challenge on port {HTTP}: another process or a Service of type \
                  LoadBalancer uses that port"
             ),
-            pause: BACKOFF_UNREACHABLE,
+            failure: Failure::Unreachable,
+            retry_after: None,
         }),
     }
 }

@@ -59,7 +59,10 @@ impl FakeCa {
         }
         let payload: Value = serde_json::from_slice(&part("payload")).unwrap_or_default();
         let (status, body) = self.respond(&path, &payload);
-        let response = Response::builder().status(status).header("replay-nonce", "n");
+        let mut response = Response::builder().status(status).header("replay-nonce", "n");
+        if orders(&payload, "later.test") {
+            response = response.header("retry-after", "120");
+        }
         Ok(response.header("location", format!("{}/order", self.url)).body(Full::from(body)).unwrap())
     }
 
@@ -96,7 +99,9 @@ impl FakeCa {
             "/account" if payload["termsOfServiceAgreed"] == true => {
                 return (201, json!({ "status": "valid" }).to_string());
             }
-            "/new" if payload["identifiers"][0]["value"] == "often.test" => {
+            "/new" if orders(payload, "busy.test") => return (503, problem("rateLimited", "busy").to_string()),
+            "/new" if orders(payload, "down.test") => return (502, "<html>".to_owned()),
+            "/new" if orders(payload, "often.test") => {
                 return (429, problem("rateLimited", "too many").to_string());
             }
             "/new" => {
@@ -125,6 +130,10 @@ impl FakeCa {
     }
 }
 
+fn orders(payload: &Value, host: &str) -> bool {
+    payload["identifiers"].as_array().into_iter().flatten().any(|identifier| identifier["value"] == host)
+}
+
 fn sign(request: &str) -> String {
     let request = URL_SAFE_NO_PAD.decode(request).unwrap();
     let request = CertificateSigningRequestParams::from_der(&request.into()).unwrap();
@@ -136,7 +145,7 @@ fn sign(request: &str) -> String {
 #[tokio::test]
 async fn order_returns_certificate_or_explains_failure() {
     let authority = FakeCa::start().await;
-    let http_client = Box::new(account::AcmeHttpClient(http_client::Client::new(Trust::System, Route::Direct)));
+    let http_client = Box::new(transport::AcmeHttpClient(http_client::Client::new(Trust::System, Route::Direct)));
     let new = NewAccount { contact: &[], terms_of_service_agreed: true, only_return_existing: false };
     let made = Account::builder_with_http(http_client).create(&new, format!("{}/directory", authority.url), None).await;
     let (account, _) = made.unwrap();
@@ -149,15 +158,16 @@ async fn order_returns_certificate_or_explains_failure() {
     let secret = json!({ "metadata": { "annotations": { acme::DIRECTORY: "x" } }, "data": data });
     assert!(matches!(acme::due(&secret, &hosts, "x", "2026-12-01T00:00:00Z".parse().unwrap()), Due::At(_)), "{had:?}");
     assert!(had.key.starts_with("-----BEGIN PRIVATE KEY-----"));
-    for (hosts, message, pause) in [
-        (
-            &["a.test", "lost.test"][..],
-            "no address for lost.test (dns): point the host's DNS record at the nodes",
-            BACKOFF,
-        ),
-        (&["often.test"], "too many (rateLimited): the CA's rate limit was reached", BACKOFF_RATE_LIMITED),
+    for (hosts, message, seconds) in [
+        (&["a.test", "lost.test"][..], "no address for lost.test (dns): point the host's DNS record at the nodes", 900),
+        (&["often.test"], "too many (rateLimited): the CA's rate limit was reached", 3600),
+        (&["often.test", "later.test"], "too many (rateLimited)", 120),
+        (&["busy.test"], "the CA responded with 503 Service Unavailable: busy", 5),
+        (&["busy.test", "later.test"], "the CA responded with 503", 120),
+        (&["down.test"], "the CA responded with 502", 5),
     ] {
         let error = order(hosts).await.unwrap_err();
-        assert!(error.message.starts_with(message) && error.pause == pause, "{error:?}");
+        assert!(error.message.starts_with(message), "{error:?}");
+        assert_eq!(error.failure.delay(0, error.retry_after).as_secs(), seconds, "{error:?}");
     }
 }
