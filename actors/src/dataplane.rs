@@ -14,6 +14,7 @@ pub mod inspect;
 pub mod launch;
 pub mod persist;
 pub(crate) mod policy_source;
+mod pseudo_pods;
 pub mod process;
 mod relay;
 mod server;

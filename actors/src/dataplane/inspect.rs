@@ -18,8 +18,10 @@ pub use trace::{ConnectionTrace, Step, TracePath};
 
 use crate::context::Context;
 use crate::dataplane::feeder;
-use crate::dataplane::policy_source::{cluster_dns, cluster_policies};
+use crate::dataplane::policy_source::cluster_policies;
+use crate::dataplane::pseudo_pods::{cluster_dns, node_services};
 use crate::kubelet;
+use crate::proxy::routes::stand_ins;
 
 /// Timeout for listing each kind from the API.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,6 +49,7 @@ pub async fn inspect(context: &Arc<Context>, from: &str, to: &str, protocol: &st
     let feed = context.feed.borrow().clone().ok_or("no members are known yet")?;
     let labels = |object: &Value| ::api::meta::labels(object).map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
     let ((namespace, name), dns) = cluster_dns(&feeder::dns(&feed));
+    let node_services = node_services(&feed, context.routes.borrow().as_deref().and_then(stand_ins::decode));
     let mut inputs = trace::TraceInputs {
         on_node: pods.iter().filter(|pod| Pod::read(pod).is_none()).map(|pod| key(pod)).collect(),
         pods: pods.iter().filter_map(|pod| Some((key(pod), Pod::read(pod)?))).collect(),
@@ -58,11 +61,18 @@ pub async fn inspect(context: &Arc<Context>, from: &str, to: &str, protocol: &st
             .collect(),
         services: read(&services, Service::read),
         slices: read(&slices, Slice::read),
+        listeners: node_services.listeners().map(|(name, pod)| (ObjectKey::new("", name), pod)).into(),
         members: feed.members.clone(),
         own: context.id(),
         paths: context.paths.borrow().clone().unwrap_or_default(),
     };
     inputs.pods.insert(ObjectKey::new(&namespace, &name), dns);
+
+    let system_labels = inputs.namespaces.get(network_policy::proxy::NAMESPACE).cloned().unwrap_or_default();
+    for policy in inputs.policies.values_mut() {
+        node_services.complete(policy, &system_labels);
+    }
+
     Ok(trace::trace(&inputs, from, to, protocol)?)
 }
 

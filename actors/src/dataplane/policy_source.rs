@@ -17,29 +17,20 @@ use api_client::{Api, ApiIdentity, Changes, Informer, Key};
 use kubelet::KubeletContext;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::dataplane::{DataplaneCommand, ObjectKind};
-use network_policy::{Change, ChangeKind, Compiler, NamedPort, Pod, Protocol};
+use network_policy::proxy::StandIns;
+use network_policy::{Change, ChangeKind, Compiler, Pod};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::feeder;
+use super::pseudo_pods::{cluster_dns, ingress_proxies, node_services};
 use crate::context::Published;
 use crate::context::feed::Feed;
-
-/// Namespace and name of a pseudo-pod that stands for cluster DNS. Policies conventionally select DNS pods by
-/// `DNS_LABEL`, but here every node serves DNS itself.
-const DNS: (&str, &str) = ("kube-system", "the cluster's DNS");
-const DNS_LABEL: (&str, &str) = ("k8s-app", "kube-dns");
-
-/// The same for the ingress proxies.
-const INGRESS: (&str, &str) = ("kube-system", "the cluster's ingress");
-const INGRESS_LABEL: (&str, &str) = ("app.kubernetes.io/name", "mesh-ingress");
+use crate::proxy::routes::stand_ins;
 
 /// How long to wait for cluster-wide policies. A voter of an earlier release never sends any.
 const CLUSTER_POLICY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Named ports of the DNS pseudo-pod.
-const DNS_PORTS: [(&str, Protocol); 2] = [("dns", Protocol::Udp), ("dns-tcp", Protocol::Tcp)];
 
 /// The informers from which network policies are compiled.
 pub(super) struct PolicySource {
@@ -66,6 +57,8 @@ pub(super) struct PolicySession<'a> {
     feed: Option<Arc<Feed>>,
     /// Whether the compiler has the pseudo-pods of `feed`.
     has_pseudo_pods: bool,
+    /// What the proxies' pseudo-pod in the compiler stands in for.
+    stand_ins: Option<Arc<StandIns>>,
     compiler: Compiler,
     policies: Changes,
     /// Policies that may have changed.
@@ -117,6 +110,7 @@ impl PolicySource {
             source: self,
             feed: None,
             has_pseudo_pods: false,
+            stand_ins: None,
             compiler: Compiler::default(),
             policies: self.policies.changes(),
             pending: BTreeSet::new(),
@@ -192,11 +186,17 @@ impl PolicySession<'_> {
             self.compiler.set_cluster_policy(name, serde_json::from_slice(json).ok().as_ref());
         }
         self.cluster = cluster;
-        if let (Some(feed), false) = (&self.feed, std::mem::replace(&mut self.has_pseudo_pods, true)) {
-            for (key, pod) in [cluster_dns(&feeder::dns(feed)), ingress_proxies(feed)] {
+
+        let stand_ins = self.published.borrow().as_deref().and_then(stand_ins::decode);
+        if let Some(feed) = self.feed.as_ref().filter(|_| !self.has_pseudo_pods || stand_ins != self.stand_ins) {
+            for (key, pod) in [cluster_dns(&feeder::dns(feed)), ingress_proxies(feed, stand_ins.clone())] {
                 self.compiler.set_pod(key, Some(pod));
             }
+            self.compiler.set_node_services(node_services(feed, stand_ins.clone()));
+            self.stand_ins = stand_ins;
+            self.has_pseudo_pods = true;
         }
+
         following.compile(&self.source.kubelet, &mut self.compiler);
         let changes = self.compiler.changes();
         if !self.compiler.has_policies() {
@@ -302,25 +302,6 @@ impl Subscriptions {
 pub(crate) fn cluster_policies(published: Option<&Published>) -> BTreeMap<String, Arc<[u8]>> {
     let all = published.into_iter().flatten().filter(|(object, _)| object.kind == ObjectKind::ClusterPolicy);
     all.map(|(object, json)| (object.name.clone(), json.clone())).collect()
-}
-
-fn ingress_proxies(feed: &Feed) -> (Key, Pod) {
-    let ranges = feed.members.iter().flat_map(|member| member.pod_ranges.iter().copied());
-    let labels = vec![(INGRESS_LABEL.0.to_owned(), INGRESS_LABEL.1.to_owned())];
-    let pod = Pod { labels, addresses: ranges.map(net_pod::pod::ingress_address).collect(), ..Pod::default() };
-    ((INGRESS.0.to_owned(), INGRESS.1.to_owned()), pod)
-}
-
-/// Returns the pseudo-pod for cluster DNS.
-pub(crate) fn cluster_dns(addresses: &[IpAddr]) -> (Key, Pod) {
-    let port = |(name, protocol): (&str, Protocol)| NamedPort { name: name.to_owned(), protocol, number: 53 };
-    let pod = Pod {
-        labels: vec![(DNS_LABEL.0.to_owned(), DNS_LABEL.1.to_owned())],
-        addresses: addresses.to_vec(),
-        ports: DNS_PORTS.map(port).to_vec(),
-        is_local: false,
-    };
-    ((DNS.0.to_owned(), DNS.1.to_owned()), pod)
 }
 
 #[cfg(test)]

@@ -12,8 +12,10 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use super::cluster::{ClusterPolicy, Tier};
+use super::node_services::NodeServices;
 use super::pod::{Pod, labels};
 use super::policy::{Policy, Set};
+use super::proxy;
 use super::rule::{Member, Rules};
 
 /// Namespace and name.
@@ -51,6 +53,7 @@ pub struct Compiler {
     /// Labels of the namespaces.
     namespaces: BTreeMap<String, Vec<(String, String)>>,
     pods: BTreeMap<Key, Pod>,
+    node_services: NodeServices,
     /// The sets that rules refer to, each with the number of pods whose rules use it.
     sets: BTreeMap<String, (Set, usize)>,
     rules: BTreeMap<Key, (Rules, BTreeSet<String>)>,
@@ -87,6 +90,19 @@ impl Compiler {
         }
     }
 
+    /// Sets where the nodes serve the API and the ingress.
+    pub fn set_node_services(&mut self, node_services: NodeServices) {
+        if self.node_services == node_services {
+            return;
+        }
+
+        for (name, pod) in node_services.listeners() {
+            self.set_pod((String::new(), name.to_owned()), Some(pod));
+        }
+        self.node_services = node_services;
+        self.mark(self.has_policies(), None);
+    }
+
     /// Marks the rules of one namespace's pods, or of all pods, as stale. All are stale if the first policy was added
     /// or the last one removed.
     fn mark(&mut self, had_policies: bool, namespace: Option<&str>) {
@@ -107,6 +123,11 @@ impl Compiler {
     /// Sets a namespace, or removes it with `None`.
     pub fn set_namespace(&mut self, name: &str, namespace: Option<&Value>) {
         if replace(&mut self.namespaces, name.to_owned(), namespace.map(labels)) {
+            // Its labels decide which egress rules select the proxy.
+            if name == proxy::NAMESPACE {
+                self.mark(self.has_policies(), None);
+            }
+
             let within = self.pods.range((name.to_owned(), String::new())..).take_while(|(key, _)| key.0 == name);
             for (key, pod) in within {
                 // Cluster-wide policies also select pods by namespace labels.
@@ -178,11 +199,12 @@ impl Compiler {
                 rules.ingress.get_or_insert_default().extend(all);
             }
             if let Some(egress) = &policy.egress {
-                let all = egress.iter().flat_map(|rule| rule.compile(None, sets));
+                let implied = self.node_services.implied_rule(egress, self.namespace_labels(proxy::NAMESPACE));
+                let all = egress.iter().chain(&implied).flat_map(|rule| rule.compile(None, sets));
                 rules.egress.get_or_insert_default().extend(all);
             }
         }
-        let labels = self.namespaces.get(namespace).map(Vec::as_slice).unwrap_or_default();
+        let labels = self.namespace_labels(namespace);
         for (_, policy) in ordered(&self.cluster).into_iter().filter(|(_, policy)| policy.selects(labels, pod)) {
             let tier = match policy.tier {
                 Tier::Admin => &mut rules.admin,
@@ -192,6 +214,10 @@ impl Compiler {
             tier.egress.extend(policy.egress.iter().map(|rule| rule.compile(None, sets)));
         }
         rules
+    }
+
+    fn namespace_labels(&self, name: &str) -> &[(String, String)] {
+        self.namespaces.get(name).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Registers a newly referenced set and marks its members as stale.
@@ -227,6 +253,7 @@ impl Compiler {
 
     fn is_in(&self, set: &Set, namespace: &str, pod: &Pod) -> bool {
         match set {
+            _ if pod.stands_in_for(set) => true,
             Set::Within(only, pods) => only == namespace && pods.matches(&pod.labels),
             Set::Among(namespaces, pods) => {
                 let found = self.namespaces.get(namespace);

@@ -133,6 +133,9 @@ impl PeerSelector {
                 cidr.contains(&end.address) && !except.iter().any(|range| range.contains(&end.address))
             }
             (Self::Pods(set), Some((namespace, labels, pod))) => match set {
+                _ if pod.stands_in_for(set) => true,
+                // The nodes' listeners are pseudo-pods without a namespace.
+                _ if namespace.is_empty() => false,
                 Set::Within(only, pods) => only == namespace && pods.matches(&pod.labels),
                 Set::Among(namespaces, pods) => namespaces.matches(labels) && pods.matches(&pod.labels),
                 Set::Port(..) => false,

@@ -1,11 +1,14 @@
 //! The pod fields that policies use.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use api::kinds::read::{is_true, items, text};
 use api::meta;
 use api_json::Value;
 
+use super::policy::Set;
+use super::proxy::StandIns;
 use super::rule::Protocol;
 
 /// A pod with its own IP addresses.
@@ -19,6 +22,8 @@ pub struct Pod {
     pub ports: Vec<NamedPort>,
     /// Whether it runs on the node that is compiling the rules.
     pub is_local: bool,
+    /// For the ingress proxy's pseudo-pod: the controllers that it replaces.
+    pub stand_ins: Option<Arc<StandIns>>,
 }
 
 /// A named container port.
@@ -48,7 +53,13 @@ impl Pod {
             addresses: items(pod, "/status/podIPs").iter().filter_map(|one| text(one, "/ip").parse().ok()).collect(),
             ports: containers.flat_map(|one| items(one, "/ports")).filter_map(NamedPort::read).collect(),
             is_local: false,
+            stand_ins: None,
         })
+    }
+
+    /// Returns whether the pod replaces the pods of a set.
+    pub(crate) fn stands_in_for(&self, set: &Set) -> bool {
+        self.stand_ins.as_ref().is_some_and(|stand_ins| stand_ins.are_in(set))
     }
 
     /// Returns the numbers of the pod's ports with this name and protocol.
@@ -70,7 +81,7 @@ impl NamedPort {
 }
 
 /// Returns an object's labels, sorted.
-pub(crate) fn labels(object: &Value) -> Vec<(String, String)> {
+pub fn labels(object: &Value) -> Vec<(String, String)> {
     let mut labels: Vec<_> = meta::labels(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     labels.sort();
     labels

@@ -79,6 +79,16 @@ impl Policy {
             egress: rules("Egress", "/spec/egress", "/to"),
         }
     }
+
+    /// Returns the namespaces that its ingress rules admit by name.
+    pub fn admitted_namespaces(&self) -> impl Iterator<Item = &str> {
+        let peers = self.ingress.iter().flatten().flat_map(|rule| &rule.peers);
+
+        peers.filter_map(|peer| match peer {
+            PeerSelector::Pods(Set::Among(namespaces, _)) => namespaces.exact(crate::proxy::NAMESPACE_NAME),
+            _ => None,
+        })
+    }
 }
 
 pub(crate) fn selector(selector: &Value) -> Labels {

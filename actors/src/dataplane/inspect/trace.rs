@@ -25,6 +25,8 @@ pub(super) struct TraceInputs {
     pub(super) cluster: BTreeMap<String, ClusterPolicy>,
     pub(super) services: BTreeMap<ObjectKey, Service>,
     pub(super) slices: BTreeMap<ObjectKey, Slice>,
+    /// The pseudo-pods for the nodes' API and ingress ports.
+    pub(super) listeners: BTreeMap<ObjectKey, Pod>,
     pub(super) members: Vec<Arc<Member>>,
     /// The node that runs the trace. `paths` says which peers it reaches.
     pub(super) own: NodeId,
@@ -149,6 +151,12 @@ impl TraceInputs {
             .map(Arc::as_ref)
     }
 
+    fn listener_at(&self, address: SocketAddr) -> Option<(&ObjectKey, &Pod)> {
+        self.listeners.iter().find(|(_, pod)| {
+            pod.addresses.contains(&address.ip()) && pod.ports.iter().any(|port| port.number == address.port())
+        })
+    }
+
     fn pod_at(&self, address: IpAddr) -> Option<(&ObjectKey, &Pod)> {
         self.pods.iter().find(|(_, pod)| pod.addresses.contains(&address))
     }
@@ -245,10 +253,6 @@ fn overlay_addresses(node: &Member) -> impl Iterator<Item = IpAddr> {
     node.pod_ranges.iter().copied().filter_map(overlay_address)
 }
 
-fn has_address(node: &Member, address: IpAddr) -> bool {
-    node.addresses.iter().map(SocketAddr::ip).chain(overlay_addresses(node)).any(|own| own == address)
-}
-
 /// Traces one path: the source's egress policies, the tunnel, and the destination's ingress policies.
 fn trace_path(
     inputs: &TraceInputs,
@@ -269,15 +273,9 @@ fn trace_path(
         let subject = (labels(subject.0), subject.1);
         evaluate_connection(&inputs.cluster, policies, subject, direction, ConnectionPeer { address, pod: peer }, port)
     };
-    // Cluster DNS is evaluated as a pod, although the node serves it.
-    if other.is_none() && inputs.node_of(pod).is_some_and(|node| has_address(node, end.ip())) {
-        let at = format!("egress of {from}");
-        steps.push(match side((from, pod), Direction::Egress, (end.ip(), other)) {
-            denied @ PolicyVerdict::Denied(_) => policy_step(&at, denied),
-            _ => Step::new(&at, true, "a pod reaches its own node, unless an administrator denies it"),
-        });
-    } else if !itself {
-        steps.push(policy_step(&format!("egress of {from}"), side((from, pod), Direction::Egress, (end.ip(), other))));
+    if !itself {
+        let server = other.or_else(|| inputs.listener_at(end));
+        steps.push(policy_step(&format!("egress of {from}"), side((from, pod), Direction::Egress, (end.ip(), server))));
     }
     // No ingress policy applies to what the node serves itself.
     if let Some((key, server)) = other.filter(|(_, server)| !itself && inputs.node_of(server).is_some()) {

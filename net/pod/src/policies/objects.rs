@@ -117,13 +117,6 @@ impl PodRules {
         serde_json::from_slice(json).map_err(|source| ObjectParseError { kind: "pod policy rules", source })
     }
 
-    /// Returns the rules for traffic to the pod's own node. NetworkPolicies always allow that traffic, so the baseline
-    /// tier is skipped if one selects the pod.
-    pub(super) fn towards_node(&self) -> Self {
-        let baseline = if self.egress.is_some() { TierRules::default() } else { self.baseline.clone() };
-        Self { admin: self.admin.clone(), baseline, ..Self::default() }
-    }
-
     /// Returns whether any policy selects this pod.
     pub fn is_isolated(&self) -> bool {
         let ruled = [&self.admin, &self.baseline];

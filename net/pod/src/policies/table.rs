@@ -7,7 +7,6 @@ use super::batch::Batch;
 use super::chain::{self, Direction};
 use super::objects::{ConnectionMatch, Member, Peer, PodRules, Ports};
 use super::ref_counts::RefCounts;
-use super::skeleton::TO_NODE;
 use crate::services::frontend_state::Element;
 use crate::services::{Family, NodeNetwork, ObjectKey};
 
@@ -144,9 +143,8 @@ impl KernelObjects {
         let own = [&rules.egress, &rules.ingress].into_iter().flatten();
         objects.sets.extend(sets_of(own.flatten().chain(ruled.flat_map(|rule| &rule.connections))));
         for direction in [Direction::Egress, Direction::Ingress] {
-            objects.add_chains(direction.map(), &rules.addresses, direction, rules);
+            objects.add_chains(direction, rules);
         }
-        objects.add_chains(TO_NODE, &rules.addresses, Direction::Egress, &rules.towards_node());
         if rules.is_isolated() {
             let itself = |ip: &IpAddr| Element::new("selves", Family::of(ip), format!("{ip} . {ip}"), String::new());
             objects.elements.extend(rules.addresses.iter().map(itself));
@@ -154,12 +152,12 @@ impl KernelObjects {
         objects
     }
 
-    /// Adds the chains for `rules`, and the map elements that point to them from `addresses`.
-    fn add_chains(&mut self, map: &str, addresses: &[IpAddr], direction: Direction, rules: &PodRules) {
+    /// Adds the chains for `rules`, and the map elements that point to them from the pod's addresses.
+    fn add_chains(&mut self, direction: Direction, rules: &PodRules) {
         let (verdict, chains) = chain::chains(direction, rules);
         self.chains.extend(chains.into_iter().map(|rules| (chain::name(direction, &rules), rules)));
-        let element = |ip: &IpAddr| Element::new(map, Family::of(ip), ip.to_string(), verdict.clone());
-        self.elements.extend(addresses.iter().map(element));
+        let element = |ip: &IpAddr| Element::new(direction.map(), Family::of(ip), ip.to_string(), verdict.clone());
+        self.elements.extend(rules.addresses.iter().map(element));
     }
 
     /// A member also references its sets, because the rules that use them may arrive later.

@@ -58,7 +58,6 @@ fn new_peer_or_pod_with_known_rules_adds_only_elements() {
             "add element inet mesh_policies egress4 { 10.42.0.3 : return }",
             "add element inet mesh_policies ingress4 { 10.42.0.3 : goto ingress_CHAIN }",
             "add element inet mesh_policies selves4 { 10.42.0.3 . 10.42.0.3 }",
-            "add element inet mesh_policies to_node4 { 10.42.0.3 : return }",
         ],
     );
     check(|table| table.set_rules(key("a"), rules("10.42.0.2", &from_set("ab"), &Value::Null)), &[]);
@@ -204,7 +203,7 @@ fn service_traffic_is_checked_by_client_and_endpoint() {
 }
 
 #[test]
-fn only_cluster_policies_block_traffic_to_own_node() {
+fn egress_rules_apply_to_own_node() {
     let mut pods = Pods::start();
     let (a, addresses) = pods.lab.dual_pod("a");
     serve(&pods.lab.node, "node", 8080);
@@ -215,8 +214,9 @@ fn only_cluster_policies_block_traffic_to_own_node() {
     for (mut rules, passes) in [
         (json!({ "admin": deny }), false),
         (json!({ "baseline": deny }), false),
-        (json!({ "baseline": deny, "egress": [] }), true),
-        (json!({ "egress": [] }), true),
+        (json!({ "baseline": deny, "egress": [{ "peer": "any", "ports": null }] }), true),
+        (json!({ "egress": [] }), false),
+        (json!({ "ingress": [] }), true),
     ] {
         rules["addresses"] = json!(addresses);
         pods.change(|table| table.set_rules(key("a"), PodRules::read(rules.to_string().as_bytes()).ok()));
@@ -228,6 +228,40 @@ fn only_cluster_policies_block_traffic_to_own_node() {
         }
     }
     assert!(query(&pods.lab.node, "10.42.0.1:8080").is_ok(), "the node is not treated as a pod");
+}
+
+#[test]
+fn no_other_address_leads_to_own_node() {
+    let mut pods = Pods::start();
+    let (a, a_ip) = pods.lab.pod("a");
+    serve(&pods.lab.node, "node", 6443);
+
+    pods.lab.node.add_address("lo", "10.43.0.10".parse().unwrap());
+    pods.lab.node.add_address("lo", "10.42.0.0".parse().unwrap());
+    pods.lab.node.add_address(&crate::pod::host_link("a"), "fe80::1".parse().unwrap());
+    a.add_address("eth0", "fe80::2".parse().unwrap());
+    pods.lab.change(|table| {
+        let key = crate::services::tests::key;
+        table.set_service(key("api"), service("10.43.0.1", &json!({ "ports": [{ "port": 443 }] })));
+        table.set_slice(key("api-1"), slice("api", "TCP", 6443, &[(NODE.to_owned(), "n1")]));
+    });
+
+    let link = a.run(|| nix::net::if_::if_nametoindex("eth0").unwrap());
+    let link_local = format!("[fe80::1%{link}]:6443");
+    let paths = ["10.43.0.1:443", "10.42.0.1:6443", "10.42.0.0:6443", "10.43.0.10:6443", &link_local];
+    for to in paths {
+        assert!(query(&a, to).is_ok(), "{to} without policies");
+    }
+
+    // The pod may reach every port of the pods in kube-system.
+    pods.change(|table| {
+        table.set_member(key("dns"), member("10.43.0.10", &["ab"], &json!([])));
+        table.set_member(key("proxy"), member("10.42.0.0", &["ab"], &json!([])));
+        table.set_rules(key("a"), rules(&a_ip.to_string(), &Value::Null, &from_set("ab")));
+    });
+    for to in paths {
+        is_dropped(query(&a, to));
+    }
 }
 
 #[test]

@@ -75,7 +75,7 @@ fn last_step_names_what_drops_packet() {
     check("a/shop", "a/web:8081", false, "only-shop");
     check("a/shop", "10.43.0.5:81", false, "no port 81");
     check("a/shop", "192.0.2.1:443", true, "egress of a/shop: no policy");
-    check("a/other", "10.0.0.1:22", true, "reaches its own node");
+    check("a/other", "10.0.0.1:22", true, "no policy applies");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn gateway_service_leads_to_local_proxy() {
     let found = trace(&inputs, "a/other", "front:80", "tcp").unwrap();
     let [path] = &found.paths[..] else { panic!("expected one path") };
     assert_eq!((&*path.destination, path.reached), ("10.42.0.1:7445", true));
-    assert!(path.steps[1].why.contains("reaches its own node"));
+    assert!(path.steps[1].why.contains("no policy applies"));
 }
 
 #[test]
