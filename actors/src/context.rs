@@ -9,6 +9,7 @@ pub mod liveness;
 pub(crate) mod local_volumes;
 pub(crate) mod network;
 pub mod pod_streams;
+mod route_problems;
 pub(crate) mod scheduler_metrics;
 pub(crate) mod threads;
 
@@ -25,6 +26,7 @@ use membership::{Role, member};
 use net_cluster::seal::SealKey;
 use net_cluster::{Endpoint, Identity, NodeId, PeerTable};
 use net_pod::dataplane::wire::ObjectRef;
+pub use route_problems::{RouteProblem, RouteProblems};
 use store::{Command, Freshness, Guard, Op, Outcome, RequestId, Storage, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -86,6 +88,8 @@ pub struct Context {
     pub(crate) dataplane: tokio::sync::Notify,
     /// The routing configuration for ingress proxies, or `None` until it has been loaded or received.
     pub routes: watch::Sender<Option<Arc<Published>>>,
+    /// The routes that do not work. Only voters know them.
+    pub route_problems: watch::Sender<RouteProblems>,
     /// A voter's evaluation of Gateways and their routes.
     pub gateway_evaluator: watch::Sender<GatewayEvaluator>,
     /// The requested ACME certificates, as computed by a voter.

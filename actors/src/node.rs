@@ -95,6 +95,34 @@ impl Node {
         self.kubelet.as_ref().map(|kubelet| &kubelet.context.host_checks)
     }
 
+    /// Waits until this node's Node object has a status. Returns at once if the node runs no pods.
+    pub async fn wait_for_node_status(&self) {
+        let Some(kubelet) = &self.kubelet else { return };
+        let has_status = |node: &api_json::Value| !api_views::Node::of(node).status().conditions().is_empty();
+
+        // The context owns the sender, so this cannot fail.
+        let _ = kubelet.context.node.subscribe().wait_for(|node| node.as_deref().is_some_and(has_status)).await;
+    }
+
+    /// Returns the cluster's Services as this node knows them, or `None` if it does not know them.
+    pub async fn services(&self) -> Option<Vec<Arc<api_json::Value>>> {
+        if let Some(kubelet) = &self.kubelet {
+            let services = kubelet.context.references.services();
+            return services.synced().then(|| services.list());
+        }
+
+        // Without a kubelet, only a node that serves the API has current objects.
+        self.context.api.borrow().as_ref()?;
+        let view = self.context.view().await.ok()?;
+        let prefix = apiserver::object::prefix(&::api::kinds::service::SERVICE, "");
+        Some(view.range(&prefix, None).map(|record| Arc::new(apiserver::object::decode(record))).collect())
+    }
+
+    /// Returns the pods that are bound to this node.
+    pub fn pods(&self) -> Vec<Arc<api_json::Value>> {
+        self.kubelet.as_ref().map(|kubelet| kubelet.context.pods.bound().list()).unwrap_or_default()
+    }
+
     fn start_actors(&mut self, system: &ActorSystem) {
         let (context, tasks) = (&self.context, self.tasks.get_mut());
         let parts = actors::Parts { system, context, queues: &self.controllers };
@@ -119,6 +147,7 @@ impl Node {
                     Trigger::AcmeRequests => {
                         tasks.spawn(refresh_on(context.requested_certificates.subscribe(), actors))
                     }
+                    Trigger::Routes => tasks.spawn(refresh_on(context.routes.subscribe(), actors)),
                     Trigger::VolumeTask => tasks.spawn(refresh_on(context.volumes.task_ended.subscribe(), actors)),
                     Trigger::Liveness => tasks.spawn(refresh_on(context.liveness.live(), actors)),
                 };

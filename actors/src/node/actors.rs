@@ -4,7 +4,9 @@
 
 use std::sync::Arc;
 
+use ::api::kinds::endpoint_slice::ENDPOINT_SLICE;
 use ::api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use ::api::kinds::service::SERVICE;
 use apiserver::object;
 use store::Scope;
 use supervisor::{ActorSystem, Handle, Rules, Work};
@@ -31,6 +33,8 @@ pub(super) enum Trigger {
     Store(fn() -> Scope),
     /// A change to the set of certificates that Ingresses and Gateways request.
     AcmeRequests,
+    /// A change to the proxies' routes or certificates.
+    Routes,
     /// A member becoming reachable or unreachable.
     Liveness,
     /// The end of a task that backs up, moves or restores a volume.
@@ -63,6 +67,17 @@ pub(super) const ACTORS: &[Actor] = &[
         wakes_on: &[Trigger::Store(autoscaler::scope)],
     },
     Actor { start: |node| node.host_with_queues(routes::rules(), routes::Routes::new), wakes_on: &[] },
+    Actor {
+        start: |node| node.host(routes::problems::rules(), routes::problems::Reporter::new),
+        wakes_on: &[
+            Trigger::Routes,
+            Trigger::Store(|| Scope { prefix: "networking.k8s.io/".into(), index: None }),
+            Trigger::Store(|| Scope { prefix: "gateway.networking.k8s.io/".into(), index: None }),
+            Trigger::Store(|| Scope { prefix: "traefik.io/".into(), index: None }),
+            Trigger::Store(|| Scope { prefix: object::prefix(&SERVICE, ""), index: None }),
+            Trigger::Store(|| Scope { prefix: object::prefix(&ENDPOINT_SLICE, ""), index: None }),
+        ],
+    },
     Actor {
         start: |node| node.host(acme::rules(), acme::Acme::new),
         wakes_on: &[Trigger::Store(acme::scope), Trigger::AcmeRequests],

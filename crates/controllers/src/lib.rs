@@ -50,6 +50,7 @@ pub mod replica_set;
 pub mod resource_claim;
 pub mod resource_quota;
 pub mod root_ca;
+pub mod route_problems;
 pub mod service_account;
 pub mod service_account_token;
 pub mod service_cidr;

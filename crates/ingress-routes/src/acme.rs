@@ -9,13 +9,11 @@ pub mod settings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::kinds::read::{items, text};
-use api::kinds::secret;
 use api::meta;
 use api_json::{Value, json};
 use jiff::Timestamp;
-use x509_parser::pem::Pem;
-use x509_parser::prelude::{GeneralName, X509Certificate};
 
+use crate::certificate::Certificate;
 use crate::claims::CONFIG_MAP;
 use crate::gateway;
 use crate::source::{Filter, LEVEL, Listener, Match, Name, PathMatch, Protocol, Route, Rule, Source};
@@ -128,23 +126,15 @@ pub enum Due {
 #[must_use]
 pub fn due(secret: &Value, hosts: &BTreeSet<String>, directory: &str, now: Timestamp) -> Due {
     let Some(known) = meta::annotation(secret, DIRECTORY) else { return Due::Foreign };
-    let renewal =
-        certificate(secret).filter(|(named, _)| known == directory && hosts.is_subset(named)).map(|(_, at)| at);
-    renewal.filter(|at| *at > now).map_or(Due::Now, Due::At)
-}
+    let Some(certificate) = Certificate::of_secret(secret) else { return Due::Now };
+    if known != directory || !hosts.is_subset(&certificate.names) {
+        return Due::Now;
+    }
 
-/// Returns the DNS names and renewal time of a Secret's certificate.
-fn certificate(secret: &Value) -> Option<(BTreeSet<String>, Timestamp)> {
-    let pem = secret::decoded(secret, "tls.crt")?;
-    let first = Pem::iter_from_buffer(&pem).next()?.ok()?;
-    let certificate: X509Certificate<'_> = first.parse_x509().ok()?;
-    let (from, until) = (certificate.validity().not_before.timestamp(), certificate.validity().not_after.timestamp());
-    let names = certificate.subject_alternative_name().ok()??.value.general_names.iter();
-    let names = names.filter_map(|name| match name {
-        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
-        _ => None,
-    });
-    Some((names.collect(), Timestamp::from_second(from + until.saturating_sub(from) / 3 * 2).ok()?))
+    let start = certificate.not_before.as_second();
+    let lifetime = certificate.not_after.as_second() - start;
+    let renewal = Timestamp::from_second(start + lifetime / 3 * 2).ok();
+    renewal.filter(|at| *at > now).map_or(Due::Now, Due::At)
 }
 
 /// Returns the route that answers challenges for these hosts, or `None` if there are no hosts.

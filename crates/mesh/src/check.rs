@@ -7,6 +7,7 @@ mod api;
 pub(crate) mod backups;
 mod consensus;
 pub(crate) mod diagnostics;
+mod exposure;
 pub(crate) mod firewall;
 pub(crate) mod gather;
 mod host;
@@ -15,8 +16,10 @@ mod packages;
 mod pods;
 pub(crate) mod pre;
 mod program;
+mod published;
 mod reachability;
 mod resources;
+mod routes;
 pub(crate) mod summary;
 mod sync;
 
@@ -75,7 +78,8 @@ const GROUPS: &[&[Check<Diagnostics>]] =
 /// Runs all checks for a running node.
 pub(crate) fn running(diagnostics: &Diagnostics) -> Vec<Finding> {
     let of_host = diagnostics.status.host.iter().flat_map(host::findings);
-    GROUPS.iter().flat_map(|checks| evaluate_all(checks, diagnostics)).chain(of_host).collect()
+    let exposed = diagnostics.exposure.iter().filter_map(exposure::finding);
+    GROUPS.iter().flat_map(|checks| evaluate_all(checks, diagnostics)).chain(of_host).chain(exposed).collect()
 }
 
 /// Runs these checks.

@@ -3,6 +3,7 @@
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/ingress/>.
 
 mod from_k3s;
+mod home_lab;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};

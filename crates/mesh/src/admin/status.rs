@@ -26,6 +26,9 @@ const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long `mesh status` spends on probing the members' API addresses. `mesh check` waits longer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// How long a request waits for [`first_objects`] once the node is ready. A webhook can reject them for good.
+const FIRST_OBJECTS_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The status of one node and its view of the cluster.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -64,6 +67,9 @@ pub(crate) struct Status {
     /// The state of local volumes and scheduled backups. Only voters know it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) backups: Option<actors::volumes::requests::Summary>,
+    /// The Ingresses, Gateways and routes that do not work. Only voters know them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) routes: Option<actors::context::RouteProblems>,
     /// The state of this node's actors. Only printed in JSON output.
     pub(crate) actors: Vec<api_json::Value>,
 }
@@ -140,9 +146,14 @@ pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status>
     let mut live = node.live();
     loop {
         let status = now(node).await?;
-        if status.why_not_ready.is_none() || Instant::now() >= deadline {
+        if Instant::now() >= deadline {
             return Ok(status);
         }
+        if status.why_not_ready.is_none() {
+            let _ = timeout_at(deadline.min(Instant::now() + FIRST_OBJECTS_TIMEOUT), first_objects(node)).await;
+            return Ok(status);
+        }
+
         let changed = async {
             tokio::select! {
                 _ = leadership.changed() => {}
@@ -154,6 +165,16 @@ pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status>
         // Check again after a change or a timeout.
         let _ = timeout_at(deadline, changed).await;
     }
+}
+
+/// Waits for the objects that a script uses right after a start: the default namespaces, and the Node's addresses.
+async fn first_objects(node: &Node) {
+    let context = node.context();
+    if context.raft.status().leader == Some(context.id()) {
+        node.bootstrapped_api().await;
+    }
+
+    node.wait_for_node_status().await;
 }
 
 /// Probes the members' API addresses for `mesh status`.
@@ -188,6 +209,7 @@ async fn now(node: &Node) -> Result<Status> {
         path: paths.remove(&peer.id).filter(|_| live.contains(&peer.id)),
     });
     let observe = |observation: &Observation| api_json::to_value(observation).unwrap_or_default();
+    let routes = context.api.borrow().is_some().then(|| context.route_problems.borrow().clone());
     Ok(Status {
         name: context.name.clone(),
         id: context.id(),
@@ -206,6 +228,7 @@ async fn now(node: &Node) -> Result<Status> {
         backups: actors::volumes::requests::summary(context).await.unwrap_or_else(|error| {
             Some(actors::volumes::requests::Summary { problems: vec![error.to_string()], ..Default::default() })
         }),
+        routes,
         actors: node.observe().await.iter().map(observe).collect(),
     })
 }

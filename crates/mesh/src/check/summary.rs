@@ -38,6 +38,7 @@ const CHECKS: &[Check<HealthInput>] = &[
     Check { name: "dataplane", evaluate: |input| pods::dataplane(&input.status) },
     Check { name: "containerd", evaluate: |input| pods::containerd_down(input.status.containerd_down.as_ref()?) },
     Check { name: "disk space", evaluate: |input| resources::space(&input.machine) },
+    Check { name: "routes", evaluate: |input| super::routes::evaluate(&input.status) },
     Check { name: "backups", evaluate: |input| backups::evaluate(&input.status) },
 ];
 
