@@ -139,6 +139,7 @@ pub(super) fn complete_and_decide(
         ["uid", "creationTimestamp"].into_iter().for_each(|field| meta::set(&mut object, field, None));
         return Ok(Step::Mutate(object, Value::Null));
     }
+    admission::plugins::default_ingress_class::reassign(shared, view, request, &mut object, None);
     decide(shared, view, (request, options), &finish(request, options, object, |_, _, _| Ok(()))?, guards)
 }
 
@@ -217,6 +218,7 @@ fn decide(
     let (quota_guards, quota_ops) = admission::plugins::resource_quota::charge(view, request, kind, None, object)?;
     guards.extend(quota_guards);
     let mut object = Cow::Borrowed(object);
+    admission::plugins::exposure::admit(shared, view, request, None, &mut object)?;
     admission::policies::type_check(shared, view, request, &mut object);
     let (allocation_guards, allocation_ops) =
         service_allocation::on_write(&shared.pools, view, request.now, kind, None, &mut object)?;

@@ -146,6 +146,7 @@ pub(super) fn decide(
             new
         }
     };
+    admission::plugins::default_ingress_class::reassign(shared, view, request, &mut new, Some(&old));
     if request.body_type == BodyType::Apply {
         managed_fields::discard_time_only_change(&old, &mut new);
     }
@@ -210,6 +211,7 @@ fn step(
     let (quota_guards, quota_ops) = admission::plugins::resource_quota::charge(view, request, kind, Some(old), &new)?;
     guards.extend(quota_guards);
     let mut new = Cow::Owned(new);
+    admission::plugins::exposure::admit(shared, view, request, Some(old), &mut new)?;
     admission::policies::type_check(shared, view, request, &mut new);
     let (allocation_guards, allocation_ops) =
         service_allocation::on_write(&shared.pools, view, request.now, kind, Some(old), &mut new)?;

@@ -6,6 +6,7 @@ mod bounds;
 mod cluster;
 mod device_claims;
 mod evictions;
+mod exposure;
 mod pipeline;
 mod pods;
 mod quotas;

@@ -1,0 +1,76 @@
+//! Handles the claims in a tenant's Service that the data plane would serve before any controller has seen them.
+
+use api::kinds::service::SERVICE;
+use api::meta;
+use api_json::{Value, json};
+use api_views::Service;
+use auth::exposure::{INGRESS_PORTS, RESTRICTED, is_restricted};
+use store::View;
+
+use super::{Context, addresses};
+use crate::status::ApiError;
+
+/// Checks a write by which a tenant adds a claim.
+pub(super) fn restrict(cx: &Context<'_>, old: Option<&Service>, new: &mut Value) -> Result<(), ApiError> {
+    let service = Service::of(new);
+    if !service.spec().external_ips().is_empty() {
+        return Err(forbidden(service, "spec.externalIPs can intercept the traffic to any address"));
+    }
+    warn_about_external_name(cx, service);
+
+    let Some(old) = old else { return Ok(()) };
+    // Marking the Service instead would take the cluster's Ingress controller off the network.
+    if has_ingress_port(service) && receives_ingress_traffic(cx.view, old) {
+        return Err(forbidden(service, "it receives the traffic to port 80 or 443 of the nodes"));
+    }
+
+    if adds_port(old, service) && has_shared_address(cx.view, service) {
+        // The new port may be someone else's, so the load balancer must assign the addresses again.
+        new["status"]["loadBalancer"] = json!({});
+    }
+    Ok(())
+}
+
+fn forbidden(service: &Service, why: &str) -> ApiError {
+    let reason = format!(
+        "{why}, so only an administrator, or a user who may patch services/status in this namespace, can set its \
+         addresses, ports and selector"
+    );
+    ApiError::forbidden(&SERVICE, meta::name(service), &reason)
+}
+
+/// The proxy enforces this when it resolves the name. The warning explains its 503 in advance.
+fn warn_about_external_name(cx: &Context<'_>, service: &Service) {
+    let Some(ip) = addresses::parse(service.spec().external_name()) else { return };
+
+    if addresses::of_nodes(cx.view).contains(&ip) || addresses::of_services_outside(cx.view, "").contains(&ip) {
+        cx.request.warnings.add([format!(
+            "spec.externalName: {ip} belongs to the cluster, so Ingresses cannot use this Service while it has the \
+             annotation {RESTRICTED}, which an administrator can remove"
+        )]);
+    }
+}
+
+fn has_ingress_port(service: &Service) -> bool {
+    service.spec().ports().iter().any(|port| INGRESS_PORTS.contains(&port.port()))
+}
+
+fn receives_ingress_traffic(view: &View, service: &Service) -> bool {
+    if is_restricted(service) || !has_ingress_port(service) {
+        return false;
+    }
+
+    let nodes = addresses::of_nodes(view);
+    addresses::of_load_balancer(service).any(|ip| nodes.contains(&ip))
+}
+
+fn adds_port(old: &Service, new: &Service) -> bool {
+    let existing: Vec<_> = old.spec().ports().iter().map(|port| (port.protocol(), port.port())).collect();
+    new.spec().ports().iter().any(|port| !existing.contains(&(port.protocol(), port.port())))
+}
+
+fn has_shared_address(view: &View, service: &Service) -> bool {
+    let mut shared = addresses::of_nodes(view);
+    shared.extend(addresses::of_services_outside(view, meta::namespace(service)));
+    addresses::of_load_balancer(service).any(|ip| shared.contains(&ip))
+}
