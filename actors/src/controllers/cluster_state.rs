@@ -35,6 +35,11 @@ pub(super) fn of(view: &View, context: &Context) -> Cluster {
             .collect(),
         voters: members.iter().filter(|one| one.role == Role::Voter).map(|voter| voter.id.to_string()).collect(),
         dns: member::cluster(view).as_ref().map(dns_addresses).unwrap_or_default(),
+        lan_addresses: members
+            .iter()
+            .filter(|member| layout.hides(member))
+            .map(|member| (member.name.clone(), member.addresses.iter().map(|address| address.ip()).collect()))
+            .collect(),
         leader_started_at: Some(context.started_at),
     }
 }
@@ -137,7 +142,7 @@ fn diff(before: &Cluster, now: &Cluster) -> Cluster {
     let new = present.iter().filter(|(id, member)| former.get(*id) != Some(member));
     let removed = former.iter().filter(|(id, _)| !present.contains_key(*id));
     let members = new.chain(removed).map(|(_, member)| Member::clone(member)).collect();
-    Cluster { members, root_ca_pem: now.root_ca_pem.clone(), voters: now.voters.clone(), dns: now.dns.clone(), ..*now }
+    Cluster { members, ..now.clone() }
 }
 
 fn by_id(cluster: &Cluster) -> BTreeMap<&str, &Member> {

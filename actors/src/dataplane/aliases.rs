@@ -1,45 +1,91 @@
-//! Lets a node behind a NAT serve LoadBalancer Services at its private address.
+//! Adapts the addresses of a Service to this node's place in a cluster with several sites.
 //!
-//! Their status lists only public addresses. But a packet to a mapped address arrives with the private one, and clients
-//! on a home network use the private one too.
+//! The status of a public Service lists only public addresses. But a packet to a mapped address arrives with the private
+//! one, and clients on a home network use the private one too. The status of a private Service lists the LAN addresses
+//! of all sites, and those of another site may belong to an unrelated machine here.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use api_json::{Value, json};
-use membership::NodeId;
+use api_views::Service;
+use auth::exposure::{self, PUBLIC};
+use membership::{Member, NodeId};
 
 use crate::context::feed::Feed;
 
-/// The addresses that stand for this node's private ones.
+/// What the members' addresses mean on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Aliases {
-    /// The members' public addresses.
+    /// The members' public addresses, if this node is behind a NAT.
     public: BTreeSet<IpAddr>,
-    /// This node's private addresses.
+    /// This node's addresses, if it is behind a NAT.
     own: Vec<IpAddr>,
+    /// This node's addresses, if a public address is mapped to them.
+    mapped: Vec<IpAddr>,
+    /// The LAN addresses that only members at other sites have.
+    distant: BTreeSet<IpAddr>,
 }
 
 impl Aliases {
     pub(super) fn of(feed: &Feed, id: NodeId) -> Self {
-        let Some(own) = feed.member(id).filter(|own| feed.layout().hides(own)) else { return Self::default() };
-        let public = feed.members.iter().flat_map(|member| member.public_addresses()).map(|address| address.ip());
-        Self { public: public.collect(), own: own.addresses.iter().map(SocketAddr::ip).collect() }
+        let mut aliases = Self::default();
+        let Some(own) = feed.member(id) else { return aliases };
+        let layout = feed.layout();
+
+        if layout.hides(own) {
+            let public = feed.members.iter().flat_map(|member| member.public_addresses());
+            aliases.public = public.map(|address| address.ip()).collect();
+            aliases.own = addresses(own).collect();
+        }
+        if !own.reachability.public.is_empty() {
+            aliases.mapped = addresses(own).collect();
+        }
+
+        let hidden = feed.members.iter().filter(|member| layout.hides(member));
+        aliases.distant = hidden.flat_map(|member| addresses(member)).collect();
+        for neighbour in feed.members.iter().filter(|member| member.site() == own.site()) {
+            for ip in addresses(neighbour) {
+                aliases.distant.remove(&ip);
+            }
+        }
+        aliases
     }
 
-    /// Adds this node's addresses to a Service that is exposed on the members' addresses.
-    pub(super) fn apply(&self, service: Vec<u8>) -> Vec<u8> {
-        let add = || {
-            let mut service: Value = serde_json::from_slice(&service).ok()?;
-            let points = service.pointer_mut("/status/loadBalancer/ingress")?.as_array_mut()?;
-            let listed: Vec<IpAddr> = points.iter().filter_map(|point| point["ip"].as_str()?.parse().ok()).collect();
-            let is_exposed =
-                |own: &&IpAddr| listed.iter().any(|ip| self.public.contains(ip) && ip.is_ipv4() == own.is_ipv4());
-            points.extend(self.own.iter().filter(is_exposed).map(|ip| json!({ "ip": ip, "ipMode": "VIP" })));
-            serde_json::to_vec(&service).ok()
-        };
-        (!self.own.is_empty()).then(add).flatten().unwrap_or(service)
+    /// Returns the JSON of a Service as this node must serve it.
+    pub(super) fn apply(&self, json: Vec<u8>) -> Vec<u8> {
+        let may_be_private = std::str::from_utf8(&json).is_ok_and(|text| text.contains(PUBLIC));
+        if self.own.is_empty() && !may_be_private {
+            return json;
+        }
+        let Ok(mut service) = serde_json::from_slice::<Value>(&json) else { return json };
+
+        let listed = Service::of(&service).status().load_balancer().ingress().iter();
+        let served = listed.filter(|entry| entry.ip_mode() != "Proxy");
+        let mut ips: Vec<IpAddr> = served.filter_map(|entry| entry.ip().parse().ok()).collect();
+
+        if exposure::is_private(&service) {
+            ips.retain(|ip| !self.mapped.contains(ip) && !self.distant.contains(ip));
+            service["privateOnly"] = json!({ "mapped": self.mapped });
+        } else {
+            ips.extend(self.own_aliases(&ips));
+        }
+
+        let entries: Vec<Value> = ips.iter().map(|ip| json!({ "ip": ip, "ipMode": "VIP" })).collect();
+        service["status"]["loadBalancer"]["ingress"] = json!(entries);
+        service.to_string().into_bytes()
     }
+
+    /// Returns this node's addresses in each family in which `listed` has a member's public address.
+    fn own_aliases(&self, listed: &[IpAddr]) -> Vec<IpAddr> {
+        let is_exposed =
+            |own: &IpAddr| listed.iter().any(|ip| self.public.contains(ip) && ip.is_ipv4() == own.is_ipv4());
+        self.own.iter().copied().filter(is_exposed).collect()
+    }
+}
+
+fn addresses(member: &Member) -> impl Iterator<Item = IpAddr> {
+    member.addresses.iter().map(SocketAddr::ip)
 }
 
 #[cfg(test)]
@@ -47,13 +93,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn adds_the_private_address_only_to_services_on_node_addresses() {
-        let aliases =
-            Aliases { public: ["203.0.113.1".parse().unwrap()].into(), own: vec!["10.0.0.5".parse().unwrap()] };
-        for (ip, expected) in [("203.0.113.1", true), ("203.0.113.9", false)] {
-            let service = json!({ "status": { "loadBalancer": { "ingress": [{ "ip": ip }] } } });
-            let applied = String::from_utf8(aliases.apply(service.to_string().into_bytes())).unwrap();
-            assert_eq!(applied.contains("10.0.0.5"), expected, "{applied}");
+    fn mapped_node_serves_only_public_services_at_its_own_address() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        let aliases = Aliases {
+            public: [ip("203.0.113.1")].into(),
+            own: vec![ip("10.0.0.5")],
+            mapped: vec![ip("10.0.0.5")],
+            distant: [ip("192.168.1.2")].into(),
+        };
+        let cases: &[(&str, &str, &[&str])] = &[
+            ("true", "203.0.113.1", &["203.0.113.1", "10.0.0.5"]),
+            ("true", "203.0.113.9", &["203.0.113.9"]),
+            ("false", "10.0.0.5", &[]),
+            ("false", "192.168.1.2", &[]),
+            ("false", "10.0.0.240", &["10.0.0.240"]),
+        ];
+
+        for (public, listed, expected) in cases {
+            let service = json!({
+                "metadata": { "labels": { PUBLIC: public } },
+                "spec": { "clusterIP": "10.43.0.5" },
+                "status": { "loadBalancer": { "ingress": [{ "ip": listed }] } },
+            });
+            let json = aliases.apply(service.to_string().into_bytes());
+            let served = net_pod::services::Service::read(&json).unwrap().unwrap();
+
+            assert_eq!(served.balancer_ips, expected.iter().copied().map(ip).collect::<Vec<_>>(), "{service}");
+            assert_eq!(served.private_only.is_some(), *public == "false");
         }
     }
 }

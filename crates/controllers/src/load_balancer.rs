@@ -6,6 +6,7 @@
 //! assigned twice. Services of other classes and addresses written by other load balancers are left alone.
 
 mod assign;
+mod ingress_ports;
 mod nodes;
 mod ownership;
 mod request;
@@ -23,6 +24,8 @@ use api::{condition, meta};
 use api_json::{Value, json};
 use api_views::{ConfigMap, EndpointSlice, Node, Service};
 use assign::{AssignError, Outcome, assign};
+use auth::exposure;
+use ingress_routes::gateway;
 use jiff::Timestamp;
 pub use nodes::EXCLUDED;
 use nodes::Nodes;
@@ -41,6 +44,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&ENDPOINT_SLICE), keys: of_slice },
         Watch { kinds: Kinds::One(&NODE), keys: of_node },
         Watch { kinds: Kinds::One(&CONFIG_MAP), keys: of_settings },
+        Watch { kinds: Kinds::Group(gateway::GROUP), keys: of_gateway },
     ],
     on_cluster_change: |_, keys| keys.push(addresses()),
     reconcile,
@@ -66,17 +70,35 @@ fn settings_key() -> Key {
 }
 
 fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (before, after) = (change.before_as::<Service>(), change.after_as::<Service>());
+    let before = change.before_as::<Service>();
+    let after = change.after_as::<Service>();
+    let became_private = after.as_ref().is_some_and(is_kept_private) && !before.as_ref().is_some_and(is_kept_private);
+
     let relevant_state = |service: &Service| {
-        let status = service.status().load_balancer_opt().cloned();
-        ownership::is_load_balancer(service)
-            .then(|| (service.spec().clone(), status, annotations(service), meta::is_being_deleted(service)))
+        ownership::is_load_balancer(service).then(|| {
+            let status = service.status().load_balancer_opt().cloned();
+            let flags = [meta::is_being_deleted(service), exposure::is_private(service)];
+            (service.spec().clone(), status, annotations(service), flags)
+        })
     };
     if before.as_ref().and_then(relevant_state) != after.as_ref().and_then(relevant_state) {
         keys.push(addresses());
     }
-    if after.is_some_and(|service| ownership::waits_for_cleanup(&service)) {
+
+    if became_private || after.is_some_and(|service| ownership::waits_for_cleanup(&service)) {
         keys.push(Key::new(change.namespace(), change.name()));
+    }
+}
+
+fn is_kept_private(service: &Service) -> bool {
+    let is_on_nodes = matches!(service.spec().type_(), "LoadBalancer" | "NodePort");
+    is_on_nodes && exposure::is_private(service) && !meta::is_being_deleted(service)
+}
+
+/// The listeners of shared Gateways reserve their ports.
+fn of_gateway(change: &dyn Change, keys: &mut Vec<Key>) {
+    if matches!(change.kind().plural, "gateways" | "gatewayclasses") {
+        keys.push(addresses());
     }
 }
 
@@ -116,7 +138,9 @@ fn of_settings(change: &dyn Change, keys: &mut Vec<Key>) {
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if !key.namespace.is_empty() {
-        return Plan { actions: clean_up(view, key), wake_at: None };
+        let mut actions = clean_up(view, key);
+        actions.extend(report_private(view, key));
+        return Plan { actions, wake_at: None };
     }
     let config = view.config_maps().get(NAMESPACE, settings::NAME);
     let settings = Settings::read(config.as_deref());
@@ -191,6 +215,12 @@ fn report_pending(service: &Service, error: &AssignError, now: Timestamp) -> Vec
     let Some(write) = write(service, &status, &finalizers) else { return Vec::new() };
     let message = format!("Error syncing load balancer: {}", error.message);
     vec![write.then(event(service, "Warning", "SyncLoadBalancerFailed", message))]
+}
+
+/// Tells the owner of a private Service how to publish it.
+fn report_private(view: &dyn View, key: &Key) -> Option<Action> {
+    let service = view.services().get(&key.namespace, &key.name).filter(is_kept_private)?;
+    Some(event(&service, "Normal", "NotPublic", exposure::how_to_publish(&service)))
 }
 
 /// Removes the assigned addresses, so that another load balancer can take over.

@@ -1,5 +1,6 @@
 //! The reconcilers' input: a snapshot of all objects at one revision.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -24,6 +25,8 @@ pub struct Cluster {
     pub voters: Vec<String>,
     /// The DNS addresses that every node serves: one for each IP family that the cluster was created with.
     pub dns: Vec<IpAddr>,
+    /// The addresses of the machines whose Nodes list an overlay address instead, by node name.
+    pub lan_addresses: BTreeMap<String, Vec<IpAddr>>,
     /// When the process that runs the controllers started. The whole cluster may have been off before that.
     pub leader_started_at: Option<Timestamp>,
 }

@@ -74,6 +74,11 @@ impl World {
         self
     }
 
+    pub(crate) fn lan_address(mut self, node: &str, ip: &str) -> Self {
+        self.cluster.lan_addresses.insert(node.to_owned(), vec![ip.parse().expect("an address")]);
+        self
+    }
+
     pub(crate) fn voters(mut self, ids: &[&str]) -> Self {
         self.cluster.voters = ids.iter().map(|id| (*id).to_owned()).collect();
         self

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use api::kinds::read::text;
 use api::{condition, meta};
 use api_json::{Value, json};
+pub use class::shares_node_addresses;
 pub use evaluator::{GatewayEvaluator, Key};
 use jiff::Timestamp;
 pub(crate) use listener::own_certificates;

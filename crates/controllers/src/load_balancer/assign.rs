@@ -3,11 +3,14 @@
 //! A Service keeps its address while that address is valid. The others then choose in the order of their rank. The
 //! result depends only on the cluster state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use api::meta;
+use auth::exposure::how_to_publish;
+use membership::reachability::is_private;
 
+use super::ingress_ports::{self, approval_command};
 use super::nodes::{Nodes, with_endpoints};
 use super::request::{AddressRequest, Port, is_of};
 use super::settings::{NAME, Range, Settings};
@@ -35,10 +38,42 @@ fn fail<T>(reason: &'static str, message: String) -> Result<T, AssignError> {
     Err(AssignError { reason, message })
 }
 
+/// The order in which Services choose their addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Precedence {
+    /// An administrator's Service that has a valid address.
+    Assigned,
+    /// An administrator's Service for port 80 or 443 that needs particular addresses. A tenant that was first, or took
+    /// them while it was reinstalled, must not keep them.
+    IngressController,
+    /// A tenant's Service that has a valid address.
+    AssignedToTenant,
+    Unassigned,
+}
+
+impl Precedence {
+    fn of(request: &AddressRequest<'_>, pool: Option<&[Range]>) -> Self {
+        let is_valid = |ip: &IpAddr| {
+            let is_requested = request.requested.is_empty() || request.requested.contains(ip);
+            is_requested && pool.is_none_or(|pool| pool.iter().any(|range| range.contains(*ip)))
+        };
+        if request.assigned.iter().any(is_valid) {
+            return if request.is_restricted { Self::AssignedToTenant } else { Self::Assigned };
+        }
+
+        let has_no_choice = pool.is_none() || !request.requested.is_empty();
+        if !request.is_restricted && request.has_ingress_port() && has_no_choice {
+            return Self::IngressController;
+        }
+        Self::Unassigned
+    }
+}
+
 /// The addresses assigned so far.
 struct Allocator<'w, 'a> {
     view: &'a dyn View,
     nodes: &'a Nodes,
+    ingress_ports: BTreeSet<i64>,
     taken: BTreeMap<IpAddr, Vec<&'w AddressRequest<'a>>>,
 }
 
@@ -50,16 +85,13 @@ pub(super) fn assign<'w, 'a>(
     requests: &'w [AddressRequest<'a>],
     others: &'w [AddressRequest<'a>],
 ) -> Vec<Outcome> {
-    let mut allocator = Allocator { view, nodes, taken: BTreeMap::new() };
+    let mut allocator = Allocator { view, nodes, ingress_ports: ingress_ports::list(view), taken: BTreeMap::new() };
     others.iter().for_each(|other| allocator.record(other, &other.assigned));
     let mut order: Vec<usize> = (0..requests.len()).collect();
     let pools: Vec<Option<Vec<Range>>> =
         requests.iter().map(|request| settings.pool(meta::namespace(request.service))).collect();
-    order.sort_by_cached_key(|at| {
-        let may_stay =
-            |ip: &IpAddr| pools[*at].as_ref().is_none_or(|pool| pool.iter().any(|range| range.contains(*ip)));
-        (!requests[*at].assigned.iter().any(may_stay), requests[*at].rank())
-    });
+    order.sort_by_cached_key(|at| (Precedence::of(&requests[*at], pools[*at].as_deref()), requests[*at].rank()));
+
     let mut outcomes = vec![Outcome::Assigned(Vec::new()); requests.len()];
     for at in order {
         let request = &requests[at];
@@ -80,7 +112,18 @@ pub(super) fn assign<'w, 'a>(
 
 impl<'w, 'a> Allocator<'w, 'a> {
     fn record(&mut self, request: &'w AddressRequest<'a>, addresses: &[IpAddr]) {
-        addresses.iter().for_each(|ip| self.taken.entry(*ip).or_default().push(request));
+        for ip in self.with_aliases(addresses) {
+            self.taken.entry(ip).or_default().push(request);
+        }
+    }
+
+    /// Nodes behind a NAT also serve a Service at their LAN addresses if it is on any node's public address.
+    fn with_aliases(&self, addresses: &[IpAddr]) -> Vec<IpAddr> {
+        let mut all = addresses.to_vec();
+        if addresses.iter().any(|ip| !is_private(*ip) && self.nodes.all.contains(ip)) {
+            all.extend(self.view.cluster().lan_addresses.values().flatten());
+        }
+        all
     }
 
     fn assign_from_pool(&self, request: &AddressRequest<'a>, pool: &[Range]) -> Result<Vec<IpAddr>, AssignError> {
@@ -142,29 +185,16 @@ impl<'w, 'a> Allocator<'w, 'a> {
     /// even if the port is taken on a new node. A Service without any waits until the port is free on all nodes, so
     /// that clients reach it on every node.
     fn assign_from_nodes(&self, request: &AddressRequest<'a>) -> Result<Vec<IpAddr>, AssignError> {
-        if let Some((port, whose)) = request.ports.iter().find_map(|port| Some((*port, self.nodes.reserved(*port)?))) {
-            return fail(
-                "NodePortReserved",
-                format!(
-                    "port {} on the nodes is reserved for {whose}: choose another port, or configure pools in \
-                     ConfigMap kube-system/{NAME}",
-                    format_port(port)
-                ),
-            );
-        }
-        let with_endpoints = request.is_local.then(|| with_endpoints(self.view, request.service));
-        let nodes = self
-            .nodes
-            .serving
-            .iter()
-            .filter(|(name, _)| with_endpoints.as_ref().is_none_or(|some| some.contains(*name)));
-        let addresses: Vec<IpAddr> = nodes.flat_map(|(_, addresses)| addresses).copied().collect();
+        self.check_node_ports(request)?;
+
+        let addresses = self.node_addresses(request);
         let by_family =
             request.families().into_iter().flat_map(|family| addresses.iter().filter(move |ip| is_of(ip, family)));
         let candidates = by_family.copied().filter(|ip| request.requested.is_empty() || request.requested.contains(ip));
+
         let clash = |ip: &IpAddr| {
-            let holders = self.taken.get(ip).into_iter().flatten();
-            holders.into_iter().find_map(|holder| Some((request.clash(holder)?, *holder)))
+            let mut holders = self.with_aliases(&[*ip]).into_iter().filter_map(|ip| self.taken.get(&ip)).flatten();
+            holders.find_map(|holder| Some((request.clash(holder)?, *holder)))
         };
         let (free, held): (Vec<IpAddr>, Vec<IpAddr>) = candidates.partition(|ip| clash(ip).is_none());
         match held.first().and_then(clash) {
@@ -177,6 +207,10 @@ impl<'w, 'a> Allocator<'w, 'a> {
                     name(holder),
                 ),
             ),
+            None if free.is_empty() && request.is_private => fail(
+                "NoPrivateAddress",
+                format!("no node can serve it at a private address, and {}", how_to_publish(request.service)),
+            ),
             None if free.is_empty() => fail(
                 "NoNode",
                 "no node can serve this Service: no node has a matching address, or no node has a ready endpoint"
@@ -184,6 +218,44 @@ impl<'w, 'a> Allocator<'w, 'a> {
             ),
             _ => Ok(free),
         }
+    }
+
+    /// Fails if the Service may not have one of its ports on the nodes.
+    fn check_node_ports(&self, request: &AddressRequest<'a>) -> Result<(), AssignError> {
+        for port in request.ports.iter().copied() {
+            let reserved_for = |purpose: &str| {
+                format!(
+                    "port {} on the nodes is reserved for {purpose}: choose another port, or configure pools in \
+                     ConfigMap kube-system/{NAME}",
+                    format_port(port)
+                )
+            };
+
+            if let Some(purpose) = self.nodes.reserved(port) {
+                return fail("NodePortReserved", reserved_for(purpose));
+            }
+            if request.is_restricted && self.ingress_ports.contains(&port.1) {
+                let message = format!(
+                    "{}; an administrator can give this Service all of their traffic with `{}`",
+                    reserved_for("the Ingresses and Gateways of all namespaces"),
+                    approval_command(request.service),
+                );
+                return fail("IngressPortReserved", message);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the addresses of the nodes that can serve the Service.
+    fn node_addresses(&self, request: &AddressRequest<'a>) -> Vec<IpAddr> {
+        let with_endpoints = request.is_local.then(|| with_endpoints(self.view, request.service));
+        let can_serve = |name: &String| with_endpoints.as_ref().is_none_or(|names| names.contains(name));
+        let nodes = self.nodes.serving.iter().filter(|(name, _)| can_serve(name));
+        let addresses = nodes.flat_map(|(_, node)| if request.is_private { &node.private } else { &node.advertised });
+
+        // Two sites may use the same private subnet.
+        let mut seen = BTreeSet::new();
+        addresses.copied().filter(|ip| seen.insert(*ip)).collect()
     }
 }
 

@@ -7,6 +7,7 @@ use api::kinds::endpoint_slice::SERVICE_NAME;
 use api::kinds::node::CLOUD_PROVIDER;
 use api::{address, condition, meta};
 use api_views::{Endpoint, EndpointSlice, Node, Service};
+use membership::reachability::is_private;
 
 use crate::{Cluster, View};
 
@@ -26,11 +27,38 @@ const RESERVED: &[(&str, i64, &str)] = &[
     ("TCP", 10259, "the scheduler's metrics"),
 ];
 
+/// The addresses at which one node serves load balancers.
+#[derive(Debug)]
+pub(super) struct NodeAddresses {
+    /// The addresses for a Service that may be public.
+    pub(super) advertised: Vec<IpAddr>,
+    /// The addresses that the internet cannot reach.
+    pub(super) private: Vec<IpAddr>,
+}
+
+impl NodeAddresses {
+    fn of(node: &Node, cluster: &Cluster) -> Self {
+        let advertised = addresses(node);
+        if has_mapped_address(node) {
+            return Self { advertised, private: Vec::new() };
+        }
+
+        let own = cluster.lan_addresses.get(meta::name(node)).unwrap_or(&advertised);
+        let private = own.iter().copied().filter(|ip| is_private(*ip) && !ip.is_loopback()).collect();
+        Self { advertised, private }
+    }
+}
+
+/// Behind a 1:1 NAT, packets from the internet arrive at the node's private address.
+fn has_mapped_address(node: &Node) -> bool {
+    node.status().addresses().iter().any(|entry| entry.type_() == "ExternalIP")
+}
+
 /// The nodes' addresses and reserved ports.
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
     /// The addresses of the eligible nodes, by node name.
-    pub(super) serving: BTreeMap<String, Vec<IpAddr>>,
+    pub(super) serving: BTreeMap<String, NodeAddresses>,
     /// The addresses of all nodes. Pools never assign them.
     pub(super) all: BTreeSet<IpAddr>,
     /// Whether a cloud-controller-manager manages any node, and therefore load balancers.
@@ -54,7 +82,10 @@ impl Nodes {
         let apis = apis.map(|address| (("TCP".to_owned(), i64::from(address.port())), "the API"));
         let fixed = RESERVED.iter().map(|(protocol, port, whose)| (((*protocol).to_owned(), *port), *whose));
         Self {
-            serving: alive.into_iter().map(|node| (meta::name(node).to_owned(), addresses(node))).collect(),
+            serving: alive
+                .into_iter()
+                .map(|node| (meta::name(node).to_owned(), NodeAddresses::of(node, view.cluster())))
+                .collect(),
             cloud_managed: nodes.iter().any(is_cloud_managed),
             all: nodes.iter().flat_map(addresses).collect(),
             reserved: kubelets.chain(apis).chain(fixed).collect(),
@@ -68,9 +99,14 @@ impl Nodes {
 }
 
 /// Returns the node fields that affect assignment.
-pub(super) fn relevant_state(node: &Node) -> (Vec<IpAddr>, [bool; 4]) {
-    let states =
-        [is_excluded(node), meta::is_being_deleted(node), condition::holds(node, "Ready"), is_cloud_managed(node)];
+pub(super) fn relevant_state(node: &Node) -> (Vec<IpAddr>, [bool; 5]) {
+    let states = [
+        is_excluded(node),
+        meta::is_being_deleted(node),
+        condition::holds(node, "Ready"),
+        is_cloud_managed(node),
+        has_mapped_address(node),
+    ];
     (addresses(node), states)
 }
 

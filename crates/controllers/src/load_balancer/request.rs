@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use api::kinds::service::fields;
 use api::meta;
 use api_views::{LoadBalancerIngress, Service, ServicePort};
+use auth::exposure::{self, INGRESS_PORTS};
 
 use super::{ownership, settings};
 
@@ -33,6 +34,10 @@ pub(super) struct AddressRequest<'a> {
     sharing: &'a str,
     /// Whether `externalTrafficPolicy` is `Local`.
     pub(super) is_local: bool,
+    /// Whether a tenant made the request.
+    pub(super) is_restricted: bool,
+    /// Whether the Service must stay off the nodes' public addresses.
+    pub(super) is_private: bool,
 }
 
 impl<'a> AddressRequest<'a> {
@@ -47,6 +52,8 @@ impl<'a> AddressRequest<'a> {
             ports: service.spec().ports().iter().map(port).collect(),
             sharing: annotation(SHARING).unwrap_or_default(),
             is_local: service.spec().external_traffic_policy() == "Local",
+            is_restricted: exposure::is_restricted(service),
+            is_private: exposure::is_private(service),
         }
     }
 
@@ -66,6 +73,11 @@ impl<'a> AddressRequest<'a> {
         (self.requested.is_empty(), age)
     }
 
+    /// Returns whether the Service uses port 80 or 443.
+    pub(super) fn has_ingress_port(&self) -> bool {
+        self.ports.iter().any(|(_, number)| INGRESS_PORTS.contains(number))
+    }
+
     /// Returns the first port that both Services use.
     pub(super) fn clash(&self, other: &Self) -> Option<Port<'a>> {
         self.ports.iter().find(|port| other.ports.contains(port)).copied()
@@ -74,9 +86,18 @@ impl<'a> AddressRequest<'a> {
     /// Returns whether both Services agree to share an address. With a `Local` policy they need the same selector,
     /// because nodes without endpoints drop packets.
     pub(super) fn shares_with(&self, other: &Self) -> bool {
-        let selector = |request: &Self| request.service.pointer("/spec/selector").cloned();
-        let alike = !(self.is_local || other.is_local) || selector(self) == selector(other);
-        !self.sharing.is_empty() && self.sharing == other.sharing && alike
+        if self.sharing.is_empty() || self.sharing != other.sharing {
+            return false;
+        }
+
+        // Anyone can copy a sharing key, so it is no consent to serve the websites at another namespace's address.
+        let has_tenant_website =
+            [self, other].iter().any(|request| request.is_restricted && request.has_ingress_port());
+        if has_tenant_website && meta::namespace(self.service) != meta::namespace(other.service) {
+            return false;
+        }
+
+        !(self.is_local || other.is_local) || self.service.spec().selector() == other.service.spec().selector()
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests of address assignment on small clusters.
 
+mod tenants_and_sites;
+
 use api::kinds::config_map::CONFIG_MAP;
 use jiff::Timestamp;
 

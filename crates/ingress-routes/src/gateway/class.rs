@@ -90,6 +90,12 @@ pub(super) fn status(class: &Value) -> Value {
     })
 }
 
+/// Returns whether Mesh serves the Gateways of a class on the nodes' addresses.
+#[must_use]
+pub fn shares_node_addresses(class: &Value) -> bool {
+    is_ours(class) && !is_dedicated(class)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -42,8 +42,8 @@ const CLIENT_SEED: u32 = 0x6d65_7368;
 pub(super) enum Chain {
     /// Selects an endpoint.
     Serve(Serve),
-    /// Filters by client address.
-    SourceFilter(SourceFilter),
+    /// Filters by address.
+    Fence(Fence),
 }
 
 impl Chain {
@@ -51,7 +51,7 @@ impl Chain {
     pub(super) fn name(&self) -> String {
         match self {
             Self::Serve(serve) => serve.name(),
-            Self::SourceFilter(filter) => filter.name(),
+            Self::Fence(filter) => filter.name(),
         }
     }
 
@@ -59,29 +59,28 @@ impl Chain {
     pub(super) fn rules(&self) -> Vec<String> {
         match self {
             Self::Serve(serve) => serve.rules(),
-            Self::SourceFilter(filter) => filter.rules(),
+            Self::Fence(filter) => filter.rules(),
         }
     }
 }
 
-/// Allows only clients in these CIDRs.
+/// Drops the new connections to a frontend for which none of its rules returns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct SourceFilter {
+pub(super) struct Fence {
     pub(super) family: Family,
-    /// Sorted, in nft syntax.
-    pub(super) ranges: Vec<String>,
+    /// In nft syntax.
+    pub(super) rules: Vec<String>,
 }
 
-impl SourceFilter {
+impl Fence {
     pub(super) fn name(&self) -> String {
-        let digest = sha256(&[self.ranges.join(" ").as_bytes()]);
+        let digest = sha256(&[self.rules.join("\n").as_bytes()]);
         let digits: String = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
         format!("fence{}_{digits}", digit(self.family))
     }
 
     fn rules(&self) -> Vec<String> {
-        let pass = |range: &String| format!("{} saddr {range} return", header(self.family));
-        self.ranges.iter().map(pass).chain(["drop".to_owned()]).collect()
+        self.rules.iter().cloned().chain(["drop".to_owned()]).collect()
     }
 }
 

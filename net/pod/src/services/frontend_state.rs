@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 
-use super::chain::{Chain, Serve, SourceFilter, base, digit, tracks_affinity};
+use super::chain::{Chain, Fence, Serve, base, digit, header, tracks_affinity};
 use super::frontend::{Family, Frontend, Verdict};
 
 /// Offset basis and prime of FNV-1a, 32 bits (draft-eastlake-fnv).
@@ -41,7 +41,7 @@ pub(super) struct FrontendState {
     affinity_seconds: Option<u32>,
     masquerade: bool,
     /// Restricts the allowed clients.
-    source_filter: Option<SourceFilter>,
+    fence: Option<Fence>,
     /// Without endpoints, drop packets instead of rejecting them.
     drops: bool,
     /// Whether the address is a load balancer address.
@@ -80,7 +80,14 @@ impl FrontendState {
             slots.push(Slot { endpoint: *endpoint, id });
         }
         let fence = endpoints.first().filter(|_| !clients.is_empty()).map(|one| fence(Family::of(&one.ip()), clients));
-        Self { slots, affinity_seconds, masquerade, source_filter: fence, drops: *verdict == Verdict::Drop, balanced }
+        Self { slots, affinity_seconds, masquerade, fence, drops: *verdict == Verdict::Drop, balanced }
+    }
+
+    /// Filters the frontend's connections, if it serves any.
+    pub(super) fn set_fence(&mut self, fence: Fence) {
+        if !self.slots.is_empty() {
+            self.fence = Some(fence);
+        }
     }
 
     /// Iterates over the endpoints in slot order.
@@ -90,7 +97,7 @@ impl FrontendState {
 
     /// Returns the chains that the frontend needs.
     pub(super) fn chains(&self, frontend: &Frontend) -> impl Iterator<Item = Chain> {
-        self.serve(frontend).map(Chain::Serve).into_iter().chain(self.source_filter.clone().map(Chain::SourceFilter))
+        self.serve(frontend).map(Chain::Serve).into_iter().chain(self.fence.clone().map(Chain::Fence))
     }
 
     /// Returns the chain that selects an endpoint, or `None` without endpoints.
@@ -121,9 +128,7 @@ impl FrontendState {
             all.push(element("spared", key.clone(), "accept".into()));
         }
         all.extend(balanced);
-        all.extend(
-            self.source_filter.iter().map(|fence| element("fenced", key.clone(), format!("jump {}", fence.name()))),
-        );
+        all.extend(self.fence.iter().map(|fence| element("fenced", key.clone(), format!("jump {}", fence.name()))));
         let base = base(self.masquerade, frontend.inside);
         for (slot, number) in self.slots.iter().zip(0u32..) {
             let slot_key = format!("{key} . {}", base | number);
@@ -142,10 +147,8 @@ impl FrontendState {
     /// Returns the number of elements.
     pub(super) fn size(&self, frontend: &Frontend) -> usize {
         let remembered = self.affinity_seconds.is_some() && tracks_affinity(Family::of(&frontend.address));
-        let besides = [frontend.inside, self.source_filter.is_some(), self.is_listed(frontend)]
-            .into_iter()
-            .filter(|is| *is)
-            .count();
+        let besides =
+            [frontend.inside, self.fence.is_some(), self.is_listed(frontend)].into_iter().filter(|is| *is).count();
         1 + besides + self.slots.len() * if remembered { 2 } else { 1 }
     }
 
@@ -179,12 +182,14 @@ impl SharedElement {
     }
 }
 
-fn fence(family: Family, clients: &[IpNet]) -> SourceFilter {
+fn fence(family: Family, clients: &[IpNet]) -> Fence {
     let ours = clients.iter().filter(|range| Family::of(&range.addr()) == family);
-    let mut ranges: Vec<String> = ours.map(|range| range.trunc().to_string()).collect();
-    ranges.sort();
-    ranges.dedup();
-    SourceFilter { family, ranges }
+    let allow = |range: &IpNet| format!("{} saddr {} return", header(family), range.trunc());
+
+    let mut rules: Vec<String> = ours.map(allow).collect();
+    rules.sort();
+    rules.dedup();
+    Fence { family, rules }
 }
 
 /// Returns the endpoint's hash, or the next free ID after it. There are never more endpoints than IDs.

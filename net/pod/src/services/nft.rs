@@ -8,14 +8,11 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::batch::Batch;
-use super::chain::header;
-use super::frontend::Family;
 use super::generation::generation;
 use super::listing::{KernelTable, UnreadableListing};
 use super::skeleton::{TABLE, listener_match, version_chain};
@@ -158,46 +155,11 @@ impl Nft {
         }))
     }
 
-    /// Allows pod traffic on hosts where Docker drops all other forwarded traffic, by adding rules to the `DOCKER-USER`
-    /// chain. Does nothing without that chain. See
-    /// <https://docs.docker.com/engine/network/packet-filtering-firewalls/>.
-    ///
-    /// # Errors
-    /// See [`NftError`].
-    pub async fn admit_through_docker(&self, table: &Table) -> Result<(), NftError> {
-        for range in &table.node_network().all_pods {
-            let family = header(Family::of(&range.addr()));
-            let chain_path = [family, "filter", "DOCKER-USER"];
-            let listing = self.start(&[&["-n", "list", "chain"], &chain_path[..]].concat(), "").await;
-            let Some(listing) = present(listing)? else { continue };
-            for side in ["saddr", "daddr"] {
-                let rule = format!("{family} {side} {}", range.trunc());
-                if !String::from_utf8_lossy(&listing).contains(&rule) {
-                    // Use a counter and no set, so that iptables can also display the rule.
-                    self.run(&format!("insert rule {} {rule} counter accept\n", chain_path.join(" "))).await?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Undoes [`Nft::admit_through_docker`] when the machine leaves the cluster.
-    ///
-    /// # Errors
-    /// See [`NftError`].
-    pub async fn leave_docker(&self, all_pods: &[IpNet]) -> Result<(), NftError> {
-        for range in all_pods {
-            let family = header(Family::of(&range.addr()));
-            let chain_path = [family, "filter", "DOCKER-USER"];
-            let listing = self.start(&[&["-n", "-a", "list", "chain"], &chain_path[..]].concat(), "").await;
-            let Some(listing) = present(listing)? else { continue };
-            for rule in String::from_utf8_lossy(&listing).lines().filter(|rule| is_admission(rule, family, range)) {
-                if let Some((_, handle)) = rule.rsplit_once("# handle ") {
-                    self.run(&format!("delete rule {} handle {handle}\n", chain_path.join(" "))).await?;
-                }
-            }
-        }
-        Ok(())
+    /// Returns a chain's rules as text with their handles, or `None` if the chain does not exist.
+    pub(super) async fn list_chain(&self, path: &str) -> Result<Option<String>, NftError> {
+        let arguments: Vec<&str> = ["-n", "-a", "list", "chain"].into_iter().chain(path.split(' ')).collect();
+        let listing = present(self.start(&arguments, "").await)?;
+        Ok(listing.map(|listing| String::from_utf8_lossy(&listing).into_owned()))
     }
 
     /// Removes the Services table.
@@ -241,13 +203,6 @@ impl Nft {
         let (status, output, errors) = ended.map_err(NftError::Io)?;
         if status.success() { Ok(output) } else { Err(NftError::Failed(first_error_line(&errors))) }
     }
-}
-
-/// Returns whether a listed rule is the one that allows this pod CIDR. The listing has counter values in the middle of
-/// the rule.
-fn is_admission(rule: &str, family: &str, pods: &IpNet) -> bool {
-    let ours = |side: &str| rule.trim_start().starts_with(&format!("{family} {side} {} counter ", pods.trunc()));
-    (ours("saddr") || ours("daddr")) && rule.contains(" accept ")
 }
 
 /// Maps nft's "not found" error to `None`.

@@ -14,6 +14,8 @@ use ipnet::IpNet;
 use raw::{RawEndpoint, RawService, RawSlice};
 use serde::{Deserialize, Serialize};
 
+use super::private_only::PrivateOnly;
+
 /// `spec.clusterIP` of a headless Service.
 const NO_ADDRESS: &str = "None";
 
@@ -108,6 +110,8 @@ pub struct Service {
     pub external_local: bool,
     /// Whether the Service holds a Gateway's addresses, which lead to the receiving node's ingress proxy.
     pub is_gateway: bool,
+    /// Set if the NodePorts must stay off the node's public addresses.
+    pub private_only: Option<PrivateOnly>,
 }
 
 /// One port of an EndpointSlice.
@@ -190,6 +194,7 @@ impl Service {
             internal_local: spec.internal_traffic_policy == "Local",
             external_local: spec.external_traffic_policy == "Local",
             is_gateway: raw.metadata.labels.gateway.is_some(),
+            private_only: raw.private_only,
         }))
     }
 }

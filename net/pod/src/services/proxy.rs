@@ -5,6 +5,7 @@ use std::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::conntrack::Conntrack;
+use super::generation::generation;
 use super::nft::{Installed, Nft, NftError};
 use super::table::Table;
 
@@ -16,12 +17,14 @@ pub struct Proxy {
     nft: Nft,
     /// Whether the kernel is known to match the last batch.
     in_sync: bool,
+    /// The ruleset's generation when Docker's chain was last checked.
+    docker_checked: Option<u32>,
 }
 
 impl Proxy {
     /// Creates a proxy. The kernel is not changed until the first [`Proxy::sync`].
     pub fn new(table: Table, nft: Nft) -> Self {
-        Self { table, nft, in_sync: false }
+        Self { table, nft, in_sync: false, docker_checked: None }
     }
 
     /// Applies pending changes and returns the number of changed elements.
@@ -46,9 +49,7 @@ impl Proxy {
                 }
                 Installed::Updated(changed) => changed,
             };
-            if let Err(error) = self.nft.admit_through_docker(&self.table).await {
-                warn!(%error, "cannot allow pod traffic in Docker's firewall rules");
-            }
+            self.admit_through_docker().await;
             changed
         };
         self.in_sync = true;
@@ -75,7 +76,19 @@ impl Proxy {
             warn!("the Services table was removed from the kernel; restoring it");
             self.in_sync = false;
         }
+
+        // Docker or ufw may have started or stopped.
+        if self.in_sync && generation() != self.docker_checked {
+            self.admit_through_docker().await;
+        }
         Ok(())
+    }
+
+    async fn admit_through_docker(&mut self) {
+        self.docker_checked = generation();
+        if let Err(error) = self.nft.admit_through_docker(&self.table.node_network().all_pods).await {
+            warn!(%error, "cannot allow pod traffic in Docker's firewall rules");
+        }
     }
 
     /// Removes the table, which stops serving all Services.

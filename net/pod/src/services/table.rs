@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use super::batch::{Batch, Withdrawn};
-use super::chain::Chain;
+use super::chain::{Chain, Fence};
 use super::choose::Topology;
-use super::frontend::{Frontend, Verdict, to_proxy, verdicts};
+use super::frontend::{Family, Frontend, Verdict, to_proxy, verdicts};
 use super::frontend_state::{Element, FrontendState, SharedElement};
 use super::host_ports::HostPorts;
 use super::objects::{Endpoint, ObjectKey, Protocol, Service, Slice};
@@ -39,6 +39,8 @@ pub struct Table {
     pods: BTreeMap<ObjectKey, HostPorts>,
     /// The DNS server's port, if it is not the standard one.
     dns_port: Option<u16>,
+    /// TCP ports of nodes at which the ingress proxy receives the connections for a Service.
+    shared_ports: BTreeSet<SocketAddr>,
     changed: BTreeSet<Owner>,
     desired: BTreeMap<Owner, BTreeMap<Frontend, Verdict>>,
     claims: BTreeMap<Frontend, BTreeSet<Owner>>,
@@ -58,6 +60,7 @@ impl Table {
             slices_of: BTreeMap::new(),
             pods: BTreeMap::new(),
             dns_port: None,
+            shared_ports: BTreeSet::new(),
             changed: BTreeSet::new(),
             desired: BTreeMap::new(),
             claims: BTreeMap::new(),
@@ -100,6 +103,14 @@ impl Table {
     pub fn set_dns_port(&mut self, port: Option<u16>) {
         if std::mem::replace(&mut self.dns_port, port) != port {
             self.changed.insert(Owner::Node);
+        }
+    }
+
+    /// Leaves these TCP ports to the ingress proxy, although a Service has them.
+    pub fn set_shared_ports(&mut self, ports: BTreeSet<SocketAddr>) {
+        if self.shared_ports != ports {
+            self.shared_ports = ports;
+            self.changed.extend(self.services.keys().cloned().map(Owner::Service));
         }
     }
 
@@ -227,10 +238,15 @@ impl Table {
         if owner != Owner::Node {
             now.retain(|frontend, _| !self.node_network.own_services.contains(&frontend.address));
         }
+        now.retain(|frontend, _| {
+            frontend.protocol != Protocol::Tcp
+                || !self.shared_ports.contains(&SocketAddr::new(frontend.address, frontend.port))
+        });
         let before = self.desired.remove(&owner).unwrap_or_default();
+        // The fence of a NodePort can change without its verdict.
         let affected = before
             .iter()
-            .filter(|(frontend, verdict)| now.get(frontend) != Some(verdict))
+            .filter(|(frontend, verdict)| frontend.is_node_port() || now.get(frontend) != Some(verdict))
             .map(|(frontend, _)| *frontend);
         let mut affected: BTreeSet<Frontend> = affected.collect();
         affected.extend(now.keys().filter(|frontend| !before.contains_key(frontend)));
@@ -283,7 +299,13 @@ impl Table {
             }
             _ => false,
         };
-        let after = verdict.map(|verdict| FrontendState::next(before.as_ref(), verdict, balanced));
+        let mut after = verdict.map(|verdict| FrontendState::next(before.as_ref(), verdict, balanced));
+        if let Some(after) = &mut after
+            && let Some(fence) = owner.and_then(|owner| self.node_port_fence(owner, &frontend))
+        {
+            after.set_fence(fence);
+        }
+
         let elements =
             |program: &Option<FrontendState>| program.iter().flat_map(|one| one.elements(&frontend)).collect();
         batch.replace(elements(&before), elements(&after));
@@ -297,6 +319,15 @@ impl Table {
         if let Some(after) = after {
             self.installed.insert(frontend, after);
         }
+    }
+
+    /// Returns the filter for a NodePort of a private Service.
+    fn node_port_fence(&self, owner: &Owner, frontend: &Frontend) -> Option<Fence> {
+        let Owner::Service(key) = owner else { return None };
+        let limit = self.services.get(key)?.private_only.as_ref()?;
+
+        let applies = frontend.is_node_port() && !frontend.inside;
+        applies.then(|| limit.fence(Family::of(&frontend.address), &self.node_network))
     }
 
     /// Updates the reference counts of shared elements.

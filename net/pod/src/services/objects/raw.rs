@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{Endpoint, ObjectParseError, ServicePort, SlicePort};
+use super::{Endpoint, ObjectParseError, PrivateOnly, ServicePort, SlicePort};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -37,6 +37,9 @@ pub(super) struct RawService {
     pub(super) spec: RawServiceSpec,
     #[serde(default)]
     pub(super) status: RawServiceStatus,
+    /// Not an API field. The control process adds it.
+    #[serde(rename = "privateOnly")]
+    pub(super) private_only: Option<PrivateOnly>,
 }
 
 #[derive(Default, Deserialize)]

@@ -198,3 +198,57 @@ fn load_balancer_address_serves_only_its_ports_and_ping() {
     assert!(query(&lab.neighbour, &format!("{NODE}:80")).unwrap().starts_with("a "));
     assert!(query(&lab.node, &format!("{NODE}:80")).unwrap().starts_with("a "));
 }
+
+/// Serves NodePort 30080 from a pod's port 8080.
+fn set_node_port(lab: &mut Lab, pod: IpAddr, private_only: &Value) {
+    let spec = json!({ "clusterIP": "10.43.0.5", "ports": [{ "port": 80, "nodePort": 30080 }] });
+    let json = json!({ "spec": spec, "privateOnly": private_only }).to_string();
+    lab.change(|table| {
+        table.set_service(key("web"), Service::read(json.as_bytes()).unwrap());
+        table.set_slice(key("web"), slice("web", "TCP", 8080, &[(pod.to_string(), "n1")]));
+    });
+}
+
+#[test]
+fn private_node_port_is_closed_on_public_and_mapped_addresses() {
+    let mut lab = Lab::start();
+    let (pod, pod_ip) = lab.pod("a");
+    serve(&pod, "a", 8080);
+
+    lab.node.add_address("lo", "192.168.7.1".parse().unwrap());
+    let route = ["route", "add", "192.168.7.1", "via", NODE];
+    lab.neighbour.run(|| assert!(Command::new("ip").args(route).status().unwrap().success()));
+
+    for (private_only, expected) in [
+        (json!({}), [false, true]),
+        (json!({ "mapped": ["192.168.7.1"] }), [false, false]),
+        (Value::Null, [true, true]),
+    ] {
+        set_node_port(&mut lab, pod_ip, &private_only);
+
+        let addresses = [NODE, "192.168.7.1"].map(|ip| format!("{ip}:30080"));
+        assert_eq!(addresses.each_ref().map(|to| query(&lab.neighbour, to).is_ok()), expected, "{private_only}");
+        assert!(addresses.iter().all(|to| query(&lab.node, to).is_ok() && query(&pod, to).is_ok()));
+    }
+}
+
+#[test]
+fn rules_in_dockers_chain_bypass_neither_ufw_nor_the_administrator() {
+    let mut lab = Lab::start();
+    let (pod, pod_ip) = lab.pod("a");
+    serve(&pod, "a", 8080);
+    set_node_port(&mut lab, pod_ip, &Value::Null);
+
+    let docker = "table ip filter { chain DOCKER-USER { counter return; }; chain FORWARD { type filter hook forward \
+                  priority 0; policy drop; jump DOCKER-USER; }; }";
+    for (change, is_open) in [
+        (docker, true),
+        ("add chain ip filter ufw-user-forward", false),
+        ("delete chain ip filter ufw-user-forward", true),
+        ("flush chain ip filter DOCKER-USER; add rule ip filter DOCKER-USER tcp dport 8080 drop", false),
+    ] {
+        lab.node.run(|| assert!(Command::new("nft").arg(change).status().unwrap().success()));
+        lab.verify();
+        assert_eq!(query(&lab.neighbour, &format!("{NODE}:30080")).is_ok(), is_open, "{change}");
+    }
+}
