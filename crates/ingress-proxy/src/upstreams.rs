@@ -1,6 +1,6 @@
 //! The current endpoints of each Service port.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,6 +27,10 @@ pub struct Network {
     pub pods: Vec<IpNet>,
     /// The Service CIDRs.
     pub services: Vec<IpNet>,
+    /// The addresses of the other nodes, and the public addresses that are mapped to any node.
+    pub nodes: BTreeSet<IpAddr>,
+    /// The load balancer addresses and external IPs of Services.
+    pub load_balancers: BTreeSet<IpAddr>,
     /// The source addresses for connections to pods, by which network policies recognize the proxy.
     pub sources: Vec<IpAddr>,
 }

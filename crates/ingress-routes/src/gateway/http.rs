@@ -89,7 +89,7 @@ impl Reader<'_> {
             weight,
             speaks: self.speaks,
             filters,
-            external: None,
+            ..Backend::default()
         }
     }
 
@@ -161,7 +161,7 @@ fn headers(change: &Value) -> HeaderChange {
         all.map(|one| (text(one, "/name").to_owned(), text(one, "/value").to_owned())).collect()
     };
     let remove = items(change, "/remove").iter().filter_map(Value::as_str).map(str::to_owned).collect();
-    HeaderChange { set: pairs("/set"), add: pairs("/add"), remove }
+    HeaderChange { set: pairs("/set"), add: pairs("/add"), remove, skips_errors: false }
 }
 
 fn redirect(to: &Value) -> Redirect {

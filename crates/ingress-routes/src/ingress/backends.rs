@@ -2,19 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use api::kinds::network_policy::NETWORK_POLICY;
 use api::kinds::read::{items, text};
 use api::kinds::service::SERVICE;
 use api::meta;
 use api_json::Value;
+use api_views::{NetworkPolicy, Service};
+use auth::exposure::is_restricted;
 
-use super::Environment;
-use super::annotations::{Behaviour, token};
-use crate::options::Affinity;
+use super::annotations::Behaviour;
+use super::{Environment, service_annotations};
+use crate::reach::Reach;
 use crate::source::{Backend, BackendProtocol, Name, Port};
 use crate::template::Template;
 
-/// The prefix of Traefik's Service annotations.
-const TRAEFIK: &str = "traefik.ingress.kubernetes.io/service.";
+/// The annotation with which a Service offers itself as an authentication server to all namespaces.
+const AUTH_SERVER: &str = "mesh.dev/auth-server";
 
 const SETTINGS: &str = "ConfigMap kube-system/mesh-ingress";
 
@@ -41,14 +44,15 @@ impl<'a> Services<'a> {
         };
         let name = Name::new(environment.namespace, name);
         let service = self.known.entry(name.clone()).or_insert_with(|| service(environment, &name).unwrap_or_default());
-        let speaks = match traefik(service, "serversscheme") {
-            "https" => BackendProtocol::Https,
-            "h2c" => BackendProtocol::H2c,
-            _ => behaviour.backend_protocol,
-        };
-        behaviour.options.affinity = behaviour.options.affinity.take().or_else(|| sticky_cookie(service));
-        let backend = Backend { service: name, port, weight: 1, speaks, ..Backend::default() };
-        if text(service, "/spec/type") == "ExternalName" { follow(environment, service, backend) } else { Ok(backend) }
+        let service = Service::of(service);
+
+        let mut backend = Backend { service: name, port: port.clone(), weight: 1, ..Backend::default() };
+        if service.spec().type_() == "ExternalName" {
+            backend = follow(environment, service, backend)?;
+        }
+
+        service_annotations::apply(service, &port, &mut backend, behaviour, environment);
+        Ok(backend)
     }
 }
 
@@ -58,23 +62,6 @@ fn service(environment: &Environment<'_>, name: &Name) -> Option<Value> {
 
 fn number(port: &Value) -> Option<u16> {
     port.as_u64()?.try_into().ok()
-}
-
-fn traefik<'a>(service: &'a Value, name: &str) -> &'a str {
-    meta::annotation(service, &format!("{TRAEFIK}{name}")).unwrap_or_default().trim()
-}
-
-fn sticky_cookie(service: &Value) -> Option<Affinity> {
-    let option = |name: &str| traefik(service, &format!("sticky.cookie{name}"));
-    let attributes = [
-        Some("; Path=/".to_owned()),
-        (option(".httponly") == "true").then(|| "; HttpOnly".to_owned()),
-        (option(".secure") == "true").then(|| "; Secure".to_owned()),
-        token(option(".samesite")).ok().map(|policy| format!("; SameSite={policy}")),
-        option(".maxage").parse::<u64>().ok().filter(|age| *age > 0).map(|age| format!("; Max-Age={age}")),
-    ];
-    let cookie = token(option(".name")).unwrap_or_else(|_| "INGRESSCOOKIE".to_owned());
-    (option("") == "true").then(|| Affinity { cookie, attributes: attributes.into_iter().flatten().collect() })
 }
 
 /// Points a backend at the target of its ExternalName Service.
@@ -99,7 +86,12 @@ fn follow(environment: &Environment<'_>, alias: &Value, backend: Backend) -> Res
         None if matches!(port, Port::Name(_)) => {
             denied("but it does not list the port that the Ingress names".to_owned())
         }
-        None => Ok(Backend { port, external: Some(host.to_owned()), ..backend }),
+        None => {
+            // The author of the Ingress chooses the port only if the Service does not list it.
+            let is_tenants = is_restricted(alias) || (environment.is_restricted && listed.is_none());
+            let reach = if is_tenants { Reach::Outside } else { Reach::Nodes };
+            Ok(Backend { port, external: Some(host.to_owned()), reach, ..backend })
+        }
     }
 }
 
@@ -140,12 +132,50 @@ pub(super) fn of_url(environment: &Environment<'_>, url: &Template) -> Result<Op
         ..Backend::default()
     };
     let host = crate::host::of_authority(authority.as_str());
-    match cluster_service(environment, &host) {
-        Some(name) => match service(environment, &name).filter(|found| text(found, "/spec/type") == "ExternalName") {
-            Some(alias) => follow(environment, &alias, Backend { service: name, ..backend }).map(Some),
-            None => Ok(Some(Backend { service: name, ..backend })),
-        },
-        None if environment.settings.external_backends => Ok(Some(Backend { external: Some(host), ..backend })),
-        None => Err(format!("{host} is outside the cluster, and {SETTINGS} turns off external-backends")),
+
+    if let Some(service) = cluster_service(environment, &host) {
+        return server_in_cluster(environment, Backend { service, ..backend }).map(Some);
     }
+    if !environment.settings.external_backends {
+        return Err(format!("{host} is outside the cluster, and {SETTINGS} turns off external-backends"));
+    }
+
+    let reach = if environment.is_restricted { Reach::Websites } else { Reach::Nodes };
+    Ok(Some(Backend { external: Some(host), reach, ..backend }))
 }
+
+/// Checks that the author of a URL may use the Service that it names.
+fn server_in_cluster(environment: &Environment<'_>, backend: Backend) -> Result<Backend, String> {
+    let Name { namespace, name } = &backend.service;
+    let server = Service::from(service(environment, &backend.service).unwrap_or_default());
+    let is_permitted = !environment.is_restricted
+        || namespace == environment.namespace
+        || environment.settings.cross_namespace_backends
+        || meta::annotation(&server, AUTH_SERVER) == Some("true");
+
+    if server.spec().type_() == "ExternalName" {
+        let backend = follow(environment, &server, backend)?;
+        return Ok(if is_permitted { backend } else { Backend { reach: Reach::Outside, ..backend } });
+    }
+
+    // A policy that admits the proxy means to admit its own namespace's routes, and not any tenant's requests.
+    if !is_permitted && isolates_pods(environment, namespace) {
+        return Err(format!(
+            "namespace {namespace} has a NetworkPolicy; to let other namespaces use its Service {name}, annotate the \
+             Service with {AUTH_SERVER}=true"
+        ));
+    }
+    Ok(backend)
+}
+
+/// Returns whether any NetworkPolicy in a namespace limits incoming connections.
+fn isolates_pods(environment: &Environment<'_>, namespace: &str) -> bool {
+    let prefix = api::key::namespace(NETWORK_POLICY.group, NETWORK_POLICY.plural, namespace);
+    let policies = (environment.lookup)(&prefix).unwrap_or_default();
+
+    let policies = policies.as_array().into_iter().flatten().map(NetworkPolicy::of);
+    policies.flat_map(|policy| policy.spec().policy_types()).any(|direction| direction == "Ingress")
+}
+
+#[cfg(test)]
+mod tests;
