@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::exposure::PublicAddress;
 use super::firewall::Firewall;
 use super::machine::Machine;
 use crate::admin::api_probe::ApiProbes;
@@ -37,6 +38,9 @@ pub(crate) struct Diagnostics {
     /// The host firewall, if one is active.
     #[serde(default)]
     pub(crate) firewall: Option<Firewall>,
+    /// What the cluster serves on each public address.
+    #[serde(default)]
+    pub(crate) exposure: Vec<PublicAddress>,
     /// The machine's disk, memory and file usage.
     pub(crate) machine: Machine,
     /// The result of the latest consistency check, if one has run.

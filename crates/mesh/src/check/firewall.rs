@@ -3,13 +3,23 @@
 //! ufw and firewalld are queried through their own commands. Hand-written rules are not inspected, except for the
 //! FORWARD policy, which a preflight check covers.
 
+mod forwarding;
+#[cfg(test)]
+mod tests;
+mod ufw;
+
 use actors::Config;
 use ipnet::IpNet;
 use net_pod::services::GATEWAY_PORT;
 use serde::{Deserialize, Serialize};
 
+use self::forwarding::Forwarding;
 use super::program::output_of;
+use super::published::PublishedPort;
 use super::{CheckResult, fail, ok, warn};
+
+/// The port range of a firewalld zone that accepts everything.
+const ALL_PORTS: &str = "1-65535";
 
 /// The predefined firewalld services that open a port that Mesh uses.
 const SERVICES: [(&str, &str); 3] = [("http", "80/tcp"), ("https", "443/tcp"), ("kube-apiserver", "6443/tcp")];
@@ -39,29 +49,36 @@ pub(crate) struct Firewall {
     /// The TCP ports on which this node relays for networks that block UDP.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     relay: Vec<String>,
+    /// The rules and ports for traffic from outside to pods.
+    #[serde(default)]
+    forwarding: Forwarding,
 }
 
 impl Firewall {
-    /// Detects the active firewall. `pods` holds the cluster's pod CIDRs, if known.
-    pub(crate) fn detect(config: &Config, pods: &[IpNet]) -> Option<Self> {
-        let ufw = || {
-            Some((
-                FirewallManager::Ufw,
-                output_of("ufw", &["status"]).ok().filter(|text| text.contains("Status: active"))?,
-            ))
+    /// Detects the active firewall. `pods` and `services` hold the cluster's CIDRs, if known.
+    pub(crate) fn detect(config: &Config, pods: &[IpNet], services: &[IpNet]) -> Option<Self> {
+        let (keeper, admits) = match firewalld_status() {
+            Some(status) => (FirewallManager::Firewalld, status),
+            None => (FirewallManager::Ufw, ufw::status()?),
         };
-        let firewalld = || {
-            // This fails if firewalld is not running.
-            let zone = output_of("firewall-cmd", &["--list-all"]).ok()?;
-            let sources = output_of("firewall-cmd", &["--zone=trusted", "--list-sources"]).unwrap_or_default();
-            Some((FirewallManager::Firewalld, format!("{}\n{sources}", open_ports(&zone))))
-        };
-        let (keeper, admits) = firewalld().or_else(ufw)?;
-        let udp = |port: u16| format!("{port}/udp");
-        let ports =
-            [udp(config.listen.port()), udp(config.pods_listen.port()), format!("{}/tcp", config.api_listen.port())];
-        let pods = if !config.pods { &[] } else { pods };
-        Some(Self { keeper, admits, ports, pods: pods.to_vec(), ingress: Vec::new(), relay: Vec::new() })
+
+        let ports = [
+            format!("{}/udp", config.listen.port()),
+            format!("{}/udp", config.pods_listen.port()),
+            format!("{}/tcp", config.api_listen.port()),
+        ];
+        let pods = if config.pods { pods.to_vec() } else { Vec::new() };
+        let forwarding = Forwarding::read(keeper, services);
+        Some(Self { keeper, admits, ports, pods, ingress: Vec::new(), relay: Vec::new(), forwarding })
+    }
+
+    /// Also checks the ports of Services and pods.
+    pub(super) fn with_published(mut self, published: &[PublishedPort]) -> Self {
+        let forwarded = published.iter().filter(|entry| entry.is_forwarded && !self.pods.is_empty());
+        for entry in forwarded {
+            self.forwarding.published.entry(entry.port.clone()).or_default().push(entry.owner.clone());
+        }
+        self
     }
 
     /// Also requires the TCP ports of Ingresses and Gateways. `has_dedicated` is set if a Gateway has its own address.
@@ -82,137 +99,99 @@ impl Firewall {
             FirewallManager::Ufw => "ufw",
             FirewallManager::Firewalld => "firewalld",
         };
-        let missing = self.missing();
-        if missing.is_empty() {
-            return ok(format!("{name} allows node and pod traffic"));
+
+        let pods = self.allow_pods();
+        let cluster = [self.open(&self.ports), pods].concat();
+        let ingress = self.open(&self.ingress);
+        let relay = self.open(&self.relay);
+        let forwarding = self.forwarding_advice();
+
+        let mut problems = Vec::new();
+        if !cluster.is_empty() {
+            problems.push("blocks node or pod traffic".to_owned());
+        } else if !ingress.is_empty() {
+            problems.push("blocks Ingress or Gateway traffic".to_owned());
+        } else if !relay.is_empty() {
+            problems.push("blocks this relay's TCP ports, which members need if their network blocks UDP".to_owned());
         }
-        let without_relay = Self { relay: Vec::new(), ..self.clone() };
-        if without_relay.missing().is_empty() {
-            let message =
-                format!("{name} blocks this relay's TCP ports, which members need if their network blocks UDP");
-            return warn(message, missing.join("; "));
+        problems.extend(forwarding.problems);
+        if problems.is_empty() {
+            let closed = self.closed_ports().map(|ports| format!("; not opened: {ports}")).unwrap_or_default();
+            return ok(format!("{name} allows node and pod traffic{closed}"));
         }
-        let blocks_cluster = !Self { ingress: Vec::new(), ..without_relay }.missing().is_empty();
-        let traffic = if blocks_cluster { "node or pod" } else { "Ingress or Gateway" };
-        fail(format!("{name} blocks {traffic} traffic"), missing.join("; "))
+
+        let is_failure = !cluster.is_empty() || !ingress.is_empty();
+        let mut commands = [cluster, ingress, relay, forwarding.commands].concat();
+        if self.keeper == FirewallManager::Firewalld {
+            commands.push("firewall-cmd --reload".to_owned());
+        }
+
+        let message = format!("{name} {}", problems.join("; it "));
+        if is_failure { fail(message, commands.join("; ")) } else { warn(message, commands.join("; ")) }
     }
 
-    /// Returns the commands that add the missing rules.
-    fn missing(&self) -> Vec<String> {
-        let ports = self.ports.iter().chain(&self.ingress).chain(&self.relay).filter(|port| !self.allows_port(port));
-        let pods = self.pods.iter().filter(|range| !self.admits.contains(&range.to_string()));
-        match self.keeper {
-            FirewallManager::Ufw => {
-                let pods = pods.flat_map(|range| {
-                    ["allow from", "route allow from", "route allow to"].map(|rule| format!("ufw {rule} {range}"))
-                });
-                ports.map(|port| format!("ufw allow {port}")).chain(pods).collect()
-            }
-            FirewallManager::Firewalld => {
-                let ports = ports.map(|port| format!("firewall-cmd --permanent --add-port={port}"));
-                let pods = pods.map(|range| format!("firewall-cmd --permanent --zone=trusted --add-source={range}"));
-                let mut commands: Vec<_> = ports.chain(pods).collect();
-                if !commands.is_empty() {
-                    commands.push("firewall-cmd --reload".to_owned());
-                }
-                commands
-            }
-        }
-    }
-
-    /// Returns whether a rule allows this port. Understands lists and ranges: `7443,7444/udp`, `7443:7444/udp` and
-    /// `7443-7444/udp`.
-    fn allows_port(&self, port: &str) -> bool {
-        let Some((port, protocol)) = port.split_once('/') else { return false };
-        let port: u16 = port.parse().unwrap_or_default();
-        let is_in = |part: &str| {
-            let (first, last) = part.split_once([':', '-']).unwrap_or((part, part));
-            first.parse().is_ok_and(|first: u16| first <= port) && last.parse().is_ok_and(|last: u16| port <= last)
+    /// Returns the commands that open those of the ports that are closed.
+    fn open(&self, ports: &[String]) -> Vec<String> {
+        let command = |port| match self.keeper {
+            FirewallManager::Ufw => format!("ufw allow {port}"),
+            FirewallManager::Firewalld => format!("firewall-cmd --permanent --add-port={port}"),
         };
-        self.admits.split_whitespace().any(|word| {
-            let (ports, of) = word.split_once('/').unwrap_or((word, protocol));
-            of == protocol && ports.split(',').any(is_in)
-        })
+        ports.iter().filter(|port| !self.allows_port(port)).map(command).collect()
     }
+
+    /// Returns the commands that allow connections from pods. Those from other nodes also have a source in the pod
+    /// range, so no rule needs to allow all traffic *to* pods.
+    fn allow_pods(&self) -> Vec<String> {
+        let mut commands = Vec::new();
+        for range in self.pods.iter().map(IpNet::to_string) {
+            if self.keeper == FirewallManager::Ufw {
+                commands.extend(ufw::allow_source(&self.admits, &range));
+            } else if !self.admits.contains(&range) {
+                commands.push(format!("firewall-cmd --permanent --zone=trusted --add-source={range}"));
+            }
+        }
+        commands
+    }
+
+    /// Returns whether a rule allows this port for at least some clients.
+    fn allows_port(&self, port: &str) -> bool {
+        match self.keeper {
+            FirewallManager::Ufw => ufw::allows_port(&self.admits, port),
+            FirewallManager::Firewalld => lists_port(&self.admits, port),
+        }
+    }
+}
+
+/// Returns whether a word of the text covers a port such as `7443/udp`. Understands lists and ranges: `7443,7444/udp`,
+/// `7443:7444/udp` and `7443-7444/udp`.
+fn lists_port(text: &str, port: &str) -> bool {
+    let Some((number, protocol)) = port.split_once('/') else { return false };
+    let number: u16 = number.parse().unwrap_or_default();
+    let covers = |range: &str| {
+        let (first, last) = range.split_once([':', '-']).unwrap_or((range, range));
+        first.parse().is_ok_and(|first: u16| first <= number) && last.parse().is_ok_and(|last: u16| number <= last)
+    };
+
+    text.split_whitespace().any(|word| {
+        let (ranges, listed_protocol) = word.split_once('/').unwrap_or((word, protocol));
+        listed_protocol == protocol && ranges.split(',').any(covers)
+    })
+}
+
+/// Returns the default zone's open ports and the trusted sources, or `None` if firewalld is not running.
+fn firewalld_status() -> Option<String> {
+    let zone = output_of("firewall-cmd", &["--list-all"]).ok()?;
+    let sources = output_of("firewall-cmd", &["--zone=trusted", "--list-sources"]).unwrap_or_default();
+    Some(format!("{}\n{sources}", open_ports(&zone)))
 }
 
 /// Returns the ports that a firewalld zone opens, given the output of `firewall-cmd --list-all`.
 fn open_ports(zone: &str) -> String {
     let field = |name: &str| zone.lines().find_map(|line| line.trim().strip_prefix(name)).unwrap_or_default();
     if field("target:").trim() == "ACCEPT" {
-        return "1-65535".to_owned();
+        return ALL_PORTS.to_owned();
     }
-    let enabled = SERVICES.iter().filter(|(name, _)| field("services:").split_whitespace().any(|one| one == *name));
+    let enabled =
+        SERVICES.iter().filter(|(name, _)| field("services:").split_whitespace().any(|service| service == *name));
     field("ports:").split_whitespace().chain(enabled.map(|(_, port)| *port)).collect::<Vec<_>>().join(" ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::check::State;
-
-    fn check(keeper: FirewallManager, admits: &str, expect: &[&str]) {
-        let ports = ["7443/udp", "7444/udp", "6443/tcp"].map(str::to_owned);
-        let pods = vec!["10.42.0.0/16".parse().expect("a range")];
-        let firewall =
-            Firewall { keeper, admits: admits.to_owned(), ports, pods, ingress: Vec::new(), relay: Vec::new() };
-        assert_eq!(firewall.missing(), expect, "{admits}");
-    }
-
-    #[test]
-    fn lists_missing_rules_as_commands() {
-        let all = [
-            "ufw allow 7443/udp",
-            "ufw allow 7444/udp",
-            "ufw allow 6443/tcp",
-            "ufw allow from 10.42.0.0/16",
-            "ufw route allow from 10.42.0.0/16",
-            "ufw route allow to 10.42.0.0/16",
-        ];
-        check(FirewallManager::Ufw, "Status: active\n", &all);
-        check(
-            FirewallManager::Ufw,
-            "7443,7444/udp ALLOW Anywhere\n6443 ALLOW Anywhere\nAnywhere ALLOW 10.42.0.0/16\n",
-            &[],
-        );
-        check(FirewallManager::Ufw, "7000:8000/udp ALLOW Anywhere\nAnywhere ALLOW 10.42.0.0/16\n", &all[2..3]);
-        check(FirewallManager::Firewalld, "7443-7444/udp 6443/tcp\n10.42.0.0/16\n", &[]);
-        let add = "firewall-cmd --permanent --add-port=6443/tcp";
-        check(FirewallManager::Firewalld, "7443-7444/udp 6443/udp\n10.42.0.0/16\n", &[add, "firewall-cmd --reload"]);
-        let add = "firewall-cmd --permanent --zone=trusted --add-source=10.42.0.0/16";
-        check(FirewallManager::Firewalld, "7443-7444/udp 6443/tcp\n", &[add, "firewall-cmd --reload"]);
-    }
-
-    #[test]
-    fn warns_about_blocked_relay_ports() {
-        let evaluate = |admits: &str| {
-            let (keeper, admits) = (FirewallManager::Ufw, admits.to_owned());
-            let ports = ["7443/udp", "7444/udp", "6443/tcp"].map(str::to_owned);
-            let firewall = Firewall { keeper, admits, ports, pods: Vec::new(), ingress: Vec::new(), relay: Vec::new() };
-            let result = firewall.with_relay([7443, 7444]).evaluate().expect("a result");
-            (result.state, result.suggested_fix)
-        };
-        assert_eq!(evaluate("7443 7444 6443"), (State::Ok, String::new()));
-        assert_eq!(evaluate("7443,7444/udp 6443"), (State::Warn, "ufw allow 7443/tcp; ufw allow 7444/tcp".into()));
-        assert_eq!(evaluate("7443 6443"), (State::Fail, "ufw allow 7444/udp; ufw allow 7444/tcp".into()));
-    }
-
-    #[test]
-    fn reports_blocked_ingress_ports() {
-        let evaluate = |target: &str, services: &str| {
-            let zone = format!(
-                "public (default, active)\n  target: {target}\n  services: {services}\n  ports: 7443-7444/udp\n  \
-                 forward-ports: 443/tcp\n"
-            );
-            let ports = ["7443/udp", "7444/udp", "6443/tcp"].map(str::to_owned);
-            let (keeper, admits) = (FirewallManager::Firewalld, open_ports(&zone));
-            let firewall = Firewall { keeper, admits, ports, pods: Vec::new(), ingress: Vec::new(), relay: Vec::new() };
-            firewall.with_ingress([80, 443], true).evaluate().expect("a result")
-        };
-        let blocked = evaluate("default", "http kube-apiserver ssh");
-        assert_eq!(blocked.message, "firewalld blocks Ingress or Gateway traffic");
-        assert_eq!(blocked.suggested_fix, "firewall-cmd --permanent --add-port=443/tcp; firewall-cmd --reload");
-        assert_eq!(evaluate("default", "http https kube-apiserver").suggested_fix, "");
-        assert_eq!(evaluate("ACCEPT", "").suggested_fix, "");
-    }
 }

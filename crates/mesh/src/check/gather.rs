@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::diagnostics::{ConsistencyCheck, Diagnostics};
 use super::firewall::Firewall;
 use super::machine::Machine;
-use super::sync;
+use super::{exposure, published, sync};
 use crate::admin::ping::PingResult;
 use crate::admin::{api_probe, ping, status};
 use crate::telemetry::chain;
@@ -57,7 +57,9 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
     peers.sort_by(|a, b| a.name.cmp(&b.name));
     let machine = Machine::read(&context.config.data_dir);
     let certificates = certificates(context).await;
-    let firewall = firewall(context).await;
+    let published = published::list(node).await;
+    let exposure = published.as_ref().map(|published| exposure::gather(context, published)).unwrap_or_default();
+    let firewall = firewall(context).await.map(|firewall| firewall.with_published(&published.unwrap_or_default()));
     let (now, audit, stored) = (unix_now(), audit(context).await, Some(context.raft.usage()));
     Ok(Diagnostics {
         status,
@@ -71,6 +73,7 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
         syncs,
         stored,
         firewall,
+        exposure,
         machine,
         audit,
     })
@@ -78,9 +81,11 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
 
 /// Detects the host firewall on a blocking thread.
 pub(crate) async fn firewall(context: &Context) -> Option<Firewall> {
-    let ranges = context.feed.borrow().as_ref().and_then(|feed| Some(feed.cluster.as_ref()?.pod_ranges.clone()));
-    let (config, ranges) = (context.config.clone(), ranges.unwrap_or_default());
-    let firewall = spawn_blocking(move || Firewall::detect(&config, &ranges)).await.ok().flatten()?;
+    let cluster = context.feed.borrow().as_ref().and_then(|feed| feed.cluster.clone());
+    let (pods, services) = cluster.map(|cluster| (cluster.pod_ranges, cluster.service_ranges)).unwrap_or_default();
+    let config = context.config.clone();
+    let firewall = spawn_blocking(move || Firewall::detect(&config, &pods, &services)).await.ok().flatten()?;
+
     let (ports, has_dedicated) = if context.config.pods { context.ingress_ports() } else { Default::default() };
     Some(firewall.with_ingress(ports, has_dedicated).with_relay(relay_ports(context)))
 }

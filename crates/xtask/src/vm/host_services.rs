@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use super::guest::{ADDRESS, eventually};
-use super::node::{Node, SERVE, container, pod, with_volume};
+use super::node::{BUSYBOX, Node, SERVE, container, pod, with_volume};
 
 /// A command that needs cluster DNS, a Service and the pod's route.
 pub(super) const REACH_API: &str = "curl -ksS -m 20 -o /dev/null https://kubernetes.default.svc.cluster.local./livez";
@@ -58,7 +58,8 @@ pub(super) fn network_manager(node: &mut Node) -> Result<()> {
     checked.map(drop)
 }
 
-/// With firewalld, the commands that `mesh check` suggests open everything that pods and an Ingress need.
+/// With firewalld, the commands that `mesh check` suggests open everything that pods and an Ingress need, and no
+/// NodePort that the administrator has not opened.
 pub(super) fn firewalld(node: &mut Node) -> Result<()> {
     node.guest.run("systemctl start firewalld")?;
     let checked = follow_firewall_advice(node);
@@ -96,7 +97,39 @@ fn follow_firewall_advice(node: &Node) -> Result<()> {
         Ok(())
     })?;
     node.run(pod("client", &[container("c", REACH_API)]))?;
-    node.kubectl("delete ingress web").map(drop)
+
+    serve_node_ports(node)?;
+    node.guest.run("firewall-cmd --permanent --add-port=30080/tcp; firewall-cmd --reload")?;
+    apply_fix("--ctorigdstport 30080")?;
+
+    let request = |port: u16| node.guest.run(&format!("ip netns exec outside curl -sS -m 10 http://192.0.2.1:{port}/"));
+    eventually("a response from the opened NodePort", || request(30080))?;
+    ensure!(request(30081).is_err(), "a NodePort that was never opened responds");
+
+    node.guest.run("ip netns delete outside")?;
+    node.kubectl("delete ingress/web service/web").map(drop)
+}
+
+/// Serves one port of a pod on the NodePorts 30080 and 30081, and connects the network namespace `outside` to the node.
+fn serve_node_ports(node: &Node) -> Result<()> {
+    let server = json!({ "name": "c", "image": BUSYBOX, "command": ["httpd", "-f", "-p", "8080"] });
+    let mut server = pod("web", &[server]);
+    server["metadata"]["labels"] = json!({ "app": "web" });
+    node.start(&server)?;
+
+    let port = |port: u16| json!({ "name": format!("p{port}"), "port": port, "nodePort": port, "targetPort": 8080 });
+    node.create(&json!({
+        "apiVersion": "v1", "kind": "Service", "metadata": { "name": "web" },
+        "spec": { "type": "NodePort", "selector": { "app": "web" }, "ports": [port(30080), port(30081)] },
+    }))?;
+
+    let connect = "ip netns add outside
+        ip link add outside type veth peer name eth0 netns outside
+        ip address add 192.0.2.1/30 dev outside
+        ip link set outside up
+        ip -n outside address add 192.0.2.2/30 dev eth0
+        ip -n outside link set eth0 up";
+    node.guest.run(connect).map(drop)
 }
 
 /// A pod writes to an NFS volume, which is unmounted afterwards.

@@ -31,7 +31,7 @@ impl Host {
             inotify: number("/proc/sys/fs/inotify/max_user_instances").unwrap_or(0),
             forward_drops: output_of("nft", &["list", "chain", "ip", "filter", "FORWARD"])
                 .is_ok_and(|text| text.contains("policy drop")),
-            firewall: Firewall::detect(config, &config.pod_ranges),
+            firewall: Firewall::detect(config, &config.pod_ranges, &config.service_ranges),
             device: device(&fs::read_to_string("/proc/net/route").unwrap_or_default()),
             programs: ["runc", "containerd"].map(|name| (name, first_line(name))).to_vec(),
             containerd: UnixStream::connect(&config.containerd.socket)

@@ -99,7 +99,8 @@ fn forwarding(host: &Host) -> Option<CheckResult> {
         true => warn(
             "the FORWARD chain drops packets by default (dockerd sets this policy)",
             "with Docker, mesh allows pod traffic in the DOCKER-USER chain; with another firewall, run `nft \
-             insert rule ip filter FORWARD ip saddr 10.42.0.0/16 accept`, and again with daddr",
+             insert rule ip filter FORWARD ip saddr 10.42.0.0/16 accept` and `nft insert rule ip filter FORWARD ip \
+             daddr 10.42.0.0/16 ct state established,related accept`",
         ),
     }
 }
