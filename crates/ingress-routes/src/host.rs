@@ -24,13 +24,52 @@ pub fn patterns(host: &str) -> impl Iterator<Item = String> + '_ {
     exact.into_iter().chain(wildcards).chain([String::new()])
 }
 
+/// Values by host pattern. A lookup allocates nothing, and a clone is cheap.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PatternMap<T> {
+    exact: imbl::HashMap<String, T>,
+    /// Wildcards, by their suffix with its leading dot.
+    one_label: imbl::HashMap<String, T>,
+    any_labels: imbl::HashMap<String, T>,
+    any_host: Option<T>,
+}
+
+impl<T: Clone> PatternMap<T> {
+    pub(crate) fn set(&mut self, pattern: &str, value: Option<T>) {
+        if pattern.is_empty() {
+            self.any_host = value;
+            return;
+        }
+
+        let key = pattern.trim_start_matches('*');
+        let map = match pattern.len() - key.len() {
+            0 => &mut self.exact,
+            1 => &mut self.one_label,
+            _ => &mut self.any_labels,
+        };
+        match value {
+            Some(value) => map.insert(key.to_owned(), value),
+            None => map.remove(key),
+        };
+    }
+
+    /// Iterates lazily over the values whose patterns match a host, in the order of [`patterns`].
+    pub(crate) fn matching<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a T> {
+        let suffixes = || host.match_indices('.').map(|(at, _)| &host[at..]);
+        let keys = std::iter::once((&self.exact, host))
+            .chain(suffixes().take(1).map(|suffix| (&self.one_label, suffix)))
+            .chain(suffixes().map(|suffix| (&self.any_labels, suffix)));
+        keys.filter(|(map, _)| !map.is_empty()).filter_map(|(map, key)| map.get(key)).chain(&self.any_host)
+    }
+}
+
 /// Returns a pattern as users write it, with one asterisk.
 pub(crate) fn written(pattern: &str) -> &str {
     if pattern.starts_with("**") { &pattern[1..] } else { pattern }
 }
 
-/// Extracts the host from a request's authority (RFC 9110, section 7.2), in lower case and without port or trailing
-/// dot.
+/// Extracts the host from an SNI name or a configured URL's authority, in lower case and without port or trailing dot.
+/// A request's authority needs validation, and so a [`crate::Target`].
 #[must_use]
 pub fn of_authority(authority: &str) -> String {
     let host = match authority.strip_prefix('[') {

@@ -3,12 +3,12 @@
 
 use http::header::{self, HeaderValue};
 use http::uri::PathAndQuery;
-use http::{HeaderMap, Response, StatusCode, Uri};
-use ingress_routes::RouteMatch;
-use ingress_routes::options::Options;
-use ingress_routes::path::{canonical, encode};
-use ingress_routes::source::{PathChange, Redirect};
+use http::{Response, StatusCode, Uri};
+use ingress_routes::path::{encode, encode_for_query, rewritten};
+use ingress_routes::source::{Filter, PathChange, Redirect, Rewrite, RuleKind};
+use ingress_routes::{InvalidTarget, RouteMatch};
 
+use super::ErrorResponse;
 use crate::body::{Body, empty};
 use crate::forwarded::Origin;
 
@@ -25,37 +25,46 @@ pub(super) fn from_filter(to: &Redirect, origin: Origin, host: &str, uri: &Uri, 
     // Without an explicit port, a new scheme uses its default port. Otherwise the client's port is kept.
     let port = to.port.unwrap_or(if to.scheme.is_some() { usual } else { origin.port });
     let port = if port == usual { String::new() } else { format!(":{port}") };
-    let changed = to.path.as_ref().and_then(|change| changed(change, uri, found));
-    let path = changed.as_ref().unwrap_or(uri).path_and_query().map_or("/", PathAndQuery::as_str);
+
+    let path = match &to.path {
+        None => uri.path_and_query().map_or("/", PathAndQuery::as_str).to_owned(),
+        Some(change) => match changed(change, uri, found) {
+            Some(uri) => uri.to_string(),
+            None => return ErrorResponse::from(InvalidTarget::DotSegment).into(),
+        },
+    };
+
     let host = to.host.as_deref().unwrap_or(host);
     let status = StatusCode::from_u16(to.status).unwrap_or(StatusCode::FOUND);
     redirect_to(status, &format!("{scheme}://{}{port}{path}", written(host)))
 }
 
+/// Builds the redirect of `app-root`, if that is the rule. Its path is used as written, because it often has a fragment.
+pub(super) fn to_app_root(found: &RouteMatch, origin: Origin, authority: &HeaderValue) -> Option<Response<Body>> {
+    found.rule.declared.filter(|declared| declared.kind == RuleKind::AppRoot)?;
+    let [Filter::Redirect(Redirect { path: Some(PathChange::Full(root)), status, .. })] = &found.rule.filters[..]
+    else {
+        return None;
+    };
+    Some(to(*status, &format!("{}://{}{root}", origin.scheme(), authority.to_str().ok()?)))
+}
+
+/// Builds the redirect that nginx sends if the target of a rewrite is a URL.
+pub(super) fn from_rewrite(rewrite: &Rewrite, uri: &Uri, found: &RouteMatch) -> Option<Response<Body>> {
+    let Some(PathChange::Captures(target)) = &rewrite.path else { return None };
+    if !target.starts_with("http://") && !target.starts_with("https://") {
+        return None;
+    }
+
+    let (url, query) = split_target(target, uri, &found.captures);
+    let mut location = expand(url, &found.captures, str::to_owned, encode);
+    location.extend(query.map(|query| format!("?{query}")));
+    Some(redirect_to(StatusCode::FOUND, &location))
+}
+
 /// Redirects to a URL.
 pub(super) fn to(status: u16, location: &str) -> Response<Body> {
     redirect_to(StatusCode::from_u16(status).unwrap_or(StatusCode::FOUND), location)
-}
-
-/// Removes and adds the path prefixes that `options` name, and reports a removed one in `X-Forwarded-Prefix`.
-pub(super) fn with_prefixes(options: &Options, uri: Uri, headers: &mut HeaderMap) -> Option<Uri> {
-    if options.strip_prefixes.is_empty() && options.add_prefix.is_empty() {
-        return Some(uri);
-    }
-    // A path with dot segments could otherwise climb out of the added prefix.
-    let normal = canonical(uri.path());
-    let is_literal = !ingress_routes::path::decode(uri.path()).split('/').any(|segment| segment == "..");
-    let path = if is_literal { uri.path().to_owned() } else { encode(&normal) };
-    let stripped = options.strip_prefixes.iter().find_map(|prefix| Some((prefix, path.strip_prefix(prefix.as_str())?)));
-    if let Some((prefix, _)) = stripped {
-        headers.insert("x-forwarded-prefix", prefix.try_into().ok()?);
-    }
-    let rest = stripped.map_or(&*path, |(_, rest)| rest);
-    // Removing `/app` from `/app../x` leaves a dot segment.
-    let rest = Some(rest.strip_prefix('/').unwrap_or(rest))
-        .filter(|rest| ingress_routes::path::decode(rest).split('/').next() != Some(".."))?;
-    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    format!("{}/{rest}{query}", options.add_prefix.trim_end_matches('/')).parse().ok()
 }
 
 /// Adds brackets to an IPv6 address.
@@ -72,61 +81,93 @@ fn redirect_to(status: StatusCode, location: &str) -> Response<Body> {
     response
 }
 
-/// Applies a path change to a URI. Returns `None` if the result is invalid.
+/// Applies a path change to a URI. Returns `None` if the result is invalid or has a dot segment.
 pub(super) fn changed(change: &PathChange, uri: &Uri, found: &RouteMatch) -> Option<Uri> {
-    let (path, more) = match change {
-        PathChange::Full(path) => (path.clone(), None),
-        PathChange::Prefix(prefix) => (format!("{}{}", prefix.trim_end_matches('/'), encode(&found.rest)), None),
+    let result = match change {
+        PathChange::Full(target) => {
+            let (path, query) = split_target(target, uri, &[]);
+            rewritten(path, query.as_deref())
+        }
+        PathChange::Prefix(prefix) => {
+            rewritten(&format!("{}{}", prefix.trim_end_matches('/'), encode(&found.rest)), uri.query())
+        }
         PathChange::Captures(target) => {
-            let text = expand_captures(target, &found.captures);
-            match text.split_once('?') {
-                Some((path, query)) => (encode(path), Some(query.to_owned())),
-                None => (encode(&text), None),
-            }
+            let (path, query) = split_target(target, uri, &found.captures);
+            rewritten(&expand(path, &found.captures, encode, encode), query.as_deref())
         }
     };
-    let query: Vec<&str> = more.as_deref().into_iter().chain(uri.query()).filter(|query| !query.is_empty()).collect();
-    let slash = if path.starts_with('/') { "" } else { "/" };
-    let mark = if query.is_empty() { "" } else { "?" };
-    format!("{slash}{path}{mark}{}", query.join("&")).parse().ok()
+    result.ok()
+}
+
+/// Returns the unexpanded path of a rewrite's target, and the whole new query.
+///
+/// The target is split before captures are filled in. A captured `%3F` would otherwise cut the path short.
+fn split_target<'a>(target: &'a str, uri: &Uri, captures: &[Vec<u8>]) -> (&'a str, Option<String>) {
+    // In nginx, a final question mark drops the client's query.
+    let sent = uri.query().filter(|_| !target.ends_with('?')).unwrap_or_default();
+    let target = target.strip_suffix('?').unwrap_or(target);
+    let (path, added) = target.split_once('?').unwrap_or((target, ""));
+
+    let mut query = expand(added, captures, str::to_owned, encode_for_query);
+    if !query.is_empty() && !sent.is_empty() {
+        query.push('&');
+    }
+    query.push_str(sent);
+    (path, Some(query).filter(|query| !query.is_empty()))
 }
 
 /// Expands `$1` and so on. A missing capture expands to nothing.
-fn expand_captures(target: &str, captures: &[String]) -> String {
-    let (mut text, mut rest) = (String::new(), target);
-    while let Some((before, after)) = rest.split_once('$') {
-        text.push_str(before);
-        let number = after.chars().next().and_then(|digit| digit.to_digit(10));
-        match number {
-            Some(number) => {
-                text.push_str(captures.get(number as usize).map_or("", String::as_str));
-                rest = &after[1..];
+fn expand(
+    template: &str,
+    captures: &[Vec<u8>],
+    encode_text: fn(&str) -> String,
+    encode_capture: fn(&[u8]) -> String,
+) -> String {
+    let mut parts = template.split('$');
+    let mut expanded = encode_text(parts.next().unwrap_or_default());
+    for part in parts {
+        match part.bytes().next() {
+            Some(digit @ b'0'..=b'9') => {
+                expanded.extend(captures.get(usize::from(digit - b'0')).map(|capture| encode_capture(capture)));
+                expanded.push_str(&encode_text(&part[1..]));
             }
-            None => {
-                text.push('$');
-                rest = after;
-            }
+            _ => expanded.extend(["$", &encode_text(part)]),
         }
     }
-    text + rest
+    expanded
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn matched(text: &[u8]) -> RouteMatch {
+        RouteMatch { rest: text.to_vec(), captures: vec![Vec::new(), text.to_vec()], ..RouteMatch::default() }
+    }
+
     #[test]
-    fn path_changes_preserve_query() {
-        let check = |change: PathChange, expect: &str| {
-            let captures = ["/app/a b", "/", "a b"].map(str::to_owned).to_vec();
-            let found = RouteMatch { rest: "/a b".into(), captures, ..RouteMatch::default() };
-            let uri = changed(&change, &"/app/a%20b?x=1".parse().unwrap(), &found).unwrap();
-            assert_eq!(uri.to_string(), expect);
-        };
-        check(PathChange::Full("/new".into()), "/new?x=1");
-        check(PathChange::Prefix("/v2/".into()), "/v2/a%20b?x=1");
-        check(PathChange::Prefix("/".into()), "/a%20b?x=1");
-        check(PathChange::Captures("/$2".into()), "/a%20b?x=1");
-        check(PathChange::Captures("/p$3?y=$9$".into()), "/p?y=$&x=1");
+    fn the_matched_text_cannot_change_the_structure_of_a_rewritten_uri() {
+        let captures = |target: &str| PathChange::Captures(target.into());
+        for (change, text, expect) in [
+            (PathChange::Full("/new".into()), &b""[..], Some("/new?x=1")),
+            (PathChange::Prefix("/v2/".into()), b"/a b", Some("/v2/a%20b?x=1")),
+            (PathChange::Prefix("/".into()), b"", Some("/?x=1")),
+            (captures("/p$3?y=$9$"), b"", Some("/p?y=$&x=1")),
+            (captures("/$1?"), b"/a", Some("/a")),
+            (captures("/$1"), b"admin?#", Some("/admin%3F%23?x=1")),
+            (captures("/$1"), b"%61\xff", Some("/%2561%FF?x=1")),
+            (captures("/p?page=$1"), b"a/b&admin=1", Some("/p?page=a/b%26admin=1&x=1")),
+            (captures("/public/$1"), b"../admin", None),
+        ] {
+            let uri = changed(&change, &Uri::from_static("/app?x=1"), &matched(text));
+            assert_eq!(uri.map(|uri| uri.to_string()).as_deref(), expect, "{change:?}");
+        }
+    }
+
+    #[test]
+    fn a_rewrite_to_a_url_redirects() {
+        let rewrite = Rewrite { host: None, path: Some(PathChange::Captures("https://b.test/$1".into())) };
+        let response = from_rewrite(&rewrite, &Uri::from_static("/app?x=1"), &matched(b"a b")).unwrap();
+        assert_eq!(response.headers()[header::LOCATION], "https://b.test/a%20b?x=1");
     }
 }

@@ -1,7 +1,7 @@
 //! Fills in nginx variables from a request.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
-use ingress_routes::path::{canonical, encode, escape};
+use ingress_routes::path::{decoded, encode, escape};
 use ingress_routes::template::{Template, Variable};
 
 use super::BackendRequest;
@@ -9,9 +9,11 @@ use crate::headers;
 
 impl BackendRequest<'_> {
     pub(super) fn expand<B>(&self, template: &Template, request: &Request<B>) -> String {
-        let (uri, text) = (request.uri(), |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned());
-        let (target, query) =
-            (uri.path_and_query().map_or("/", |target| target.as_str()), uri.query().unwrap_or_default());
+        let uri = request.uri();
+        let target = uri.path_and_query().map_or("/", |target| target.as_str());
+        let query = uri.query().unwrap_or_default();
+        let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+
         template.expand(|variable| match variable {
             Variable::Host => self.host.to_owned(),
             Variable::Authority => text(&self.authority),
@@ -19,7 +21,7 @@ impl BackendRequest<'_> {
             Variable::Method => request.method().to_string(),
             Variable::RequestUri => target.to_owned(),
             Variable::EscapedRequestUri => escape(target),
-            Variable::Path => encode(&canonical(uri.path())),
+            Variable::Path => encode(&decoded(uri.path())),
             Variable::Query => query.to_owned(),
             Variable::Address => self.origin.address.to_string(),
             Variable::Header(name) => request.headers().get(name.replace('_', "-")).map(text).unwrap_or_default(),
