@@ -1,12 +1,14 @@
 //! Regular expressions that users write in Ingresses and routes, with bounded size and matching time.
 //!
-//! Expressions match bytes, and their classes are ASCII, as in nginx. The engine is a PikeVM without a persistent
-//! cache, so an expression's memory does not grow with use.
+//! Expressions match bytes, and their classes are ASCII, as in nginx. The usual engine is a PikeVM without a persistent
+//! cache, so an expression's memory does not grow with use. Only syntax that it lacks needs `backtracking`.
 
+mod backtracking;
 pub mod budget;
 
 use std::error::Error as _;
 
+use backtracking::Backtracker;
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{self};
 use regex_automata::util::syntax;
@@ -33,8 +35,30 @@ pub(crate) struct Regex {
     /// The literal text that every match starts with.
     prefix: String,
     ignore_case: bool,
-    /// `None` if the prefix is the whole expression.
-    engine: Option<PikeVM>,
+    engine: Engine,
+}
+
+#[derive(Debug)]
+enum Engine {
+    /// The prefix is the whole expression.
+    Literal,
+    Automaton(PikeVM),
+    Backtracking(Box<Backtracker>),
+}
+
+/// Why an expression is rejected. The message is for its author.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidRegex {
+    #[error("it is longer than {TEXT_BYTES} bytes")]
+    TooLong,
+    #[error("it compiles to more than {} KiB", COMPILED_BYTES >> 10)]
+    TooLarge,
+    #[error("it has more than {GROUPS} capture groups")]
+    TooManyGroups,
+    #[error("{0} is not supported")]
+    Unsupported(&'static str),
+    #[error("{0}")]
+    Syntax(String),
 }
 
 /// The remainder of a request's [`REQUEST_STEPS`].
@@ -52,17 +76,29 @@ impl Default for Steps {
 }
 
 impl Regex {
-    /// Compiles an expression. The error is a message for its author.
-    pub(crate) fn new(text: &str, ignore_case: bool) -> Result<Self, String> {
+    pub(crate) fn new(text: &str, ignore_case: bool) -> Result<Self, InvalidRegex> {
         let (prefix, is_literal) = literal_prefix(text);
-        let engine = if is_literal { None } else { Some(compile(text, ignore_case)?) };
+        let engine = if is_literal {
+            Engine::Literal
+        } else if text.len() > TEXT_BYTES {
+            return Err(InvalidRegex::TooLong);
+        } else if needs_backtracking(text) {
+            Engine::Backtracking(Box::new(Backtracker::new(text, ignore_case)?))
+        } else {
+            Engine::Automaton(compile(text, ignore_case)?)
+        };
         Ok(Self { prefix, ignore_case, engine })
     }
 
     /// Returns the memory that it uses beyond its text, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        // The automaton reports the lengths of its vectors, whose capacities may be twice as large.
-        self.engine.as_ref().map_or(0, |engine| 2 * engine.get_nfa().memory_usage())
+        match &self.engine {
+            Engine::Literal => 0,
+            // The automaton reports the lengths of its vectors, whose capacities may be twice as large.
+            Engine::Automaton(engine) => 2 * engine.get_nfa().memory_usage(),
+            // The library does not report the size, so this is the most that it allows.
+            Engine::Backtracking(_) => COMPILED_BYTES,
+        }
     }
 
     pub(crate) fn prefix(&self) -> &str {
@@ -74,25 +110,45 @@ impl Regex {
     }
 
     /// Returns whether `text` matches. Charges the worst-case cost to `steps` first.
-    pub(crate) fn is_match(&self, text: &str, steps: &mut Steps) -> Result<bool, OutOfSteps> {
-        if !starts_with(text, &self.prefix, self.ignore_case) {
+    pub(crate) fn is_match(&self, text: &[u8], steps: &mut Steps) -> Result<bool, OutOfSteps> {
+        if !starts_with(text, self.prefix.as_bytes(), self.ignore_case) {
             return Ok(false);
         }
-        let Some(engine) = &self.engine else { return Ok(true) };
-        let cost = engine.get_nfa().states().len().saturating_mul(text.len() + 1);
-        steps.0 = steps.0.checked_sub(cost).ok_or(OutOfSteps)?;
-        Ok(engine.is_match(&mut engine.create_cache(), Input::new(text).anchored(Anchored::Yes)))
+
+        match &self.engine {
+            Engine::Literal => Ok(true),
+            Engine::Automaton(engine) => {
+                steps.charge(engine.get_nfa().states().len().saturating_mul(text.len() + 1))?;
+                Ok(engine.is_match(&mut engine.create_cache(), Input::new(text).anchored(Anchored::Yes)))
+            }
+            Engine::Backtracking(engine) => {
+                steps.charge(Backtracker::cost(text))?;
+                Ok(engine.groups(text)?.is_some())
+            }
+        }
     }
 
-    /// Returns the capture groups of a matching text, starting with the whole match.
-    pub(crate) fn captures(&self, text: &str) -> Vec<String> {
-        let Some(engine) = &self.engine else {
-            return text.get(..self.prefix.len()).map(str::to_owned).into_iter().collect();
-        };
-        let mut captures = engine.create_captures();
-        engine.captures(&mut engine.create_cache(), Input::new(text).anchored(Anchored::Yes), &mut captures);
-        let groups = captures.iter().map(|span| span.map_or(&[][..], |span| &text.as_bytes()[span.range()]));
-        groups.map(|bytes| String::from_utf8_lossy(bytes).into_owned()).collect()
+    /// Returns the capture groups of a text that [`Self::is_match`] accepted, starting with the whole match.
+    pub(crate) fn captures(&self, text: &[u8]) -> Vec<Vec<u8>> {
+        let copy = |group: std::ops::Range<usize>| text.get(group).unwrap_or_default().to_vec();
+        match &self.engine {
+            Engine::Literal => vec![copy(0..self.prefix.len())],
+            Engine::Automaton(engine) => {
+                let mut captures = engine.create_captures();
+                engine.captures(&mut engine.create_cache(), Input::new(text).anchored(Anchored::Yes), &mut captures);
+                captures.iter().map(|span| copy(span.map_or(0..0, |span| span.range()))).collect()
+            }
+            Engine::Backtracking(engine) => {
+                engine.groups(text).ok().flatten().into_iter().flatten().map(copy).collect()
+            }
+        }
+    }
+}
+
+impl Steps {
+    fn charge(&mut self, cost: usize) -> Result<(), OutOfSteps> {
+        self.0 = self.0.checked_sub(cost).ok_or(OutOfSteps)?;
+        Ok(())
     }
 }
 
@@ -101,19 +157,59 @@ pub(crate) fn whole(text: &str) -> String {
     format!("(?:{text})$")
 }
 
-pub(crate) fn starts_with(text: &str, prefix: &str, ignore_case: bool) -> bool {
-    let Some(start) = text.as_bytes().get(..prefix.len()) else { return false };
-    if ignore_case { start.eq_ignore_ascii_case(prefix.as_bytes()) } else { start == prefix.as_bytes() }
+/// The expression that finds `text` at any position.
+pub(crate) fn anywhere(text: &str) -> String {
+    format!(".*?(?:{text})")
 }
 
-fn compile(text: &str, ignore_case: bool) -> Result<PikeVM, String> {
+/// The expression for a path in ingress-nginx, which only prepends `^`. In `/a|/b`, that leaves `/b` unanchored.
+pub(crate) fn nginx_location(path: &str) -> String {
+    if may_alternate(path) { anywhere(&format!("^{path}")) } else { path.to_owned() }
+}
+
+/// Whether a path has no special character except dots.
+pub(crate) fn is_plain(path: &str) -> bool {
+    !path.contains(['(', ')', '[', ']', '{', '|', '*', '+', '?', '^', '$', '\\'])
+}
+
+/// Whether an expression has syntax of PCRE that the automaton lacks or would misread.
+pub(crate) fn needs_backtracking(text: &str) -> bool {
+    use regex_syntax::ast::ErrorKind::{
+        EscapeUnrecognized, FlagUnrecognized, RepetitionCountDecimalEmpty, UnsupportedBackreference,
+        UnsupportedLookAround,
+    };
+
     if text.len() > TEXT_BYTES {
-        return Err(format!("it is longer than {TEXT_BYTES} bytes"));
+        return false;
     }
+    match regex_syntax::ast::parse::Parser::new().parse(text) {
+        // The automaton reads the possessive `a++` as `(a+)+`.
+        Ok(_) => text
+            .as_bytes()
+            .windows(3)
+            .any(|window| window[0] != b'\\' && matches!(window, [_, b'+' | b'*' | b'?' | b'}', b'+'])),
+        Err(error) => matches!(
+            error.kind(),
+            UnsupportedLookAround
+                | UnsupportedBackreference
+                | EscapeUnrecognized
+                | FlagUnrecognized
+                | RepetitionCountDecimalEmpty
+        ),
+    }
+}
+
+pub(crate) fn starts_with(text: &[u8], prefix: &[u8], ignore_case: bool) -> bool {
+    let Some(start) = text.get(..prefix.len()) else { return false };
+    if ignore_case { start.eq_ignore_ascii_case(prefix) } else { start == prefix }
+}
+
+fn compile(text: &str, ignore_case: bool) -> Result<PikeVM, InvalidRegex> {
     // Case folding of Unicode classes takes milliseconds per class, before any size limit applies.
     if has_flag(text, 'u') {
-        return Err("the flag u is not supported".to_owned());
+        return Err(InvalidRegex::Unsupported("the flag u"));
     }
+
     // A path may contain %0A. If `.` stopped there, such a path would slip past a rule that ends in `.*$`.
     let syntax = syntax::Config::new().unicode(false).utf8(false).dot_matches_new_line(true);
     let nfa = thompson::Compiler::new()
@@ -122,18 +218,19 @@ fn compile(text: &str, ignore_case: bool) -> Result<PikeVM, String> {
         .build(text)
         .map_err(|error| describe(&error))?;
     if nfa.group_info().all_group_len() > GROUPS + 1 {
-        return Err(format!("it has more than {GROUPS} capture groups"));
+        return Err(InvalidRegex::TooManyGroups);
     }
     PikeVM::new_from_nfa(nfa).map_err(|error| describe(&error))
 }
 
-fn describe(error: &thompson::BuildError) -> String {
+fn describe(error: &thompson::BuildError) -> InvalidRegex {
     if error.size_limit().is_some() {
-        return format!("it compiles to more than {} KiB", COMPILED_BYTES >> 10);
+        return InvalidRegex::TooLarge;
     }
+
     // A syntax error quotes the expression and names the cause in its last line.
     let message = error.source().map_or_else(|| error.to_string(), ToString::to_string);
-    message.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
+    InvalidRegex::Syntax(message.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned())
 }
 
 /// Whether an inline group of flags may mention `flag`.
@@ -170,7 +267,8 @@ pub(crate) fn literal_prefix(text: &str) -> (String, bool) {
 
 /// Whether there may be a `|` outside all groups.
 fn may_alternate(text: &str) -> bool {
-    let (mut depth, mut in_class) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut in_class = false;
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {
         match (c, in_class) {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::{COMPILED_BYTES, Regex, literal_prefix, whole};
+use super::{COMPILED_BYTES, Regex, is_plain, literal_prefix, nginx_location, whole};
 use crate::source::{PathMatch, Rule};
 
 /// Memory for the expressions of one Ingress or route, in bytes.
@@ -36,7 +36,8 @@ pub(crate) struct Usage {
 /// Blocks the rules of one object whose expressions are invalid. Blocks every rule with an expression if together they exceed
 /// [`OBJECT_BYTES`].
 pub(crate) fn limit(mut rules: Vec<&mut Rule>) -> Usage {
-    let (mut usage, mut charged) = (Usage::default(), 0);
+    let mut usage = Usage::default();
+    let mut charged = 0;
     let mut valid: HashMap<(String, bool), bool> = HashMap::new();
     for index in 0..rules.len() {
         let mut is_valid = true;
@@ -63,17 +64,41 @@ pub(crate) fn limit(mut rules: Vec<&mut Rule>) -> Usage {
             block(rules[index]);
         }
     }
+
+    usage.bytes += reserve_for_nginx(rules, OBJECT_BYTES - charged);
     usage
+}
+
+/// Reserves memory for the paths that become expressions if another Ingress of their host has `use-regex`. Marks those
+/// that are invalid or do not fit. Returns the reserved bytes.
+fn reserve_for_nginx(rules: Vec<&mut Rule>, mut available: usize) -> usize {
+    let mut reserved = 0;
+    for rule in rules.into_iter().filter(|rule| !is_plain(&rule.path)) {
+        let expression = (nginx_location(&rule.path), true);
+        let is_charged = expressions(rule).contains(&expression);
+        let Some(declared) = rule.declared.as_mut().filter(|declared| !declared.uncompiled) else { continue };
+        if is_charged && declared.regex {
+            continue;
+        }
+
+        // A prefix becomes two expressions: with a trailing slash, and without.
+        let compiled = (available > 0).then(|| Regex::new(&expression.0, true).ok()).flatten();
+        let bytes = compiled.map(|regex| 2 * regex.bytes()).filter(|bytes| *bytes <= available);
+        declared.uncompiled = bytes.is_none();
+        reserved += bytes.unwrap_or_default();
+        available = available.saturating_sub(bytes.unwrap_or(COMPILED_BYTES));
+    }
+    reserved
 }
 
 /// The expressions of a rule as they are compiled, each with whether it ignores case.
 fn expressions(rule: &Rule) -> Vec<(String, bool)> {
     let mut all = Vec::new();
-    for one in &rule.matches {
-        if let PathMatch::Regex(text, ignore_case) = &one.path {
+    for conditions in &rule.matches {
+        if let PathMatch::Regex(text, ignore_case) = &conditions.path {
             all.push((text.clone(), *ignore_case));
         }
-        let values = one.headers.iter().chain(&one.query).filter(|value| value.regex);
+        let values = conditions.headers.iter().chain(&conditions.query).filter(|value| value.regex);
         all.extend(values.map(|value| (whole(&value.value), false)));
     }
     all
@@ -81,18 +106,30 @@ fn expressions(rule: &Rule) -> Vec<(String, bool)> {
 
 /// Blocks the rules that need a compiled expression.
 pub(crate) fn block_all<'a>(rules: impl IntoIterator<Item = &'a mut Rule>) {
-    let is_compiled = |rule: &&mut Rule| expressions(rule).iter().any(|(text, _)| !literal_prefix(text).1);
-    rules.into_iter().filter(is_compiled).for_each(block);
+    for rule in rules {
+        mark_uncompiled(rule);
+        if expressions(rule).iter().any(|(text, _)| !literal_prefix(text).1) {
+            block(rule);
+        }
+    }
+}
+
+fn mark_uncompiled(rule: &mut Rule) {
+    if let Some(declared) = &mut rule.declared {
+        declared.uncompiled = true;
+    }
 }
 
 /// Makes a rule return 503, and widens its expressions to ones that take no memory of their own.
 pub(crate) fn block(rule: &mut Rule) {
     rule.block();
-    for one in &mut rule.matches {
-        if let PathMatch::Regex(text, _) = &mut one.path {
+    mark_uncompiled(rule);
+
+    for conditions in &mut rule.matches {
+        if let PathMatch::Regex(text, _) = &mut conditions.path {
             *text = ::regex::escape(&literal_prefix(text).0);
         }
-        let values = one.headers.iter_mut().chain(&mut one.query).filter(|value| value.regex);
+        let values = conditions.headers.iter_mut().chain(&mut conditions.query).filter(|value| value.regex);
         values.for_each(|value| value.value = ANY_VALUE.to_owned());
     }
 }
@@ -126,43 +163,42 @@ pub(crate) fn over_budget<T: Ord + Copy>(objects: &[(T, &str, usize)]) -> BTreeS
     over
 }
 
-/// Compiled expressions, shared by all rules of a table and reused by the next table.
+/// Memory for the expressions of the table in use and of the next one, in bytes.
+pub(crate) const CACHE_BYTES: usize = 2 * TOTAL_BYTES;
+
+/// Compiled expressions, shared by all rules.
 #[derive(Debug, Default)]
-pub struct RegexCache {
-    current: HashMap<(String, bool), Option<Arc<Regex>>>,
-    previous: HashMap<(String, bool), Option<Arc<Regex>>>,
+pub(crate) struct RegexCache {
+    compiled: HashMap<(String, bool), Arc<Regex>>,
     bytes: usize,
 }
 
 impl RegexCache {
-    /// Starts a table. Expressions that it does not use are dropped by [`Self::finish`].
-    pub(crate) fn start(&mut self) {
-        (self.previous, self.bytes) = (std::mem::take(&mut self.current), 0);
-    }
-
-    pub(crate) fn finish(&mut self) {
-        self.previous = HashMap::new();
-    }
-
     /// `None` if the expression is invalid or there is no memory left for it.
     pub(crate) fn get(&mut self, text: &str, ignore_case: bool) -> Option<Arc<Regex>> {
         let key = (text.to_owned(), ignore_case);
-        if let Some(known) = self.current.get(&key) {
-            return known.clone();
+        if let Some(known) = self.compiled.get(&key) {
+            return Some(known.clone());
         }
-        // Voters keep the total within the limit, but those of the previous release do not. Blocked rules must always compile.
-        if self.bytes > TOTAL_BYTES + COMPILED_BYTES && !literal_prefix(text).1 && text != whole(ANY_VALUE) {
+
+        if self.bytes > CACHE_BYTES {
+            self.release_unused();
+        }
+        // Voters keep the total within the limit, but those of the first release do not. Blocked rules must always compile.
+        if self.bytes > CACHE_BYTES && !literal_prefix(text).1 && text != whole(ANY_VALUE) {
             return None;
         }
-        let compiled = self.previous.remove(&key).unwrap_or_else(|| Regex::new(text, ignore_case).ok().map(Arc::new));
-        self.bytes += compiled.as_ref().map_or(0, |regex| regex.bytes());
-        self.current.insert(key, compiled.clone());
-        compiled
+
+        let regex = Arc::new(Regex::new(text, ignore_case).ok()?);
+        self.bytes += regex.bytes();
+        self.compiled.insert(key, regex.clone());
+        Some(regex)
     }
 
-    /// The memory of the last table's expressions, in bytes.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        self.bytes
+    /// Drops the expressions that no rule refers to.
+    pub(crate) fn release_unused(&mut self) {
+        for (_, unused) in self.compiled.extract_if(|_, regex| Arc::strong_count(regex) == 1) {
+            self.bytes -= unused.bytes();
+        }
     }
 }

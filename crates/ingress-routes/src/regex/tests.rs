@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::budget::{NAMESPACE_BYTES, OBJECT_BYTES, RegexCache, TOTAL_BYTES, limit, over_budget};
+use super::budget::{CACHE_BYTES, NAMESPACE_BYTES, OBJECT_BYTES, RegexCache, TOTAL_BYTES, limit, over_budget};
 use super::*;
-use crate::source::{Match, PathMatch, Route, Rule, Source};
+use crate::source::{Match, PathMatch, Rule};
 
 fn rule(text: &str) -> Rule {
     let matches = vec![Match { path: PathMatch::Regex(text.into(), true), ..Match::default() }];
@@ -22,9 +22,17 @@ fn expressions_match_from_the_start_of_the_path() {
         ("/caf\u{e9}/[^/]+$", "/caf\u{e9}/\u{e4}", true),
         (r"/a\.b", "/A.B/c", true),
         (r"/a\.b", "/axb", false),
+        ("/v1/(?!private)", "/V1/public", true),
+        ("/v1/(?!private)", "/v1/PRIVATE", false),
+        ("/a(?=b)|/c", "/x/c", false),
+        (r"/.*(?<!\.php)$", "/index.php", false),
+        (r"/(\w+)/\1$", "/ab/ab", true),
+        (r"/(\w+)/\1$", "/ab/ac", false),
+        ("/a++a", "/aaa", false),
+        ("/users/{id}", "/users/{id}", true),
     ] {
         let regex = Regex::new(text, true).expect(text);
-        assert_eq!(regex.is_match(path, &mut Steps::default()), Ok(expect), "{text} {path}");
+        assert_eq!(regex.is_match(path.as_bytes(), &mut Steps::default()), Ok(expect), "{text} {path}");
     }
 }
 
@@ -37,9 +45,10 @@ fn errors_name_the_exceeded_limit() {
         (format!("{}a{}", "(?:".repeat(100), ")".repeat(100)), "nested"),
         (r"(?iu)\pL".to_owned(), "flag u"),
         (r"\pL".to_owned(), "Unicode"),
-        ("/(?!admin)".to_owned(), "look-around"),
+        ("/(?!a))|(b".to_owned(), "unmatched"),
+        ("/(?!a)(*ACCEPT)".to_owned(), "(* is not supported"),
     ] {
-        let error = Regex::new(&text, false).expect_err(&text);
+        let error = Regex::new(&text, false).expect_err(&text).to_string();
         assert!(error.contains(expect), "{text}: {error}");
     }
 }
@@ -82,7 +91,7 @@ fn no_match_is_lost_to_the_literal_prefix() {
 #[test]
 fn matching_is_charged_in_advance() {
     let regex = Regex::new("/a[a-z]{500}", false).expect("an expression");
-    let long = |start: &str| format!("{start}{}", "a".repeat(20_000));
+    let long = |start: &str| format!("{start}{}", "a".repeat(20_000)).into_bytes();
     assert_eq!(regex.is_match(&long("/a"), &mut Steps::default()), Err(OutOfSteps));
     assert_eq!(regex.is_match(&long("/b"), &mut Steps::default()), Ok(false));
 }
@@ -116,12 +125,24 @@ fn one_namespace_cannot_use_up_the_memory_of_the_others() {
 }
 
 #[test]
-fn table_enforces_limits_if_voters_did_not() {
-    let rules = (0..1500).map(|number| rule(&format!("/{number}/[0-9]{{700}}"))).collect();
-    let routes = vec![Route { ports: vec![80], hosts: vec![String::new()], rules, ..Route::default() }];
+fn backtracking_stops_at_its_limit() {
+    let regex = Regex::new("/(?!b)(a|aa)+$", false).expect("an expression");
+    assert_eq!(regex.captures(b"/aa"), [&b"/aa"[..], b"a"]);
+
+    let path = format!("/{}!", "a".repeat(100));
+    assert_eq!(regex.is_match(path.as_bytes(), &mut Steps::default()), Err(OutOfSteps));
+
+    let usual = Regex::new("/((?!admin).)*$", false).expect("an expression");
+    assert_eq!(usual.is_match("/a".repeat(1000).as_bytes(), &mut Steps::default()), Ok(true));
+}
+
+#[test]
+fn the_cache_enforces_the_limit_if_voters_did_not() {
     let mut cache = RegexCache::default();
-    crate::Table::with_cache([("old", &Source { routes, ..Source::default() })], &mut cache);
-    assert!((TOTAL_BYTES..TOTAL_BYTES + 4 * COMPILED_BYTES).contains(&cache.bytes()), "{}", cache.bytes());
-    crate::Table::with_cache([], &mut cache);
-    assert_eq!(cache.bytes(), 0);
+    let used: Vec<_> = (0..5000).map_while(|number| cache.get(&format!("/{number}(?!a)"), true)).collect();
+    assert_eq!(used.len(), CACHE_BYTES / COMPILED_BYTES + 1);
+    assert!(cache.get("/literal", true).is_some());
+
+    drop(used);
+    assert!(cache.get("/other(?!a)", true).is_some());
 }
