@@ -2,6 +2,7 @@
 //! reachability. Without routes it holds no state and listens on no port.
 
 mod backends;
+mod cluster_addresses;
 pub(crate) mod observe;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,14 +13,13 @@ use api_json::Value;
 use backends::Backends;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use cluster_addresses::ClusterAddresses;
 use futures::future::BoxFuture;
-use ingress_proxy::{Certificates, Network, Observer, Proxy};
-use ingress_routes::regex::budget::RegexCache;
-use ingress_routes::{Name, Source, Table};
+use ingress_proxy::{Certificates, Observer, Proxy};
+use ingress_routes::{Name, Source, TableBuilder};
 use ipnet::IpNet;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
-use net_pod::pod::ingress_address;
 use net_pod::services::{GATEWAY_PORT, HostPorts, PROXY_MARK, Protocol, Topology};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
@@ -47,10 +47,10 @@ pub(crate) struct Ingress {
 
 #[derive(Default)]
 struct ProxyConfig {
-    sources: BTreeMap<ObjectRef, Source>,
-    regexes: RegexCache,
+    sources: TableBuilder,
     certificates: Certificates,
     backends: Backends,
+    cluster_addresses: ClusterAddresses,
     /// Ports used by this node's host-network pods.
     pods: BTreeMap<ObjectRef, BTreeSet<u16>>,
     /// Ports that could not be bound at the last attempt.
@@ -83,6 +83,7 @@ impl Ingress {
         let config = &mut *config;
         let (mut routes_changed, mut certificates_changed, mut backends_changed) = (false, false, false);
         for (object, json) in self.state.take_changed(Follower::Ingress) {
+            config.cluster_addresses.update(&object, json.as_deref());
             match object.kind {
                 ObjectKind::Route => {
                     routes_changed = true;
@@ -102,13 +103,12 @@ impl Ingress {
         if certificates_changed {
             self.proxy.set_certificates(config.certificates.clone());
         }
-        let table = (routes_changed || !config.unavailable.is_empty()).then(|| config.table());
+        let table = (routes_changed || !config.unavailable.is_empty()).then(|| config.sources.build());
         if let Some(table) = &table {
             backends_changed |= config.backends.set_services(table.services(), &self.state);
         }
-        if let Some(node) = self.state.node() {
-            let sources = node.pod_ranges.iter().copied().map(ingress_address).collect();
-            self.proxy.set_network(Network { pods: node.all_pod_ranges, services: node.service_ranges, sources });
+        if let Some(node) = self.state.node().filter(|_| !config.sources.is_empty()) {
+            self.proxy.set_network(config.cluster_addresses.network(node, &self.state));
         }
         let topology = self.topology();
         if backends_changed || (config.topology != topology && !config.sources.is_empty()) {
@@ -176,14 +176,14 @@ impl ProxyConfig {
 
     fn update_route(&mut self, object: ObjectRef, json: Option<Vec<u8>>) {
         let read = json.map(|json| Source::decode(&json)).transpose();
+        let name = format!("{}/{}", object.namespace, object.name);
         match read {
-            Ok(Some(source)) => _ = self.sources.insert(object, source),
-            Ok(None) => _ = self.sources.remove(&object),
+            Ok(source) => self.sources.set(&name, source),
             Err(error) => {
                 // Probably written by a newer release. Do not serve it, because it may have access restrictions that
                 // this release does not understand.
                 warn!(%error, namespace = object.namespace, name = object.name, "failed to decode a route; not serving it");
-                self.sources.remove(&object);
+                self.sources.set(&name, None);
             }
         }
     }
@@ -197,12 +197,6 @@ impl ProxyConfig {
         if let Err(error) = self.certificates.put(secret, &certificate, &key) {
             warn!(%error, namespace = object.namespace, secret = object.name, "failed to load a TLS certificate; not serving it");
         }
-    }
-
-    fn table(&mut self) -> Table {
-        let name = |object: &ObjectRef| format!("{}/{}", object.namespace, object.name);
-        let named: Vec<_> = self.sources.iter().map(|(object, source)| (name(object), source)).collect();
-        Table::with_cache(named.iter().map(|(name, source)| (name.as_str(), *source)), &mut self.regexes)
     }
 }
 

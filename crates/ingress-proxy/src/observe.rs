@@ -162,7 +162,7 @@ impl Observer {
 
 impl Observation {
     pub(crate) fn routed(&mut self, found: &RouteMatch) {
-        self.route = Some((found.rule.object.name.clone(), found.host.clone(), found.rule.path.clone()));
+        self.route = Some((found.rule.object.name.clone(), found.host.to_string(), found.rule.path.clone()));
         self.service = found.rule.backends.first().map(|backend| backend.service.name.clone()).unwrap_or_default();
     }
 

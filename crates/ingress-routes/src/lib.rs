@@ -5,20 +5,25 @@
 //! node, whose proxy loads them into a [`Table`].
 
 pub mod acme;
+pub mod certificate;
 pub mod claims;
+pub mod classes;
 pub mod gateway;
 pub mod host;
 pub mod ingress;
 pub mod ingress_address;
 pub mod options;
 pub mod path;
+pub mod reach;
 pub mod regex;
 pub mod registry;
 pub mod settings;
 pub mod source;
 pub mod table;
+mod target;
 pub mod template;
 
 pub use ingress_address::IngressAddress;
 pub use source::{Backend, Listener, Name, Port, Protocol, Route, Rule, Source};
-pub use table::{RouteMatch, RouteRequest, Table};
+pub use table::{RouteMatch, RouteRequest, Table, TableBuilder};
+pub use target::{InvalidTarget, Target};

@@ -4,6 +4,7 @@
 //! A new feature raises [`LEVEL`] if a node that ignored it would expose a protected path.
 
 mod filter;
+mod routing;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,10 +13,12 @@ use std::sync::Arc;
 use api_json::{Value, json};
 pub use filter::{Cors, Filter, HeaderChange, Mirror, PathChange, Redirect, Rewrite};
 use ipnet::IpNet;
+pub use routing::{Declared, Dialect, EntryPoints, PathMatcher, Routing, RuleKind};
 use serde::{Deserialize, Serialize};
 
 use crate::claims::{Claim, Claimant, Grant};
 use crate::options::{Canary, Options};
+use crate::reach::Reach;
 use crate::settings::ProxySettings;
 
 /// The feature level that this version supports. Data planes of the first release drop a source of a higher level,
@@ -44,6 +47,9 @@ pub struct Source {
     /// What an Ingress's annotations add to all of its rules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub options: Option<Arc<Options>>,
+    /// How an Ingress's paths are ordered among those of other Ingresses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub routing: Option<Routing>,
     /// The paths of a canary Ingress, which has no routes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub canaries: Vec<Canary>,
@@ -65,18 +71,34 @@ impl Source {
         if let Ok(source) = serde_json::from_slice(json) {
             return Ok(source);
         }
+
         fn each<'a>(value: &'a mut Value, field: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
             value.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
         }
-        let outline = |part: &mut Value| {
+        let mut value: Value = serde_json::from_slice(json)?;
+
+        // Without `routing`, a host is ordered by the matches alone, so a rule of an unknown kind still blocks its paths.
+        let mut has_known_routing = Routing::deserialize(&value["routing"]).is_ok();
+        let mut outline = |part: &mut Value| {
             for rule in each(part, "routes").flat_map(|route| each(route, "rules")) {
-                *rule = json!({ "matches": Vec::<Match>::deserialize(&rule["matches"]).unwrap_or_default() });
+                let declared = Option::<Declared>::deserialize(&rule["declared"]);
+                has_known_routing &= declared.is_ok();
+                *rule = json!({
+                    "matches": Vec::<Match>::deserialize(&rule["matches"]).unwrap_or_default(),
+                    "path": rule["path"].as_str().unwrap_or_default(),
+                    "declared": declared.unwrap_or_default(),
+                });
             }
         };
-        let mut value: Value = serde_json::from_slice(json)?;
         outline(&mut value);
-        value.as_object_mut().map(|fields| fields.remove("options"));
         each(&mut value, "dedicated").for_each(outline);
+
+        if let Some(fields) = value.as_object_mut() {
+            fields.remove("options");
+            if !has_known_routing {
+                fields.remove("routing");
+            }
+        }
         Ok(Self { needs: u32::MAX, ..api_json::from_value(value)? })
     }
 
@@ -107,6 +129,9 @@ pub struct Dedicated {
     pub listeners: Vec<Listener>,
     /// The routes served on those addresses.
     pub routes: Vec<Route>,
+    /// The paths of a canary Ingress whose class has those addresses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub canaries: Vec<Canary>,
 }
 
 /// A listener's protocol.
@@ -171,6 +196,9 @@ pub struct Route {
     pub passthrough: bool,
     /// The rules.
     pub rules: Vec<Rule>,
+    /// The host pattern that the hosts are aliases of. They get all of its rules in place of this route's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alias_of: Option<String>,
     /// The claimant of the hosts, or `None` for the cluster's own routes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claimant: Option<Claimant>,
@@ -205,6 +233,9 @@ pub struct Rule {
     /// The path of an Ingress's rule, as written.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
+    /// How an Ingress declares the rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declared: Option<Declared>,
     /// Whether the first filter responds with 503 only for the sake of data planes that ignore [`Source::options`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub guarded: bool,
@@ -225,13 +256,15 @@ pub struct RuleObject {
     pub options: Arc<Options>,
     /// Whether the object is an Ingress.
     pub is_ingress: bool,
+    /// See [`Source::routing`].
+    pub routing: Option<Routing>,
 }
 
 impl Rule {
     /// Makes the rule respond with 503 to everything that it matches. Dropping it would hand its paths to a wider rule.
     pub(crate) fn block(&mut self) {
-        let matches = std::mem::take(&mut self.matches);
-        *self = Self { matches, filters: vec![Filter::Respond(503)], ..Self::default() };
+        let Self { matches, path, declared, .. } = std::mem::take(self);
+        *self = Self { matches, path, declared, filters: vec![Filter::Respond(503)], ..Self::default() };
     }
 
     /// Makes data planes that ignore [`Source::options`] respond with 503.
@@ -240,13 +273,18 @@ impl Rule {
         self.guarded = true;
     }
 
+    /// Returns whether the rule responds with an error to every client.
+    #[must_use]
+    pub fn is_blocked(&self) -> bool {
+        matches!(self.filters[..], [Filter::Respond(_), ..])
+    }
+
     /// Returns whether the rule denies some or all clients.
     #[must_use]
     pub fn is_restricted(&self) -> bool {
         let mut filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
-        let access = &self.object.options.access;
         !self.clients.is_empty()
-            || access.is_restricted()
+            || self.object.options.is_restricted()
             || !self.refused_clients.is_empty()
             || filters.any(|filter| matches!(filter, Filter::Respond(_)))
     }
@@ -297,7 +335,7 @@ pub struct Match {
     pub whole_host: bool,
 }
 
-/// A path condition, evaluated on the output of [`crate::path::canonical`].
+/// A path condition, evaluated on [`crate::Target::decoded_path`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum PathMatch {
@@ -346,6 +384,9 @@ pub struct Backend {
     /// The host outside the cluster that serves the port, in place of the Service's endpoints.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external: Option<String>,
+    /// The addresses that `external` may resolve to.
+    #[serde(skip_serializing_if = "Reach::is_default")]
+    pub reach: Reach,
 }
 
 /// A port of a Service, by number or name.
@@ -382,6 +423,23 @@ pub enum BackendProtocol {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn decodes_the_routing_of_an_ingress() {
+        let sample = r#"{"routing":{"dialect":"traefik","forTraefik":true,"entryPoints":"https","priority":5,"pathMatcher":"regex"},"routes":[{"aliasOf":"a.test","rules":[{"path":"/a","declared":{"kind":"implementationSpecific","regex":true}}]}]}"#;
+        let source = Source::decode(sample.as_bytes()).expect("the sample");
+        let declared = Declared { regex: true, ..RuleKind::ImplementationSpecific.into() };
+        assert_eq!((source.needs, source.routes[0].rules[0].declared), (0, Some(declared)));
+        assert_eq!(
+            source.routing.map(|routing| (routing.dialect, routing.priority)),
+            Some((Dialect::Traefik, Some(5)))
+        );
+
+        for known in ["https", "implementationSpecific"] {
+            let later = Source::decode(sample.replace(known, "later").as_bytes()).expect("an outline");
+            assert_eq!((later.needs, later.routing), (u32::MAX, None));
+        }
+    }
 
     #[test]
     fn decodes_v1_sources() {

@@ -104,13 +104,18 @@ fn challenge_route_outranks_other_routes() {
     let table = Table::new([("web", &web), ("acme", &challenges)]);
     let (method, headers) = (http::Method::GET, http::HeaderMap::new());
     for (path, token) in
-        [("/.well-known/acme-challenge/x-_1", Some("x-_1")), (solver, None), ("/.well-known/acme-challenge/<b>", None)]
+        [("/.well-known/acme-challenge/x-_1", Some("x-_1")), (solver, None), ("/.well-known/acme-challenge/%3C", None)]
     {
         let found = table
-            .find(&RouteRequest { port: 80, host: "a.test", path, query: "", method: &method, headers: &headers })
+            .find(&RouteRequest {
+                port: 80,
+                target: &crate::Target::new("a.test", path).unwrap(),
+                method: &method,
+                headers: &headers,
+            })
             .unwrap();
         let is_ours = found.rule.filters == [Filter::Challenge("thumb".into())];
-        assert_eq!(is_ours.then(|| found.captures[1].as_str()), token, "{path}");
+        assert_eq!(is_ours.then(|| str::from_utf8(&found.captures[1]).unwrap()), token, "{path}");
     }
     assert!(super::challenge_source("thumb", BTreeSet::new()).is_none());
 }

@@ -81,7 +81,11 @@ pub(super) fn attach(
                 if !hosts.is_empty() {
                     let (ports, except) = (vec![listener.port], gateway.others(listener));
                     let (passthrough, rules, claimant) = (plural == "tlsroutes", read.rules.clone(), Some(claimant));
-                    add(&mut source, gateway, Route { ports, hosts, except, passthrough, rules, claimant });
+                    add(
+                        &mut source,
+                        gateway,
+                        Route { ports, hosts, except, passthrough, rules, claimant, alias_of: None },
+                    );
                 }
             }
         }

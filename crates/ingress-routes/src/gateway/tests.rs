@@ -325,8 +325,12 @@ fn each_listener_serves_only_its_own_hosts() {
         ("foo.com", ""),
         ("no.matching.host", ""),
     ] {
-        let found =
-            table.find(&RouteRequest { port: 80, host, path: "/", query: "", method: &method, headers: &headers });
+        let found = table.find(&RouteRequest {
+            port: 80,
+            target: &crate::Target::new(host, "/").unwrap(),
+            method: &method,
+            headers: &headers,
+        });
         let name = found.map(|found| found.rule.backends[0].service.name.clone()).unwrap_or_default();
         assert_eq!(name, expect, "{host}");
     }

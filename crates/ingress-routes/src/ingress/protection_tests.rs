@@ -72,7 +72,9 @@ fn a_protected_path_never_falls_through() {
         (site, (("whitelist-source-range", ","), "/admin"), "/admin", "503"),
         (site, (("configuration-snippet", "deny all;"), "/admin"), "/admin", "503"),
         (site, (("backend-protocol", "FCGI"), "/admin"), "/admin", "503"),
-        (site, (ALLOWLIST, "/admin/(?!login)"), "/admin/x", "503"),
+        (site, (ALLOWLIST, "/admin/(?!login)"), "/admin/x", "403"),
+        (site, (ALLOWLIST, "/admin/(?!login)"), "/admin/login", "first"),
+        (site, (ALLOWLIST, "/admin/(login"), "/admin/x", "503"),
         (site, (ALLOWLIST, "/admin/(?!login)"), "/public", "first"),
         // These apply to every Ingress of the host.
         ((NONE, "/other"), (("auth-tls-secret", "d/ca"), "/admin"), "/other", "503"),
@@ -86,16 +88,16 @@ fn a_protected_path_never_falls_through() {
 
 #[test]
 fn blocked_path_reports_reason() {
-    let blocked = reading("web", (ALLOWLIST, "/admin/(?!login)"));
+    let blocked = reading("web", (ALLOWLIST, "/admin/(login"));
     assert!(
-        blocked.report.invalid_paths.is_some_and(|why| why.contains("\"/admin/(?!login)\" is rejected: look-around"))
+        blocked.report.invalid_paths.is_some_and(|why| why.contains("\"/admin/(login\" is rejected: unclosed group"))
     );
     assert!(reading("web", (BASIC_AUTH, "/")).report.messages()[0].1.contains("auth-type"));
 }
 
 #[test]
 fn a_blocked_ingress_uses_only_what_the_previous_release_understands() {
-    let source = api_json::to_value(reading("web", (BASIC_AUTH, "/admin/(?!login)")).source).expect("JSON");
+    let source = api_json::to_value(reading("web", (BASIC_AUTH, "/admin/(login")).source).expect("JSON");
     let rule = &source["routes"][0]["rules"][0];
     assert_eq!((&source["needs"], &rule["filters"]), (&json!(1), &json!([{ "answer": 503 }])));
     assert_eq!(rule["matches"][0]["path"], json!({ "regex": ["/admin/", true] }));

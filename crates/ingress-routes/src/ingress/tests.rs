@@ -4,7 +4,7 @@ use api_json::json;
 
 use super::*;
 use crate::Table;
-use crate::source::Rewrite;
+use crate::source::{Filter, PathChange, Rewrite, ToHttps};
 use crate::table::RouteRequest;
 
 fn ingress(annotations: Value, spec: Value) -> Value {
@@ -35,7 +35,12 @@ fn check(table: &Table, cases: &[(&str, &str)]) {
     for (url, expect) in cases {
         let (host, path) = url.split_at(url.find('/').expect("a path"));
         let (method, headers) = (http::Method::GET, http::HeaderMap::new());
-        let request = RouteRequest { port: 80, host, path, query: "", method: &method, headers: &headers };
+        let request = RouteRequest {
+            port: 80,
+            target: &crate::Target::new(host, path).unwrap(),
+            method: &method,
+            headers: &headers,
+        };
         let found = table.find(&request).map(|found| found.rule.backends[0].service.name.clone());
         assert_eq!(found.unwrap_or_default(), *expect, "{url}");
     }
@@ -92,9 +97,14 @@ fn rewrite_uses_regex_captures() {
     let reading = read(&ingress(json!({ "nginx.ingress.kubernetes.io/rewrite-target": "/$2" }), spec));
     let table = Table::new([("web", &reading.source)]);
     let (method, headers) = (http::Method::GET, http::HeaderMap::new());
-    let request = RouteRequest { port: 80, host: "x", path: "/App/a/b", query: "", method: &method, headers: &headers };
+    let request = RouteRequest {
+        port: 80,
+        target: &crate::Target::new("x", "/App/a/b").unwrap(),
+        method: &method,
+        headers: &headers,
+    };
     let found = table.find(&request).expect("a rule");
-    assert_eq!(found.captures, ["/App/a/b", "/", "a/b"]);
+    assert_eq!(found.captures, ["/App/a/b", "/", "a/b"].map(str::as_bytes));
     assert_eq!(
         found.rule.filters,
         [Filter::Rewrite(Rewrite { host: None, path: Some(PathChange::Captures("/$2".into())) })]

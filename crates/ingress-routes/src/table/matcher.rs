@@ -1,4 +1,8 @@
-//! One compiled match of a rule: its conditions on a request, and its precedence.
+//! One compiled match of a rule: its conditions on a request, and its precedence by the specifications.
+//!
+//! The most specific match wins, in the Gateway API's order: exact path, longer prefix, method, headers, parameters. See
+//! <https://gateway-api.sigs.k8s.io/reference/spec/#httprouterule>. The regular expressions of Ingresses rank among the
+//! prefixes by their length.
 
 use std::sync::Arc;
 
@@ -6,25 +10,32 @@ use http::{HeaderMap, Method};
 
 use super::RouteRequest;
 use crate::ingress::CHALLENGES;
-use crate::path::{after_prefix, canonical};
+use crate::path;
 use crate::regex::budget::RegexCache;
 use crate::regex::{self, OutOfSteps, Regex, Steps};
 use crate::source::{Match, PathMatch, ValueMatch};
 
 #[derive(Debug)]
 pub(super) struct Matcher {
-    path: PathTest,
+    pub(super) path: PathTest,
     method: Option<Method>,
     headers: Vec<ValueTest>,
     query: Vec<ValueTest>,
     pub(super) rank: Rank,
 }
 
-#[derive(Debug)]
-enum PathTest {
+/// A condition on a decoded path.
+#[derive(Clone, Debug)]
+pub(super) enum PathTest {
     Any,
-    Exact(String),
-    Prefix(String),
+    Exact(Vec<u8>),
+    /// Whole leading segments, without a trailing slash.
+    Segments(Vec<u8>),
+    /// Leading bytes.
+    Start(Vec<u8>),
+    /// Leading bytes in any case, where a dot stands for any byte. This is an ordinary path that ingress-nginx reads as
+    /// a regular expression.
+    LooseStart(Vec<u8>),
     Regex(Arc<Regex>),
 }
 
@@ -38,7 +49,7 @@ struct ValueTest {
 /// The precedence of a match. The greater one is tried first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    class: Class,
+    pub(super) tier: Tier,
     length: usize,
     method: bool,
     headers: usize,
@@ -48,73 +59,123 @@ pub(super) struct Rank {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Class {
+pub(super) enum Tier {
     /// Prefixes, and the expressions of Ingresses.
     ByLength,
     GatewayRegex,
     Exact,
-    WholeHost,
-    /// The built-in ACME responder.
-    Challenge,
-    /// The exact path of another ACME client's solver.
+    /// The exact path of an ACME client's solver.
     Solver,
+}
+
+impl PathTest {
+    pub(super) fn matches(&self, path: &[u8], steps: &mut Steps) -> Result<bool, OutOfSteps> {
+        Ok(match self {
+            Self::Any => true,
+            Self::Exact(exact) => exact == path,
+            Self::Segments(prefix) => matches!(path.strip_prefix(&prefix[..]), Some([] | [b'/', ..])),
+            Self::Start(start) => path.starts_with(start),
+            Self::LooseStart(start) => {
+                let is_like =
+                    |(own, sent): (&u8, &u8)| own.eq_ignore_ascii_case(sent) || (*own == b'.' && *sent != b'\n');
+                path.len() >= start.len() && start.iter().zip(path).all(is_like)
+            }
+            Self::Regex(regex) => regex.is_match(path, steps)?,
+        })
+    }
+
+    /// Returns the part of a path that it spells out.
+    pub(super) fn literal(&self) -> &[u8] {
+        match self {
+            Self::Any => &[],
+            Self::Exact(text) | Self::Segments(text) | Self::Start(text) | Self::LooseStart(text) => text,
+            Self::Regex(regex) => regex.prefix().as_bytes(),
+        }
+    }
+
+    /// Of two tests that match one path, the one with the greater result names more of it.
+    pub(super) fn specificity(&self) -> usize {
+        match self {
+            Self::Exact(_) => usize::MAX,
+            // Every path starts with a slash, whether the test spells it out or not.
+            _ => self.literal().len().max(1),
+        }
+    }
+
+    pub(super) fn ignores_case(&self) -> bool {
+        match self {
+            Self::Regex(regex) => regex.ignores_case(),
+            other => matches!(other, Self::LooseStart(_)),
+        }
+    }
+
+    /// Returns a matching path after the prefix, or all of it if this is not a prefix.
+    pub(super) fn rest<'a>(&self, path: &'a [u8]) -> &'a [u8] {
+        match self {
+            Self::Segments(prefix) => path.get(prefix.len()..).unwrap_or_default(),
+            _ => path,
+        }
+    }
 }
 
 impl Matcher {
     /// Returns `None` if one of its expressions cannot be compiled.
-    pub(super) fn new(one: &Match, is_challenge: bool, cache: &mut RegexCache) -> Option<Self> {
-        let (path, class, location) = match &one.path {
-            PathMatch::Any => (PathTest::Any, Class::ByLength, String::new()),
-            PathMatch::Exact(path) => {
-                let class = if path.starts_with(CHALLENGES) { Class::Solver } else { Class::Exact };
-                (PathTest::Exact(canonical(path).into_owned()), class, String::new())
+    pub(super) fn new(conditions: &Match, cache: &mut RegexCache) -> Option<Self> {
+        let (path, tier, location) = match &conditions.path {
+            PathMatch::Any => (PathTest::Any, Tier::ByLength, String::new()),
+            PathMatch::Exact(exact) => {
+                let tier = if exact.starts_with(CHALLENGES) { Tier::Solver } else { Tier::Exact };
+                (PathTest::Exact(path::decoded(exact)), tier, String::new())
             }
-            PathMatch::Prefix(path) => {
-                let path = canonical(path).into_owned();
-                let location = format!("{}/", path.trim_end_matches('/'));
-                (PathTest::Prefix(path), Class::ByLength, location)
+            PathMatch::Prefix(prefix) => {
+                let mut prefix = path::decoded(prefix);
+                prefix.pop_if(|last| *last == b'/');
+                let location = format!("{}/", String::from_utf8_lossy(&prefix));
+                (PathTest::Segments(prefix), Tier::ByLength, location)
             }
             PathMatch::Regex(text, ignore_case) => {
-                let class = if one.location.is_empty() { Class::GatewayRegex } else { Class::ByLength };
-                (PathTest::Regex(cache.get(text, *ignore_case)?), class, text.clone())
+                let tier = if conditions.location.is_empty() { Tier::GatewayRegex } else { Tier::ByLength };
+                (PathTest::Regex(cache.get(text, *ignore_case)?), tier, text.clone())
             }
         };
-        let class = match (is_challenge, one.whole_host) {
-            (true, _) => Class::Challenge,
-            (_, true) => Class::WholeHost,
-            _ => class,
+
+        let location = if conditions.location.is_empty() { location } else { conditions.location.clone() };
+        let method: Option<Method> = conditions.method.parse().ok();
+        let rank = Rank {
+            tier,
+            length: location.len(),
+            method: method.is_some(),
+            headers: conditions.headers.len(),
+            query: conditions.query.len(),
+            // The Gateway API leaves ties between expressions to the older route.
+            location: if tier == Tier::ByLength { location } else { String::new() },
         };
-        let location = if one.location.is_empty() { location } else { one.location.clone() };
-        let method: Option<Method> = one.method.parse().ok().filter(|_| !one.method.is_empty());
-        let (length, headers, query) = (location.len(), one.headers.len(), one.query.len());
-        // The Gateway API leaves ties between expressions to the older route.
-        let location = if class == Class::ByLength { location } else { String::new() };
-        let rank = Rank { class, length, method: method.is_some(), headers, query, location };
-        let mut tests = |all: &[ValueMatch]| all.iter().map(|one| ValueTest::new(one, cache)).collect::<Option<_>>();
-        Some(Self { path, method, headers: tests(&one.headers)?, query: tests(&one.query)?, rank })
+
+        let mut tests =
+            |all: &[ValueMatch]| all.iter().map(|value| ValueTest::new(value, cache)).collect::<Option<_>>();
+        Some(Self { path, method, headers: tests(&conditions.headers)?, query: tests(&conditions.query)?, rank })
     }
 
-    /// Whether a request with this canonical path matches.
+    /// Whether a request with this decoded path matches.
     pub(super) fn matches(
         &self,
         request: &RouteRequest<'_>,
-        path: &str,
+        path: &[u8],
         steps: &mut Steps,
     ) -> Result<bool, OutOfSteps> {
-        let is_path = match &self.path {
-            PathTest::Any => true,
-            PathTest::Exact(exact) => exact == path,
-            PathTest::Prefix(prefix) => after_prefix(path, prefix).is_some(),
-            PathTest::Regex(regex) => regex.is_match(path, steps)?,
-        };
-        if !is_path || self.method.as_ref().is_some_and(|method| method != request.method) {
+        if self.method.as_ref().is_some_and(|method| method != request.method) || !self.path.matches(path, steps)? {
             return Ok(false);
         }
+
         let headers = self.headers.iter().map(|test| (test, test.header(request.headers)));
-        let parameters = self.query.iter().map(|test| (test, test.parameter(request.query)));
+        let parameters = self.query.iter().map(|test| (test, test.parameter(request.target.query())));
         for (test, value) in headers.chain(parameters) {
-            let Some(value) = value else { return Ok(false) };
-            if !test.regex.as_ref().map_or(Ok(test.value == value), |regex| regex.is_match(&value, steps))? {
+            let is_match = match (value, &test.regex) {
+                (None, _) => false,
+                (Some(value), None) => value == test.value,
+                (Some(value), Some(regex)) => regex.is_match(value.as_bytes(), steps)?,
+            };
+            if !is_match {
                 return Ok(false);
             }
         }
@@ -123,52 +184,14 @@ impl Matcher {
 
     /// Whether it matches only ACME challenges.
     pub(super) fn is_challenge(&self) -> bool {
-        matches!(self.rank.class, Class::Challenge | Class::Solver)
-            || matches!(&self.path, PathTest::Prefix(path) if path.starts_with(CHALLENGES))
-    }
-
-    /// Returns the path's regular expression, unless it is the ACME responder's.
-    pub(super) fn user_regex(&self) -> Option<&Regex> {
-        match &self.path {
-            PathTest::Regex(regex) if self.rank.class != Class::Challenge => Some(regex),
-            _ => None,
-        }
-    }
-
-    /// Whether this matches a request and names more of its path than `regex` does. If `regex` ignores case, so does this.
-    pub(super) fn is_narrower_match(
-        &self,
-        regex: &Regex,
-        request: &RouteRequest<'_>,
-        path: &str,
-        steps: &mut Steps,
-    ) -> Result<bool, OutOfSteps> {
-        let literal = match &self.path {
-            PathTest::Any => "",
-            PathTest::Exact(path) => path,
-            PathTest::Prefix(path) => path.trim_end_matches('/'),
-            PathTest::Regex(own) => own.prefix(),
-        };
-        if literal.len() <= regex.prefix().len() || !regex::starts_with(path, literal, regex.ignores_case()) {
-            return Ok(false);
-        }
-        self.matches(request, &format!("{literal}{}", path.get(literal.len()..).unwrap_or_default()), steps)
-    }
-
-    /// Returns the path after the matched prefix, and the regular expression's captures.
-    pub(super) fn split(&self, path: &str) -> (String, Vec<String>) {
-        match &self.path {
-            PathTest::Prefix(prefix) => (after_prefix(path, prefix).unwrap_or(path).to_owned(), Vec::new()),
-            PathTest::Regex(regex) => (path.to_owned(), regex.captures(path)),
-            _ => (path.to_owned(), Vec::new()),
-        }
+        self.path.literal().starts_with(CHALLENGES.as_bytes())
     }
 }
 
 impl ValueTest {
-    fn new(one: &ValueMatch, cache: &mut RegexCache) -> Option<Self> {
-        let regex = if one.regex { Some(cache.get(&regex::whole(&one.value), false)?) } else { None };
-        Some(Self { name: one.name.clone(), value: one.value.clone(), regex })
+    fn new(expected: &ValueMatch, cache: &mut RegexCache) -> Option<Self> {
+        let regex = if expected.regex { Some(cache.get(&regex::whole(&expected.value), false)?) } else { None };
+        Some(Self { name: expected.name.clone(), value: expected.value.clone(), regex })
     }
 
     /// Repeated headers are joined with commas (RFC 9110, section 5.3).
@@ -181,7 +204,7 @@ impl ValueTest {
     /// The first parameter with the name is used.
     fn parameter(&self, query: &str) -> Option<String> {
         let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        let decoded = |text: &str| crate::path::decode(&text.replace('+', " "));
+        let decoded = |text: &str| path::decode(&text.replace('+', " "));
         pairs.find(|(name, _)| *name == self.name || decoded(name) == self.name).map(|(_, value)| decoded(value))
     }
 }

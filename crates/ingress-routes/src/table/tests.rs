@@ -1,14 +1,15 @@
 //! Tests rule precedence and matching.
 
 use super::*;
-use crate::source::{Backend, PathMatch, ToHttps, ValueMatch};
+use crate::source::{Backend, LEVEL, Listener, Match, PathMatch, Route, ValueMatch};
 
 /// Routes a plain HTTP request for `host/path` from a client on no allowlist. Returns the proxy's status code or the
 /// Service's name.
 pub(crate) fn outcome(table: &Table, url: &str) -> String {
     let (host, path) = url.split_at(url.find('/').expect("a path"));
     let (method, headers) = (Method::GET, HeaderMap::new());
-    let request = RouteRequest { port: 80, host, path, query: "", method: &method, headers: &headers };
+    let request =
+        RouteRequest { port: 80, target: &crate::Target::new(host, path).unwrap(), method: &method, headers: &headers };
     let Some(RouteMatch { rule, .. }) = table.find(&request) else { return "404".into() };
     match rule.filters[..] {
         _ if !rule.clients.is_empty() => "403".into(),
@@ -20,8 +21,8 @@ pub(crate) fn outcome(table: &Table, url: &str) -> String {
 
 /// Checks which named rule matches each request. Requests are written as `METHOD path?query header`.
 fn check(rules: &[(&str, Match)], cases: &[(&str, &str)]) {
-    let rule = |(name, one): &(&str, Match)| Rule {
-        matches: vec![one.clone()],
+    let rule = |(name, conditions): &(&str, Match)| Rule {
+        matches: vec![conditions.clone()],
         backends: vec![Backend { service: Name::new("d", name), ..Backend::default() }],
         ..Rule::default()
     };
@@ -42,8 +43,12 @@ fn check(rules: &[(&str, Match)], cases: &[(&str, &str)]) {
             let (name, value) = header.split_once('=').expect("a header");
             headers.append(name.parse::<http::HeaderName>().expect("a name"), value.parse().expect("a value"));
         }
-        let found =
-            table.find(&RouteRequest { port: 80, host: "a.test", path, query, method: &method, headers: &headers });
+        let found = table.find(&RouteRequest {
+            port: 80,
+            target: &crate::Target::new("a.test", &format!("{path}?{query}")).unwrap(),
+            method: &method,
+            headers: &headers,
+        });
         let name = found.map(|found| found.rule.backends[0].service.name.clone()).unwrap_or_default();
         assert_eq!(name, *expect, "{request}");
     }
@@ -105,8 +110,12 @@ fn older_object_wins_ties_and_excluded_hosts_are_skipped() {
     let table = Table::new([("a", &young), ("b", &old), ("c", &wide)]);
     let find = |host: &str| {
         let (method, headers) = (Method::GET, HeaderMap::new());
-        let found =
-            table.find(&RouteRequest { port: 80, host, path: "/", query: "", method: &method, headers: &headers });
+        let found = table.find(&RouteRequest {
+            port: 80,
+            target: &crate::Target::new(host, "/").unwrap(),
+            method: &method,
+            headers: &headers,
+        });
         found.map(|found| found.rule.backends[0].service.name.clone())
     };
     assert_eq!(find("a.test").as_deref(), Some("old"));
@@ -147,4 +156,25 @@ fn a_conflicting_listener_does_not_change_the_protocol_of_a_standard_port() {
         let source = Source { listeners, ..Source::default() };
         assert_eq!(Table::new([("gateways", &source)]).is_secure(port), is_secure, "{port} {protocols:?}");
     }
+}
+
+#[test]
+fn an_update_compiles_only_its_own_hosts() {
+    let source = |host: &str| {
+        let ingress =
+            api_json::json!({ "spec": { "rules": [{ "host": host, "http": { "paths": [{ "path": "/" }] } }] } });
+        Some(crate::ingress::read(&ingress).source)
+    };
+    let mut builder = TableBuilder::default();
+    builder.set("a", source("a.test"));
+    builder.set("any", source(""));
+    let before = builder.build();
+
+    builder.set("b", source("b.test"));
+    let after = builder.build();
+    let compiled = |table: &Table| table.hosts.matching("a.test").map(Arc::as_ptr).collect::<Vec<_>>();
+    assert_eq!(compiled(&before), compiled(&after));
+
+    ["a", "any", "b"].into_iter().for_each(|name| builder.set(name, None));
+    assert_eq!(builder.build().ports().count(), 0);
 }

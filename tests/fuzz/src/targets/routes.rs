@@ -10,9 +10,7 @@ fn find(source: &Source, path: &str) -> Option<ingress_routes::RouteMatch> {
     let (method, headers) = (http::Method::GET, http::HeaderMap::new());
     Table::new([("web", source)]).find(&RouteRequest {
         port: 80,
-        host: "a.test",
-        path,
-        query: "",
+        target: &ingress_routes::Target::new("a.test", path).ok()?,
         method: &method,
         headers: &headers,
     })
@@ -69,6 +67,29 @@ pub(super) const ANNOTATIONS: Target = Target {
             "auth-url=https://a.test:1/${uri}x|auth-signin=https://$host/?a|auth-response-headers=a, b",
             "configuration-snippet=more_set_headers 'a: \\'b'; # c\nproxy_set_header d $http_e;",
             "limit-rpm=6|proxy-body-size=8m|proxy-read-timeout=5s|enable-cors=1|server-alias=*.a.test|affinity=cookie",
+        ])
+    },
+};
+
+/// The spec of a Middleware, as JSON.
+pub(super) const MIDDLEWARE: Target = Target {
+    name: "Traefik Middleware",
+    run: |bytes| {
+        let Ok(spec) = serde_json::from_slice::<api_json::Value>(bytes) else { return };
+        let annotations = json!({ "traefik.ingress.kubernetes.io/router.middlewares": "default-a@kubernetescrd" });
+        let ingress = json!({ "metadata": { "annotations": annotations } });
+
+        let parsed =
+            ingress_routes::ingress::read_in(&ingress, &Default::default(), &|_| Some(json!({ "spec": spec })));
+        let sent = serde_json::to_vec(&parsed.source).expect("JSON");
+        assert_eq!(Source::decode(&sent).ok(), Some(parsed.source), "a data plane receives what a voter read");
+    },
+    seeds: || {
+        texts(&[
+            r#"{"redirectRegex":{"regex":"^(?i)/a/(?P<b>.{1,9})","replacement":"/$b"}}"#,
+            r#"{"errors":{"status":["401-403"],"service":{"name":"a","port":80},"query":"/{url}"}}"#,
+            r#"{"ipAllowList":{"sourceRange":["::ffff:10.0.0.0/104"]},"rateLimit":{"average":1,"period":"1m"}}"#,
+            r#"{"chain":{"middlewares":[{"name":"a-b-c@kubernetescrd"}]}}"#,
         ])
     },
 };

@@ -33,7 +33,12 @@ fn three() -> Objects {
 
 fn rule(table: &Table, address: &str, path: &str) -> Option<Arc<crate::Rule>> {
     let (method, headers) = (::http::Method::GET, ::http::HeaderMap::new());
-    let request = RouteRequest { port: 80, host: "a.test", path, query: "", method: &method, headers: &headers };
+    let request = RouteRequest {
+        port: 80,
+        target: &crate::Target::new("a.test", path).unwrap(),
+        method: &method,
+        headers: &headers,
+    };
     Some(table.at(address.parse().ok(), 80)?.find(&request)?.rule)
 }
 

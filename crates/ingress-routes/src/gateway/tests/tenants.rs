@@ -86,7 +86,7 @@ fn a_rule_that_cannot_be_served_does_not_fall_through() {
     let regex = |value: &str| json!({ "type": "RegularExpression", "value": value });
     for (rule, expect) in [
         (json!({ "matches": [{ "path": prefix }], "filters": [{ "type": "ExternalAuth" }] }), "500"),
-        (json!({ "matches": [{ "path": regex("/admin/(?!login).*") }] }), "503"),
+        (json!({ "matches": [{ "path": regex("/admin/[z-a].*") }] }), "503"),
     ] {
         let mut protected = route(json!({ "name": "gw", "namespace": "infra" }), json!([]), json!([]));
         protected["spec"]["rules"] = json!([rule]);
