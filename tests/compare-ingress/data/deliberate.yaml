@@ -71,7 +71,7 @@
   request: " sni="
   mesh: ^421
 - quote: A host with `auth-tls-secret` redirects plain HTTP to HTTPS
-  kinds: *stricter
+  kinds: [OnlyReferenceForwards, Status, Location]
   ingress: auth-tls-secret
   request: " Http(10)? "
   mesh: ^308 https
@@ -109,6 +109,17 @@
   ingress: auth-tls-secret.*server-alias
   request: ' Http[s2] host=\S+\.s\d'
   mesh: ^400
+- quote: does not apply its `app-root` or `from-to-www-redirect`
+  kinds: [Status]
+  ingress: auth-secret=missing.*from-to-www
+  reference: ^308 \S+:(80|443)
+  mesh: ^503
+- quote: Of two default backends that were created in the same second, the protected one wins
+  class: nginx
+  kinds: [Backend, OnlyReferenceForwards]
+  ingress: '\[default -> \S+-90(03|06|09|12)\].*(auth-(type|url)|source-range)'
+  reference: ^200 \S+-90(00|03|06|09)
+  mesh: ^(200 \S+-90(03|06|09|12)|30. https|401|403|50[03])
 - quote: the headers that it names are not forwarded
   kinds: [User]
   request: "connection: x-user"
@@ -190,14 +201,19 @@
   mesh: ^308 https
 
 - quote: a request cannot pass a protected path that names more of the request than the selected rule
-  kinds: *stricter
+  kinds: [OnlyReferenceForwards, Status, Location]
   ingress: &protected auth-(type|url|tls)|source-range|no-escapes|password|session|office|desks|secured
   relation: Competes
-  mesh: ^(401|403|410|500|503|302 https://sign-in|308 https|30. https://elsewhere)
+  mesh: ^(401|403|410|500|503|30. https)
+- quote: a request cannot pass a protected path that names more of the request than the selected rule
+  kinds: *stricter
+  ingress: no-escapes
+  relation: Competes
+  mesh: ^400
 - quote: a request cannot pass a protected path that names more of the request than the selected rule
   kinds: [OnlyMeshForwards, Backend]
   ingress: *protected
-  relation: Competes
+  relation: Overrides
   reference: ^(20|30)
 
 - quote: Class `mesh` applies the annotations of both controllers
