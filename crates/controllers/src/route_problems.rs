@@ -15,7 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::kinds::ingress::INGRESS;
 use api::meta;
 use api_json::Value;
+use api_views::Ingress;
 use ingress_routes::gateway::{GROUP, GatewayEvaluator, Key};
+use ingress_routes::open_paths::OpenPaths;
 use ingress_routes::{Name, Source};
 use jiff::Timestamp;
 use network_policy::{ClusterPolicy, Pod};
@@ -79,20 +81,23 @@ pub fn find(view: &dyn View, proxy: &ProxyState, now: Timestamp) -> Vec<(Object,
     let evaluator = view.gateway_evaluator();
     let certificates = certificates::Checker::new(view, proxy, now);
     let policies = policies::Checker::new(view, proxy);
+    let open_paths = OpenPaths::new(&proxy.sources);
 
     let mut all = classes::check(view);
 
     let gateway_kinds = view.catalog().stored().filter(|kind| kind.group == GROUP);
     for kind in [&INGRESS].into_iter().chain(gateway_kinds) {
         for object in view.list(kind, "").filter(|object| !meta::is_being_deleted(object)) {
+            let name = Name::new(meta::namespace(&object), &format!("{}/{}", kind.plural, meta::name(&object)));
+
             let mut problems = BTreeSet::new();
             if kind.group == GROUP {
                 problems.extend(gateways::check(&GatewayView(view), kind.plural, &object));
             } else {
                 problems.extend(translation_problems(&evaluator, &object));
+                problems.extend(open_paths.find(&name, Ingress::of(&object)).map(|path| unprotected(&path)));
             }
 
-            let name = Name::new(meta::namespace(&object), &format!("{}/{}", kind.plural, meta::name(&object)));
             if let Some(source) = proxy.sources.get(&name) {
                 problems.extend(backends::check(view, source, &policies));
                 problems.extend(certificates.check(&object, source));
@@ -103,6 +108,14 @@ pub fn find(view: &dyn View, proxy: &ProxyState, now: Timestamp) -> Vec<(Object,
     }
 
     all
+}
+
+fn unprotected(path: &str) -> Problem {
+    let message = format!(
+        "{path} is served without this Ingress's protection, because a public rule of the host gets the request; \
+         look for an older Ingress with this path, a different class or namespace, or a missing use-regex"
+    );
+    Problem::new("PathUnprotected", message)
 }
 
 /// Returns the parts of an Ingress that were refused, or whose host belongs to another namespace.

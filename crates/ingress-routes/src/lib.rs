@@ -12,6 +12,7 @@ pub mod gateway;
 pub mod host;
 pub mod ingress;
 pub mod ingress_address;
+pub mod open_paths;
 pub mod options;
 pub mod path;
 pub mod reach;
