@@ -164,6 +164,11 @@ impl Classes {
             return (!self.has(ClassOwner::Other)).then(|| message.to_owned());
         }
 
+        let usual = ["mesh", "nginx", "traefik"];
+        if let Some(similar) = usual.into_iter().find(|usual| strsim::osa_distance(usual, class) == 1) {
+            return Some(format!("IngressClass {class:?} does not exist; did you mean {similar:?}?"));
+        }
+
         Some(format!(
             "IngressClass {class:?} does not exist; create it with the controller {DEDICATED_CONTROLLER} to have Mesh \
              serve it at an address of its own (see docs/networking/ingress-classes.md)"

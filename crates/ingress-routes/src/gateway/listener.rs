@@ -135,7 +135,7 @@ impl Gateway {
         let Some(own) = &self.addresses else { return Source { listeners, ..source } };
         let addresses = [&own.outside[..], &own.inside[..]].concat();
         Source {
-            dedicated: vec![Dedicated { gateway: self.name(), addresses, listeners, routes: Vec::new() }],
+            dedicated: vec![Dedicated { gateway: self.name(), addresses, listeners, ..Dedicated::default() }],
             ..source
         }
     }

@@ -24,8 +24,8 @@ pub(super) enum SecretError {
     OtherNamespace(String),
     #[error("the Secret must be written with its namespace, as {0}/NAME")]
     Unqualified(String),
-    #[error("the Secret has no key {0}")]
-    MissingKey(String),
+    #[error("Secret {secret} has no key {key}")]
+    MissingKey { secret: String, key: String },
     #[error("the Secret has more than {MAX_FILE_BYTES} bytes")]
     TooLarge,
     #[error("the key {0} is not text")]
@@ -57,7 +57,8 @@ pub(super) fn get(environment: &Environment<'_>, reference: &str) -> Result<Secr
 
 /// Returns the text under one key.
 pub(super) fn file(secret: &Secret, key: &str) -> Result<String, SecretError> {
-    let bytes = decoded(secret, key).ok_or_else(|| SecretError::MissingKey(key.to_owned()))?;
+    let missing = || SecretError::MissingKey { secret: api::meta::name(secret).to_owned(), key: key.to_owned() };
+    let bytes = decoded(secret, key).ok_or_else(missing)?;
     if bytes.len() > MAX_FILE_BYTES {
         return Err(SecretError::TooLarge);
     }

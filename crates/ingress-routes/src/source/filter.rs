@@ -55,6 +55,9 @@ pub struct HeaderChange {
     pub add: Vec<(String, String)>,
     /// Headers to remove.
     pub remove: Vec<String>,
+    /// Whether a response with an error status is left alone, as with nginx's `add_header`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_errors: bool,
 }
 
 /// A redirect target. Unset parts are taken from the request.

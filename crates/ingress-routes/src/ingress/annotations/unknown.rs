@@ -81,11 +81,11 @@ const MAX_TYPOS: usize = 2;
 /// Returns an annotation's impact and advice for its author, or `None` if it is not meant for an ingress controller.
 pub(super) fn assess(name: &str) -> Option<(Impact, String)> {
     let name = name.to_ascii_lowercase();
-    let (domain, short) = name.split_once('/').unwrap_or(("", &name));
+    let (domain, short) = name.split_once('/').or_else(|| name.split_once(".io.")).unwrap_or(("", &name));
 
     let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(prefix));
     let is_for_controller = has_prefix(&[NGINX_PREFIX]) || has_prefix(&LEGACY) || has_prefix(OTHERS);
-    if !is_for_controller && !["nginx", "traefik", "ingress"].iter().any(|word| domain.contains(word)) {
+    if !is_for_controller && !has_mistaken_prefix(domain, short) {
         return None;
     }
 
@@ -110,6 +110,19 @@ pub(super) fn assess(name: &str) -> Option<(Impact, String)> {
     Some((impact, advice))
 }
 
+/// Whether a name looks like a controller's annotation whose prefix is misspelt or missing.
+fn has_mistaken_prefix(domain: &str, short: &str) -> bool {
+    if domain.is_empty() {
+        // Anyone may use a name without a prefix, so only the exact names of access controls count.
+        let is_access_control = |impact: Impact| matches!(impact, Impact::Access | Impact::HostAccess);
+        return catalog::all().any(|(_, name, entry)| name == short && is_access_control(entry.impact));
+    }
+
+    let resembles = |prefix: &str| strsim::osa_distance(prefix.trim_end_matches('/'), domain) <= MAX_TYPOS;
+    ["nginx", "traefik", "ingress"].iter().any(|word| domain.contains(word))
+        || [NGINX_PREFIX, TRAEFIK_PREFIX].into_iter().any(resembles)
+}
+
 /// Returns the full name and the impact of the annotation that a name without its prefix resembles.
 fn most_similar(short: &str) -> Option<(String, Impact)> {
     let short = short.replace('_', "-");
@@ -117,4 +130,20 @@ fn most_similar(short: &str) -> Option<(String, Impact)> {
     let (prefix, name, entry) = candidates.min_by_key(|(_, name, _)| strsim::osa_distance(name, &short))?;
 
     (strsim::osa_distance(name, &short) <= MAX_TYPOS).then(|| (format!("{prefix}{name}"), entry.impact))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistaken_prefix_does_not_hide_access_control() {
+        for name in ["nginx.ingress.kubernetes.io.auth-type", "ngnix.ingres.kubernetes.io/auth-url", "auth-type"] {
+            assert!(matches!(assess(name), Some((Impact::Access, _))), "{name}");
+        }
+
+        for name in ["author", "auth-types", "example.com/auth-type"] {
+            assert!(assess(name).is_none(), "{name}");
+        }
+    }
 }
