@@ -1,6 +1,7 @@
 //! `mesh audit`: searches the audit logs of all nodes.
 
 use anyhow::Result;
+use api::catalog::Catalog;
 use api_json::Value;
 use clap::Args;
 
@@ -69,15 +70,17 @@ pub(crate) async fn run(args: AuditArgs) -> Result<()> {
 
 fn path(args: &AuditArgs) -> String {
     let mut object = args.object.iter().flat_map(|object| object.splitn(2, '/'));
+    let resource = object.next().map(resource_name);
+    let verb = args.verb.as_deref().map(str::to_ascii_lowercase);
     let code = args.code.map(|code| code.to_string());
     let tail = args.tail.map(|tail| tail.to_string());
 
     let parameters = [
-        ("resource", object.next()),
+        ("resource", resource.as_deref()),
         ("name", object.next()),
         ("namespace", args.namespace.as_deref()),
         ("user", args.user.as_deref()),
-        ("verb", args.verb.as_deref()),
+        ("verb", verb.as_deref()),
         ("code", code.as_deref()),
         ("stage", args.stage.as_deref()),
         ("since", args.since.as_deref()),
@@ -86,6 +89,15 @@ fn path(args: &AuditArgs) -> String {
     ];
     let query = parameters.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(value?))));
     format!("/mesh/v1/audit?{}", query.collect::<Vec<_>>().join("&"))
+}
+
+/// Returns the plural that events contain. Built-in resources can be written in any way that kubectl accepts.
+fn resource_name(written: &str) -> String {
+    let name = written.split('.').next().unwrap_or_default().to_ascii_lowercase();
+
+    let catalog = Catalog::built_in();
+    let kind = catalog.kinds().find(|kind| kind.singular == name || kind.short_names.contains(&name.as_str()));
+    kind.filter(|_| !name.is_empty()).map_or(name, |kind| kind.plural.to_owned())
 }
 
 fn row(event: &Value) -> Vec<String> {
@@ -154,6 +166,13 @@ mod tests {
     use api_json::json;
 
     use super::*;
+
+    #[test]
+    fn resources_are_written_as_for_kubectl() {
+        for written in ["ingresses", "Ingress", "ing", "ingresses.networking.k8s.io"] {
+            assert_eq!(resource_name(written), "ingresses");
+        }
+    }
 
     #[test]
     fn client_text_stays_in_its_cell() {
