@@ -121,6 +121,10 @@ fn sandbox_survives_node_failures_and_cleans_up() {
         sandbox.dev("up --nodes 2")?;
         row("get --raw /readyz", &["ok"]).run(&sandbox.newest("node-1"), "")
     });
+    step("a new node has its addresses when up returns", || {
+        sandbox.dev("up --nodes 3")?;
+        row("get node node-3 -o jsonpath={.status.addresses}", &["InternalIP"]).run(&sandbox.newest("node-1"), "")
+    });
     step("a supervised data plane is adopted, and its supervisor restarts it", || supervised(&sandbox, "node-1"));
     step("down leaves nothing behind, even of a dead node", || {
         sandbox.dev("kill node-2")?;

@@ -17,6 +17,14 @@ const SPREADING: &[KubectlCase] = &[
     becomes("get pod second -o jsonpath={.spec.nodeName}", &["open"]),
 ];
 
+const RESERVED_VICTIM: &[KubectlCase] = &[
+    with("create -f -", include_str!("scheduling/reserved.yaml"), &["pod/reserved created"]),
+    becomes("get pvc data -o jsonpath={.metadata.annotations}", &["selected-node"]),
+    with("create -f -", include_str!("scheduling/urgent.yaml"), &["pod/urgent created"]),
+    becomes("get pod urgent -o jsonpath={.spec.nodeName}", &["open"]),
+    becomes("get pod reserved -o jsonpath={.status.conditions}", &["Insufficient cpu", "!DisruptionTarget"]),
+];
+
 const SETUP: &[KubectlCase] = &[
     becomes("get serviceaccount default", &["default"]),
     with("create -f -", include_str!("scheduling/nodes.yaml"), &["pod/first created"]),
@@ -36,4 +44,5 @@ fn unschedulable_pods_are_retried_after_relevant_changes() {
 
     step("a namespace gets the label that an affinity term selects", || all(AFFINITY, &kubectl));
     step("the only Node of an empty topology domain is deleted", || all(SPREADING, &kubectl));
+    step("a victim that waits for its claim is requeued, not deleted", || all(RESERVED_VICTIM, &kubectl));
 }
