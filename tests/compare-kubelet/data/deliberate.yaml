@@ -55,9 +55,6 @@
   fact: ^condition Initialized$
   reference: ^False ContainersNotInitialized$
   mesh: ^True $
-- quote: A completed main container that is removed from containerd stays completed
-  traits: ^finished-container-is-pruned$
-  fact: ^(history|status (restartCount|state|ready|started)|condition (Containers)?Ready|namespace |\w+Probe |preStop )
 
 # Older kubelets
 - quote: name version 1.36 in their `User-Agent`

@@ -491,7 +491,8 @@
   roles: [app]
   claims: [story, policy]
   spec: {restartPolicy: {any: [Never, OnFailure]}}
-  changes: [{exit: [$NAME, 0]}, {observe: exited}, {prune: $NAME}, {wait: 8}, {observe: pruned}]
+  # In a pod that still runs, the kubelet starts the container again and stops updating the status.
+  changes: [{exitAll: 0}, {observe: exited}, {prune: $NAME}, {wait: 8}, {observe: pruned}]
 - name: objects-change
   percent: 3
   roles: [sidecar, app]

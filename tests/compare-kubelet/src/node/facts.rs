@@ -152,6 +152,7 @@ fn hide_opaque_fields(value: &mut Value) {
 
 fn add_events(facts: &mut Facts, journal: &Journal) {
     let failed_a_probe = journal.case.changes.iter().any(|change| matches!(change, Change::FailProbe(..)));
+    let keeps_restarting = containers(&journal.pod).iter().any(fails_to_start);
 
     for event in journal.events.keys() {
         let is_chance = match event.as_str() {
@@ -159,6 +160,8 @@ fn add_events(facts: &mut Facts, journal: &Journal) {
             "Warning BackOff" | "Normal BackOff" => true,
             // Any probe can run just before its container listens, or just after it has exited.
             "Warning Unhealthy" => !failed_a_probe,
+            // Both nodes drop a pod's events after a burst of 25, which the restarts can use up.
+            "Normal Killing" => keeps_restarting,
             _ => false,
         };
         if !is_chance {
