@@ -43,6 +43,10 @@ use crate::flow_control::FlowControl;
 use crate::response::cache::Cache;
 use crate::service_allocation::Pools;
 
+/// Changes a new or changed Ingress before it is validated. The arguments are the cluster state, the Ingress and its
+/// previous version. Returns a warning.
+pub type IngressMutator = fn(&store::View, &mut Value, Option<&Value>) -> Option<String>;
+
 /// Checks a new or changed object against what Mesh's own components support. The arguments are the cluster state, the
 /// kind, the object and its previous version. Returns warnings, and records errors that reject the write.
 pub type Linter = fn(&store::View, &api::kinds::Kind, &Value, Option<&Value>, &mut api::field::Errors) -> Vec<String>;
@@ -94,6 +98,8 @@ pub struct ServerState {
     pub policies: policies::Registry,
     /// Set by the node.
     pub(crate) linter: std::sync::OnceLock<Linter>,
+    /// Set by the node.
+    pub(crate) ingress_mutator: std::sync::OnceLock<IngressMutator>,
     /// The Service address and node port ranges.
     pub pools: Pools,
     /// Serializes the writes that are charged to a quota.
@@ -159,6 +165,7 @@ impl ServerState {
             health: Health::default(),
             flow: FlowControl::new(config.max_reads_in_flight, config.max_writes_in_flight),
             policies: policies::Registry::default(),
+            ingress_mutator: std::sync::OnceLock::new(),
             linter: std::sync::OnceLock::new(),
             pools,
             quota_locks: crate::state::quota_locks::QuotaLocks::default(),
