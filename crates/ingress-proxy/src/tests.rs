@@ -19,6 +19,7 @@ use super::*;
 use crate::body::{Body, empty, text};
 
 mod annotations;
+mod fairness;
 mod gateways;
 mod protection;
 
@@ -50,6 +51,13 @@ async fn backend(name: &'static str, mut request: Request<Incoming>) -> Result<R
             let response =
                 Response::builder().status(if user.is_some() { 202 } else { 401 }).header("set-cookie", "fresh=1");
             response.header("x-user", user.map_or(&b""[..], HeaderValue::as_bytes)).body(text("sign in")).unwrap()
+        }
+        // Approves like an authentication server, and reports the request's headers in `X-Seen`.
+        "/reflect" => {
+            let seen = request.headers().iter().map(|(name, value)| format!("[{name}={}]", value.to_str().unwrap()));
+            let response = Response::builder().header("x-seen", seen.collect::<String>());
+            let response = response.header("set-cookie", "fresh=1; Path=/in/a; Domain=in.test");
+            response.header("location", "http://in.test/a").body(text("approved")).unwrap()
         }
         "/sink" => Response::new(text(request.into_body().collect().await.unwrap().to_bytes())),
         "/never" => std::future::pending().await,
@@ -297,6 +305,7 @@ async fn translated_port_serves_each_gateway_address() {
             rules: vec![rule("/", "web", BackendProtocol::Http1)],
             ..Route::default()
         }],
+        canaries: Vec::new(),
     };
     let dedicated =
         vec![part("127.0.0.1", Protocol::Http, &[""]), part("127.0.0.2", Protocol::Https, &["a.test", "b.test"])];
