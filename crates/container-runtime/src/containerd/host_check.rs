@@ -1,7 +1,7 @@
 //! Creates and removes a test container, to find out whether this host can run pods. See ADR 124.
 //!
 //! The container is never started, so it needs no image. Its creation already runs the shim and the OCI runtime, mounts
-//! a root filesystem of two layers, and sets up namespaces, cgroups and the device filter.
+//! a root filesystem of two layers, opens log pipes, and sets up namespaces, cgroups and the device filter.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -18,6 +18,7 @@ use tonic::{Code, Status};
 use tracing::{debug, warn};
 
 use super::sandbox::{SPEC_TYPE, blocking};
+use super::stdio::IdlePipe;
 use super::{Containerd, Record, handlers};
 use crate::{HostPart, HostProblem, HostReport, RuntimeError, labels};
 
@@ -30,6 +31,9 @@ const SNAPSHOTTER_FIX: &str = "run `modprobe overlay`, keep containerd's root di
 const RUNTIME_FIX: &str = "install current releases of runc and containerd, and check the default runtime in \
     containerd's configuration; a node in a container needs --privileged";
 
+const LOG_PIPE_FIX: &str = "containerd must be able to open files in Mesh's state directory; with SELinux on Debian, \
+    add the rules from docs/security/selinux.md";
+
 /// The step at which the test container failed.
 #[derive(Debug, thiserror::Error)]
 enum CheckError {
@@ -39,6 +43,8 @@ enum CheckError {
     Record(Status),
     #[error("containerd's snapshotter cannot provide a root filesystem: {}", .0.message())]
     Snapshot(Status),
+    #[error("a container's output cannot be logged: {0}")]
+    LogPipe(String),
     #[error("containerd cannot create a container: {}", .0.message())]
     Task(Status),
 }
@@ -50,6 +56,7 @@ impl CheckError {
             Self::Record(status) | Self::Snapshot(status) | Self::Task(status) if is_unanswered(status) => return None,
             Self::Record(_) => (HostPart::Snapshotter, "make containerd's root directory writable"),
             Self::Snapshot(_) => (HostPart::Snapshotter, SNAPSHOTTER_FIX),
+            Self::LogPipe(_) => (HostPart::OciRuntime, LOG_PIPE_FIX),
             Self::Handler(_) | Self::Task(_) => (HostPart::OciRuntime, RUNTIME_FIX),
         };
 
@@ -57,7 +64,7 @@ impl CheckError {
         let message = self.to_string().replace(id, "ID");
 
         // DiskPressure reports a full disk, and evicts only as many pods as necessary.
-        let is_disk_full = message.contains("no space left on device");
+        let is_disk_full = message.to_lowercase().contains("no space left on device");
         let fix = if is_disk_full { "free some space on containerd's disk" } else { fix };
 
         Some(HostProblem { part, blocks_pods: !is_disk_full, message, fix: fix.to_owned() })
@@ -133,11 +140,24 @@ impl Containerd {
             return Ok(());
         }
 
-        let task = CreateTaskRequest { container_id: id.to_owned(), rootfs, ..CreateTaskRequest::default() };
+        let streams = self.streams(id);
+        let pipe = blocking("create a pipe", move || IdlePipe::create(&streams)).await;
+        let pipe = pipe.map_err(|error| CheckError::LogPipe(error.to_string()))?;
+
+        let task = CreateTaskRequest {
+            container_id: id.to_owned(),
+            rootfs,
+            stdout: pipe.path.clone(),
+            stderr: pipe.path.clone(),
+            ..CreateTaskRequest::default()
+        };
         match self.tasks().create(self.request(task)).await {
             Ok(_) => Ok(()),
             // The snapshotter only describes the mount. The shim performs it.
             Err(status) if status.message().contains("failed to mount rootfs") => Err(CheckError::Snapshot(status)),
+            Err(status) if status.message().contains(&pipe.path) && !is_unanswered(&status) => {
+                Err(CheckError::LogPipe(status.message().to_owned()))
+            }
             Err(status) => Err(CheckError::Task(status)),
         }
     }
@@ -201,6 +221,7 @@ impl Containerd {
     pub(super) async fn remove_test_containers(&self) -> Result<(), RuntimeError> {
         for record in self.records(KIND, None).await? {
             self.end_task(&record.id).await?;
+            self.remove_streams(&record.id).await;
             self.remove_test_cgroup(&record.id).await?;
             self.delete_record(&record.id).await?;
         }

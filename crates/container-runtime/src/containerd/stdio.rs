@@ -37,6 +37,25 @@ pub(super) struct TaskStdio {
     pub(super) stderr: String,
 }
 
+/// An output FIFO without a logger, for a container that is never started.
+pub(super) struct IdlePipe {
+    pub(super) path: String,
+    /// The shim blocks until the FIFO has a reader.
+    _reader: fs::File,
+}
+
+impl IdlePipe {
+    pub(super) fn create(dir: &Path) -> io::Result<Self> {
+        let [stdout, _] = FIFOS;
+        fs::create_dir_all(dir)?;
+        let path = create_fifo(&dir.join(stdout))?;
+
+        // A read-only open would wait for a writer.
+        let reader = fs::File::options().read(true).write(true).open(&path)?;
+        Ok(Self { path, _reader: reader })
+    }
+}
+
 impl Containerd {
     /// Creates a container's FIFOs and starts logging them. Their directory also shows that a start was attempted.
     pub(super) async fn create_stdio(&self, record: &Record) -> Result<TaskStdio, RuntimeError> {

@@ -56,7 +56,8 @@ pub(super) fn missing_features(node: &mut Node) -> Result<()> {
     Ok(())
 }
 
-fn await_ready(node: &Node, status: &str, message: &str) -> Result<()> {
+/// Waits until the Ready condition has this status, and a message that contains this text.
+pub(super) fn await_ready(node: &Node, status: &str, message: &str) -> Result<()> {
     eventually(&format!("Ready={status} with {message:?}"), || {
         let ready = node.kubectl(r#"get node vm1 -o jsonpath={.status.conditions[?(@.type=="Ready")]}"#)?;
         ensure!(ready.contains(&format!(r#""status":"{status}""#)) && ready.contains(message), "it is {ready}");

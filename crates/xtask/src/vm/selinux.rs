@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::guest::eventually;
-use super::hosts::await_check;
+use super::hosts::{await_check, await_ready};
 use super::node::{BUSYBOX, Node, container_status, is_running};
 
 /// The kernel arguments that replace AppArmor with SELinux. Debian's policy denies parts of the machine's own boot, so
@@ -18,7 +18,18 @@ pub(super) fn enforcing(node: &mut Node) -> Result<()> {
     node.guest.run("setsebool container_mounton_non_security on; setenforce 1")?;
     ensure!(node.guest.run("cat /sys/fs/selinux/enforce")? == "1", "SELinux is not enforcing");
 
-    confinement(node).with_context(|| node.guest.run("dmesg | grep 'avc: ' | tail -n 20").unwrap_or_default())
+    let result = missing_rules(node).and_then(|()| confinement(node));
+    result.with_context(|| node.guest.run("dmesg | grep 'avc: ' | tail -n 20").unwrap_or_default())
+}
+
+/// Without the manual's rules no container starts, so the node must not be Ready.
+fn missing_rules(node: &Node) -> Result<()> {
+    node.guest.run("setsebool mesh_rules off")?;
+    await_check(node, "selinux.md")?;
+    await_ready(node, "False", "selinux.md")?;
+
+    node.guest.run("setsebool mesh_rules on")?;
+    await_ready(node, "True", "")
 }
 
 fn confinement(node: &Node) -> Result<()> {
