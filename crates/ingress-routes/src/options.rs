@@ -214,6 +214,13 @@ pub struct ClientCa {
     pub error_page: Option<Template>,
 }
 
+impl ClientCa {
+    /// Returns a rank that is higher if more clients pass.
+    pub(crate) fn leniency(&self) -> u8 {
+        u8::from(self.optional) + u8::from(self.allows_unverified)
+    }
+}
+
 /// Session affinity by cookie.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

@@ -6,6 +6,8 @@ use super::*;
 use crate::source::{Filter, ToHttps};
 use crate::{RouteRequest, Table, TableBuilder, Target};
 
+const PEM_HEADER_BASE64: &str = "LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0t";
+
 /// Reads `NAME HOST/PATH WORD...`. A word is a path type, an annotation, `class=NAME`, `tls`, `default` for a default
 /// backend, or `lock` or `middleware` for an allowlist. The Service has the Ingress's name.
 fn source(class: &str, age: usize, line: &str) -> (String, Source) {
@@ -37,6 +39,9 @@ fn source(class: &str, age: usize, line: &str) -> (String, Source) {
     spec["rules"] = json!([{ "host": host, "http": { "paths": [path] } }]);
 
     let lookup = |key: &str| {
+        if key.ends_with("/ca") {
+            return Some(json!({ "data": { "ca.crt": PEM_HEADER_BASE64 } }));
+        }
         key.ends_with("/lan").then(|| json!({ "spec": { "ipAllowList": { "sourceRange": ["10.0.0.0/8"] } } }))
     };
     let parsed = read_in(&json!({ "metadata": metadata, "spec": spec }), &Settings::default(), &lookup);
@@ -201,4 +206,33 @@ fn updates_give_the_same_table_as_a_fresh_start() {
             assert_eq!(outcome(&updated, url), outcome(&fresh, url), "{present:?} {url}");
         }
     }
+}
+
+fn find_on_https(class: &str, ingresses: &[&str], path: &str) -> crate::RouteMatch {
+    let sources: Vec<_> = ingresses.iter().map(|line| source(class, 0, line)).collect();
+    let table = Table::new(sources.iter().map(|(name, source)| (name.as_str(), source)));
+
+    let target = &Target::new("a", path).unwrap();
+    let request = RouteRequest { port: HTTPS, target, method: &http::Method::GET, headers: &http::HeaderMap::new() };
+    table.find(&request).unwrap()
+}
+
+#[test]
+fn an_optional_client_certificate_does_not_replace_a_required_one() {
+    let optional = "optional a/x auth-tls-secret=d/ca auth-tls-verify-client=optional";
+    let ingresses = ["site a/", "required a/y auth-tls-secret=d/ca", optional];
+
+    for class in ["mesh", "nginx"] {
+        for path in ["/", "/x", "/y"] {
+            assert!(!find_on_https(class, &ingresses, path).client_ca().unwrap().optional, "class {class}: {path}");
+        }
+    }
+}
+
+#[test]
+fn canaries_of_the_same_second_are_in_the_order_of_nginx() {
+    let ingresses = ["site a/", "first a/ canary=true canary-weight=1", "last a/ canary=true canary-weight=1"];
+
+    let found = find_on_https("nginx", &ingresses, "/");
+    assert_eq!(found.rule.canary.as_ref().unwrap().backend.service.name, "last");
 }

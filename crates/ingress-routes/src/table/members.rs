@@ -128,8 +128,13 @@ impl HostIndex {
         routes: Vec<&'a CompiledRoute>,
         primary: Option<&'a str>,
     ) -> Vec<Member<'a>> {
+        let mut parts: Vec<_> = self.parts(pattern).filter(|(_, part)| !part.canaries.is_empty()).collect();
+        if routes.iter().copied().any(is_nginx) {
+            parts.sort_by_key(|&(id, _)| nginx_order(id));
+        }
+
         let mut canaries = HashMap::new();
-        for (id, part) in self.parts(pattern) {
+        for (id, part) in parts {
             for canary in &part.canaries {
                 canaries.entry((id.namespace(), canary.path.as_str())).or_insert(canary);
             }

@@ -115,6 +115,11 @@ impl Scope {
 }
 
 impl Entry {
+    /// Returns how lenient its object is about client certificates, if it asks for any.
+    pub(super) fn certificate_leniency(&self) -> Option<u8> {
+        self.rule.object.options.access.client_ca.as_ref().map(|ca| ca.leniency())
+    }
+
     pub(super) fn has_port(&self, port: u16) -> bool {
         self.scope.ports.contains(&port)
     }

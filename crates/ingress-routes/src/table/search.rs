@@ -285,15 +285,14 @@ impl<'a> Search<'a> {
             found.to_https = ToHttps::Always;
         }
 
-        found.client_ca = if entry.rule.object.options.access.client_ca.is_some() {
-            Some(entry.rule.object.clone())
-        } else if entry.matcher.is_challenge() {
-            // A CA that validates the host has no client certificate.
-            None
-        } else {
-            let requirement = self.whole_host_rule(Some(selected), |host| &host.client_cas);
-            requirement.map(|requirement| requirement.entry.rule.object.clone())
-        };
+        // A CA that validates the host has no client certificate.
+        let of_host = self.whole_host_rule(Some(selected), |host| &host.client_cas);
+        let of_host = of_host.filter(|_| !entry.matcher.is_challenge()).map(|requirement| requirement.entry);
+
+        // An Ingress can name its own CA, but cannot make the certificate optional where its host requires one.
+        let requirements = [entry].into_iter().chain(of_host).filter(|entry| entry.certificate_leniency().is_some());
+        let strictest = requirements.min_by_key(|entry| entry.certificate_leniency());
+        found.client_ca = strictest.map(|entry| entry.rule.object.clone());
         found
     }
 

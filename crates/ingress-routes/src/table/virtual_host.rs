@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::members::{HostIndex, Member};
+use super::members::{HostIndex, Member, nginx_order};
 use super::object::{Entry, Purpose};
 use super::{nginx, traefik};
 use crate::regex::budget::RegexCache;
@@ -59,6 +59,7 @@ impl VirtualHost {
         }
 
         host.dialect = common_dialect(&with_paths);
+        order_client_cas(&mut host.client_cas, host.dialect);
         host.server = nginx::Server::compile(&with_paths, cache);
         host.entries = with_paths.into_iter().flat_map(|member| member.entries).collect();
         host.routers = traefik::routers(pattern, &host.entries);
@@ -83,4 +84,13 @@ fn common_dialect(members: &[Member<'_>]) -> Dialect {
     let deciding = routes.filter(|route| route.purpose != Purpose::Solver && route.scope.has_ingress_port());
     let dialects = deciding.map(|route| route.routing.unwrap_or_default().dialect);
     dialects.reduce(|left, right| if left == right { left } else { Dialect::Mesh }).unwrap_or_default()
+}
+
+/// The oldest requirement applies. One `kubectl apply` often creates several in the same second.
+fn order_client_cas(entries: &mut [Entry], dialect: Dialect) {
+    if dialect == Dialect::Nginx {
+        entries.sort_by(|left, right| nginx_order(&left.scope.id).cmp(&nginx_order(&right.scope.id)));
+    } else {
+        entries.sort_by_key(|entry| (entry.scope.id.created.clone(), entry.certificate_leniency()));
+    }
 }
