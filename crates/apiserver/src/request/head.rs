@@ -23,7 +23,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Keeps the connection open, however many strangers connect.
+    /// Keeps the connection open, however many anonymous clients connect.
     pub(crate) fn mark_authenticated(&self) {
         if let Some(permit) = &self.permit {
             permit.mark_authenticated();

@@ -134,15 +134,15 @@ async fn panic_fails_only_one_request() {
 }
 
 #[tokio::test]
-async fn strangers_do_not_displace_a_user_at_the_same_address() {
+async fn anonymous_clients_do_not_displace_a_user_at_the_same_address() {
     let cluster = Cluster::with(|config| config.max_connections = 8).await;
     for protocol in BOTH {
         let mut admin = cluster.admin(protocol).await;
         check(&mut admin, http_request("GET /version"), 200, "major").await;
 
-        let mut strangers = Vec::new();
+        let mut anonymous = Vec::new();
         for _ in 0..20 {
-            strangers.push(tokio::net::TcpStream::connect(cluster.address).await.unwrap());
+            anonymous.push(tokio::net::TcpStream::connect(cluster.address).await.unwrap());
         }
 
         check(&mut cluster.admin(protocol).await, http_request("GET /version"), 200, "major").await;

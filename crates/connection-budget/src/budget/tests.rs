@@ -55,23 +55,23 @@ proptest! {
         let user = budget.admit(Source(0));
         user.mark_authenticated();
 
-        let mut strangers = Vec::new();
+        let mut anonymous = Vec::new();
         for (action, pick, bytes) in steps {
-            if action < 2 || strangers.is_empty() {
-                strangers.push((budget.admit(Source(pick as u64 % 4)), Vec::new()));
+            if action < 2 || anonymous.is_empty() {
+                anonymous.push((budget.admit(Source(pick as u64 % 4)), Vec::new()));
             }
-            let index = pick % strangers.len();
-            let (permit, requests) = &mut strangers[index];
+            let index = pick % anonymous.len();
+            let (permit, requests) = &mut anonymous[index];
             let cost = Cost { bytes, files: pick % 2 };
             match action {
                 2 | 3 => requests.push((cost, permit.busy(cost))),
                 4 => drop(requests.pop()),
-                5 => drop(strangers.swap_remove(index)),
+                5 => drop(anonymous.swap_remove(index)),
                 _ => {}
             }
 
             let mut used = Cost::default();
-            for (_, requests) in strangers.iter().filter(|(permit, _)| !permit.is_shed()) {
+            for (_, requests) in anonymous.iter().filter(|(permit, _)| !permit.is_shed()) {
                 used += Cost::SOCKET;
                 requests.iter().for_each(|(cost, _)| used += *cost);
             }
@@ -79,7 +79,7 @@ proptest! {
             prop_assert!(!user.is_shed());
         }
 
-        drop(strangers);
+        drop(anonymous);
         prop_assert_eq!(budget.0.lock().unauthenticated.reserved, Cost::default());
     }
 }

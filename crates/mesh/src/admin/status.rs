@@ -26,7 +26,7 @@ const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long `mesh status` spends on probing the members' API addresses. `mesh check` waits longer.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How long a request waits for [`first_objects`] once the node is ready. A webhook can reject them for good.
+/// How long a request waits for [`first_objects`] once the node is ready. A webhook can reject them indefinitely.
 const FIRST_OBJECTS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The status of one node and its view of the cluster.

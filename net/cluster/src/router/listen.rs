@@ -121,7 +121,7 @@ impl Router {
             return permit.until_shed(pin!(timeout(JOIN_TIMEOUT, serve))).await?.ok();
         }
 
-        // Members have their own limit, so that strangers cannot displace them.
+        // Members have their own limit, so that anonymous clients cannot displace them.
         let _member_permit = members.take(key)?;
         drop(permit);
 
