@@ -180,6 +180,13 @@
   class: traefik
   kinds: [Target, Backend, Location, Status, OnlyReferenceForwards]
   request: '^\S+ \S*(%2[fF]\S*[\\"|{é]|[\\"|{é]\S*%2[fF])'
+- quote: "`encodedCharacters` still rejects the escapes of such a path"
+  class: traefik
+  kinds: *stricter
+  request: '^\S+ \S*(%\S*[\\"|{é]|[\\"|{é]\S*%)'
+  ingress: no-escapes
+  relation: Matches
+  mesh: ^400
 - quote: keeps the brackets of an IPv6 address that has a port
   class: traefik
   kinds: [OnlyReferenceForwards, Status, Location]
@@ -204,7 +211,7 @@
   kinds: [OnlyReferenceForwards, Status, Location]
   ingress: &protected auth-(type|url|tls)|source-range|no-escapes|password|session|office|desks|secured
   relation: Competes
-  mesh: ^(401|403|410|500|503|30. https)
+  mesh: ^(204$|401|403|410|500|503|30. https)
 - quote: a request cannot pass a protected path that names more of the request than the selected rule
   kinds: *stricter
   ingress: no-escapes
