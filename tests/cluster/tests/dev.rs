@@ -113,7 +113,9 @@ fn sandbox_survives_node_failures_and_cleans_up() {
         sandbox.dev("kill node-2")?;
         let status = sandbox.dev("status")?;
         ensure!(status.lines().any(|line| line.starts_with("node-2") && line.ends_with("down")), "{status}");
-        sandbox.dev("start node-2")?;
+
+        let started = sandbox.dev("start node-2")?;
+        ensure!(started.contains("node-2 is ready"), "{started}");
         row("get --raw /readyz", &["ok"]).run(&sandbox.newest("node-2"), "")
     });
     step("up starts whatever is not running", || {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use api_json::{Value, json};
 
 use super::kubeconfig::print;
@@ -225,6 +225,9 @@ fn kill(node: Node<'_>, only: Option<Component>, output: Output) -> Result<()> {
 async fn start(sandbox: &Sandbox, node: Node<'_>, output: Output) -> Result<()> {
     let started = Instant::now();
     node.start(None)?;
+    let is_running = node.process(Component::Mesh)?.is_some();
+    ensure!(is_running, "mesh exited on {}; its log ends with:\n{}", node.name(), log_tail(node));
+
     let waits = !mostly_up(sandbox)?;
     let state = match waits {
         true => "is running and waiting for a quorum, because most nodes are down",

@@ -19,10 +19,10 @@ use super::processes::{self, NamespaceId, Process};
 use super::sites::{Site, SiteKind};
 use super::{Sandbox, cgroups, containerd, mounts, network, routers, subnet};
 
-/// How long containerd may take to start listening on a busy machine. It takes 35 ms on an idle one.
-const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a component may take to start on a busy machine. containerd listens after 35 ms on an idle one.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often to poll for containerd's socket.
+/// How often to poll a component that is starting.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// One of a node's processes.
@@ -283,8 +283,8 @@ impl Node<'_> {
         let (config, socket) = (self.persistent_dir().join("containerd.toml"), self.socket());
         containerd::configure(&config, &self.persistent_dir().join("containerd"), &self.containerd_state(), &socket)?;
         let mut command = self.inside(Path::new("containerd"));
-        self.spawn(command.arg("--config").arg(&config), "containerd")?;
-        let deadline = Instant::now() + CONTAINERD_TIMEOUT;
+        self.spawn(command.arg("--config").arg(&config), Component::Containerd)?;
+        let deadline = Instant::now() + START_TIMEOUT;
         while UnixStream::connect(&socket).is_err() {
             ensure!(
                 Instant::now() < deadline,
@@ -325,7 +325,7 @@ impl Node<'_> {
             "DBUS_SYSTEM_BUS_ADDRESS",
             format!("unix:path={}", self.persistent_dir().join("system-bus").display()),
         );
-        self.spawn(&mut command, "mesh")
+        self.spawn(&mut command, Component::Mesh)
     }
 
     /// Builds a command that runs in the node's network namespace and with its hostname. It shares the host's other
@@ -341,12 +341,22 @@ impl Node<'_> {
         command
     }
 
-    fn spawn(&self, command: &mut Command, name: &str) -> Result<()> {
+    /// Starts a component, and returns once [`Self::process`] finds it or it has exited.
+    fn spawn(&self, command: &mut Command, component: Component) -> Result<()> {
+        let name = component.name();
         let path = self.log(name);
         let log = OpenOptions::new().create(true).append(true).open(&path);
         let log = log.with_context(|| path.display().to_string())?;
         let command = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut child = command.spawn().with_context(|| format!("cannot run {name}"))?;
+
+        // The child executes four wrappers first. Until then, the next command would take the node for stopped.
+        let deadline = Instant::now() + START_TIMEOUT;
+        while self.process(component)?.is_none() && child.try_wait()?.is_none() {
+            ensure!(Instant::now() < deadline, "{name} on {} did not start; see {}", self.name(), path.display());
+            sleep(POLL_INTERVAL);
+        }
+
         // Reap the child in a thread, so that it does not become a zombie if it exits before this command.
         std::thread::spawn(move || child.wait());
         Ok(())
