@@ -30,6 +30,9 @@ const PART_BYTES_MAX: u64 = 128 << 20;
 /// Maximum number of values in a block: an hour of ticks for more series than a node has.
 const VALUES_MAX: usize = 64 << 20;
 
+/// The shortest time before the next tick, in milliseconds, that counts as a gap.
+const GAP_MIN: i64 = 60_000;
+
 /// The data is not a valid block, or is corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the metric data is corrupt")]
@@ -48,7 +51,7 @@ pub struct Run {
 
 impl Run {
     /// Returns the index of the tick after the last value.
-    fn end(&self) -> usize {
+    pub(crate) fn end(&self) -> usize {
         self.first + self.values.len()
     }
 }
@@ -98,6 +101,25 @@ impl Block {
                 None => self.runs.push(run),
             }
         }
+    }
+
+    /// Returns whether no tick lies at `at` or shortly after it.
+    pub(crate) fn has_gap_at(&self, at: i64) -> bool {
+        !self.ticks.iter().any(|tick| (at..at + GAP_MIN).contains(tick))
+    }
+
+    /// Removes the ticks after `at`, and returns them.
+    pub(crate) fn split_after(&mut self, at: i64) -> Self {
+        let index = self.ticks.partition_point(|tick| *tick <= at);
+        let mut tail = Self { ticks: self.ticks.split_off(index), runs: Vec::new() };
+
+        for run in self.runs.iter_mut().filter(|run| run.end() > index) {
+            let values = run.values.split_off(index.saturating_sub(run.first));
+            tail.runs.push(Run { labels: run.labels.clone(), first: run.first.saturating_sub(index), values });
+        }
+        self.runs.retain(|run| !run.values.is_empty());
+
+        tail
     }
 
     /// Returns the run that each later series can continue. Series are expected in `order`, with a lookup only if one

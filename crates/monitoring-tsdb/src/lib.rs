@@ -8,6 +8,7 @@ mod block;
 mod encoding;
 pub mod fuzz;
 mod journal;
+mod open_block;
 mod query;
 mod store;
 

@@ -1,7 +1,8 @@
 //! Samples on disk, in one file per hour. These functions block.
 //!
-//! `<hour>.log` gets one synced block per tick. When the hour ends, it is compacted into a single block,
+//! `<hour>.log` gets one block per tick. When the hour ends, it is compacted into a single block,
 //! `<hour>.figures`. A crash loses only the tick being written, and a corrupt file loses only its own hour.
+//! Ticks are not synced, so a power cut also loses those that the kernel has not written back, usually one.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use crate::block::encode_tick;
 use crate::journal::{self, JOURNAL};
+use crate::open_block::OpenBlock;
 use crate::{Block, Sample, SeriesSelector};
 
 /// The time span of one file, in milliseconds.
@@ -43,10 +45,23 @@ pub struct Store {
 #[derive(Debug)]
 struct Head {
     hour: i64,
-    block: Block,
-    /// The run index of each sample of the last tick.
-    order: Vec<usize>,
+    block: OpenBlock,
     log: File,
+}
+
+impl Head {
+    /// Opens an hour's log. If the clock was wrong, the hour may also have been compacted before.
+    fn open(dir: &Path, hour: i64) -> io::Result<Self> {
+        let compacted = read(&dir.join(format!("{hour}.{CLOSED}")));
+        let mut block = compacted.and_then(|bytes| Some(Block::decode(&bytes, None).ok()?.0)).unwrap_or_default();
+
+        let mut log =
+            OpenOptions::new().create(true).read(true).append(true).open(dir.join(format!("{hour}.{OPEN}")))?;
+        let length = replay(&mut log, &mut block)?;
+        log.set_len(length)?;
+
+        Ok(Self { hour, block: OpenBlock::new(block), log })
+    }
 }
 
 impl Store {
@@ -57,17 +72,14 @@ impl Store {
     pub fn open(dir: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
         let mut store = Self { dir, head: None };
-        for (hour, path) in store.files(OPEN) {
+        for (hour, _) in store.files(OPEN) {
             store.close()?;
-            let mut log = OpenOptions::new().read(true).append(true).open(path)?;
-            let (block, length) = replay(&mut log)?;
-            log.set_len(length)?;
-            store.head = Some(Head { hour, block, order: Vec::new(), log });
+            store.head = Some(Head::open(&store.dir, hour)?);
         }
         Ok(store)
     }
 
-    /// Appends the samples of a tick later than the last one. The first tick of an hour compacts the previous hour.
+    /// Adds the samples of a tick. The first tick of an hour compacts the previous hour.
     ///
     /// # Errors
     /// An I/O error. Earlier data is not affected.
@@ -78,22 +90,19 @@ impl Store {
         }
         let head = match &mut self.head {
             Some(head) => head,
-            none => {
-                let log = OpenOptions::new().create(true).append(true).open(self.dir.join(format!("{hour}.{OPEN}")))?;
-                none.insert(Head { hour, block: Block::default(), order: Vec::new(), log })
-            }
+            none => none.insert(Head::open(&self.dir, hour)?),
         };
-        if head.block.ticks.last().is_some_and(|last| *last >= at) {
-            // The clock jumped backwards. Samples are dropped until it catches up or enters another hour.
+        if !head.block.has_gap_at(at) {
+            // The clock was set back to a time that already has samples.
             return Ok(());
         }
         let length = head.log.metadata()?.len();
-        let written = head.log.write_all(&encode_tick(at, samples)).and_then(|()| head.log.sync_data());
+        let written = head.log.write_all(&encode_tick(at, samples));
         if written.is_err() {
             // A partial block would hide the blocks after it.
             head.log.set_len(length)?;
         }
-        head.order = head.block.push(at, samples, &head.order);
+        head.block.insert(at, samples);
         written
     }
 
@@ -101,12 +110,8 @@ impl Store {
     fn close(&mut self) -> io::Result<()> {
         let Some(head) = &self.head else { return Ok(()) };
         let path = |end: &str| self.dir.join(format!("{}.{end}", head.hour));
-        // If the clock jumped backwards, this hour may have been compacted before.
-        let mut block =
-            read(&path(CLOSED)).and_then(|bytes| Some(Block::decode(&bytes, None).ok()?.0)).unwrap_or_default();
-        block.extend(head.block.clone());
         let mut file = File::create(path(UNFINISHED))?;
-        file.write_all(&block.encode())?;
+        file.write_all(&head.block.encode())?;
         file.sync_data()?;
         fs::rename(path(UNFINISHED), path(CLOSED))?;
         fs::remove_file(path(OPEN))?;
@@ -119,6 +124,7 @@ impl Store {
     pub fn find(&self, selector: &SeriesSelector) -> Vec<Part> {
         let hours = selector.query.from.div_euclid(HOUR)..=selector.query.to.div_euclid(HOUR);
         let closed = self.files(CLOSED).into_iter().filter(|(hour, _)| hours.contains(hour));
+        let closed = closed.filter(|(hour, _)| self.head.as_ref().is_none_or(|head| head.hour != *hour));
         let closed = closed.map(|(_, path)| Part { path, head: None });
         let open = self.head.as_ref().filter(|head| hours.contains(&head.hour)).map(|head| Part {
             path: self.dir.join(format!("{}.{OPEN}", head.hour)),
@@ -186,15 +192,20 @@ fn read(path: &Path) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Reads a log up to its first incomplete block. Returns the samples and the valid length.
-fn replay(log: &mut File) -> io::Result<(Block, u64)> {
-    let (mut bytes, mut all, mut at) = (Vec::new(), Block::default(), 0);
+/// Adds a log to `all`, up to its first incomplete block. Returns the valid length.
+fn replay(log: &mut File, all: &mut Block) -> io::Result<u64> {
+    let mut bytes = Vec::new();
     log.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    while let Ok((block, length)) = Block::decode(&bytes[at..], None) {
+
+    let mut offset = 0;
+    while let Ok((block, length)) = Block::decode(&bytes[offset..], None) {
+        let later = all.split_after(block.ticks.last().copied().unwrap_or(i64::MAX));
         all.extend(block);
-        at += length;
+        all.extend(later);
+        offset += length;
     }
-    Ok((all, at as u64))
+
+    Ok(offset as u64)
 }
 
 #[cfg(test)]
@@ -274,6 +285,23 @@ mod tests {
         assert_eq!(values(&store), [7.0; 10]);
         let left = store.trim(Limits { since: HOUR, bytes: u64::MAX });
         assert_eq!((values(&store).len(), left > 0), (5, true), "the journal is deleted with its hour");
+    }
+
+    #[test]
+    fn sampling_continues_after_the_clock_was_ahead() {
+        for ahead in [30, 90] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let open = || Store::open(dir.path().to_owned()).expect("opens");
+            let mut store = open();
+            fill(&mut store, 0..2);
+            fill(&mut store, ahead..ahead + 2);
+            fill(&mut store, 2..4);
+            fill(&mut store, ahead - 5..ahead - 3);
+
+            let expected = [0..4, ahead - 5..ahead - 3, ahead..ahead + 2].map(numbers).concat();
+            assert_eq!(values(&store), expected);
+            assert_eq!(values(&open()), expected);
+        }
     }
 
     #[test]

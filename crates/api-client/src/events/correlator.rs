@@ -5,6 +5,7 @@
 //! every five minutes is written.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -38,9 +39,13 @@ pub(super) struct EventKey {
     pub(super) message: String,
 }
 
+/// The hash of some of an Event's fields. The texts themselves would take several megabytes after a few thousand pods,
+/// and a collision only miscounts an Event.
+type Digest = u64;
+
 /// The key under which an Event is counted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Slot(String);
+pub(super) struct Slot(Digest);
 
 /// The decision for an Event.
 #[derive(Clone, Debug, PartialEq)]
@@ -75,7 +80,7 @@ struct Counted {
 
 #[derive(Clone, Debug)]
 struct Similar {
-    messages: BTreeSet<String>,
+    messages: BTreeSet<Digest>,
     last: Timestamp,
 }
 
@@ -89,8 +94,9 @@ struct Bucket {
 #[derive(Debug, Default)]
 pub(super) struct Correlator {
     counted: BTreeMap<Slot, Counted>,
-    similar: BTreeMap<String, Similar>,
-    buckets: BTreeMap<String, Bucket>,
+    similar: BTreeMap<Digest, Similar>,
+    buckets: BTreeMap<Digest, Bucket>,
+    hasher: RandomState,
 }
 
 impl Correlator {
@@ -102,7 +108,7 @@ impl Correlator {
         counted.count += 1;
         let Counted { name, count, first } = counted.clone();
         // A dropped Event is still counted, and the next write includes it.
-        match self.admits([&event_key.object, event_key.kind].join("\u{1f}"), now) {
+        match self.admits(self.hasher.hash_one((&event_key.object, event_key.kind)), now) {
             true => Verdict::Write(EventWrite { name, count, first, message, slot }),
             false => Verdict::Drop,
         }
@@ -122,23 +128,26 @@ impl Correlator {
 
     /// Returns the message and key of an Event after combining it with similar ones.
     fn aggregate(&mut self, event_key: &EventKey, now: Timestamp) -> (String, Slot) {
-        let key = [&event_key.object, event_key.kind, &event_key.reason].join("\u{1f}");
+        let key = self.hasher.hash_one((&event_key.object, event_key.kind, &event_key.reason));
+        let message = self.hasher.hash_one(&event_key.message);
+
         bound(&mut self.similar);
-        let similar =
-            self.similar.entry(key.clone()).or_insert_with(|| Similar { messages: BTreeSet::new(), last: now });
+        let similar = self.similar.entry(key).or_insert_with(|| Similar { messages: BTreeSet::new(), last: now });
         if now.duration_since(similar.last) > SIMILAR_WINDOW {
             similar.messages.clear();
         }
         similar.last = now;
+
         // The message that would reach the limit is never stored, because it is the first to be combined.
-        if !similar.messages.contains(&event_key.message) && similar.messages.len() + 1 >= SIMILAR_MAX {
+        if !similar.messages.contains(&message) && similar.messages.len() + 1 >= SIMILAR_MAX {
             return (format!("(combined from similar events): {}", event_key.message), Slot(key));
         }
-        similar.messages.insert(event_key.message.clone());
-        (event_key.message.clone(), Slot([&*key, &event_key.part, &event_key.message].join("\u{1f}")))
+
+        similar.messages.insert(message);
+        (event_key.message.clone(), Slot(self.hasher.hash_one((key, &event_key.part, message))))
     }
 
-    fn admits(&mut self, object: String, now: Timestamp) -> bool {
+    fn admits(&mut self, object: Digest, now: Timestamp) -> bool {
         bound(&mut self.buckets);
         let bucket = self.buckets.entry(object).or_insert(Bucket { tokens: BURST, at: now });
         let passed = now.duration_since(bucket.at).as_secs_f64().max(0.0);
