@@ -18,11 +18,13 @@ use crate::metrics::Metrics;
 use crate::zone::{Change, Zone};
 
 mod cache;
+mod exchange;
 mod forward;
 #[doc(hidden)]
 pub mod fuzz;
 mod listen;
 mod message;
+mod outages;
 mod resolve;
 mod tcp;
 mod udp;
@@ -158,6 +160,10 @@ impl Server {
                 tasks.spawn(udp::serve(shared.clone(), Arc::new(udp)));
                 tasks.spawn(tcp::serve(shared.clone(), listener));
             }
+
+            let checker = shared.clone();
+            tasks.spawn(async move { checker.forwarder.check_outages().await });
+
             Ok(Self { shared, addresses, tasks })
         })
     }
@@ -178,6 +184,14 @@ impl Server {
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         self.shared.metrics.clone()
+    }
+
+    /// Returns the upstream servers for which clients' queries fail, with no working server to take their place.
+    ///
+    /// An outage is listed at most 15 s after the first lost query. It ends without a further query from a client.
+    #[must_use]
+    pub fn failing_upstreams(&self) -> Vec<SocketAddr> {
+        self.shared.forwarder.failing_servers()
     }
 
     /// Stops the server and releases its addresses.

@@ -4,28 +4,26 @@
 //! comes back to this server waits for itself and times out.
 
 use std::collections::HashMap;
-use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
-use hickory_proto::op::{Edns, Message, MessageType, Query, ResponseCode};
+use hickory_proto::op::{Message, Query, ResponseCode};
+use hickory_proto::rr::{Name, RecordType};
 use parking_lot::{Mutex, RwLock};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
-use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
 
 use super::cache::{Cache, Key};
+use super::exchange::{Exchange, Request, exchange};
 use super::message::labels;
+use super::outages::Outages;
 use super::upstream::Upstream;
 use crate::metrics::Metrics;
-
-/// Timeout per server. libc resolvers wait 5 s, which leaves time for two servers.
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// If a server has not responded after this long, the next one is also queried.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);
@@ -33,14 +31,15 @@ const HEDGE_DELAY: Duration = Duration::from_millis(250);
 /// A server that was slower than another is queried last for this long.
 const SLOW_PENALTY: Duration = Duration::from_secs(30);
 
-/// Overall timeout. Clients have given up by then.
-const DEADLINE: Duration = Duration::from_secs(6);
+/// How long a query waits for a response. glibc gives up after two attempts of 5 s.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many times each server is tried before the query fails.
-const ROUNDS: usize = 2;
+/// The timeout during a confirmed outage, so that clients move on to their next search domain. Checks keep the full
+/// timeout, and so detect a server that has come back but is slow.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum UDP response size in bytes.
-const UDP_MAX: u16 = 1232;
+/// The interval between checks during an outage.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// No upstream server responded.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -57,6 +56,9 @@ pub(super) struct Forwarder {
     flights: Mutex<HashMap<Key, watch::Receiver<Option<Outcome>>>>,
     /// When each server was last outpaced by another or failed.
     slow: Mutex<HashMap<SocketAddr, Instant>>,
+    outages: Mutex<Outages>,
+    query_failed: Notify,
+    exchange: Exchange,
     metrics: Metrics,
 }
 
@@ -80,6 +82,9 @@ impl Forwarder {
             cache: Mutex::default(),
             flights: Mutex::default(),
             slow: Mutex::default(),
+            outages: Mutex::default(),
+            query_failed: Notify::new(),
+            exchange,
             metrics,
         }
     }
@@ -89,6 +94,7 @@ impl Forwarder {
         if !same {
             *self.upstream.write() = upstream;
             self.slow.lock().clear();
+            *self.outages.lock() = Outages::default();
             self.cache.lock().clear();
         }
     }
@@ -97,29 +103,23 @@ impl Forwarder {
     ///
     /// # Errors
     /// Fails if no server responds.
-    pub(super) async fn resolve(
-        &self,
-        query: Query,
-        servers: Vec<SocketAddr>,
-        dnssec: bool,
-        unchecked: bool,
-    ) -> Outcome {
+    pub(super) async fn resolve(&self, request: Request, servers: Vec<SocketAddr>) -> Outcome {
         let key = Key {
-            name: labels(&query.name).join("."),
-            kind: query.query_type.into(),
-            flags: (dnssec, unchecked),
+            name: labels(&request.query.name).join("."),
+            kind: request.query.query_type.into(),
+            flags: (request.dnssec_ok, request.checking_disabled),
             servers,
         };
-        if let Some(answer) = self.cache.lock().get(&key, Instant::now()) {
+        if let Some(answer) = self.cache.lock().get(&key, Instant::now().into_std()) {
             self.metrics.cached.inc();
             return Ok(answer);
         }
+
         match self.start_flight(&key) {
             Ok(flight) => {
-                let fetched = timeout(DEADLINE, self.fetch(query, &key.servers, dnssec, unchecked)).await;
-                let outcome = fetched.unwrap_or(Err(Unanswered));
+                let outcome = self.forward(request, &key.servers).await;
                 match &outcome {
-                    Ok(answer) => self.cache.lock().put(key, answer, Instant::now()),
+                    Ok(answer) => self.cache.lock().put(key, answer, Instant::now().into_std()),
                     Err(Unanswered) => _ = self.metrics.failed.inc(),
                 }
                 flight.result.send_replace(Some(outcome.clone()));
@@ -143,42 +143,105 @@ impl Forwarder {
         Ok(Flight { forwarder: self, key: key.clone(), result })
     }
 
-    async fn fetch(&self, query: Query, servers: &[SocketAddr], dnssec: bool, unchecked: bool) -> Outcome {
+    /// Forwards a client's query, and records a failure.
+    async fn forward(&self, request: Request, stub_servers: &[SocketAddr]) -> Outcome {
         self.metrics.forwarded.inc();
-        let servers = self.in_order(servers);
-        let mut left = std::iter::repeat_n(&servers, ROUNDS).flatten().copied().peekable();
-        let (mut pending, mut waiting, mut last) = (FuturesUnordered::new(), Vec::new(), None);
+        let servers = self.servers(stub_servers);
+        if servers.is_empty() {
+            return Err(Unanswered);
+        }
+
+        let is_down = self.outages.lock().is_confirmed(&servers, Instant::now());
+        let outcome = self.fetch(&request, &servers, if is_down { OUTAGE_TIMEOUT } else { TIMEOUT }).await;
+
+        // Servers that were replaced in the meantime are no longer a problem.
+        if !outcome.as_deref().is_ok_and(is_usable) && servers == self.servers(stub_servers) {
+            self.outages.lock().on_failure(&servers, request, Instant::now());
+            self.query_failed.notify_one();
+        }
+        outcome
+    }
+
+    fn servers(&self, stub_servers: &[SocketAddr]) -> Vec<SocketAddr> {
+        if stub_servers.is_empty() { self.upstream.read().servers.clone() } else { stub_servers.to_vec() }
+    }
+
+    /// Returns the first usable response, or else the last error response.
+    async fn fetch(&self, request: &Request, servers: &[SocketAddr], timeout: Duration) -> Outcome {
+        let deadline = Instant::now() + timeout;
+        let mut untried = self.in_order(servers).into_iter().peekable();
+        let mut pending = FuturesUnordered::new();
+        let mut tried = Vec::new();
+        let mut outcome = Err(Unanswered);
+
         loop {
-            if let Some(server) = left.next() {
-                let query = &query;
-                waiting.push(server);
-                pending.push(async move { (server, exchange(server, query, dnssec, unchecked).await) });
+            if let Some(server) = untried.next() {
+                tried.push(server);
+                pending.push(async move { (server, (self.exchange)(server, request).await) });
             }
-            tokio::select! {
-                Some((server, answer)) = pending.next() => {
-                    waiting.retain(|one| *one != server);
-                    match answer {
-                        Ok(answer) if is_usable(&answer) => {
-                            self.mark_slow(&waiting);
-                            return Ok(Arc::new(answer));
-                        }
-                        // Another server may have a usable response.
-                        Ok(answer) => last = Some(answer),
-                        Err(error) => {
-                            self.mark_slow(&[server]);
-                            debug!(%error, %server, name = %query.name, "upstream query failed");
-                        }
-                    }
+
+            let finished = tokio::select! {
+                finished = pending.next() => finished,
+                () = sleep(HEDGE_DELAY), if untried.peek().is_some() => continue,
+                () = sleep_until(deadline) => None,
+            };
+
+            match finished {
+                Some((server, Ok(response))) if is_usable(&response) => {
+                    tried.retain(|other| *other != server);
+                    self.mark_slow(&tried);
+                    self.outages.lock().on_success(servers);
+                    return Ok(Arc::new(response));
                 }
-                () = sleep(HEDGE_DELAY), if left.peek().is_some() => {}
-                else => return last.map(Arc::new).ok_or(Unanswered),
+                // Another server may have a usable response. This one was not slow, so it keeps its position.
+                Some((server, Ok(response))) => {
+                    tried.retain(|other| *other != server);
+                    outcome = Ok(Arc::new(response));
+                }
+                Some((server, Err(error))) => {
+                    debug!(%error, %server, name = %request.query.name, "upstream query failed")
+                }
+                None => return outcome,
             }
         }
     }
 
+    /// Checks the servers for which queries have failed, until they work again. Never returns.
+    pub(super) async fn check_outages(&self) {
+        // The checks overlap, so that a dead group does not delay the check of another.
+        let mut running = FuturesUnordered::new();
+        loop {
+            let due = self.outages.lock().due_checks(Instant::now());
+            if due.is_empty() {
+                running.clear();
+                self.query_failed.notified().await;
+                continue;
+            }
+
+            running.push(join_all(due.into_iter().map(|(servers, failed)| self.check(servers, failed))));
+
+            let next = Instant::now() + CHECK_INTERVAL;
+            while let Ok(Some(_)) = timeout_at(next, running.next()).await {}
+            sleep_until(next).await;
+        }
+    }
+
+    /// Queries the root zone, which any working resolver knows. A stub zone's server does not, so the failed query is
+    /// also repeated.
+    async fn check(&self, servers: Vec<SocketAddr>, failed: Request) {
+        let root = Request { query: Query::query(Name::root(), RecordType::NS), ..failed };
+
+        // `fetch` records a success.
+        let _ = join(self.fetch(&root, &servers, TIMEOUT), self.fetch(&failed, &servers, TIMEOUT)).await;
+    }
+
+    pub(super) fn failing_servers(&self) -> Vec<SocketAddr> {
+        self.outages.lock().failing_servers(Instant::now()).into_iter().collect()
+    }
+
     /// Returns the servers, with recently slow ones last.
-    fn in_order(&self, own: &[SocketAddr]) -> Vec<SocketAddr> {
-        let mut servers = if own.is_empty() { self.upstream.read().servers.clone() } else { own.to_vec() };
+    fn in_order(&self, servers: &[SocketAddr]) -> Vec<SocketAddr> {
+        let mut servers = servers.to_vec();
         let slow = self.slow.lock();
         servers.sort_by_key(|server| slow.get(server).is_some_and(|since| since.elapsed() < SLOW_PENALTY));
         servers
@@ -193,57 +256,5 @@ fn is_usable(answer: &Message) -> bool {
     matches!(answer.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain)
 }
 
-async fn exchange(server: SocketAddr, query: &Query, dnssec: bool, unchecked: bool) -> io::Result<Message> {
-    let mut message = Message::query();
-    message.metadata.id = rand::random();
-    message.metadata.recursion_desired = true;
-    message.metadata.checking_disabled = unchecked;
-    message.add_query(query.clone());
-    let mut edns = Edns::new();
-    edns.set_max_payload(UDP_MAX);
-    edns.set_dnssec_ok(dnssec);
-    message.set_edns(edns);
-    let packet = message.to_vec().map_err(io::Error::other)?;
-    let answer = timeout(TIMEOUT, over_udp(server, &packet, &message)).await??;
-    if answer.metadata.truncation {
-        return timeout(TIMEOUT, over_tcp(server, &packet, &message)).await?;
-    }
-    Ok(answer)
-}
-
-/// Uses a new socket for each query, so that a spoofer must also guess the source port.
-async fn over_udp(server: SocketAddr, packet: &[u8], request: &Message) -> io::Result<Message> {
-    let any: SocketAddr = match server {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = UdpSocket::bind(any).await?;
-    socket.connect(server).await?;
-    socket.send(packet).await?;
-    let mut buffer = [0; UDP_MAX as usize];
-    loop {
-        let length = socket.recv(&mut buffer).await?;
-        if let Some(answer) = read(&buffer[..length], request) {
-            return Ok(answer);
-        }
-    }
-}
-
-async fn over_tcp(server: SocketAddr, packet: &[u8], request: &Message) -> io::Result<Message> {
-    let mut stream = TcpStream::connect(server).await?;
-    let length = u16::try_from(packet.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes(), packet].concat()).await?;
-    let length = stream.read_u16().await?;
-    let mut buffer = vec![0; length.into()];
-    stream.read_exact(&mut buffer).await?;
-    read(&buffer, request).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))
-}
-
-/// Parses a packet if it is the response to `request`.
-fn read(packet: &[u8], request: &Message) -> Option<Message> {
-    let answer = Message::from_vec(packet).ok()?;
-    let fits = answer.metadata.message_type == MessageType::Response
-        && answer.metadata.id == request.metadata.id
-        && answer.queries == request.queries;
-    fits.then_some(answer)
-}
+#[cfg(test)]
+mod tests;

@@ -6,6 +6,7 @@ use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, Record as WireRecord};
 
 use super::Shared;
+use super::exchange::Request;
 use super::message::{Question, labels, name};
 use crate::custom::Lookup;
 use crate::zone::{Answer, Data, Kind, Record, Zone};
@@ -123,10 +124,12 @@ fn rotate_addresses(records: &mut [Record], message: &mut Message) {
 /// Completes the response from upstream.
 pub(super) async fn resolve_upstream(shared: &Shared, question: &Question, pending: PendingQuery) -> Message {
     let forwarded = pending.query.name.clone();
-    let answer = shared
-        .forwarder
-        .resolve(pending.query, pending.servers, question.wants_dnssec(), question.is_unchecked())
-        .await;
+    let request = Request {
+        query: pending.query,
+        dnssec_ok: question.wants_dnssec(),
+        checking_disabled: question.is_unchecked(),
+    };
+    let answer = shared.forwarder.resolve(request, pending.servers).await;
     let Ok(answer) = answer else { return question.reply(ResponseCode::ServFail) };
     let mut message = question.reply(answer.metadata.response_code);
     message.metadata.authentic_data =

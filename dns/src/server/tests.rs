@@ -14,7 +14,7 @@ use super::{Server, ServerConfig, Upstream};
 use crate::zone::{Change, Object};
 
 /// Longer than any of the server's timeouts.
-const TIMEOUT: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn server(domain: &str, upstream: &[SocketAddr]) -> Server {
     let listen = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 0))];
@@ -285,7 +285,17 @@ async fn forwarding_loop_ends_with_servfail() {
     let first = server("one.example", &[]).await;
     let second = server("two.example", first.addresses()).await;
     first.set_upstream(&Upstream { servers: second.addresses().to_vec() });
-    let answer = send_query(&first, &question("somewhere.else", RecordType::A)).await;
+
+    let skip_timeout = async {
+        while first.metrics().requests.get() < 2 {
+            tokio::task::yield_now().await;
+        }
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(10)).await;
+        tokio::time::resume();
+    };
+    let looping = question("somewhere.else", RecordType::A);
+    let (answer, ()) = tokio::join!(send_query(&first, &looping), skip_timeout);
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
     assert!(first.metrics().requests.get() < 20, "{}", first.metrics().requests.get());
     first.set_upstream(&Upstream { servers: first.addresses().to_vec() });
@@ -303,9 +313,10 @@ async fn unresponsive_upstream_costs_one_short_delay() {
     let started = std::time::Instant::now();
     let expect = "www.shop.svc.example.com. 192.0.2.80";
     check(&own, "www.shop.svc.example.com.", RecordType::A, ResponseCode::NoError, &[expect]).await;
-    assert!(started.elapsed() < Duration::from_secs(2), "shorter than the per-server timeout");
+    assert!(started.elapsed() < Duration::from_secs(2), "the timeout is not awaited");
     let mut packet = [0; 512];
     assert!(unresponsive.try_recv(&mut packet).is_ok(), "it was queried first");
+    while unresponsive.try_recv(&mut packet).is_ok() {}
     let expect = "api.shop.svc.example.com. 192.0.2.81";
     check(&own, "api.shop.svc.example.com.", RecordType::A, ResponseCode::NoError, &[expect]).await;
     assert!(unresponsive.try_recv(&mut packet).is_err(), "it is now queried last");
