@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use quinn::udp::RecvMeta;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -45,8 +45,8 @@ const RECEIVE_QUEUE: usize = 64;
 /// Time allowed for the TCP and TLS handshakes.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A connection is closed after this long without a frame. A link probes at least every two seconds.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
+/// A connection is closed after this long without a frame. A path in use carries one at least every 27 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// A batch of datagrams from the connection with this virtual address.
 #[derive(Debug)]
@@ -164,6 +164,17 @@ pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)
 }
 
+/// Connects with segments that fit any path, because TCP hangs if the path MTU shrinks without an ICMP error. The
+/// handshake announces the size, so it applies in both directions.
+async fn dial(to: SocketAddr) -> io::Result<TcpStream> {
+    /// The minimum IPv6 MTU, less the IPv6 and TCP headers.
+    const SEGMENT_SIZE: u32 = 1280 - 40 - 20;
+
+    let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    setsockopt(&socket, sockopt::TcpMaxSeg, &SEGMENT_SIZE)?;
+    socket.connect(to).await
+}
+
 /// Opens a TLS connection to a member's TCP port.
 pub(super) async fn connect(
     to: SocketAddr,
@@ -173,7 +184,7 @@ pub(super) async fn connect(
     let config = tls::client_over_tcp(credentials, Protocol::Link, expect).map_err(io::Error::other)?;
     let name = ServerName::try_from(tls::SERVER_NAME).map_err(io::Error::other)?;
     let connecting = async {
-        let stream = TcpStream::connect(to).await?;
+        let stream = dial(to).await?;
         configure(&stream)?;
         TlsConnector::from(Arc::new(config)).connect(name, stream).await
     };

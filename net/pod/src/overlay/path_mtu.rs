@@ -1,8 +1,8 @@
 //! Chooses the packet size for a connection: the outgoing device's MTU, or less if large packets were lost further
 //! along the path.
 //!
-//! A healthy path uses a fixed size, because continuous discovery mistakes a burst of losses for a black hole. A path
-//! that lost large packets starts at QUIC's minimum and runs path MTU discovery.
+//! A healthy path starts at the full size. A path that lost large packets starts at QUIC's minimum and runs path MTU
+//! discovery.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -43,11 +43,6 @@ impl PathMtus {
         // The path behind a virtual address can change at any time.
         let discover_mtu = discover_mtu || addresses.iter().any(|one| is_virtual(*one) || self.is_reduced(one.ip()));
         transport::config(transport::udp_payload_size(self.mtu).min(first), discover_mtu)
-    }
-
-    /// Returns whether full-size pod packets fit in `limit`.
-    pub(super) fn fit(&self, limit: usize) -> bool {
-        usize::from(self.mtu) <= limit
     }
 
     /// Records that large packets to this address were lost.

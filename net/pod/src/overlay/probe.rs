@@ -1,10 +1,10 @@
 //! Path MTU discovery for encrypted datagrams, a simplified RFC 8899 that runs while packets are being sent. Does no
 //! I/O.
 //!
-//! The path MTU can shrink at any time without notice, so the current size is confirmed periodically. If a confirmation
-//! is not acknowledged, the limit drops to the minimum and a burst of probes of different sizes searches for the new
-//! one. Each acknowledgement takes effect immediately. A lost acknowledgement therefore costs one round trip with small
-//! packets, and a shrinking MTU stalls traffic no longer than a TCP retransmission.
+//! The path MTU can shrink at any time without notice, so every round of probes includes the current size. If that size
+//! is not acknowledged, the limit drops and a burst of probes of different sizes searches for the new one. Each
+//! acknowledgement takes effect immediately. A lost acknowledgement therefore costs one round trip with small packets,
+//! and a shrinking MTU stalls traffic for a few TCP retransmissions.
 
 use std::time::{Duration, Instant};
 
@@ -67,7 +67,8 @@ pub(super) struct Probe {
 impl Probe {
     /// Starts from a path that is known to carry `limit` bytes.
     pub(super) fn new(shortest: usize, limit: usize, target: usize, now: Instant) -> Self {
-        let limit = limit.clamp(shortest, target.max(shortest));
+        let target = target.max(shortest);
+        let limit = limit.clamp(shortest, target);
         Self { shortest, target, limit, state: State::Idle, acked: 0, due: now, raise_at: now, segments_lost: 0 }
     }
 
@@ -95,7 +96,8 @@ impl Probe {
     /// Handles `EMSGSIZE` from the outgoing device.
     pub(super) fn on_too_long(&mut self, now: Instant) {
         if self.limit > self.shortest {
-            (self.state, self.acked, self.due) = (State::Confirming, 0, now);
+            self.start_round(State::Confirming, now);
+            self.due = now;
         }
     }
 
@@ -104,40 +106,56 @@ impl Probe {
         if now < self.due {
             return None;
         }
-        match self.state {
-            State::Confirming if self.acked < self.limit => {
-                let before = std::mem::replace(&mut self.limit, self.shortest);
-                Some(self.search(Some(before), self.target, now))
+
+        if self.state != State::Idle {
+            if let Some(search) = self.finish_round(now) {
+                return Some(search);
             }
-            State::Searching { before, .. } if self.acked == 0 => Some(self.search(before, self.target, now)),
-            State::Searching { before, step } => {
-                self.segments_lost = match before {
-                    Some(before) if self.acked >= before => self.segments_lost + 1,
-                    Some(_) => 0,
-                    None => self.segments_lost,
-                };
-                if step > RESOLUTION && self.limit < self.target {
-                    return Some(self.search(None, self.limit + step, now));
-                }
-                self.go_idle(now)
-            }
-            State::Confirming => {
-                self.segments_lost = 0;
-                self.go_idle(now)
-            }
-            State::Idle if self.limit < self.target && now >= self.raise_at => {
-                Some(self.search(None, self.target, now))
-            }
-            State::Idle => {
-                (self.state, self.acked, self.due) = (State::Confirming, 0, now + ACK_TIMEOUT);
-                Some(ProbeRequest::Confirm(self.limit))
+
+            // After a quiet period the result is stale, and the next round is already due.
+            self.state = State::Idle;
+            self.due += PERIOD - ACK_TIMEOUT;
+            if now < self.due {
+                return None;
             }
         }
+
+        if self.limit < self.target && now >= self.raise_at {
+            return Some(self.search(None, self.target, now));
+        }
+
+        self.start_round(State::Confirming, now);
+        Some(ProbeRequest::Confirm(self.limit))
     }
 
-    fn go_idle(&mut self, now: Instant) -> Option<ProbeRequest> {
-        (self.state, self.due) = (State::Idle, now + PERIOD - ACK_TIMEOUT);
-        None
+    /// Evaluates a round's acknowledgements, and starts a search if the path MTU is not yet known.
+    fn finish_round(&mut self, now: Instant) -> Option<ProbeRequest> {
+        if self.acked < self.limit {
+            let before = match self.state {
+                State::Searching { before, .. } => before,
+                _ => Some(self.limit),
+            };
+            self.limit = self.acked.max(self.shortest);
+            return Some(self.search(before, self.target, now));
+        }
+
+        let State::Searching { before, step } = self.state else {
+            self.segments_lost = 0;
+            return None;
+        };
+
+        if let Some(before) = before {
+            self.segments_lost = if self.acked >= before { self.segments_lost + 1 } else { 0 };
+        }
+
+        let is_coarse = step > RESOLUTION && self.limit < self.target;
+        is_coarse.then(|| self.search(None, self.limit + step, now))
+    }
+
+    fn start_round(&mut self, state: State, now: Instant) {
+        self.state = state;
+        self.acked = 0;
+        self.due = now + ACK_TIMEOUT;
     }
 
     /// Starts a search between the confirmed limit and `to`.
@@ -151,13 +169,17 @@ impl Probe {
         lengths.extend(before);
         lengths.sort_unstable();
         lengths.dedup();
-        (self.state, self.acked, self.due) = (State::Searching { before, step }, 0, now + ACK_TIMEOUT);
+
+        self.start_round(State::Searching { before, step }, now);
         ProbeRequest::Search(lengths)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
     use super::*;
 
     /// Simulates `millis` ms of traffic on a path with the given MTU, which drops GSO packets unless `segments` is set.
@@ -186,6 +208,72 @@ mod tests {
         assert!(run(&mut probe, &mut now, 60_000, 1300, true) >= narrow, "the limit is stable");
         assert_eq!(run(&mut probe, &mut now, 31_000, 9000, true), 1414, "the path MTU grew");
         assert!(!probe.loses_segments());
+    }
+
+    /// A path that delays acknowledgements, and silently drops large packets and a share of the others.
+    struct Path {
+        rng: StdRng,
+        now: Instant,
+        mtu: usize,
+        loss: f64,
+        round_trip: Duration,
+        acks: Vec<(Instant, usize)>,
+    }
+
+    impl Path {
+        /// Sends a pod's packet after a pause. Nothing else polls the probe.
+        fn send_after(&mut self, pause: Duration, probe: &mut Probe) {
+            self.now += pause;
+            for (_, length) in self.acks.extract_if(.., |(arrival, _)| *arrival <= self.now) {
+                probe.acked(length);
+            }
+
+            let lengths = match probe.poll(self.now) {
+                Some(ProbeRequest::Confirm(length)) => vec![length; 2],
+                Some(ProbeRequest::Search(lengths)) => lengths,
+                None => Vec::new(),
+            };
+            for length in lengths {
+                if length <= self.mtu && !self.rng.random_bool(self.loss) {
+                    self.acks.push((self.now + self.round_trip, length));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn any_series_of_changes_is_followed_within_three_retransmissions() {
+        for seed in 0..300 {
+            let mut rng = StdRng::seed_from_u64(seed);
+            let target = if rng.random() { 1414 } else { 8914 };
+            let round_trip = Duration::from_millis(rng.random_range(0..700));
+            let loss = if rng.random() { 0.0 } else { 0.3 };
+
+            let now = Instant::now();
+            let mut path =
+                Path { rng: StdRng::seed_from_u64(!seed), now, mtu: target, loss, round_trip, acks: Vec::new() };
+            let mut probe = Probe::new(1172, target, target, now);
+
+            for change in 0..20 {
+                // Busy, sparse or almost no traffic leaves the probe in an arbitrary state.
+                let longest_pause = [50, 1000, 60_000][rng.random_range(0..3)];
+                for _ in 0..rng.random_range(0..20) {
+                    path.send_after(Duration::from_millis(rng.random_range(0..longest_pause)), &mut probe);
+                    assert!(probe.limit() <= path.mtu, "seed {seed}, before change {change}: {probe:?}");
+                }
+
+                path.mtu = rng.random_range(1172..=target);
+                if probe.limit() > path.mtu && rng.random_bool(0.2) {
+                    probe.on_too_long(path.now);
+                }
+
+                let retransmission_timeout = round_trip + Duration::from_millis(200);
+                for backoff in [0, 1, 2, 4] {
+                    path.send_after(retransmission_timeout * backoff, &mut probe);
+                }
+                assert!(probe.limit() <= path.mtu, "seed {seed}, change {change}: {probe:?}");
+            }
+        }
     }
 
     #[test]
