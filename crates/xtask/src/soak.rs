@@ -1,7 +1,7 @@
 //! `cargo xtask soak`: injects faults into five nodes under load for hours, then checks the results.
 //!
-//! This builds and runs `examples/soak` of `tests/cluster` with the binary under test. It fails if anything was lost or
-//! incorrect, or if no write was acknowledged for 30 s while a quorum was connected.
+//! This builds and runs `examples/soak` of `tests/cluster` with the binary under test. Its checks are listed in
+//! `docs/internals/testing.md`.
 
 use std::process::Command;
 
@@ -24,19 +24,22 @@ pub(crate) struct Options {
     /// Number of leader kills before the faults, to measure failover
     #[arg(long, default_value_t = 32)]
     kills: u32,
-    /// Number of power losses after the faults, to measure endpoint withdrawal
+    /// Number of power losses before the faults, to measure endpoint withdrawal
     #[arg(long, default_value_t = 20)]
     machines: u32,
     /// Put the nodes at sites, as `mesh dev up --sites` does, and also reset NATs and kill relays. The cluster needs two
     /// relays to survive that, for example public:3,home:2,strict:1
     #[arg(long, value_name = "KIND:NODES")]
     sites: Option<String>,
+    /// Inject only these faults, once each and in this order, and skip the measurements. An unknown name lists them all
+    #[arg(long, value_name = "NAME,...", conflicts_with_all = ["hours", "kills", "machines"])]
+    faults: Option<String>,
 }
 
 /// Builds and runs the soak test.
 ///
 /// # Errors
-/// Fails if the build fails, or if a write was lost, applied twice, read stale or missing from a watch.
+/// Fails if the build or a check fails.
 pub(crate) fn run(options: &Options) -> Result<()> {
     packages::install(PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
@@ -47,5 +50,6 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     command.args(["--kills", &options.kills.to_string()]);
     command.args(["--machines", &options.machines.to_string()]).env("MESH_BIN", program("mesh")?);
     command.args(options.sites.iter().flat_map(|sites| ["--sites", sites]));
+    command.args(options.faults.iter().flat_map(|faults| ["--faults", faults]));
     system::run(&mut command)
 }

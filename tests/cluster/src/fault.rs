@@ -94,11 +94,11 @@ impl Sandbox {
     pub fn cut(&self, node: &str, others: &[String], direction: Direction) -> Result<()> {
         if direction != Direction::Out {
             let addresses: Vec<String> = others.iter().map(|other| self.ip(other)).collect::<Result<_>>()?;
-            self.drop(node, &format!("ip saddr {{ {} }}", addresses.join(", ")))?;
+            self.drop_inbound(node, &format!("ip saddr {{ {} }}", addresses.join(", ")))?;
         }
         if direction != Direction::In {
             let address = self.ip(node)?;
-            others.iter().try_for_each(|other| self.drop(other, &format!("ip saddr {address}")))?;
+            others.iter().try_for_each(|other| self.drop_inbound(other, &format!("ip saddr {address}")))?;
         }
         Ok(())
     }
@@ -108,7 +108,7 @@ impl Sandbox {
     /// # Errors
     /// Fails if nft fails.
     pub fn lose(&self, node: &str, percent: u8) -> Result<()> {
-        self.drop(node, &format!("numgen random mod 100 < {percent}"))
+        self.drop_inbound(node, &format!("numgen random mod 100 < {percent}"))
     }
 
     /// Removes all partitions and packet loss, if there are any.
@@ -119,8 +119,11 @@ impl Sandbox {
         self.names().iter().try_for_each(|node| self.nft(node, "table inet fault {}\ndelete table inet fault\n"))
     }
 
-    /// Adds a rule that drops a node's matching inbound packets.
-    fn drop(&self, node: &str, which: &str) -> Result<()> {
+    /// Drops a node's inbound packets that match an nftables expression, until [`Sandbox::heal`].
+    ///
+    /// # Errors
+    /// Fails if nft fails.
+    pub fn drop_inbound(&self, node: &str, which: &str) -> Result<()> {
         self.nft(
             node,
             &format!("table inet fault {{ chain inward {{ type filter hook input priority raw; {which} drop; }}\n}}\n"),

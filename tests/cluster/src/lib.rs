@@ -29,6 +29,7 @@ mod row;
 mod sandbox;
 mod session;
 mod steps;
+pub mod verdict;
 mod wait;
 mod watch;
 mod workload;

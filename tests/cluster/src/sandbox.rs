@@ -71,7 +71,11 @@ impl Sandbox {
         Self::start_as(binary, name, &format!("--nodes {nodes}"))
     }
 
-    fn start_as(binary: &Path, name: &str, flags: &str) -> Result<Self> {
+    /// Like [`Sandbox::start_with`], with any flags of `mesh dev up`.
+    ///
+    /// # Errors
+    /// See [`Sandbox::start`].
+    pub fn start_as(binary: &Path, name: &str, flags: &str) -> Result<Self> {
         let root = tempfile::Builder::new().prefix("mesh-").tempdir()?;
         let mut sandbox = Self { name: format!("t-{name}"), nodes: 0, root };
         sandbox.dev("down")?;

@@ -1,287 +1,128 @@
-//! The faults of the soak test. Each one breaks something, waits, and repairs it.
+//! The table of faults, and the order in which a run injects them.
 
-use std::time::{Duration, Instant};
+mod host;
+mod network;
 
-use anyhow::{Context, Result, anyhow, ensure};
-use cluster::{Direction, Sandbox, SeededRng, eventually};
+use anyhow::{Context, Result, ensure};
+use cluster::SeededRng;
 use serde_json::Value;
 
-/// How long the nodes may take to elect a leader.
-const LEADER_LIMIT: Duration = Duration::from_secs(60);
-
-/// A callback that waits for the next acknowledged write after a fault.
-pub(crate) type NextWrite<'a> = dyn FnMut(Instant) -> Result<()> + 'a;
+use self::Victim::{Any, BehindNat, Leader};
+use crate::trial::{Trial, leader};
 
 /// A kind of fault.
 #[derive(Clone, Copy)]
 pub(crate) struct Fault {
     pub(crate) name: &'static str,
-    /// Whether the time to the next write is recorded as a failover time.
-    pub(crate) is_failover: bool,
-    pub(crate) run: fn(&Sandbox, &mut SeededRng, &mut NextWrite<'_>) -> Result<()>,
+    pub(crate) victim: Victim,
+    /// Breaks something and waits. The caller then removes packet filters and `mesh chaos` faults; the function repairs
+    /// anything else.
+    pub(crate) inject: Inject,
 }
 
-/// The only fault that loses the quorum, until it first waits for a write.
-pub(crate) const ALL_OFF: &str = "all nodes power-cycled";
+type Inject = fn(&mut Trial<'_>, &str) -> Result<()>;
+
+/// How a fault's node is chosen.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Victim {
+    Any,
+    Leader,
+    /// A node that shares its router's public address.
+    BehindNat,
+}
 
 /// The fault that could move every relay at once. Nodes behind a NAT cannot find the cluster then.
-const TWO_READDRESSED: &str = "two nodes change addresses";
+const TWO_READDRESSED: &str = "two-readdressed";
 
-/// The faults for any cluster. The first is used to measure failover.
-pub(crate) const FAULTS: &[Fault] = &[
-    Fault { name: "leader killed", is_failover: true, run: kill_leader },
-    Fault {
-        name: "leader powered off",
-        is_failover: false,
-        run: |sandbox, rng, next| power(sandbox, &leader(sandbox)?, rng, next),
-    },
-    Fault {
-        name: "node powered off",
-        is_failover: false,
-        run: |sandbox, rng, next| power(sandbox, &any(sandbox, rng), rng, next),
-    },
-    Fault {
-        name: "leader paused",
-        is_failover: false,
-        run: |sandbox, rng, next| pause(sandbox, &leader(sandbox)?, rng, next),
-    },
-    Fault {
-        name: "node paused",
-        is_failover: false,
-        run: |sandbox, rng, next| pause(sandbox, &any(sandbox, rng), rng, next),
-    },
-    Fault {
-        name: "leader partitioned",
-        is_failover: false,
-        run: |sandbox, rng, next| cut(sandbox, &leader(sandbox)?, Direction::Both, rng, next),
-    },
-    Fault {
-        name: "leader cannot receive",
-        is_failover: false,
-        run: |sandbox, rng, next| cut(sandbox, &leader(sandbox)?, Direction::In, rng, next),
-    },
-    Fault {
-        name: "leader cannot send",
-        is_failover: false,
-        run: |sandbox, rng, next| cut(sandbox, &leader(sandbox)?, Direction::Out, rng, next),
-    },
-    Fault {
-        name: "node partitioned",
-        is_failover: false,
-        run: |sandbox, rng, next| cut(sandbox, &any(sandbox, rng), Direction::Both, rng, next),
-    },
-    Fault { name: "link between two nodes cut", is_failover: false, run: partial },
-    Fault { name: "packet loss", is_failover: false, run: loss },
-    Fault {
-        name: "containerd killed",
-        is_failover: false,
-        run: |sandbox, rng, next| part(sandbox, "containerd", rng, next),
-    },
-    Fault {
-        name: "data plane killed",
-        is_failover: false,
-        run: |sandbox, rng, next| part(sandbox, "dataplane", rng, next),
-    },
-    Fault { name: "clock skew", is_failover: false, run: clock_off },
-    Fault {
-        name: "leader 300 ms away",
-        is_failover: false,
-        run: |sandbox, rng, next| chaos(sandbox, &[format!("delay {} --by 150ms", leader(sandbox)?)], rng, next),
-    },
-    Fault {
-        name: "all nodes 300 ms apart",
-        is_failover: false,
-        run: |sandbox, rng, next| {
-            let commands: Vec<_> =
-                sandbox.names().iter().map(|node| format!("delay {node} --by 150ms --one-way out")).collect();
-            chaos(sandbox, &commands, rng, next)
-        },
-    },
-    Fault {
-        name: "leader on a 1 Mbit/s link",
-        is_failover: false,
-        run: |sandbox, rng, next| chaos(sandbox, &[format!("bandwidth {} --rate 1mbit", leader(sandbox)?)], rng, next),
-    },
-    Fault {
-        name: "leader changes address",
-        is_failover: false,
-        run: |sandbox, rng, next| chaos(sandbox, &[format!("readdress {}", leader(sandbox)?)], rng, next),
-    },
-    Fault {
-        name: TWO_READDRESSED,
-        is_failover: false,
-        run: |sandbox, rng, next| {
-            let first = any(sandbox, rng);
-            let second = rng.pick(&others(sandbox, &first)).clone();
-            chaos(sandbox, &[first, second].map(|node| format!("readdress {node}")), rng, next)
-        },
-    },
-    Fault { name: ALL_OFF, is_failover: false, run: all_off },
+const FAULTS: &[Fault] = &[
+    fault("leader-killed", Leader, |trial, node| host::kill(trial, node, "--only mesh")),
+    fault("leader-powered-off", Leader, |trial, node| host::kill(trial, node, "")),
+    fault("node-powered-off", Any, |trial, node| host::kill(trial, node, "")),
+    fault("containerd-killed", Any, |trial, node| host::kill(trial, node, "--only containerd")),
+    fault("dataplane-killed", Any, |trial, node| host::kill(trial, node, "--only dataplane")),
+    fault("leader-paused", Leader, host::pause),
+    fault("node-paused", Any, host::pause),
+    fault("dataplane-paused", Any, host::pause_dataplane),
+    fault("all-rebooted", Any, |trial, _| host::reboot_all(trial, None)),
+    fault("rebooted-alone", Any, |trial, node| host::reboot_all(trial, Some(node))),
+    fault("rebooted-while-partitioned", Any, host::reboot_while_partitioned),
+    fault("clock-skew", Any, |trial, node| host::shift_clock(trial, node, &["10m", "-10m"])),
+    fault("clock-jump", Any, |trial, node| host::shift_clock(trial, node, &["720h", "-720h", "17000h"])),
+    fault("leader-clock-ahead", Leader, |trial, node| host::shift_clock(trial, node, &["720h", "17000h"])),
+    fault("leader-clock-behind", Leader, |trial, node| host::shift_clock(trial, node, &["-720h", "-17000h"])),
+    fault("disk-full", Any, host::fill_disk),
+    fault("leader-partitioned", Leader, |trial, node| chaos(trial, &format!("partition {node}"))),
+    fault("leader-cannot-receive", Leader, |trial, node| chaos(trial, &format!("partition {node} --one-way in"))),
+    fault("leader-cannot-send", Leader, |trial, node| chaos(trial, &format!("partition {node} --one-way out"))),
+    fault("node-partitioned", Any, |trial, node| chaos(trial, &format!("partition {node}"))),
+    fault("link-cut", Leader, network::cut_link),
+    fault("packet-loss", Any, |trial, _| network::lose_packets(trial)),
+    fault("leader-delayed", Leader, |trial, node| chaos(trial, &format!("delay {node} --by 150ms"))),
+    fault("all-delayed", Any, |trial, _| network::delay_all(trial)),
+    fault("leader-throttled", Leader, |trial, node| chaos(trial, &format!("bandwidth {node} --rate 1mbit"))),
+    fault("leader-readdressed", Leader, |trial, node| chaos(trial, &format!("readdress {node}"))),
+    fault(TWO_READDRESSED, Any, network::readdress_two),
+    fault("path-mtu-shrinks", Any, |trial, _| network::shrink_path_mtu(trial)),
+    fault("link-mtu-shrinks", Any, network::shrink_link_mtu),
+    fault("pod-port-blocked", Any, network::block_pod_port),
+    fault("cluster-port-blocked", Any, network::block_cluster_port),
+    fault("upstream-dns-blocked", Any, network::block_upstream_dns),
+    fault("upstream-dns-slow", Any, |trial, _| network::delay_upstream_dns(trial)),
+    fault("nat-reset", BehindNat, |trial, node| chaos(trial, &format!("reset-nat {node}"))),
+    fault("relay-powered-off", BehindNat, |trial, node| chaos(trial, &format!("kill-relay {node}"))),
 ];
 
-/// The additional faults for a cluster with sites.
-pub(crate) const SITE_FAULTS: &[Fault] = &[
-    Fault {
-        name: "NAT reset",
-        is_failover: false,
-        run: |sandbox, rng, next| chaos(sandbox, &[format!("reset-nat {}", behind_nat(sandbox, rng)?)], rng, next),
-    },
-    Fault {
-        name: "relay powered off",
-        is_failover: false,
-        run: |sandbox, rng, next| chaos(sandbox, &[format!("kill-relay {}", behind_nat(sandbox, rng)?)], rng, next),
-    },
-];
-
-/// Returns the faults to choose from. With sites, about a quarter of them are [`SITE_FAULTS`].
-pub(crate) fn mix(has_sites: bool) -> Vec<Fault> {
-    if !has_sites {
-        return FAULTS.to_vec();
-    }
-    FAULTS.iter().copied().filter(|fault| fault.name != TWO_READDRESSED).chain(SITE_FAULTS.repeat(3)).collect()
+const fn fault(name: &'static str, victim: Victim, inject: Inject) -> Fault {
+    Fault { name, victim, inject }
 }
 
-/// Picks a node that shares its router's public address.
-fn behind_nat(sandbox: &Sandbox, rng: &mut SeededRng) -> Result<String> {
-    let status: Value = serde_json::from_str(&sandbox.dev("status -o json")?)?;
-    let is_behind_nat = |node: &&Value| {
-        node["site"].as_str().is_some_and(|site| !site.starts_with("public") && !site.starts_with("mapped"))
+/// Returns the faults that suit a cluster. With sites, those of NATs and relays are listed three times.
+pub(crate) fn all(has_sites: bool) -> Vec<Fault> {
+    let weight = |fault: &Fault| match (has_sites, fault.victim) {
+        (true, BehindNat) => 3,
+        (false, BehindNat) => 0,
+        (true, _) if fault.name == TWO_READDRESSED => 0,
+        _ => 1,
     };
-    let nodes = status["nodes"].as_array().into_iter().flatten().filter(is_behind_nat);
-    let names: Vec<_> = nodes.filter_map(|node| node["name"].as_str()).collect();
-    ensure!(!names.is_empty(), "--sites has no site behind a NAT");
-    Ok((*rng.pick(&names)).to_owned())
+    FAULTS.iter().flat_map(|fault| std::iter::repeat_n(*fault, weight(fault))).collect()
 }
 
-fn any(sandbox: &Sandbox, rng: &mut SeededRng) -> String {
-    rng.pick(&sandbox.names()).clone()
-}
-
-fn leader(sandbox: &Sandbox) -> Result<String> {
-    eventually("a leader", LEADER_LIMIT, || {
-        sandbox.names().iter().find_map(|node| sandbox.leader(node).ok()).context("no node knows a leader")
+pub(crate) fn named(name: &str) -> Result<Fault> {
+    FAULTS.iter().copied().find(|fault| fault.name == name).with_context(|| {
+        let names: Vec<_> = FAULTS.iter().map(|fault| fault.name).collect();
+        format!("--faults {name:?}: unknown fault; use {}", names.join(", "))
     })
 }
 
-fn others(sandbox: &Sandbox, node: &str) -> Vec<String> {
-    sandbox.names().into_iter().filter(|name| name != node).collect()
+pub(crate) fn shuffled<T>(mut items: Vec<T>, rng: &mut SeededRng) -> Vec<T> {
+    items.sort_by_cached_key(|_| rng.below(u64::MAX));
+    items
 }
 
-/// Keeps a fault active for 5 to 20 s.
-fn hold(rng: &mut SeededRng) {
-    // awaited: the duration of the fault
-    std::thread::sleep(Duration::from_secs(5 + rng.below(16)));
+impl Victim {
+    pub(crate) fn choose(self, trial: &mut Trial<'_>) -> Result<String> {
+        match self {
+            Any => Ok(trial.rng.pick(&trial.sandbox.names()).clone()),
+            Leader => leader(trial.sandbox),
+            BehindNat => behind_nat(trial),
+        }
+    }
 }
 
-fn kill_leader(sandbox: &Sandbox, _: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
-    let node = leader(sandbox)?;
-    let since = Instant::now();
-    sandbox.control_kill(&node)?;
-    next(since)?;
-    sandbox.dev(&format!("start {node}")).map(drop)
-}
-
-fn power(sandbox: &Sandbox, node: &str, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
-    sandbox.dev(&format!("kill {node}"))?;
-    next(Instant::now())?;
-    hold(rng);
-    sandbox.dev(&format!("start {node}"))?;
-    next(Instant::now())
-}
-
-fn pause(sandbox: &Sandbox, node: &str, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
-    sandbox.pause(node)?;
-    let served = next(Instant::now());
-    hold(rng);
-    sandbox.resume(node)?;
-    served.and_then(|()| next(Instant::now()))
-}
-
-fn cut(
-    sandbox: &Sandbox,
-    node: &str,
-    direction: Direction,
-    rng: &mut SeededRng,
-    next: &mut NextWrite<'_>,
-) -> Result<()> {
-    let one_way = match direction {
-        Direction::Both => "",
-        Direction::In => "--one-way in",
-        Direction::Out => "--one-way out",
+fn behind_nat(trial: &mut Trial<'_>) -> Result<String> {
+    let status: Value = serde_json::from_str(&trial.sandbox.dev("status -o json")?)?;
+    let is_behind_nat = |node: &&Value| {
+        node["site"].as_str().is_some_and(|site| !site.starts_with("public") && !site.starts_with("mapped"))
     };
-    sandbox.chaos(&format!("partition {node} {one_way}"))?;
-    let served = next(Instant::now());
-    hold(rng);
-    sandbox.chaos("heal")?;
-    served.and_then(|()| next(Instant::now()))
+
+    let nodes = status["nodes"].as_array().into_iter().flatten().filter(is_behind_nat);
+    let names: Vec<_> = nodes.filter_map(|node| node["name"].as_str()).collect();
+    ensure!(!names.is_empty(), "--sites has no site behind a NAT");
+    Ok((*trial.rng.pick(&names)).to_owned())
 }
 
-/// Cuts the link between two nodes. All other nodes can reach both.
-fn partial(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
-    let node = leader(sandbox)?;
-    let other = rng.pick(&others(sandbox, &node)).clone();
-    sandbox.chaos(&format!("partition {node} --from {other}"))?;
-    let served = next(Instant::now());
-    hold(rng);
-    sandbox.chaos("heal")?;
-    served.and_then(|()| next(Instant::now()))
-}
-
-fn loss(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
-    let names = sandbox.names();
-    names.iter().try_for_each(|node| sandbox.lose(node, 5))?;
-    hold(rng);
-    let served = next(Instant::now());
-    sandbox.heal()?;
-    served
-}
-
-fn part(sandbox: &Sandbox, part: &str, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
-    let node = any(sandbox, rng);
-    sandbox.dev(&format!("kill {node} --only {part}"))?;
-    next(Instant::now())?;
-    hold(rng);
-    sandbox.dev(&format!("start {node}")).map(drop)
-}
-
-/// Sets a random node's clock ten minutes ahead or behind.
-fn clock_off(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
-    let node = any(sandbox, rng);
-    sandbox.chaos(&format!("clock {node} --by {}", rng.pick(&["10m", "-10m"])))?;
-    hold(rng);
-    let served = next(Instant::now());
-    sandbox.chaos("heal")?;
-    served
-}
-
-/// Injects faults with these `mesh chaos` commands. Requires a successful write while they are active, and another
-/// after they are healed.
-fn chaos(sandbox: &Sandbox, commands: &[String], rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
-    let served = commands.iter().try_for_each(|command| sandbox.chaos(command).map(drop)).and_then(|()| {
-        hold(rng);
-        next(Instant::now())
-    });
-    sandbox.chaos("heal")?;
-    served.and_then(|()| next(Instant::now()))
-}
-
-fn all_off(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
-    for node in sandbox.names() {
-        sandbox.dev(&format!("kill {node}"))?;
-    }
-    // Start in a random order.
-    let mut names = sandbox.names();
-    for index in (1..names.len()).rev() {
-        let other = rng.below(u64::try_from(index + 1)?);
-        names.swap(index, usize::try_from(other)?);
-    }
-    // Start concurrently, because no node is ready until a majority runs.
-    std::thread::scope(|scope| {
-        let start = |node: String| scope.spawn(move || sandbox.dev(&format!("start {node}")));
-        let starts: Vec<_> = names.into_iter().map(start).collect();
-        starts
-            .into_iter()
-            .try_for_each(|start| start.join().map_err(|_| anyhow!("a thread that starts a node panicked"))?.map(drop))
-    })?;
-    next(Instant::now())
+fn chaos(trial: &mut Trial<'_>, command: &str) -> Result<()> {
+    trial.chaos(command)?;
+    trial.hold();
+    Ok(())
 }

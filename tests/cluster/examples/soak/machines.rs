@@ -1,10 +1,12 @@
-//! Measures how quickly a dead machine's endpoints are removed on all other nodes. Machines are powered off in turn,
-//! and callers on the other nodes report their last failed call.
+//! Measures how quickly the cluster reacts to a dead node: the failover of the leader, and the removal of endpoints. For
+//! the latter, machines are powered off in turn, and callers on the other nodes report their last failed call.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::Result;
-use cluster::{BUSYBOX, Callers, Kubectl, Sandbox, eventually, pod_on, uptime};
+use anyhow::{Context, Result, ensure};
+use cluster::{BUSYBOX, Callers, Kubectl, Sandbox, Workload, eventually, pod_on, uptime};
+
+use crate::trial::{RECOVERY_LIMIT, WRITE_LIMIT, leader};
 
 /// How long calls may fail before it counts as an outage.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -15,6 +17,37 @@ const BACK: Duration = Duration::from_secs(90);
 /// A server on each node behind one Service.
 const SERVICE: &str = r#"{"apiVersion":"v1","kind":"Service","metadata":{"name":"server"},
 "spec":{"selector":{"app":"server"},"ports":[{"port":80,"targetPort":8080}]}}"#;
+
+/// Kills and restarts the leader. Returns the time from the kill to the next write.
+pub(crate) fn failover(sandbox: &Sandbox, workload: &Workload) -> Result<Duration> {
+    let node = leader(sandbox)?;
+    let killed = Instant::now();
+    sandbox.control_kill(&node)?;
+    let gap = workload.next_write(killed, WRITE_LIMIT)?;
+
+    sandbox.dev(&format!("start {node}"))?;
+    wait_until_ready(sandbox, workload)?;
+    Ok(gap)
+}
+
+/// Waits until every node is Ready.
+pub(crate) fn wait_until_ready(sandbox: &Sandbox, workload: &Workload) -> Result<()> {
+    let mut api = workload.api(0);
+    let nodes = sandbox.names().len();
+
+    eventually("every node is ready", RECOVERY_LIMIT, || {
+        let list = api.request("GET", "/api/v1/nodes", "application/json", "")?.json();
+        let items = list["items"].as_array().with_context(|| format!("not a list: {list}"))?;
+        let ready = items.iter().filter(|node| is_ready(node)).count();
+        ensure!(ready == nodes, "{ready} of {nodes} nodes are ready");
+        Ok(())
+    })
+}
+
+fn is_ready(node: &serde_json::Value) -> bool {
+    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+}
 
 /// Powers off this many machines in turn. Returns how long calls failed each time, from each other node.
 pub(crate) fn withdrawals(sandbox: &Sandbox, machines: usize) -> Result<Vec<Duration>> {

@@ -1,0 +1,130 @@
+//! Faults of links, firewalls and the upstream DNS server.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use cluster::{Program, Sandbox};
+
+use super::chaos;
+use crate::outside::UPSTREAM;
+use crate::trial::Trial;
+
+const CLUSTER_PORT: u16 = 7443;
+const POD_PORT: u16 = 7444;
+
+/// How long clients may fail after a change that the cluster must tolerate.
+const ADAPT_LIMIT: Duration = Duration::from_secs(15);
+
+pub(super) fn cut_link(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    let other = trial.other_node(node);
+    chaos(trial, &format!("partition {node} --from {other}"))
+}
+
+pub(super) fn lose_packets(trial: &mut Trial<'_>) -> Result<()> {
+    for node in trial.sandbox.names() {
+        trial.sandbox.lose(&node, 5)?;
+    }
+    trial.hold();
+    Ok(())
+}
+
+pub(super) fn delay_all(trial: &mut Trial<'_>) -> Result<()> {
+    for node in trial.sandbox.names() {
+        trial.chaos(&format!("delay {node} --by 150ms --one-way out"))?;
+    }
+    trial.hold();
+    Ok(())
+}
+
+pub(super) fn readdress_two(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    let other = trial.other_node(node);
+    trial.chaos(&format!("readdress {node}"))?;
+    chaos(trial, &format!("readdress {other}"))
+}
+
+/// Silently drops the large packets between all nodes.
+pub(super) fn shrink_path_mtu(trial: &mut Trial<'_>) -> Result<()> {
+    let sandbox = trial.sandbox;
+    shrink_mtu(trial, |mtu| {
+        for node in sandbox.names() {
+            for port in [CLUSTER_PORT, POD_PORT] {
+                drop_on_port(sandbox, &node, port, &format!("meta length > {mtu}"))?;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Lowers the MTU of one node's interface. Its own sends fail, and its peers' packets are silently dropped.
+pub(super) fn shrink_link_mtu(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    let sandbox = trial.sandbox;
+    shrink_mtu(trial, |mtu| set_link(sandbox, node, &format!("mtu {mtu}")))?;
+    set_link(sandbox, node, "mtu 1500")
+}
+
+fn shrink_mtu(trial: &mut Trial<'_>, set_mtu: impl Fn(u64) -> Result<()>) -> Result<()> {
+    let sandbox = trial.sandbox;
+    let set_all_links = |setting| sandbox.names().iter().try_for_each(|node| set_link(sandbox, node, setting));
+
+    // A veth passes a GSO batch as one packet, whatever the size of its segments.
+    set_all_links("gso_max_segs 1")?;
+
+    for mtu in [1400 + trial.rng.below(60), 1320 + trial.rng.below(60), 1280] {
+        trial.observer.log(format_args!("== MTU {mtu}"));
+        set_mtu(mtu)?;
+        trial.expect_working(ADAPT_LIMIT, |_| true);
+        trial.expect_write();
+    }
+
+    sandbox.heal()?;
+    set_all_links("gso_max_segs 65535")
+}
+
+pub(super) fn block_pod_port(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    drop_on_port(trial.sandbox, node, POD_PORT, "")?;
+    trial.hold_long(|trial| trial.expect_problem(&trial.sandbox.names(), &["paths"], node));
+    Ok(())
+}
+
+/// Also replaces another node's pods. The blocked node still reaches them, but its endpoints are stale.
+pub(super) fn block_cluster_port(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    let other = trial.other_node(node);
+    let delete = format!("delete pods --wait=false --field-selector spec.nodeName={other}");
+
+    drop_on_port(trial.sandbox, node, CLUSTER_PORT, "")?;
+    trial.hold_long(|trial| {
+        trial.expect_problem(&trial.sandbox.names(), &["members", "voters", "quorum", "api", "ready"], node);
+        trial.expect_write();
+
+        trial.observer.log(format_args!("== kubectl {delete}"));
+        trial.record(trial.sandbox.newest(&other).prints(&delete, "", &["deleted"]).map(drop));
+    });
+    Ok(())
+}
+
+pub(super) fn block_upstream_dns(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    trial.sandbox.drop_inbound(node, &format!("ip saddr {UPSTREAM}"))?;
+    trial.hold_long(Trial::expect_write);
+    Ok(())
+}
+
+pub(super) fn delay_upstream_dns(trial: &mut Trial<'_>) -> Result<()> {
+    trial.upstream.set_delay_millis(2500 + trial.rng.below(1500));
+    trial.expect_working(ADAPT_LIMIT, |_| true);
+    trial.upstream.set_delay_millis(0);
+    Ok(())
+}
+
+/// Drops a node's inbound packets from or to a port, if they also match the nftables expression `condition`.
+fn drop_on_port(sandbox: &Sandbox, node: &str, port: u16, condition: &str) -> Result<()> {
+    for end in ["sport", "dport"] {
+        sandbox.drop_inbound(node, &format!("iifname eth0 meta l4proto {{ tcp, udp }} th {end} {port} {condition}"))?;
+    }
+    Ok(())
+}
+
+fn set_link(sandbox: &Sandbox, node: &str, setting: &str) -> Result<()> {
+    let arguments = format!("-n {} link set eth0 {setting}", sandbox.namespace(node));
+    Program::new(Path::new("ip"), &arguments).run()?.prints(&[]).map(drop)
+}

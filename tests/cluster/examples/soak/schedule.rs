@@ -1,0 +1,83 @@
+//! Injects faults in turn, and checks the cluster after each.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow};
+use cluster::SeededRng;
+
+use crate::faults::{self, Fault};
+use crate::machines::wait_until_ready;
+use crate::options::Options;
+use crate::trial::{RECOVERY_LIMIT, STEADY_PERIOD, Trial};
+
+/// A run of this length must inject every fault and exercise every check.
+const FULL_RUN: Duration = Duration::from_secs(3600);
+
+pub(crate) fn run(trial: &mut Trial<'_>, options: &Options) {
+    trial.expect_healthy(RECOVERY_LIMIT);
+    if !trial.violations.is_empty() {
+        return;
+    }
+
+    let mut rng = SeededRng::new(options.seed);
+    if let Some(faults) = &options.faults {
+        for fault in faults {
+            run_fault(trial, fault, &mut rng);
+        }
+        return summarize_outages(trial, false);
+    }
+
+    let duration = Duration::from_secs_f64(options.hours * 3600.0);
+    let is_full_run = duration >= FULL_RUN;
+    let started = Instant::now();
+
+    // Each round injects every fault once. A full run finishes its first round even on a slow machine.
+    for round in 0.. {
+        for fault in faults::shuffled(faults::all(options.sites.is_some()), &mut rng) {
+            if started.elapsed() >= duration && (round > 0 || !is_full_run) {
+                return summarize_outages(trial, is_full_run);
+            }
+            run_fault(trial, &fault, &mut rng);
+        }
+    }
+}
+
+fn run_fault(trial: &mut Trial<'_>, fault: &Fault, rng: &mut SeededRng) {
+    // A generator of its own keeps a fault that ends early from changing the later ones.
+    trial.rng = SeededRng::new(rng.below(u64::MAX));
+    let began = trial.observer.now();
+
+    let injected = inject(trial, fault);
+    trial.record(injected);
+    trial.record(trial.sandbox.heal());
+    trial.record(trial.chaos("heal"));
+
+    let healed = Instant::now();
+    trial.expect_write();
+    trial.expect_healthy(RECOVERY_LIMIT);
+    trial.record(wait_until_ready(trial.sandbox, trial.workload));
+
+    // Requests that were in flight at the previous check are recorded with their earlier start.
+    trial.check_observations(began.saturating_sub(STEADY_PERIOD));
+    println!("     checked {:.0?} after the repair", healed.elapsed());
+}
+
+fn inject(trial: &mut Trial<'_>, fault: &Fault) -> Result<()> {
+    let node = fault.victim.choose(trial)?;
+    println!("{:.0?} {} ({node})", trial.observer.now(), fault.name);
+    trial.observer.log(format_args!("== {} ({node})", fault.name));
+
+    (fault.inject)(trial, &node)
+}
+
+/// Prints how many outages of each kind were compared with `mesh status`. With none, that check proved nothing.
+fn summarize_outages(trial: &mut Trial<'_>, is_full_run: bool) {
+    let counts = trial.observer.observations().outages_by_kind();
+    println!("outages that needed a report: {counts:?}");
+
+    for (kind, count) in counts {
+        if is_full_run && count == 0 {
+            trial.record(Err(anyhow!("no {kind} client failed for long enough to check that it is reported")));
+        }
+    }
+}
