@@ -22,12 +22,22 @@ pub struct Reachability {
     /// Control addresses that a router or a cloud maps to the member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub public: Vec<SocketAddr>,
-    /// Whether its operator disabled relaying.
+    /// Whether it declines to relay.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_relay: bool,
+    /// Whether its line is billed by volume, so that all members send it as little as possible.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub metered: bool,
     /// The site that it measured, or empty for the default site. See [`crate::sites`].
     #[serde(skip_serializing_if = "String::is_empty")]
     pub site: String,
+    /// Orders the members by when they came to their current network. Zero until some member has moved.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub arrival: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// What keeps other members from dialing a member.
@@ -106,6 +116,19 @@ impl Member {
         }
     }
 
+    /// Returns whether an unmetered member can relay in place of this one.
+    pub fn has_substitute_relay<'a>(&self, members: impl Iterator<Item = &'a Self>) -> bool {
+        let is_public = |member: &Self| !member.public_addresses().is_empty();
+        let mut relays = members.filter(|other| other.id != self.id && other.is_relay() && !other.reachability.metered);
+
+        relays.any(|relay| is_public(relay) || !is_public(self))
+    }
+
+    /// Returns whether it should receive the Raft log only if the quorum needs it.
+    pub(crate) fn avoids_log(&self) -> bool {
+        self.reachability.metered && self.voter != crate::VoterPreference::Prefer
+    }
+
     /// Returns whether most of its paths to closed members are relayed or use TCP.
     pub(crate) fn is_poorly_connected(&self) -> bool {
         matches!(self.reachability.barrier, Some(Barrier::StrictNat | Barrier::UdpBlocked))
@@ -166,6 +189,19 @@ mod tests {
         for (members, layout, hidden) in rows {
             assert_eq!(Layout::of(members.iter().copied()), *layout);
             assert_eq!(members.iter().map(|member| layout.hides(member)).collect::<Vec<_>>(), *hidden, "{layout:?}");
+        }
+    }
+
+    #[test]
+    fn only_an_unmetered_public_member_substitutes_for_a_public_relay() {
+        let relay = member("203.0.113.1", None, &[]);
+        for (ip, metered, expected) in
+            [("203.0.113.2", false, true), ("203.0.113.2", true, false), ("10.0.0.2", false, false)]
+        {
+            let mut other = Member { id: crate::NodeId(99), ..member(ip, None, &[]) };
+            other.reachability.metered = metered;
+
+            assert_eq!(relay.has_substitute_relay([&relay, &other].into_iter()), expected, "{ip} {metered}");
         }
     }
 

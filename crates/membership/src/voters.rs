@@ -214,8 +214,8 @@ fn set_roles(members: &[Member], quorum: &Quorum) -> Option<Step> {
 fn desired_voters(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> BTreeSet<NodeId> {
     let staying = members.iter().filter(|member| !member.leaving).count();
     let eligible: Vec<&Member> = members.iter().filter(is_eligible).collect();
-    // Three voters that reach each other directly are better than five that depend on a relay.
-    let well_connected = eligible.iter().filter(|member| !member.is_poorly_connected()).count();
+    // Three voters that reach each other directly are better than five that depend on a relay or a metered line.
+    let well_connected = eligible.iter().filter(|member| !member.is_poorly_connected() && !member.avoids_log()).count();
     // Likewise, three voters in the home site are better than five that span sites.
     let home = home_site(&eligible, quorum);
     let at_home = eligible.iter().filter(|member| home.is_none_or(|home| home == member.site())).count();
@@ -264,8 +264,8 @@ fn largest_odd(count: usize) -> usize {
 }
 
 /// Ranks a candidate; lower is better. The criteria in order are: alive; if dead, already a voter (no other dead node
-/// can catch up); in the home site; the leader (deposing it costs an election); `Prefer`; direct paths; a site with
-/// fewer voters; already a voter (each change has a cost); having the log. A set that is already spread stays
+/// can catch up); not metered; in the home site; the leader (deposing it costs an election); `Prefer`; direct paths; a
+/// site with fewer voters; already a voter (each change has a cost); having the log. A set that is already spread stays
 /// unchanged, because its voters come first within each site.
 fn rank(
     member: &Member,
@@ -280,6 +280,7 @@ fn rank(
     (
         dead,
         dead && !quorum.voters.contains(&id),
+        member.avoids_log(),
         is_away,
         quorum.leader != Some(id),
         preference,
@@ -302,7 +303,7 @@ fn desired_learners(
     let mut candidates: Vec<&Member> = members
         .iter()
         .filter(|member| !member.leaving && !voters.contains(&member.id) && !dead.contains(&member.id))
-        .filter(|member| member.voter.may_vote())
+        .filter(|member| member.voter.may_vote() && !member.avoids_log())
         .collect();
     candidates.sort_by_key(|member| (member.is_poorly_connected(), !quorum.learners.contains(&member.id), member.id));
     let standbys = candidates.iter().take(STANDBYS).map(|member| member.id);

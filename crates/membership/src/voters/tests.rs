@@ -294,3 +294,14 @@ fn demoted_leader_is_succeeded_by_a_live_voter_with_the_log() {
     state.caught_up.remove(&NodeId(3));
     assert_eq!(successor(&state, &ids(&[2])), Some(NodeId(4)));
 }
+
+#[test]
+fn metered_member_gets_the_log_only_if_the_quorum_needs_it() {
+    for (count, role) in [(1, Role::Voter), (2, Role::Worker), (3, Role::Voter), (4, Role::Worker), (5, Role::Worker)] {
+        let mut members: Vec<_> = (1..=count).map(|id| member(id, Role::Worker)).collect();
+        members[0].reachability.metered = true;
+
+        settle(&mut members, &mut quorum(&[1], &[]), &ids(&[]));
+        assert_eq!(members[0].role, role, "{count} members");
+    }
+}
