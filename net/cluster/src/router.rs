@@ -10,6 +10,7 @@
 mod address;
 pub(crate) mod fuzz;
 mod handshake;
+mod last_direct;
 mod link;
 mod listen;
 mod maintain;
@@ -23,6 +24,7 @@ pub(crate) mod tcp;
 #[cfg(test)]
 mod tests;
 mod topology;
+mod usage;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -36,6 +38,7 @@ pub use address::is_virtual;
 use arc_swap::ArcSwap;
 use handshake::{HandshakeSocket, Handshakes};
 use ipnet::IpNet;
+pub use last_direct::DirectPaths;
 use link::{Link, Links};
 pub use listen::Audience;
 use parking_lot::Mutex;
@@ -51,7 +54,7 @@ pub use topology::{Topology, is_on_link};
 use crate::driver::Driver;
 use crate::hints::canonical;
 use crate::tls::{self, Credentials};
-use crate::{Identity, NodeId, PeerTable, Protocol, transport};
+use crate::{Identity, NodeId, Pace, PeerTable, Protocol, transport};
 
 /// How long the machine's addresses are cached. Listing them is slow on a node with many pods.
 const NETWORKS_TTL: Duration = Duration::from_secs(1);
@@ -113,6 +116,7 @@ pub struct Router {
     topology: ArcSwap<Topology>,
     topology_changed: watch::Sender<()>,
     links: ArcSwap<Links>,
+    last_direct: watch::Sender<DirectPaths>,
     moved_to_tcp: Notify,
     /// Serializes updates of `links`.
     updating: Mutex<()>,
@@ -147,6 +151,7 @@ impl Router {
             topology: ArcSwap::default(),
             topology_changed: watch::Sender::default(),
             links: ArcSwap::default(),
+            last_direct: watch::Sender::default(),
             moved_to_tcp: Notify::new(),
             updating: Mutex::default(),
             handshakes: Handshakes::new(router.clone()),
@@ -209,6 +214,11 @@ impl Router {
     /// Waits until a link has moved to TCP. A move since the last call counts too.
     pub async fn moved_to_tcp(&self) {
         self.moved_to_tcp.notified().await;
+    }
+
+    /// Returns how much idle traffic the line to a member can afford.
+    pub fn pace(&self, member: NodeId) -> Pace {
+        self.topology.load().pace(self.me, member)
     }
 
     /// Returns whether a NAT or a firewall may lie between this node and a member.

@@ -54,7 +54,7 @@ pub(super) struct State {
     pub(super) observed: Option<SocketAddr>,
     /// When the link's task last saw that this node used it.
     pub(super) used_at: Option<Instant>,
-    /// When the peer last reported that it uses the link.
+    /// When the peer last sent traffic, or reported that it uses the link.
     pub(super) peer_used_at: Option<Instant>,
     /// Since when the link has been needed without a working path of one hop.
     pub(super) indirect_since: Option<Instant>,
@@ -94,6 +94,23 @@ impl Link {
             if !self.state.lock().is_used(Instant::now()) {
                 self.wake.notify_one();
             }
+        }
+    }
+
+    /// Records traffic on the path in use.
+    pub(super) fn on_sent(&self) {
+        self.state.lock().paths.on_sent(Instant::now());
+    }
+
+    /// Records traffic that the peer sent on `route`.
+    pub(super) fn on_received(&self, route: Route) {
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        let was_needed = state.is_needed(now);
+
+        state.peer_used_at = Some(now);
+        if state.paths.on_received(route, now) || !was_needed {
+            self.wake.notify_one();
         }
     }
 

@@ -24,8 +24,8 @@ const SHARE: Share = Share::small("relay", 256);
 /// The TLS buffers and the send queue of a non-member.
 const JOINER: Cost = Cost::memory(384 << 10);
 
-/// Maximum connections per member: one in use, and a few that are about to time out.
-const PER_MEMBER: usize = 8;
+/// Maximum connections per member: one in use, and those that have yet to time out.
+const PER_MEMBER: usize = 24;
 
 /// How long a non-member may stay connected, which is enough to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);

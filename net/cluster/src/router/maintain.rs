@@ -15,7 +15,7 @@ use super::wire::{Signal, Step};
 use crate::{NodeId, Peer};
 
 /// The number of relays that a closed member uses. Two would survive one failure, and a third adds a choice of routes.
-const RELAYS: usize = 3;
+pub(super) const RELAYS: usize = 3;
 
 /// The most relays that are tried in order to find those.
 const RELAYS_TRIED_MAX: usize = 16;
@@ -35,9 +35,11 @@ const TCP_DELAY: Duration = Duration::from_millis(600);
 /// How long the probes get to prove a new session before the next handshake.
 const PROOF_TIME: Duration = Duration::from_secs(2);
 
-/// Bounds of the pause between handshakes on one path.
+/// The first pause between handshakes on one path. It doubles with each failure.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(2);
+
+/// How long a finished handshake's connection stays open.
+const LINGER: Duration = Duration::from_secs(2);
 
 /// The handshakes of one link.
 #[derive(Default)]
@@ -55,9 +57,9 @@ impl Attempts {
         self.paused_until.is_none_or(|at| at <= now) && next.take_if(|at| *at <= now).is_some()
     }
 
-    fn finish(&mut self, via: Via, succeeded: bool, now: Instant) {
+    fn finish(&mut self, via: Via, succeeded: bool, longest_pause: Duration, now: Instant) {
         let (failures, next) = self.schedule.entry(via).or_default();
-        *next = Some(now + (RETRY_FIRST * (1 << (*failures).min(5))).min(RETRY_MAX));
+        *next = Some(now + (RETRY_FIRST * (1 << (*failures).min(12))).min(longest_pause));
         *failures += 1;
         if succeeded {
             self.paused_until = Some(now + PROOF_TIME);
@@ -112,7 +114,10 @@ impl Router {
             tokio::select! {
                 () = link.wake.notified() => {}
                 () = sleep_until(next.unwrap_or_else(Instant::now).into()), if next.is_some() => {}
-                Some(Ok((via, succeeded))) = attempts.running.join_next() => attempts.finish(via, succeeded, Instant::now()),
+                Some(Ok((via, succeeded))) = attempts.running.join_next() => {
+                    let now = Instant::now();
+                    attempts.finish(via, succeeded, link.state.lock().paths.retry_pause(now), now);
+                }
             }
         }
     }
@@ -128,8 +133,10 @@ impl Router {
         let relays = relays.filter(|(relay, works)| *works && *relay != peer.id).map(|(relay, _)| Via::Relay(relay));
         let addresses = topology.direct_addresses(peer.id, &peer.addresses, &self.local_networks());
         let addresses = addresses.into_iter().filter(|address| self.local.is_ipv6() || address.is_ipv4());
-        let standing: Vec<Via> = addresses.map(Via::Direct).chain(relays).collect();
+        let mut standing: Vec<Via> = addresses.map(Via::Direct).chain(relays).collect();
+        standing.extend(self.last_direct_fallback(link, &standing, now));
         let (working, indirect_since, next) = self.probe(link, &standing, now);
+        self.remember_direct(peer.id, working);
         if working.is_some_and(Via::is_relayed) {
             self.offer(link, now);
         }
@@ -175,6 +182,7 @@ impl Router {
     /// has not been adjacent, and when to run again.
     fn probe(&self, link: &Link, standing: &[Via], now: Instant) -> (Option<Via>, Option<Instant>, Instant) {
         let mut state = link.state.lock();
+        state.paths.pace = self.pace(link.peer);
         if link.session.load().is_some() {
             state.paths.set_standing(standing);
         }
@@ -213,7 +221,7 @@ impl Router {
     /// Keeps a finished handshake's connection open for a moment, so that QUIC can retransmit its last packets.
     pub(super) fn linger(&self, connection: quinn::Connection) {
         self.spawn(async move {
-            sleep(RETRY_MAX).await;
+            sleep(LINGER).await;
             drop(connection);
         });
     }

@@ -38,8 +38,11 @@ thread_local! {
 enum Action {
     /// It is not for the router.
     Pass,
-    /// Unwrap it and deliver it as from this member.
-    Deliver(NodeId),
+    /// Unwrap it and deliver it as from `origin`. `sender` is the last hop.
+    Deliver {
+        origin: NodeId,
+        sender: NodeId,
+    },
     Relay {
         from: NodeId,
         to: NodeId,
@@ -69,11 +72,27 @@ impl Router {
         meta: &RecvMeta,
         deliver: &mut dyn FnMut(&mut [u8], RecvMeta),
     ) {
-        let (links, stride) = (self.links.load_full(), meta.stride.max(1));
+        let links = self.links.load_full();
+        let stride = meta.stride.max(1);
+        let on_received = |peer: NodeId, route: Route| {
+            if let Some(link) = links.by_peer.get(&peer) {
+                link.on_received(route);
+            }
+        };
+
         let mut finish = |buffer: &mut [u8], (action, run): (Action, Range<usize>)| match action {
             Action::Pass => deliver(&mut buffer[run.clone()], RecvMeta { len: run.len(), ..*meta }),
-            Action::Deliver(from) => self.unwrap(from, &mut buffer[run], stride, deliver),
-            Action::Relay { from, to } => self.relay(&links, from, to, &mut buffer[run], stride),
+            Action::Deliver { origin, sender } => {
+                on_received(sender, route);
+                if origin != sender {
+                    on_received(origin, Via::Relay(sender).into());
+                }
+                self.unwrap(origin, &mut buffer[run], stride, deliver);
+            }
+            Action::Relay { from, to } => {
+                on_received(from, route);
+                self.relay(&links, from, to, &mut buffer[run], stride);
+            }
             Action::Done => {}
         };
         let mut run = (Action::Done, 0..0);
@@ -108,7 +127,7 @@ impl Router {
                 Action::Done
             }
             // A relay can lie about the origin, but cannot forge what the origin encrypts.
-            Direction::From => Action::Deliver(origin),
+            Direction::From => Action::Deliver { origin, sender: sender.peer },
         }
     }
 
@@ -149,6 +168,7 @@ impl Router {
         link.touch();
         if let Some((session, route)) = adjacent(&link) {
             run.chunks_mut(stride).for_each(|datagram| session.stamp(Direction::From, from, datagram));
+            link.on_sent();
             self.transmit(route, run, stride);
         }
     }
@@ -162,10 +182,15 @@ impl Router {
         let links = self.links.load();
         let Some(link) = links.by_address.get(&to) else { return };
         link.touch();
-        match link.route.load().as_deref() {
-            Some(route) => self.send_wrapped(link.peer, route.via, datagrams, stride),
-            None => datagrams.chunks(stride).for_each(|datagram| link.hold(datagram)),
+        let Some(route) = link.route.load().as_deref().copied() else {
+            return datagrams.chunks(stride).for_each(|datagram| link.hold(datagram));
+        };
+
+        // `send_wrapped` records only the first hop.
+        if route.via.is_relayed() {
+            link.on_sent();
         }
+        self.send_wrapped(link.peer, route.via, datagrams, stride);
     }
 
     /// Sends a handshake packet or a signal on one particular path.
@@ -181,9 +206,11 @@ impl Router {
             Via::Relay(relay) => (relay, Direction::To, peer),
             Via::Direct(_) | Via::Tcp(_) => (peer, Direction::From, self.me),
         };
-        let Some((session, route)) = self.links.load().by_peer.get(&next).and_then(|link| adjacent(link)) else {
-            return;
-        };
+        let links = self.links.load();
+        let Some(link) = links.by_peer.get(&next) else { return };
+        let Some((session, route)) = adjacent(link) else { return };
+
+        link.on_sent();
         WRAPPED.with_borrow_mut(|wrapped| {
             wrapped.clear();
             for datagram in datagrams.chunks(stride) {

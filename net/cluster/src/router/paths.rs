@@ -10,13 +10,20 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::rate::TokenBucket;
-use crate::NodeId;
+use super::usage::Usage;
+use crate::{NodeId, Pace};
 
-/// Probe interval of the path in use. Detection and failover together must beat the overlay's limit of 1.75 s.
+/// The shortest probe interval of the path in use, while it works.
 const ACTIVE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Probe interval of the other working paths, which is also the longest pause for one that does not work.
+/// The same for the other paths.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// All paths are measured again after this many sends, so the search for a better one costs a fraction of the traffic.
+const RECHECK_AFTER_SENDS: u32 = 200;
+
+/// The longest pause for a failed path that would be better than the one in use.
+const UPGRADE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Interval between probes after one was not answered.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -96,6 +103,9 @@ struct Candidate {
     last_probe: Option<Instant>,
     /// When the last of [`MISSES`] consecutive probes is overdue.
     dead_at: Option<Instant>,
+    usage: Usage,
+    /// Whether to probe it regardless of its traffic.
+    needs_recheck: bool,
 }
 
 impl Candidate {
@@ -108,6 +118,8 @@ impl Candidate {
             misses: 0,
             last_probe: None,
             dead_at: None,
+            usage: Usage::default(),
+            needs_recheck: false,
         }
     }
 
@@ -120,16 +132,39 @@ impl Candidate {
         !self.is_standing && self.misses >= limit
     }
 
-    /// Returns when the next probe is due, or when an exhausted path is dropped.
-    fn due(&self, is_active: bool, now: Instant) -> Instant {
+    /// Returns when the next probe is due, if any, or when an exhausted path is dropped.
+    fn due(&self, link: LinkStatus, now: Instant) -> Option<Instant> {
+        let Some(last_probe) = self.last_probe else { return Some(now) };
+        let round_trip = self.round_trip.unwrap_or_default();
+        let is_active = link.working == Some(self.route.via);
+
         let pause = match self.misses {
             _ if self.is_exhausted() => LINGER,
-            0 if is_active => ACTIVE_INTERVAL,
-            0 => STANDBY_INTERVAL,
-            1 => RETRY_INTERVAL.max(self.round_trip.unwrap_or_default() * 3 / 2),
-            misses => (RETRY_INTERVAL * (1 << misses.saturating_sub(MISSES - 1).min(5))).min(STANDBY_INTERVAL),
+            0 if is_active && self.needs_recheck => ACTIVE_INTERVAL,
+            0 if is_active => ACTIVE_INTERVAL.max(self.usage.probe_due(last_probe, round_trip, link.pace) - last_probe),
+            0 => self.needs_recheck.then_some(STANDBY_INTERVAL)?,
+            1 => RETRY_INTERVAL.max(round_trip * 3 / 2),
+            misses => {
+                let backoff = RETRY_INTERVAL * (1 << misses.saturating_sub(MISSES - 1).min(12));
+                backoff.min(self.longest_backoff(link)?)
+            }
         };
-        self.last_probe.map_or(now, |at| at + pause)
+        Some(last_probe + pause)
+    }
+
+    /// Returns the longest pause between unanswered probes, or `None` if the path is not worth any more of them.
+    fn longest_backoff(&self, link: LinkStatus) -> Option<Duration> {
+        if !self.is_standing || self.misses < MISSES {
+            return Some(STANDBY_INTERVAL);
+        }
+
+        // Keep this node's NAT open for the peer's return.
+        let Some(working) = link.working else { return Some(link.retry_pause.min(Pace::METERED_INTERVAL)) };
+        if self.needs_recheck {
+            return Some(STANDBY_INTERVAL);
+        }
+
+        (self.route.via.cost() < working.cost()).then_some(UPGRADE_INTERVAL)
     }
 
     fn probe(&mut self, now: Instant) -> [u8; 8] {
@@ -138,12 +173,23 @@ impl Candidate {
             self.probes.pop_front();
         }
         self.probes.push_back((nonce, now));
-        (self.misses, self.last_probe) = (self.misses.saturating_add(1), Some(now));
+
+        self.needs_recheck = false;
+        self.last_probe = Some(now);
+        self.misses = self.misses.saturating_add(1);
         if self.misses == MISSES {
             self.dead_at = Some(now + RETRY_INTERVAL + self.round_trip.unwrap_or_default());
         }
         nonce
     }
+}
+
+/// The facts about a whole link that determine when each path is probed.
+#[derive(Clone, Copy, Debug)]
+struct LinkStatus {
+    working: Option<Via>,
+    pace: Pace,
+    retry_pause: Duration,
 }
 
 /// The known paths to one peer.
@@ -153,6 +199,10 @@ pub(super) struct Paths {
     /// The path in use. It stays in use while no path works, because it may recover.
     active: Option<Route>,
     learn_budget: TokenBucket,
+    pub(super) pace: Pace,
+    sends_since_recheck: u32,
+    /// Since when no path has worked.
+    down_since: Option<Instant>,
 }
 
 impl Paths {
@@ -190,35 +240,102 @@ impl Paths {
         true
     }
 
+    /// Records traffic on the path in use.
+    pub(super) fn on_sent(&mut self, now: Instant) {
+        let Some(at) = self.active.and_then(|route| self.find(route.via)) else { return };
+        self.candidates[at].usage.on_sent(now);
+
+        self.sends_since_recheck += 1;
+        if self.sends_since_recheck >= RECHECK_AFTER_SENDS {
+            self.recheck();
+        }
+    }
+
+    /// Records authenticated traffic. It never proves a path, because its source address can be forged. Returns whether
+    /// a probe is now due, as when the peer's NAT has mapped it to another port.
+    pub(super) fn on_received(&mut self, route: Route, now: Instant) -> bool {
+        let Some(at) = self.find(route.via) else {
+            return matches!(route.via, Via::Direct(_)) && self.learn(route, now);
+        };
+
+        self.candidates[at].usage.on_received(now);
+        false
+    }
+
+    /// Handles a ping. Returns whether a probe is now due.
+    pub(super) fn on_ping(&mut self, route: Route, now: Instant) -> bool {
+        let is_retry = self.find(route.via).is_some_and(|at| self.candidates[at].usage.on_ping(now));
+        if is_retry {
+            self.recheck();
+        }
+
+        self.learn(route, now) || is_retry
+    }
+
     /// Handles a pong. Returns the path that it proves, and whether that path did not work before.
     pub(super) fn on_pong(&mut self, nonce: [u8; 8], now: Instant) -> Option<(Via, bool)> {
-        self.candidates.iter_mut().find_map(|one| {
-            let at = one.probes.iter().position(|(sent, _)| *sent == nonce)?;
-            let (_, sent) = one.probes.drain(..=at).next_back()?;
-            let (sample, was_alive) = (now.saturating_duration_since(sent), one.is_alive(now));
-            one.round_trip = Some(one.round_trip.map_or(sample, |smoothed| (smoothed * 3 + sample) / 4));
-            (one.misses, one.dead_at) = (0, None);
-            Some((one.route.via, !was_alive))
-        })
+        let (path, sent) = self.candidates.iter_mut().find_map(|path| {
+            let at = path.probes.iter().position(|(sent, _)| *sent == nonce)?;
+            let (_, sent) = path.probes.drain(..=at).next_back()?;
+            Some((path, sent))
+        })?;
+        let via = path.route.via;
+        let is_new = !path.is_alive(now);
+
+        let sample = now.saturating_duration_since(sent);
+        path.round_trip = Some(path.round_trip.map_or(sample, |smoothed| (smoothed * 3 + sample) / 4));
+        path.misses = 0;
+        path.dead_at = None;
+        path.usage.on_received(now);
+
+        // A new path often appears because the old one has ended.
+        if is_new {
+            self.recheck();
+        }
+        Some((via, is_new))
     }
 
     /// Updates the path in use, and returns the probes to send now.
     pub(super) fn poll(&mut self, now: Instant) -> Vec<(Route, [u8; 8])> {
         self.select(now);
-        let (active, has_udp) = (self.active, matches!(self.working(now), Some(Via::Direct(_))));
-        self.candidates.retain(|one| {
+        let link = self.status(now);
+        self.down_since = link.working.is_none().then(|| self.down_since.unwrap_or(now));
+
+        // The other paths may not have been tested for hours, and one of them is about to be needed.
+        if self.candidates.iter().any(|path| Some(path.route.via) == link.working && path.misses > 1) {
+            self.recheck();
+        }
+
+        let is_due = |path: &Candidate| path.due(link, now).is_some_and(|at| at <= now);
+        let has_udp = matches!(link.working, Some(Via::Direct(_)));
+        self.candidates.retain(|path| {
             // An idle TCP connection closes by itself.
-            let is_superseded = has_udp && matches!(one.route.via, Via::Tcp(_));
-            !(is_superseded || one.is_exhausted() && one.due(false, now) <= now)
+            let is_superseded = has_udp && matches!(path.route.via, Via::Tcp(_));
+            !(is_superseded || path.is_exhausted() && is_due(path))
         });
-        let due = self.candidates.iter_mut().filter(|one| one.due(Some(one.route) == active, now) <= now);
-        due.map(|one| (one.route, one.probe(now))).collect()
+
+        self.candidates.iter_mut().filter(|path| is_due(path)).map(|path| (path.route, path.probe(now))).collect()
     }
 
-    /// Returns when to poll again.
+    /// Returns when to poll again. Traffic can bring that time forward.
     pub(super) fn next_poll(&self, now: Instant) -> Option<Instant> {
-        let deaths = self.candidates.iter().filter_map(|one| one.dead_at.filter(|at| *at > now));
-        self.candidates.iter().map(|one| one.due(Some(one.route) == self.active, now)).chain(deaths).min()
+        let link = self.status(now);
+        let deaths = self.candidates.iter().filter_map(|path| path.dead_at.filter(|at| *at > now));
+        self.candidates.iter().filter_map(|path| path.due(link, now)).chain(deaths).min()
+    }
+
+    /// Returns the longest pause between attempts to reach the peer.
+    pub(super) fn retry_pause(&self, now: Instant) -> Duration {
+        self.pace.retry_pause(now.saturating_duration_since(self.down_since.unwrap_or(now)))
+    }
+
+    fn status(&self, now: Instant) -> LinkStatus {
+        LinkStatus { working: self.working(now), pace: self.pace, retry_pause: self.retry_pause(now) }
+    }
+
+    fn recheck(&mut self) {
+        self.sends_since_recheck = 0;
+        self.candidates.iter_mut().for_each(|path| path.needs_recheck = true);
     }
 
     fn select(&mut self, now: Instant) {

@@ -29,7 +29,7 @@ impl Router {
                 let mut state = link.state.lock();
                 let was_needed = state.is_needed(now);
                 state.peer_used_at = in_use.then_some(now).or(state.peer_used_at);
-                state.is_needed(now) && (state.paths.learn(route, now) || !was_needed)
+                state.is_needed(now) && (state.paths.on_ping(route, now) || !was_needed)
             }
             Signal::Pong { nonce, observed } => {
                 let mut state = link.state.lock();

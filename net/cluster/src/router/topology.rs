@@ -8,7 +8,7 @@ use membership::addresses::AddressPolicy;
 use membership::reachability::is_private;
 use serde::{Deserialize, Serialize};
 
-use crate::NodeId;
+use crate::{NodeId, Pace};
 
 /// The replicated facts that a router needs. The default describes a plain network, where the router stays idle. It is
 /// sent to the data plane as JSON, which may gain fields.
@@ -25,9 +25,21 @@ pub struct Topology {
     pub reserved: Vec<IpNet>,
     /// The most that this node relays from one member, in bytes per second.
     pub relay_rate: u64,
+    /// The members in other sites than this node's.
+    pub distant: BTreeSet<NodeId>,
+    /// The members on metered lines.
+    pub metered: BTreeSet<NodeId>,
 }
 
 impl Topology {
+    pub(super) fn pace(&self, me: NodeId, peer: NodeId) -> Pace {
+        if self.metered.contains(&me) || self.metered.contains(&peer) {
+            return Pace::Metered;
+        }
+
+        if self.distant.contains(&peer) { Pace::Distant } else { Pace::Local }
+    }
+
     /// Returns whether traffic between two members may need a relay.
     pub(super) fn separates(&self, one: NodeId, other: NodeId) -> bool {
         self.is_translated(one) || self.is_translated(other)
