@@ -31,9 +31,8 @@ const LEFT_GRACE: Duration = Duration::from_millis(500);
 /// The node with the higher ID waits this long before dialing, which makes duplicate connections rare.
 const DIAL_DELAY: Duration = Duration::from_millis(250);
 
-/// Bounds of the exponential backoff between dials. Jitter is added.
+/// The start of the exponential backoff between dials. Jitter is added.
 const REDIAL_FIRST: Duration = Duration::from_millis(100);
-const REDIAL_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum concurrent handshakes. Large enough for 200 nodes that reconnect at once.
 const HANDSHAKES: usize = 512;
@@ -49,9 +48,6 @@ const KEY_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Retry interval for key rotation. Rotation starts when a key has half of its packet budget left.
 const REKEY_RETRY: Duration = Duration::from_secs(5);
-
-/// Time allowed for path MTU discovery on a tunnel that started with the minimum MTU.
-const MTU_DISCOVERY_TIME: Duration = Duration::from_secs(5);
 
 /// How long a duplicate tunnel is still read before it is closed.
 const DUPLICATE_LINGER: Duration = Duration::from_secs(1);
@@ -238,6 +234,8 @@ impl Engine {
     async fn dial(self: &Arc<Self>, slot: &Arc<Slot>) {
         let mut pause = if self.me < slot.id { Duration::ZERO } else { DIAL_DELAY };
         let mut topology = self.router.changes();
+        let began = Instant::now();
+
         // No response means that the peer is down or that full-size packets are lost, so also try the minimum MTU.
         for use_min_mtu in [false, true, true].into_iter().cycle() {
             if slot.open_tunnel().is_some() {
@@ -251,7 +249,7 @@ impl Engine {
             if let Err(error) = dialing.await {
                 error!(%error, "dial task panicked");
             }
-            pause = (pause * 2).clamp(REDIAL_FIRST, REDIAL_MAX);
+            pause = (pause * 2).clamp(REDIAL_FIRST, self.router.pace(slot.id).retry_pause(began.elapsed()));
         }
     }
 
@@ -268,25 +266,11 @@ impl Engine {
         match self.connect(&slot, use_min_mtu).await {
             Ok((origin, tunnel)) => {
                 self.adopt(&slot, origin, &tunnel);
-                // Encrypted datagrams have their own path MTU discovery.
                 if tunnel.sealer().is_some() {
                     tokio::spawn(self.rekey(slot, tunnel));
-                } else if use_min_mtu {
-                    tokio::spawn(self.restore_full_mtu(slot, tunnel));
                 }
             }
             Err(reason) => debug!(peer = %slot.id, %reason, "cannot connect to peer"),
-        }
-    }
-
-    /// If full-size packets fit after all, the peer was only down. Reconnects with a fixed MTU.
-    async fn restore_full_mtu(self: Arc<Self>, slot: Arc<Slot>, tunnel: Arc<Tunnel>) {
-        sleep(MTU_DISCOVERY_TIME).await;
-        if !tunnel.is_open() || !self.path_mtus.fit(tunnel.limit()) {
-            return;
-        }
-        if let Ok((origin, tunnel)) = self.connect(&slot, false).await {
-            self.adopt(&slot, origin, &tunnel);
         }
     }
 

@@ -1,27 +1,36 @@
-//! Detects dead overlay peers.
+//! The overlay's liveness signal, which detects dead peers (ADR 135).
 //!
-//! Each side sends an encrypted, unacknowledged heartbeat twice a second. A pod packet also counts as one. If a
-//! heartbeat is late, the peer is probed repeatedly with packets that QUIC acknowledges. Packet loss alone therefore
-//! does not mark a peer dead, and versions that send no heartbeats still work.
+//! Each side sends an encrypted, unacknowledged heartbeat unless it has sent a pod packet. If a heartbeat is late, or a
+//! pod packet gets nothing in return, the peer is probed with packets that QUIC acknowledges. Packet loss alone therefore
+//! does not mark a peer dead, and the two sides need not agree on the interval.
 
 use std::time::Duration;
 
+use net_cluster::Pace;
 use net_cluster::cipher::{Kind, OVERHEAD};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::engine::Engine;
 use super::peers::Slot;
 use super::tunnel::Tunnel;
 
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between checks, and between heartbeats within a site.
+const TICK: Duration = Duration::from_millis(500);
 
-/// A peer is probed after this long without a packet.
+/// Heartbeat interval between sites. A node is unreachable for up to this long after its NAT has lost the mapping.
+const DISTANT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A peer in the same site or in use is probed after this long without a packet.
 const PROBE_AFTER: Duration = Duration::from_millis(600);
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Minimum number of unanswered probes. After this machine was paused, all peers appear idle.
 const MIN_PROBES: u32 = 12;
+
+/// The same for a line that was idle. The probes are the router's first sign of trouble, and it needs time to change
+/// paths. A mobile modem may also have to wake up.
+const MIN_PROBES_AFTER_IDLE: u32 = 50;
 
 /// A peer is dead after this long without a packet, plus one round trip. The goal is to stop using its endpoints within
 /// 2 s.
@@ -30,11 +39,25 @@ const DEAD_AFTER: Duration = Duration::from_millis(1750);
 impl Engine {
     /// Sends heartbeats to a peer, and returns when the peer is dead.
     pub(super) async fn heartbeat_until_dead(&self, slot: &Slot) {
+        let mut sent_at = Instant::now();
         loop {
-            clock::tick(HEARTBEAT_INTERVAL).await;
+            clock::tick(TICK).await;
             let Some(tunnel) = slot.open_tunnel() else { continue };
-            self.send_heartbeat(&tunnel);
-            if slot.idle_time() >= PROBE_AFTER && !responds_to_probes(slot, &tunnel).await {
+            let pace = self.router.pace(slot.id);
+            let now = Instant::now();
+
+            if slot.take_sent() {
+                sent_at = now - TICK;
+            }
+            // Round to the nearest tick.
+            if now + TICK / 2 >= sent_at + heartbeat_interval(pace) {
+                self.send_heartbeat(&tunnel);
+                sent_at = now;
+            }
+
+            if let Some(probes) = probes_needed(pace, slot.idle_time(), slot.awaits_response())
+                && !responds_to_probes(slot, &tunnel, probes).await
+            {
                 return;
             }
         }
@@ -48,13 +71,37 @@ impl Engine {
     }
 }
 
-async fn responds_to_probes(slot: &Slot, tunnel: &Tunnel) -> bool {
-    let (before, mut probes) = (tunnel.acknowledgements(), 0);
-    while !is_dead(slot.idle_time(), probes, tunnel.connection().rtt()) {
+fn heartbeat_interval(pace: Pace) -> Duration {
+    match pace {
+        Pace::Local => TICK,
+        Pace::Distant => DISTANT_INTERVAL,
+        Pace::Metered => Pace::METERED_INTERVAL,
+    }
+}
+
+/// Returns how many probes the peer must miss to be dead, or `None` if there is no reason to probe it.
+fn probes_needed(pace: Pace, idle: Duration, awaits_response: bool) -> Option<u32> {
+    if idle < PROBE_AFTER {
+        return None;
+    }
+
+    let was_busy = awaits_response && idle < PROBE_AFTER + TICK;
+    if pace == Pace::Local || was_busy {
+        return Some(MIN_PROBES);
+    }
+
+    let is_late = idle >= heartbeat_interval(pace) + PROBE_AFTER;
+    (awaits_response || is_late).then_some(MIN_PROBES_AFTER_IDLE)
+}
+
+async fn responds_to_probes(slot: &Slot, tunnel: &Tunnel, mut probes_left: u32) -> bool {
+    let acknowledgements = tunnel.acknowledgements();
+    while !is_dead(slot.idle_time(), probes_left, tunnel.connection().rtt()) {
         tunnel.send_liveness_probe();
-        probes += 1;
+        probes_left = probes_left.saturating_sub(1);
         sleep(PROBE_INTERVAL).await;
-        if tunnel.acknowledgements() != before {
+
+        if tunnel.acknowledgements() != acknowledgements {
             slot.mark_alive();
         }
         if slot.idle_time() < PROBE_AFTER {
@@ -64,8 +111,8 @@ async fn responds_to_probes(slot: &Slot, tunnel: &Tunnel) -> bool {
     false
 }
 
-fn is_dead(idle: Duration, probes: u32, round_trip: Duration) -> bool {
-    probes >= MIN_PROBES && idle >= DEAD_AFTER + round_trip
+fn is_dead(idle: Duration, probes_left: u32, round_trip: Duration) -> bool {
+    probes_left == 0 && idle >= DEAD_AFTER + round_trip
 }
 
 #[cfg(test)]
@@ -73,13 +120,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn peer_is_dead_only_after_enough_probes_and_time() {
-        // Idle time in ms, probes sent, round-trip time in ms.
+    fn idle_line_is_probed_when_a_heartbeat_is_late_or_on_first_use() {
+        // The pace, the idle time in ms, and whether a pod packet is unanswered.
         let rows = [
-            ("no response to probes", 1751, 13, 1, true),
-            ("not idle for long enough", 1700, 22, 1, false),
-            ("this machine was paused", 60_000, 1, 1, false),
-            ("the response may still be in flight", 2000, 20, 600, false),
+            (Pace::Local, 500, true, None),
+            (Pace::Local, 700, false, Some(MIN_PROBES)),
+            (Pace::Distant, 700, true, Some(MIN_PROBES)),
+            (Pace::Distant, 5200, false, None),
+            (Pace::Distant, 5700, false, Some(MIN_PROBES_AFTER_IDLE)),
+            (Pace::Metered, 25_200, false, None),
+            (Pace::Metered, 3000, true, Some(MIN_PROBES_AFTER_IDLE)),
+        ];
+        for (pace, idle, awaits_response, expected) in rows {
+            assert_eq!(probes_needed(pace, Duration::from_millis(idle), awaits_response), expected, "{pace:?} {idle}");
+        }
+    }
+
+    #[test]
+    fn peer_is_dead_only_after_enough_probes_and_time() {
+        // Idle time in ms, probes left, round-trip time in ms.
+        let rows = [
+            ("no response to probes", 1751, 0, 1, true),
+            ("not idle for long enough", 1700, 0, 1, false),
+            ("this machine was paused", 60_000, 11, 1, false),
+            ("the response may still be in flight", 2000, 0, 600, false),
         ];
         for (what, idle, probes, round_trip, expect) in rows {
             let [idle, round_trip] = [idle, round_trip].map(Duration::from_millis);

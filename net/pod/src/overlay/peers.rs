@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -47,6 +48,10 @@ pub(super) struct Slot {
     pub(super) adopted: watch::Sender<u64>,
     /// When the last authenticated packet arrived.
     last_received: Mutex<Instant>,
+    /// Whether a pod packet was sent since then.
+    awaits_response: AtomicBool,
+    /// Whether a pod packet was sent since the last liveness check.
+    has_sent: AtomicBool,
 }
 
 impl Slot {
@@ -58,12 +63,34 @@ impl Slot {
             origin: Mutex::new(None),
             adopted: watch::Sender::new(0),
             last_received: Mutex::new(Instant::now()),
+            awaits_response: AtomicBool::new(false),
+            has_sent: AtomicBool::new(false),
         })
     }
 
     /// Records that an authenticated packet just arrived.
     pub(super) fn mark_alive(&self) {
         *self.last_received.lock() = Instant::now();
+        self.awaits_response.store(false, Ordering::Relaxed);
+    }
+
+    /// Records that a pod packet is being sent.
+    pub(super) fn mark_sent(&self) {
+        for flag in [&self.has_sent, &self.awaits_response] {
+            // Reading first keeps the cache line shared between the sending threads.
+            if !flag.load(Ordering::Relaxed) {
+                flag.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Returns whether a pod packet was sent since the last call.
+    pub(super) fn take_sent(&self) -> bool {
+        self.has_sent.swap(false, Ordering::Relaxed)
+    }
+
+    pub(super) fn awaits_response(&self) -> bool {
+        self.awaits_response.load(Ordering::Relaxed)
     }
 
     /// Returns the time since the last authenticated packet.

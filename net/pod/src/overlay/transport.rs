@@ -15,12 +15,9 @@ use net_cluster::{BindError, Identity, bind};
 use quinn::congestion::{Controller, ControllerFactory};
 use quinn::{AckFrequencyConfig, MtuDiscoveryConfig, TransportConfig, VarInt};
 
-/// Closes unmonitored connections. Heartbeats detect a dead peer much sooner. The shorter of the two ends' timeouts
-/// applies, and a version with a shorter one sends its own keep-alives.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Several keep-alives fit in the idle timeout, so packet loss does not close a connection.
-const KEEP_ALIVE: Duration = Duration::from_secs(20);
+/// Closes connections that were abandoned. A tunnel in use needs no keep-alive, because key rotation replaces it sooner.
+/// The shorter of the two ends' timeouts applies, and a version with a shorter one sends its own keep-alives.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 
 /// The initial estimate, which determines when a lost handshake is retransmitted.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
@@ -50,32 +47,33 @@ const SOCKET_BUFFER: usize = 8 << 20;
 /// The minimum UDP payload that QUIC requires of a path (RFC 9000 §14).
 pub(super) const MIN_UDP_PAYLOAD: u16 = 1200;
 
+/// How long QUIC stays at the minimum size after it lost large packets. It is short, because ordinary packet loss can
+/// look like a smaller path MTU.
+const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(1);
+
 /// Returns the settings for UDP payloads of up to `payload` bytes. With `discover_mtu`, the connection starts at the
-/// minimum and runs path MTU discovery.
+/// minimum and runs path MTU discovery. Otherwise it does that only after it loses large packets.
 pub(super) fn config(payload: u16, discover_mtu: bool) -> Arc<TransportConfig> {
     let mut acknowledgements = AckFrequencyConfig::default();
     acknowledgements
         .ack_eliciting_threshold(VarInt::from_u32(ACKNOWLEDGE_EVERY))
         .max_ack_delay(Some(ACKNOWLEDGE_AFTER));
+
+    let mut discovery = MtuDiscoveryConfig::default();
+    discovery.upper_bound(payload).minimum_change(1).black_hole_cooldown(BLACK_HOLE_COOLDOWN);
+
     let mut config = TransportConfig::default();
     config
-        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("60 s fits in QUIC's 62-bit millisecond field")))
-        .keep_alive_interval(Some(KEEP_ALIVE))
+        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("2 h fits in QUIC's 62-bit millisecond field")))
         .initial_rtt(INITIAL_RTT)
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
-        .mtu_discovery_config(None)
-        .initial_mtu(payload)
-        .min_mtu(payload)
+        .mtu_discovery_config(Some(discovery))
+        .initial_mtu(if discover_mtu { MIN_UDP_PAYLOAD } else { payload })
         .ack_frequency_config(Some(acknowledgements))
         .congestion_controller_factory(Arc::new(FixedWindow))
         .datagram_send_buffer_size(SEND_BUFFER)
         .datagram_receive_buffer_size(Some(RECEIVE_BUFFER));
-    if discover_mtu {
-        let mut discovery = MtuDiscoveryConfig::default();
-        discovery.upper_bound(payload).minimum_change(1);
-        config.initial_mtu(MIN_UDP_PAYLOAD).min_mtu(MIN_UDP_PAYLOAD).mtu_discovery_config(Some(discovery));
-    }
     Arc::new(config)
 }
 
