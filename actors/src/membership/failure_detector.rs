@@ -1,47 +1,46 @@
 //! The failure detector, which keeps the node's `Liveness` up to date.
 //!
-//! Any member can forge gossip, to keep a dead member alive or to declare a live one dead. Voters use liveness to
-//! replace voters and reschedule pods, so they trust gossip only as far as it agrees with direct, authenticated contact
-//! between the member and a voter. Members that send heartbeats do not gossip; they are probed as soon as a heartbeat
-//! is late.
+//! A voter watches every member. It uses liveness to replace voters and reschedule pods, so it declares a member
+//! unreachable only after neither it nor another voter gets a response to a ping (ADR 041). A non-voter watches the
+//! voters and adopts their reports about the rest. In a small cluster it watches everyone while no voter reports.
+
+mod legacy;
+pub(crate) mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use membership::Role;
-use net_cluster::gossip::LastContact;
-use net_cluster::{Dial, NodeId, Protocol, calls};
+use net_cluster::liveness::SMALL_CLUSTER_MAX;
+use net_cluster::{Dial, NodeId, Peers, Protocol, calls};
+use reports::Subscriptions;
 use supervisor::Error;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
-use crate::membership::heartbeats::VoterReports;
 use crate::membership::ping;
 
-/// A member with direct contact within this time is alive regardless of gossip. It covers two heartbeats and gossip's
-/// detection time.
+/// A response to a probe, or on a voter any contact, shows for this long that a member is alive.
 const FRESH: Duration = Duration::from_secs(2);
 
-/// How long direct contact stays valid while gossip agrees with it. In a large cluster each voter probes every other
-/// member this often.
-const CONTACT_TTL: Duration = Duration::from_secs(10);
+/// Interval between probes of a member that has only just joined or failed, and how long that lasts.
+const EAGER_INTERVAL: Duration = Duration::from_millis(400);
+const EAGER_FOR: Duration = Duration::from_secs(5);
 
-/// Interval between probes of a member about which gossip disagrees.
-const REPROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between probes of an unreachable non-voter in a large cluster. It dials the voters when it returns.
+const LARGE_CLUSTER_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Interval between scans for members that need a probe.
+/// How long a non-voter waits for a report before it connects to all members itself.
+const REPORT_GRACE: Duration = Duration::from_secs(2);
+
+/// Interval between scans while a watched member is unresponsive.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// Scan interval while all members are alive and gossip agrees. A change in gossip triggers a scan immediately.
-const IDLE_PERIOD: Duration = Duration::from_secs(1);
-
-/// Probe timeout. With gossip's two seconds, a failure is detected in under four seconds.
+/// Probe timeout. With [`FRESH`], a failure on a LAN is detected in under four seconds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Delay before also probing through the other voters, in case only this node's path to the member is broken.
@@ -50,146 +49,189 @@ const INDIRECT_PROBE_DELAY: Duration = Duration::from_millis(250);
 /// Maximum concurrent probes. Other members wait for the next scan.
 const MAX_PROBES: usize = 128;
 
-/// What to do about one member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Decision {
-    /// Mark it alive.
-    Live,
-    /// Keep its current state.
-    Same,
-    /// Probe it.
-    Probe,
+fn is_large(peers: &Peers) -> bool {
+    peers.count() > SMALL_CLUSTER_MAX
 }
 
-/// Decides about one member from gossip's view, its current state (`live`), and the time since its last direct contact
-/// and its last probe.
-fn decide(gossip: bool, live: bool, last_contact: Option<Duration>, probed: Option<Duration>) -> Decision {
-    if last_contact.is_some_and(|age| age < FRESH) {
-        return Decision::Live;
-    }
-    let interval = if gossip == live { CONTACT_TTL } else { REPROBE_INTERVAL };
-    match last_contact.into_iter().chain(probed).min() {
-        Some(age) if age < interval => Decision::Same,
-        _ => Decision::Probe,
-    }
+fn is_voter(peers: &Peers, id: NodeId) -> bool {
+    peers.get(id).is_some_and(|peer| peer.role == Role::Voter)
 }
 
-/// Updates the node's `Liveness` until gossip stops. The inputs are the live members according to gossip, the times of
-/// direct contact, and the voters' reports to non-voters.
-pub(crate) async fn follow(
-    context: Arc<Context>,
-    mut gossip_updates: watch::Receiver<BTreeSet<NodeId>>,
-    last_contact: Arc<LastContact>,
-    reports: Arc<VoterReports>,
-) {
-    let (responded, probed, in_flight) = Default::default();
-    let (members, last_inputs) = (context.peers.changes(), None);
-    let mut witness =
-        FailureDetector { context, last_contact, reports, members, last_inputs, responded, probed, in_flight };
-    let mut tick = pin!(sleep(PERIOD));
-    let (mut gossip, mut is_due) = (BTreeSet::new(), true);
-    loop {
-        if is_due {
-            gossip = gossip_updates.borrow_and_update().clone();
-            witness.scan(&gossip);
-            tick.set(clock::tick(witness.period(&gossip)));
+/// A watched member whose traffic and heartbeats do not arrive.
+#[derive(Debug)]
+struct Suspect {
+    /// When the suspicion began, or the member last responded to a probe.
+    since: Instant,
+    probed_at: Option<Instant>,
+    is_probing: bool,
+    /// Changes only with the result of a probe.
+    is_live: bool,
+}
+
+impl Suspect {
+    fn new(is_live: bool, now: Instant) -> Self {
+        Self { since: now, probed_at: None, is_probing: false, is_live }
+    }
+
+    /// Returns whether to probe now, and records that the probe runs.
+    fn start_probe(&mut self, retry_pause: Duration, now: Instant) -> bool {
+        let pause = if self.is_live { FRESH } else { retry_pause };
+        if self.is_probing || self.probed_at.is_some_and(|at| now < at + pause) {
+            return false;
         }
-        is_due = tokio::select! {
-            changed = gossip_updates.changed() => match changed {
-                Ok(()) => true,
-                Err(_) => return,
-            },
-            Some(Ok((id, responds))) = witness.in_flight.join_next() => {
-                witness.on_probe_result(id, responds, gossip.contains(&id));
-                // A scan covers all members, so do not run one after each of many responses.
-                witness.in_flight.is_empty()
-            }
-            () = &mut tick => true,
-        };
+
+        self.probed_at = Some(now);
+        self.is_probing = true;
+        true
+    }
+
+    fn finish_probe(&mut self, result: &ProbeResult, last_contact: Option<Instant>) {
+        // The probe may belong to an earlier suspicion.
+        if self.probed_at != Some(result.started) {
+            return;
+        }
+
+        self.is_probing = false;
+        // If the member has made contact since, only the response was lost.
+        self.is_live = result.responded || self.is_live && last_contact > self.probed_at;
+        if self.is_live {
+            self.since = result.started;
+        }
+    }
+}
+
+struct ProbeResult {
+    member: NodeId,
+    started: Instant,
+    responded: bool,
+}
+
+/// Updates the node's `Liveness` until it is dropped.
+pub(crate) async fn follow(context: Arc<Context>) {
+    let mut responsive = context.endpoint.liveness().responsive();
+    let mut members = context.peers.changes();
+    let mut detector = FailureDetector {
+        context,
+        suspects: BTreeMap::new(),
+        probes: JoinSet::new(),
+        subscriptions: Subscriptions::default(),
+        unreported_since: None,
+    };
+    let mut reports = detector.subscriptions.reports.subscribe();
+
+    loop {
+        let current = responsive.borrow_and_update().clone();
+        let is_settled = detector.scan(&current, Instant::now());
+
+        // A scan covers all members, and hundreds may join or respond at once.
+        sleep(detector.context.scan_pause()).await;
+
+        // The detector keeps all senders alive.
+        tokio::select! {
+            Some(Ok(result)) = detector.probes.join_next() => detector.on_probe_result(&result),
+            _ = responsive.changed() => {}
+            _ = members.changed() => {}
+            _ = reports.changed() => {}
+            () = clock::tick(PERIOD), if !is_settled => {}
+        }
+        while let Some(Ok(result)) = detector.probes.try_join_next() {
+            detector.on_probe_result(&result);
+        }
     }
 }
 
 struct FailureDetector {
     context: Arc<Context>,
-    last_contact: Arc<LastContact>,
-    reports: Arc<VoterReports>,
-    members: watch::Receiver<u64>,
-    /// On a non-voter: the unreachable members reported by a voter and the live members according to gossip, at the
-    /// last scan.
-    last_inputs: Option<(Option<BTreeSet<NodeId>>, BTreeSet<NodeId>)>,
-    /// When each member last responded to a probe.
-    responded: BTreeMap<NodeId, Instant>,
-    /// When each member was last probed.
-    probed: BTreeMap<NodeId, Instant>,
-    in_flight: JoinSet<(NodeId, bool)>,
+    suspects: BTreeMap<NodeId, Suspect>,
+    probes: JoinSet<ProbeResult>,
+    subscriptions: Subscriptions,
+    /// Since when this non-voter has had no voter's report.
+    unreported_since: Option<Instant>,
 }
 
 impl FailureDetector {
-    fn period(&self, gossip: &BTreeSet<NodeId>) -> Duration {
-        let all_live = gossip.len() == self.context.peers.load().count();
-        if all_live && *self.context.liveness.live().borrow() == *gossip { IDLE_PERIOD } else { PERIOD }
-    }
-
-    fn scan(&mut self, gossip: &BTreeSet<NodeId>) {
-        let (peers, own) = (self.context.peers.load(), self.context.id());
-        if peers.get(own).is_none_or(|peer| peer.role != Role::Voter) {
-            return self.adopt_reports(gossip);
-        }
-        self.last_inputs = None;
-        self.responded.retain(|id, _| peers.get(*id).is_some());
-        self.probed.retain(|id, _| peers.get(*id).is_some());
+    /// Starts the probes that are due and publishes the live members. Returns whether the next scan can wait for a change.
+    fn scan(&mut self, responsive: &BTreeSet<NodeId>, now: Instant) -> bool {
+        let peers = self.context.peers.load();
+        let own = self.context.id();
+        let votes = is_voter(&peers, own);
         let before = self.context.liveness.live().borrow().clone();
+
+        let reports = self.subscriptions.reports.borrow().clone();
+        let lacks_report = !votes && reports.is_empty();
+        self.unreported_since = lacks_report.then(|| self.unreported_since.unwrap_or(now));
+        let awaits_report = self.unreported_since.is_some_and(|since| now < since + REPORT_GRACE);
+        let watches_all = votes || lacks_report && !awaits_report && !is_large(&peers);
+
+        let mut earlier = std::mem::take(&mut self.suspects);
         let mut live = BTreeSet::from([own]);
         for id in peers.ids().filter(|id| *id != own) {
-            let last_contact = self.last_contact.last(id).max(self.responded.get(&id).copied());
-            let probed = self.probed.get(&id).map(Instant::elapsed);
-            let decision =
-                decide(gossip.contains(&id), before.contains(&id), last_contact.as_ref().map(Instant::elapsed), probed);
-            if decision == Decision::Live || before.contains(&id) {
+            let is_watched = watches_all || is_voter(&peers, id);
+            let is_live = if is_watched && responsive.contains(&id) {
+                true
+            } else if is_watched {
+                // A non-voter stops sending its clients to a late voter without waiting for the probe.
+                let stays_live = before.contains(&id) && (votes || !is_voter(&peers, id));
+                let suspect = earlier.remove(&id).unwrap_or_else(|| Suspect::new(stays_live, now));
+                self.check(&peers, id, suspect, now)
+            } else if awaits_report {
+                before.contains(&id)
+            } else {
+                reports.values().any(|unreachable| !unreachable.contains(&id))
+            };
+            if is_live {
                 live.insert(id);
             }
-            if decision == Decision::Probe && self.in_flight.len() < MAX_PROBES {
-                self.probed.insert(id, Instant::now());
-                let context = self.context.clone();
-                self.in_flight.spawn(async move { (id, probe(&context, id).await) });
-            }
         }
-        self.context.liveness.set_live(live, Instant::now());
+
+        let reporters = peers.voters().map(|voter| voter.id).filter(|voter| !votes && live.contains(voter));
+        self.subscriptions.set(&self.context, &reporters.collect());
+
+        // An outage is dated from the start of the probe that confirmed it.
+        let probed_at = before.difference(&live).filter_map(|id| self.suspects.get(id)?.probed_at).max();
+        self.context.liveness.set_live(live, probed_at.unwrap_or(now));
+
+        self.suspects.is_empty() && !awaits_report
     }
 
-    /// On a non-voter, adopts the voters' reports and gossip, because it decides nothing itself. Iterates over the
-    /// members only after a change.
-    fn adopt_reports(&mut self, gossip: &BTreeSet<NodeId>) {
-        let inputs = (self.reports.unreachable(Instant::now()), gossip.clone());
-        if !self.members.borrow_and_update().has_changed() && self.last_inputs.as_ref() == Some(&inputs) {
-            return;
+    /// Probes a suspect if that is due, and returns whether it counts as alive. A probe also opens the connection that
+    /// heartbeats need.
+    fn check(&mut self, peers: &Peers, member: NodeId, mut suspect: Suspect, now: Instant) -> bool {
+        let votes = is_voter(peers, self.context.id());
+        let last_contact = self.context.endpoint.liveness().last_contact(member);
+        let is_fresh = votes && suspect.is_live && last_contact.is_some_and(|at| now < at + FRESH);
+        let retry_pause = self.retry_pause(peers, member, now - suspect.since);
+
+        if !is_fresh && self.probes.len() < MAX_PROBES && suspect.start_probe(retry_pause, now) {
+            let context = self.context.clone();
+            self.probes.spawn(async move {
+                let responded = if votes { probe(&context, member).await } else { responds(&context, member).await };
+                ProbeResult { member, started: now, responded }
+            });
         }
-        let peers = self.context.peers.load();
-        let is_reachable = |id: &NodeId| inputs.0.as_ref().is_some_and(|unreachable| !unreachable.contains(id));
-        let live = peers.ids().filter(is_reachable).chain(gossip.iter().copied());
-        self.context.liveness.set_live(live.collect(), Instant::now());
-        self.last_inputs = Some(inputs);
+
+        self.suspects.entry(member).or_insert(suspect).is_live
     }
 
-    fn on_probe_result(&mut self, id: NodeId, responds: bool, gossip: bool) {
-        let probed = self.probed.get(&id).copied();
-        if responds {
-            self.responded.insert(id, Instant::now());
-        } else if self.last_contact.last(id) > probed {
-            return; // It has made contact since the probe, so only the response was lost.
+    fn retry_pause(&self, peers: &Peers, member: NodeId, outage: Duration) -> Duration {
+        let pause = self.context.endpoint.pace(member).retry_pause(outage);
+        if is_large(peers) && !is_voter(peers, member) {
+            return pause.max(LARGE_CLUSTER_INTERVAL);
         }
-        let mut live = self.context.liveness.live().borrow().clone();
-        let changed = if responds { live.insert(id) } else { live.remove(&id) };
-        if changed {
-            // If gossip agrees, the member was already unreachable when it was probed.
-            self.context.liveness.set_live(live, probed.filter(|_| !gossip).unwrap_or_else(Instant::now));
+
+        if outage < EAGER_FOR { EAGER_INTERVAL } else { pause }
+    }
+
+    fn on_probe_result(&mut self, result: &ProbeResult) {
+        if let Some(suspect) = self.suspects.get_mut(&result.member) {
+            suspect.finish_probe(result, self.context.endpoint.liveness().last_contact(result.member));
         }
     }
 }
 
 /// Returns whether a member responds to this node or to another voter.
 async fn probe(context: &Context, id: NodeId) -> bool {
-    let own = async { ping::ping(context, id, PROBE_TIMEOUT).await.is_ok() };
+    let own = responds(context, id);
     let peers = context.peers.load();
     let voters = peers.voters().filter(|peer| ![id, context.id()].contains(&peer.id));
     let others = async {
@@ -220,14 +262,13 @@ async fn probe_via_voter(context: &Context, voter: NodeId, about: NodeId) -> Res
     timeout(PROBE_TIMEOUT * 2, exchange).await?
 }
 
-/// Handles [`net_cluster::calls::INDIRECT_PROBE`] by probing a member for another voter.
-pub(crate) async fn probe_for_voter(context: &Context, about: NodeId) -> bool {
-    ping::ping(context, about, PROBE_TIMEOUT).await.is_ok()
+/// Returns whether a member responds to this node. Also handles [`net_cluster::calls::INDIRECT_PROBE`].
+pub(crate) async fn responds(context: &Context, member: NodeId) -> bool {
+    ping::ping(context, member, PROBE_TIMEOUT).await.is_ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Decision::{Live, Probe, Same};
     use super::*;
     use crate::context::liveness::Liveness;
 
@@ -249,22 +290,25 @@ mod tests {
     }
 
     #[test]
-    fn gossip_alone_does_not_change_liveness() {
-        // Gossip's view, the current state, and seconds since the last contact and the last probe.
+    fn only_a_failed_probe_makes_a_suspect_unreachable() {
+        let start = Instant::now();
+        let at = |second| start + Duration::from_secs(second);
+        // When the finished probe started, whether it got a response, and the last contact. The current probe starts at 5.
         let rows = [
-            ("gossip says dead, recent contact", false, true, Some(1), None, Live),
-            ("gossip says dead, no contact for a few seconds", false, true, Some(3), None, Probe),
-            ("just probed", false, true, Some(3), Some(0), Same),
-            ("gossip says alive, no contact for a long time", true, true, Some(11), Some(30), Probe),
-            ("gossip says alive, recent contact", true, true, Some(9), None, Same),
-            ("gossip says alive, but the probe failed", true, false, Some(60), Some(1), Probe),
-            ("dead according to both gossip and probes", false, false, Some(60), Some(5), Same),
-            ("gossip says dead, but the last probe is old", false, false, Some(60), Some(10), Probe),
-            ("no contact yet", true, false, None, None, Probe),
+            ("no response", 5, false, 3, false),
+            ("a voter got a response", 5, true, 3, true),
+            ("contact during the probe", 5, false, 6, true),
+            ("a probe of an earlier suspicion", 1, false, 3, true),
         ];
-        for (what, gossip, live, last_contact, probed, expected) in rows {
-            let [last_contact, probed] = [last_contact, probed].map(|age| age.map(Duration::from_secs));
-            assert_eq!(decide(gossip, live, last_contact, probed), expected, "{what}");
+
+        for (what, started, responded, last_contact, expected) in rows {
+            let mut suspect = Suspect::new(true, at(5));
+            assert!(suspect.start_probe(FRESH, at(5)) && suspect.is_live);
+            assert!(!suspect.start_probe(FRESH, at(9)), "one probe runs at a time");
+
+            let result = ProbeResult { member: NodeId(1), started: at(started), responded };
+            suspect.finish_probe(&result, Some(at(last_contact)));
+            assert_eq!(suspect.is_live, expected, "{what}");
         }
     }
 }

@@ -18,9 +18,10 @@ use crate::callers::{allowed, may_connect};
 use crate::calls::{CHALLENGE, DIAL_BACK, FORWARD_CHALLENGE, FORWARD_JOIN};
 use crate::dial_back::DialBack;
 use crate::duplicate::Detector;
-use crate::heartbeat::{Openers, implied_protocol};
+use crate::heartbeat::Purpose;
 use crate::hints::{Hints, Source};
 use crate::limit::PerKeyLimit;
+use crate::liveness::Monitor;
 use crate::router::{Router, Via};
 use crate::tls::{self, Credentials};
 use crate::transport::{CONNECTION_WINDOW, INITIAL_STREAMS, STREAMS};
@@ -60,7 +61,7 @@ pub(crate) mod code {
     /// No handler is registered yet.
     pub(super) const NOT_SERVED: VarInt = VarInt::from_u32(2);
     /// Timed out.
-    pub(super) const TIMEOUT: VarInt = VarInt::from_u32(3);
+    pub(crate) const TIMEOUT: VarInt = VarInt::from_u32(3);
     /// A concurrency limit was reached.
     pub(super) const BUSY: VarInt = VarInt::from_u32(4);
     /// The caller was permanently removed from the cluster.
@@ -80,7 +81,7 @@ pub(crate) struct Acceptor {
     handshakes: Arc<Semaphore>,
     join_permits: Arc<Semaphore>,
     members: Arc<PerKeyLimit>,
-    heartbeats: Arc<Openers>,
+    pub(crate) monitor: Arc<Monitor>,
     /// The latest caller that has a node certificate from the cluster's CA but is not in the local peer table.
     pub(crate) certified_non_members: watch::Sender<Option<KeyFingerprint>>,
 }
@@ -92,6 +93,7 @@ impl Acceptor {
         router: Arc<Router>,
         credentials: Arc<Credentials>,
         duplicates: Detector,
+        monitor: Arc<Monitor>,
     ) -> Self {
         Self {
             duplicates,
@@ -105,7 +107,7 @@ impl Acceptor {
             handshakes: Arc::new(Semaphore::new(HANDSHAKES)),
             join_permits: Arc::new(Semaphore::new(JOIN_CONNECTIONS)),
             members: PerKeyLimit::new(CONNECTIONS_PER_MEMBER),
-            heartbeats: Arc::default(),
+            monitor,
             certified_non_members: watch::Sender::default(),
         }
     }
@@ -116,24 +118,29 @@ impl Acceptor {
             handlers.insert(protocol, handler.clone());
             handlers
         });
+
+        if protocol == Protocol::Rpc {
+            self.monitor.set_serving();
+        }
     }
 
     pub(crate) fn admit(&self, admission: Arc<dyn Admission>) {
         self.admission.store(Some(Arc::new(admit::Gate::new(admission, self.table.clone()))));
     }
 
-    /// Dispatches a heartbeat to the handler of its connection's protocol, if the caller may use that protocol.
+    /// Passes a member's heartbeat to the monitor, and to its protocol's handler if the member may use that protocol.
     pub(crate) fn on_heartbeat(&self, datagram: &[u8]) {
-        let Some(heartbeat) = self.heartbeats.open(datagram) else { return };
+        let Some(heartbeat) = self.monitor.openers.open(datagram) else { return };
         let caller = self.table.load().caller(&heartbeat.from);
-        if let Caller::Member(node, _) = caller
-            && may_connect(heartbeat.protocol, caller)
+        let Caller::Member(node, _) = caller else { return };
+
+        self.monitor.on_heartbeat_received(node, &heartbeat);
+
+        if let Purpose::Protocol(protocol) = heartbeat.purpose
+            && may_connect(protocol, caller)
+            && let Some(handler) = self.handlers.load().get(&protocol)
         {
-            let handlers = self.handlers.load();
-            let protocols = [Some(heartbeat.protocol), implied_protocol(heartbeat.protocol)].into_iter().flatten();
-            protocols
-                .filter_map(|protocol| handlers.get(&protocol))
-                .for_each(|handler| handler.on_heartbeat(node, heartbeat.payload));
+            handler.on_heartbeat(node, heartbeat.payload);
         }
     }
 
@@ -218,7 +225,8 @@ impl Acceptor {
         let Some(_use) = self.members.take(key) else {
             return connection.close(code::BUSY, b"too many connections of this node");
         };
-        let _heartbeats = protocol.has_heartbeats().then(|| self.heartbeats.add(&connection, protocol, key));
+        let _heartbeats =
+            protocol.has_heartbeats().then(|| self.monitor.openers.add(&connection, Purpose::Protocol(protocol), key));
         let mut changes = self.table.changes();
         let mut exchanges = JoinSet::new();
         let mut granted = 0;
@@ -236,6 +244,11 @@ impl Acceptor {
             }
             if granted == 0 {
                 connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW));
+                if let Caller::Member(id, _) = caller
+                    && tls::is_monitored(connection.handshake_data())
+                {
+                    self.monitor.add(id, key, &connection, protocol, None);
+                }
             }
             // Raise the stream limit to twice the current use before it is exhausted.
             let in_use = u32::try_from(exchanges.len()).unwrap_or(STREAMS);

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::{Caller, NodeId};
+use crate::{Caller, NodeId, Pace};
 
 /// Maximum frame size in bytes. Fits a full batch of log entries. Larger payloads are sent in chunks.
 pub const FRAME_LIMIT: usize = 16 << 20;
@@ -27,7 +27,7 @@ pub enum Protocol {
     Raft,
     /// `mesh/rpc/1`: queries and proposals to the quorum.
     Rpc,
-    /// `mesh/gossip/1`: liveness.
+    /// `mesh/gossip/1`: liveness, for members of release 0.2.0.
     Gossip,
     /// `mesh/pipe/1`: raw TCP bytes to an API server.
     Pipe,
@@ -146,6 +146,11 @@ impl Receiver {
     pub async fn receive(&mut self) -> Result<Option<Bytes>, ChannelError> {
         receive_frame(&mut self.0, FRAME_LIMIT).await
     }
+
+    /// See [`Channel::receive_within`].
+    pub(crate) async fn receive_within(&mut self, limit: usize) -> Result<Option<Bytes>, ChannelError> {
+        receive_frame(&mut self.0, limit.min(FRAME_LIMIT)).await
+    }
 }
 
 impl Sender {
@@ -239,6 +244,11 @@ pub trait Dial: Send + Sync + 'static {
     /// to send it alongside.
     fn send_heartbeat(&self, _to: NodeId, _protocol: Protocol, _payload: u64) -> bool {
         false
+    }
+
+    /// Returns how much idle traffic the line to a member can afford.
+    fn pace(&self, _to: NodeId) -> Pace {
+        Pace::Local
     }
 }
 

@@ -4,7 +4,6 @@
 
 use std::future::Future;
 use std::io;
-use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -19,10 +18,6 @@ use tokio::time::{Sleep, sleep_until};
 /// A timer postponed by more than this belongs to a connection that is going idle.
 const FAR_POSTPONEMENT: Duration = Duration::from_millis(500);
 
-/// Timers this far ahead are keep-alives. They are aligned to the process's one-second tick, when it wakes anyway.
-const KEEP_ALIVE_RANGE: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(3);
-const SECOND: Duration = Duration::from_secs(1);
-
 /// States of a [`TaskWaker`].
 const WAITING: u8 = 0;
 const RUNNING: u8 = 1;
@@ -35,7 +30,7 @@ pub(crate) struct Driver(pub(crate) Handle);
 impl Runtime for Driver {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
         let _guard = self.0.enter();
-        Box::pin(Timer(Box::pin(sleep_until(aligned_deadline(at)))))
+        Box::pin(Timer(Box::pin(sleep_until(at.into()))))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
@@ -108,15 +103,9 @@ impl Future for Task {
 #[derive(Debug)]
 struct Timer(Pin<Box<Sleep>>);
 
-/// Returns the effective deadline, with keep-alive timers aligned to the second.
-fn aligned_deadline(at: Instant) -> tokio::time::Instant {
-    let is_keep_alive = KEEP_ALIVE_RANGE.contains(&at.saturating_duration_since(Instant::now()));
-    if is_keep_alive { clock::on_grid(at.into(), SECOND) } else { at.into() }
-}
-
 impl AsyncTimer for Timer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
-        let at = aligned_deadline(at);
+        let at = tokio::time::Instant::from_std(at);
         match at > self.0.deadline() + FAR_POSTPONEMENT {
             true => self.0.set(sleep_until(at)),
             false => self.0.as_mut().reset(at),

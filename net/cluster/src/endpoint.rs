@@ -19,6 +19,7 @@ use crate::driver::Driver;
 use crate::duplicate::{Detector, Duplicate, Search};
 use crate::hints::discovery::Announcement;
 use crate::hints::{Hints, Source};
+use crate::liveness::{Monitor, Pace};
 use crate::pool::{Pool, Traffic};
 use crate::router::{self, Router};
 use crate::socket::demux::DemuxSocket;
@@ -31,7 +32,7 @@ use crate::{
     Channel, Dial, DialError, Identity, KeyFingerprint, Method, NodeId, PeerTable, Protocol, Serve, transport,
 };
 
-/// How long to wait for peers to receive the close. After that, they rely on their idle timeout.
+/// How long to wait for peers to receive the close. After that, they notice the missing heartbeats.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Kernel socket buffer size in each direction, in bytes. Absorbs a burst from a thousand members.
@@ -79,7 +80,7 @@ struct Shared {
     hints: Arc<Hints>,
     router: Arc<Router>,
     announcements: broadcast::Sender<(Announcement, IpAddr)>,
-    tasks: [JoinHandle<()>; 2],
+    tasks: [JoinHandle<()>; 3],
 }
 
 impl std::fmt::Debug for Endpoint {
@@ -98,6 +99,7 @@ impl Shared {
     fn stop(&self) {
         self.endpoint.close(VarInt::from_u32(0), b"closing");
         self.tasks.iter().for_each(JoinHandle::abort);
+        self.acceptor.monitor.stop();
         self.router.stop();
     }
 }
@@ -136,12 +138,14 @@ impl Endpoint {
             })
             .map_err(EndpointError::Socket)?;
         let duplicates = Detector::new(&config.identity, credentials.clone(), config.peers.clone());
+        let monitor = Monitor::new(config.identity.id(), config.peers.clone(), router.clone());
         let acceptor = Arc::new(Acceptor::new(
             config.peers.clone(),
             hints.clone(),
             router.clone(),
             credentials.clone(),
             duplicates,
+            monitor.clone(),
         ));
         let announcements = broadcast::Sender::new(ANNOUNCEMENTS);
         let (heartbeats, announced) = (acceptor.clone(), announcements.clone());
@@ -159,15 +163,17 @@ impl Endpoint {
         .map_err(EndpointError::Socket)?;
         let pool = Arc::new(Pool::new(
             endpoint.clone(),
-            socket,
+            socket.clone(),
             config.peers.clone(),
             hints.clone(),
             router.clone(),
             credentials.clone(),
+            monitor.clone(),
         ));
         acceptor.duplicates.set_pool(&pool);
 
         let tasks = [
+            tokio::spawn(monitor.run(socket)),
             tokio::spawn(acceptor.clone().run(endpoint.clone())),
             tokio::spawn(follow_members(config.peers, pool.clone(), hints.clone())),
         ];
@@ -244,6 +250,11 @@ impl Endpoint {
         &self.shared.hints
     }
 
+    /// The monitor, which knows whether the connected members respond.
+    pub fn liveness(&self) -> &Monitor {
+        &self.shared.acceptor.monitor
+    }
+
     /// The router, which reaches members that cannot be dialed.
     pub fn router(&self) -> &Arc<Router> {
         &self.shared.router
@@ -255,7 +266,7 @@ impl Endpoint {
     }
 
     /// Closes this node's connections to a member, except those to these addresses. The next call dials again, and does not
-    /// have to wait for the idle timeout of a connection to an address that the member has left.
+    /// have to wait for the timeout of a connection to an address that the member has left.
     pub fn disconnect_except(&self, member: NodeId, addresses: &[SocketAddr]) {
         self.shared.pool.disconnect_except(member, addresses);
     }
@@ -287,6 +298,10 @@ impl Dial for Endpoint {
 
     fn send_heartbeat(&self, to: NodeId, protocol: Protocol, payload: u64) -> bool {
         self.shared.pool.send_heartbeat(to, protocol, payload)
+    }
+
+    fn pace(&self, to: NodeId) -> Pace {
+        self.shared.router.pace(to)
     }
 }
 

@@ -3,19 +3,18 @@
 //! A heartbeat is a few unacknowledged bytes, encrypted with a key that a QUIC connection exports. It takes one packet,
 //! whereas a stream frame and its response take three or four.
 //!
-//! Only the side that dialed a connection sends heartbeats alongside it. They are attributed to the peer that the
-//! connection authenticated.
+//! A heartbeat is attributed to the peer that its connection authenticated.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quinn::Connection;
+use quinn::udp::Transmit;
+use quinn::{AsyncUdpSocket, Connection, Side};
 
 use crate::cipher::{HEADER, Header, Key, Kind, OVERHEAD};
-use crate::{KeyFingerprint, NodeId, Protocol};
+use crate::{KeyFingerprint, Protocol};
 
 /// The TLS exporter label. A different layout or cipher must use a different label.
 const LABEL: &[u8] = b"EXPORTER-mesh-pulse-1";
@@ -23,37 +22,38 @@ const LABEL: &[u8] = b"EXPORTER-mesh-pulse-1";
 /// Datagram size: the payload plus header and tag.
 const LENGTH: usize = OVERHEAD + size_of::<u64>();
 
-/// How long one heartbeat suppresses the one that it implies. A leader sends heartbeats more often than this.
-const SUPPRESS_FOR: Duration = Duration::from_millis(300);
-
-/// Returns the protocol whose heartbeat is implied by one of `protocol`. A Raft leader's heartbeat also proves liveness
-/// to gossip.
-pub(crate) fn implied_protocol(protocol: Protocol) -> Option<Protocol> {
-    (protocol == Protocol::Raft).then_some(Protocol::Gossip)
+/// The recipient of a heartbeat. Each purpose and direction of a connection has its own key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// The handler of the connection's protocol. Only the side that dialed sends these.
+    Protocol(Protocol),
+    /// The [`crate::liveness::Monitor`]. Both sides send these.
+    Liveness,
 }
 
-/// Tracks which heartbeats are redundant because another one implied them.
-#[derive(Debug, Default)]
-pub(crate) struct Suppression(Mutex<HashMap<(NodeId, Protocol), Instant>>);
+/// Derives the key ID and key that `sender` uses.
+fn exported(connection: &Connection, purpose: Purpose, sender: Side) -> Option<(u32, Key)> {
+    let prefix = match (purpose, sender) {
+        (Purpose::Protocol(_), _) => "",
+        (Purpose::Liveness, Side::Client) => "dialer ",
+        (Purpose::Liveness, Side::Server) => "listener ",
+    };
 
-impl Suppression {
-    /// Returns whether this heartbeat must be sent, and records that it was.
-    pub(crate) fn is_due(&self, to: NodeId, protocol: Protocol, now: Instant) -> bool {
-        let mut suppressed = self.0.lock();
-        suppressed.retain(|_, until| now < *until);
-        suppressed.extend(implied_protocol(protocol).map(|other| ((to, other), now + SUPPRESS_FOR)));
-        !suppressed.contains_key(&(to, protocol))
-    }
-}
-
-/// Derives a connection's key ID and key.
-fn exported(connection: &Connection) -> Option<(u32, Key)> {
     let mut id = [0; 4];
-    connection.export_keying_material(&mut id[1..], LABEL, b"id").ok()?;
-    Some((u32::from_be_bytes(id), Key::export(connection, LABEL, b"key")?))
+    connection.export_keying_material(&mut id[1..], LABEL, format!("{prefix}id").as_bytes()).ok()?;
+    let key = Key::export(connection, LABEL, format!("{prefix}key").as_bytes())?;
+    Some((u32::from_be_bytes(id), key))
 }
 
-/// Encrypts heartbeats for a connection that this node dialed.
+/// Returns a random number that both ends of a connection share.
+pub(crate) fn connection_id(connection: &Connection) -> u64 {
+    let mut id = [0; 8];
+    // The exporter fails only during the handshake.
+    let _ = connection.export_keying_material(&mut id, LABEL, b"connection");
+    u64::from_be_bytes(id)
+}
+
+/// Encrypts heartbeats. A second sealer for the same connection and purpose would reuse nonces.
 #[derive(Debug)]
 pub(crate) struct Sealer {
     id: u32,
@@ -63,13 +63,24 @@ pub(crate) struct Sealer {
 
 impl Sealer {
     /// Derives the sealer for a connection.
-    pub(crate) fn of(connection: &Connection) -> Option<Self> {
-        let (id, key) = exported(connection)?;
+    pub(crate) fn of(connection: &Connection, purpose: Purpose) -> Option<Self> {
+        let (id, key) = exported(connection, purpose, connection.side())?;
         Some(Self { id, key, sent: AtomicU64::new(0) })
     }
 
-    /// Builds a heartbeat datagram.
-    pub(crate) fn seal(&self, payload: u64) -> [u8; LENGTH] {
+    /// Sends a heartbeat on the connection's current path.
+    pub(crate) fn send(&self, socket: &dyn AsyncUdpSocket, connection: &Connection, payload: u64) {
+        // A failed send is like any lost datagram.
+        let _ = socket.try_send(&Transmit {
+            destination: connection.remote_address(),
+            ecn: None,
+            contents: &self.seal(payload),
+            segment_size: None,
+            src_ip: connection.local_ip(),
+        });
+    }
+
+    fn seal(&self, payload: u64) -> [u8; LENGTH] {
         let counter = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
         let mut datagram = [0; LENGTH];
         datagram[HEADER..][..size_of::<u64>()].copy_from_slice(&payload.to_be_bytes());
@@ -83,9 +94,8 @@ impl Sealer {
 pub(crate) struct ReceivedHeartbeat {
     /// The sender's authenticated key.
     pub(crate) from: KeyFingerprint,
-    /// The connection's protocol.
-    pub(crate) protocol: Protocol,
-    /// A protocol-specific value.
+    pub(crate) purpose: Purpose,
+    /// Its meaning depends on the purpose.
     pub(crate) payload: u64,
 }
 
@@ -95,7 +105,7 @@ struct Opener {
     /// The highest counter received. Lower ones are late or replayed.
     newest: AtomicU64,
     from: KeyFingerprint,
-    protocol: Protocol,
+    purpose: Purpose,
 }
 
 impl Opener {
@@ -103,15 +113,16 @@ impl Opener {
         self.key.open(header, &mut datagram)?;
         let is_new = self.newest.fetch_max(header.counter, Ordering::Relaxed) < header.counter;
         let payload = u64::from_be_bytes(*datagram[HEADER..].first_chunk()?);
-        is_new.then_some(ReceivedHeartbeat { from: self.from, protocol: self.protocol, payload })
+        is_new.then_some(ReceivedHeartbeat { from: self.from, purpose: self.purpose, payload })
     }
 }
 
-/// Decrypts heartbeats for the connections that peers dialed. Key IDs may collide.
+/// Decrypts heartbeats. Key IDs may collide.
 #[derive(Debug, Default)]
 pub(crate) struct Openers(Mutex<HashMap<u32, Vec<Arc<Opener>>>>);
 
 /// Unregisters an opener when dropped.
+#[derive(Debug)]
 pub(crate) struct OpenerGuard(Arc<Openers>, u32, Arc<Opener>);
 
 impl Drop for OpenerGuard {
@@ -132,11 +143,11 @@ impl Openers {
     pub(crate) fn add(
         self: &Arc<Self>,
         connection: &Connection,
-        protocol: Protocol,
+        purpose: Purpose,
         from: KeyFingerprint,
     ) -> Option<OpenerGuard> {
-        let (id, key) = exported(connection)?;
-        let opener = Arc::new(Opener { key, newest: AtomicU64::new(0), from, protocol });
+        let (id, key) = exported(connection, purpose, !connection.side())?;
+        let opener = Arc::new(Opener { key, newest: AtomicU64::new(0), from, purpose });
         self.0.lock().entry(id).or_default().push(opener.clone());
         Some(OpenerGuard(self.clone(), id, opener))
     }
@@ -156,26 +167,9 @@ mod tests {
 
     const SECRET: [u8; 28] = [3; 28];
 
-    #[test]
-    fn leader_heartbeat_briefly_suppresses_gossip_heartbeat() {
-        use Protocol::{Gossip, Raft};
-        let (suppressed, start) = (Suppression::default(), Instant::now());
-        let rows = [
-            (0, 1, Gossip, true),
-            (0, 1, Raft, true),
-            (100, 1, Raft, true),
-            (399, 1, Gossip, false),
-            (399, 2, Gossip, true),
-            (400, 1, Gossip, true),
-        ];
-        for (at, to, protocol, expect) in rows {
-            assert_eq!(suppressed.is_due(NodeId(to), protocol, start + Duration::from_millis(at)), expect, "{at} {to}");
-        }
-    }
-
     fn opener(secret: u8) -> Arc<Opener> {
         let (key, newest) = (Key::new(&[secret; 28]).expect("a key"), AtomicU64::new(0));
-        Arc::new(Opener { key, newest, from: KeyFingerprint([secret; 32]), protocol: Protocol::Raft })
+        Arc::new(Opener { key, newest, from: KeyFingerprint([secret; 32]), purpose: Purpose::Liveness })
     }
 
     #[test]
@@ -185,7 +179,7 @@ mod tests {
         let openers = Openers(Mutex::new(HashMap::from([(7, vec![opener(9), opener(3)])])));
         let [first, second, third] = [70, 80, 90].map(|payload| sealer.seal(payload));
         let expected_heartbeat =
-            |payload| Some(ReceivedHeartbeat { from: KeyFingerprint([3; 32]), protocol: Protocol::Raft, payload });
+            |payload| Some(ReceivedHeartbeat { from: KeyFingerprint([3; 32]), purpose: Purpose::Liveness, payload });
         for (index, (datagram, expect)) in
             [(&first, expected_heartbeat(70)), (&third, expected_heartbeat(90)), (&second, None), (&third, None)]
                 .into_iter()

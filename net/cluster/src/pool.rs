@@ -10,14 +10,14 @@ use futures::future::{BoxFuture, Shared};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use quinn::udp::Transmit;
 use quinn::{AsyncUdpSocket, Connection, VarInt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::accept::code;
-use crate::heartbeat::{Sealer, Suppression};
+use crate::heartbeat::{Purpose, Sealer};
 use crate::hints::{Hints, canonical};
+use crate::liveness::Monitor;
 use crate::router::{Router, is_virtual};
 use crate::tls::{self, Credentials, Expect};
 use crate::{Channel, DialError, Method, NodeId, Peer, PeerTable, Protocol, Role, transport};
@@ -65,7 +65,7 @@ pub(crate) struct Pool {
     successor: Arc<Mutex<Option<NodeId>>>,
     /// Bytes sent and received on closed connections.
     closed_traffic: Arc<Mutex<Traffic>>,
-    suppression: Suppression,
+    monitor: Arc<Monitor>,
 }
 
 /// Bytes on the wire by protocol.
@@ -79,8 +79,8 @@ impl Pool {
         hints: Arc<Hints>,
         router: Arc<Router>,
         credentials: Arc<Credentials>,
+        monitor: Arc<Monitor>,
     ) -> Self {
-        let (verified, slots, removed_by, successor, closed_traffic, suppression) = Default::default();
         Self {
             endpoint,
             socket,
@@ -88,12 +88,12 @@ impl Pool {
             hints,
             router,
             credentials,
-            verified,
-            slots,
-            removed_by,
-            successor,
-            closed_traffic,
-            suppression,
+            monitor,
+            verified: Mutex::default(),
+            slots: Mutex::default(),
+            removed_by: Arc::default(),
+            successor: Arc::default(),
+            closed_traffic: Arc::default(),
         }
     }
 
@@ -130,13 +130,9 @@ impl Pool {
         let Some(Ok(Dialed { connection, heartbeats: Some(heartbeats) })) = slot.as_ref().and_then(Shared::peek) else {
             return false;
         };
-        if !self.suppression.is_due(to, protocol, std::time::Instant::now()) {
-            return true;
-        }
-        let contents = &heartbeats.seal(payload);
-        let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
-        let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };
-        let _ = self.socket.try_send(&transmit); // A failed send is like any lost datagram.
+
+        heartbeats.send(&*self.socket, connection, payload);
+        self.monitor.on_heartbeat_sent(to);
         true
     }
 
@@ -230,17 +226,30 @@ impl Pool {
 
     /// Starts a dial that continues even if its first caller is cancelled, because others may be waiting for it.
     fn dial(&self, peer: Arc<Peer>, protocol: Protocol) -> Dialing {
-        let expect = Expect::Key(peer.key);
-        let config = client_config(self.credentials.clone(), protocol, expect);
+        let crypto = tls::monitored_client(self.credentials.clone(), protocol, Expect::Key(peer.key));
         let endpoint = self.endpoint.clone();
-        let (table, successor, removed_by) = (self.table.clone(), self.successor.clone(), self.removed_by.clone());
-        let (closed_traffic, hints, router) = (self.closed_traffic.clone(), self.hints.clone(), self.router.clone());
+        let table = self.table.clone();
+        let successor = self.successor.clone();
+        let removed_by = self.removed_by.clone();
+        let closed_traffic = self.closed_traffic.clone();
+        let hints = self.hints.clone();
+        let router = self.router.clone();
+        let monitor = self.monitor.clone();
+
         let dialing = async move {
-            let unreachable = |reason| DialError::Unreachable { node: peer.id, reason };
-            let config = config.map_err(|error| unreachable(error.to_string()))?;
+            let id = peer.id;
+            let unreachable = |reason| DialError::Unreachable { node: id, reason };
+            let crypto = crypto.map_err(|error| unreachable(error.to_string()))?;
+            let mut config = quinn::ClientConfig::new(Arc::new(crypto));
+            config.transport_config(transport::dialing_monitored());
             let connection =
-                connect_member(&endpoint, &config, &table, &hints, &router, peer.id).await.map_err(unreachable)?;
-            let (closed, id) = (connection.clone(), peer.id);
+                connect_member(&endpoint, &config, &table, &hints, &router, id).await.map_err(unreachable)?;
+
+            let sealer = Sealer::of(&connection, Purpose::Protocol(protocol));
+            let heartbeats = sealer.filter(|_| protocol.has_heartbeats()).map(Arc::new);
+            monitor.add(id, peer.key, &connection, protocol, heartbeats.clone());
+
+            let closed = connection.clone();
             tokio::spawn(async move {
                 let end = closed.closed().await;
                 *closed_traffic.lock().entry(protocol).or_default() += bytes(&closed);
@@ -250,7 +259,7 @@ impl Pool {
                     removed_by.send_replace(Some(id));
                 }
             });
-            let heartbeats = protocol.has_heartbeats().then(|| Sealer::of(&connection)).flatten().map(Arc::new);
+
             Ok(Dialed { connection, heartbeats })
         };
         let dialing = dialing.boxed().shared();
@@ -279,7 +288,7 @@ fn is_usable(slot: &Dialing) -> bool {
     }
 }
 
-/// Builds the QUIC configuration for one dial.
+/// Builds the QUIC configuration for a connection outside the pool.
 pub(crate) fn client_config(
     credentials: Arc<Credentials>,
     protocol: Protocol,

@@ -40,6 +40,21 @@ const ALPN: &[(Protocol, &[u8])] = &[
     (Protocol::Link, b"mesh/link/1"),
 ];
 
+/// Version 2 has the calls of version 1, but the [`crate::liveness::Monitor`] replaces keep-alives and the idle timeout.
+/// Only pooled connections offer it.
+const MONITORED_ALPN: &[(Protocol, &[u8])] = &[
+    (Protocol::Raft, b"mesh/raft/2"),
+    (Protocol::Rpc, b"mesh/rpc/2"),
+    (Protocol::Gossip, b"mesh/gossip/2"),
+    (Protocol::Pipe, b"mesh/pipe/2"),
+];
+
+/// Returns all ALPN IDs of these protocols, in order of preference.
+fn alpn_ids(protocols: &[Protocol]) -> Vec<Vec<u8>> {
+    let entries = MONITORED_ALPN.iter().chain(ALPN);
+    entries.filter(|(protocol, _)| protocols.contains(protocol)).map(|(_, alpn)| alpn.to_vec()).collect()
+}
+
 /// The protocols of the control endpoint.
 pub(crate) const CONTROL: &[Protocol] =
     &[Protocol::Join, Protocol::Raft, Protocol::Rpc, Protocol::Gossip, Protocol::Pipe];
@@ -237,6 +252,17 @@ pub(crate) fn client_over_tcp(
     Ok(config)
 }
 
+/// Like [`client`], for a pooled connection.
+pub(crate) fn monitored_client(
+    credentials: Arc<Credentials>,
+    protocol: Protocol,
+    expect: Expect,
+) -> Result<QuicClientConfig, TlsError> {
+    let mut config = client_over_tcp(credentials, protocol, expect)?;
+    config.alpn_protocols = alpn_ids(&[protocol]);
+    QuicClientConfig::try_from(config).map_err(TlsError::new)
+}
+
 /// Builds the server configuration for the `offered` protocols.
 pub fn server(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<QuicServerConfig, TlsError> {
     QuicServerConfig::try_from(server_over_tcp(credentials, offered)?).map_err(TlsError::new)
@@ -252,15 +278,20 @@ pub(crate) fn server_over_tcp(credentials: Arc<Credentials>, offered: &[Protocol
         .with_cert_resolver(credentials);
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    config.alpn_protocols =
-        ALPN.iter().filter(|(known, _)| offered.contains(known)).map(|(_, alpn)| alpn.to_vec()).collect();
+    config.alpn_protocols = alpn_ids(offered);
     Ok(config)
 }
 
 /// Returns the protocol negotiated in a completed handshake.
 pub(crate) fn negotiated_protocol(handshake: Option<Box<dyn Any>>) -> Option<Protocol> {
     let agreed = handshake?.downcast::<HandshakeData>().ok()?.protocol?;
-    ALPN.iter().find(|(_, alpn)| *alpn == agreed).map(|(protocol, _)| *protocol)
+    MONITORED_ALPN.iter().chain(ALPN).find(|(_, alpn)| *alpn == agreed).map(|(protocol, _)| *protocol)
+}
+
+/// Returns whether both ends of a completed handshake monitor the connection.
+pub(crate) fn is_monitored(handshake: Option<Box<dyn Any>>) -> bool {
+    let agreed = handshake.and_then(|data| data.downcast::<HandshakeData>().ok()?.protocol);
+    agreed.is_some_and(|agreed| MONITORED_ALPN.iter().any(|(_, alpn)| *alpn == agreed))
 }
 
 impl Credentials {

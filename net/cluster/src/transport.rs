@@ -6,17 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
-use quinn::{AckFrequencyConfig, TransportConfig, VarInt};
+use quinn::{AckFrequencyConfig, Connection, TransportConfig, VarInt};
 use ring::hmac;
 
 use crate::Identity;
 use crate::key::sha256;
 
-/// A connection is closed after this long without a packet. The shorter of the two ends' values applies.
+/// A connection for a single exchange, such as a join, is closed after this long without a packet.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Alignment to the one-second tick ([`crate::driver`]) makes this three seconds, so two fit in the idle timeout. A
-/// lost keep-alive is retransmitted. A pair of members has up to ten connections, most of them idle.
+/// Keeps such a connection open while it waits for its response.
 const KEEP_ALIVE: Duration = Duration::from_millis(2200);
 
 /// The initial estimate, which determines when a lost handshake is retransmitted. The default is meant for the
@@ -45,18 +44,35 @@ const CONNECTION_WINDOW_UNAUTHORIZED: u32 = 64 << 10;
 /// Connection ID length in bytes. QUIC requires at least 8 for random IDs (RFC 9000 §5.1).
 const ID_LENGTH: usize = 8;
 
-/// Settings for the dialing side. Only this side sends keep-alives. The peer opens no streams, because it dials its own
-/// connection.
+/// Settings for dialing a connection for a single exchange.
 pub(crate) fn dialing() -> Arc<TransportConfig> {
-    config(0, CONNECTION_WINDOW, Some(KEEP_ALIVE))
+    let mut config = config(0, CONNECTION_WINDOW);
+    config
+        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("6 s fits in QUIC's 62-bit millisecond field")))
+        .keep_alive_interval(Some(KEEP_ALIVE));
+    Arc::new(config)
 }
 
-/// Settings for the accepting side until it has authorized the peer.
+/// Settings for dialing a pooled connection, which the [`crate::liveness::Monitor`] closes if it fails. The peer opens
+/// no streams, because it dials its own connection.
+pub(crate) fn dialing_monitored() -> Arc<TransportConfig> {
+    Arc::new(config(0, CONNECTION_WINDOW))
+}
+
+/// Settings for the accepting side until it has authorized the peer. Only the dialer's idle timeout applies, so the
+/// caller must limit how long a non-member stays connected.
 pub(crate) fn accepting() -> Arc<TransportConfig> {
-    config(STREAMS_UNAUTHORIZED, CONNECTION_WINDOW_UNAUTHORIZED, None)
+    Arc::new(config(STREAMS_UNAUTHORIZED, CONNECTION_WINDOW_UNAUTHORIZED))
 }
 
-fn config(peer_streams: u32, window: u32, keep_alive: Option<Duration>) -> Arc<TransportConfig> {
+/// Sends a packet that the member must acknowledge, or answer with a reset if it has lost the connection.
+pub(crate) fn probe(connection: &Connection) {
+    // Quinn has no call that sends a PING, but it announces every growth of the window with a MAX_DATA frame.
+    connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW - 1));
+    connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW));
+}
+
+fn config(peer_streams: u32, window: u32) -> TransportConfig {
     // Acknowledge immediately. Most exchanges are one or two packets, and a delayed acknowledgement would wake both
     // ends again.
     let mut acknowledgements = AckFrequencyConfig::default();
@@ -64,15 +80,17 @@ fn config(peer_streams: u32, window: u32, keep_alive: Option<Duration>) -> Arc<T
     let mut config = TransportConfig::default();
     config
         .ack_frequency_config(Some(acknowledgements))
-        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("6 s fits in QUIC's 62-bit millisecond field")))
-        .keep_alive_interval(keep_alive)
+        .max_idle_timeout(None)
         .initial_rtt(INITIAL_RTT)
+        // Packets stay at QUIC's minimum of 1,200 bytes. With larger ones, a path MTU that shrinks would stall Raft
+        // until quinn has seen several bursts of losses.
+        .mtu_discovery_config(None)
         .max_concurrent_bidi_streams(VarInt::from_u32(peer_streams))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(window))
         .datagram_receive_buffer_size(None);
-    Arc::new(config)
+    config
 }
 
 /// Returns the endpoint settings. The stateless reset key is derived from the node's key, so a restarted node can reset

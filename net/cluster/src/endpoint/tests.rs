@@ -55,15 +55,35 @@ async fn heartbeats_need_an_open_connection() {
 }
 
 #[tokio::test]
-async fn gossip_receives_leader_heartbeats() {
+async fn one_connection_makes_both_ends_responsive() {
     let nodes = voters(&authority(), 2);
-    let (heartbeat_tx, mut heartbeat_rx) = mpsc::channel(2);
-    serve_all(&nodes[1]);
-    nodes[1].endpoint.serve(Protocol::Gossip, Arc::new(HeartbeatRecorder(heartbeat_tx)));
-    let (from, to) = (&nodes[0], nodes[1].id());
-    with_timeout(from.call(to, Protocol::Raft, 7)).await.unwrap();
-    assert!(from.endpoint.send_heartbeat(to, Protocol::Raft, 2));
-    assert_eq!(with_timeout(heartbeat_rx.recv()).await, Some((from.id(), 2)));
+    nodes.iter().for_each(serve_all);
+    with_timeout(nodes[0].call(nodes[1].id(), Protocol::Rpc, 7)).await.unwrap();
+
+    for (node, peer) in [(&nodes[0], nodes[1].id()), (&nodes[1], nodes[0].id())] {
+        let monitor = node.endpoint.liveness();
+        with_timeout(monitor.responsive().wait_for(|members| members.contains(&peer))).await.unwrap();
+        assert!(!monitor.is_legacy(peer));
+    }
+}
+
+/// The probe relies on a side effect in quinn, which an upgrade could remove.
+#[tokio::test]
+async fn every_probe_sends_a_frame() {
+    let nodes = voters(&authority(), 2);
+    let connection = with_timeout(nodes[0].endpoint.shared.pool.connect_unpooled(nodes[1].id())).await.unwrap();
+
+    for _ in 0..3 {
+        let before = connection.stats().frame_tx.max_data;
+        transport::probe(&connection);
+
+        let sent = async {
+            while connection.stats().frame_tx.max_data == before {
+                tokio::task::yield_now().await;
+            }
+        };
+        with_timeout(sent).await;
+    }
 }
 
 #[tokio::test]
