@@ -8,13 +8,15 @@ mod forwarding;
 mod tests;
 mod ufw;
 
+use std::time::Duration;
+
 use actors::Config;
 use ipnet::IpNet;
 use net_pod::services::GATEWAY_PORT;
 use serde::{Deserialize, Serialize};
 
 use self::forwarding::Forwarding;
-use super::program::output_of;
+use super::program::{ProgramError, output_within};
 use super::published::PublishedPort;
 use super::{CheckResult, fail, ok, warn};
 
@@ -23,6 +25,13 @@ const ALL_PORTS: &str = "1-65535";
 
 /// The predefined firewalld services that open a port that Mesh uses.
 const SERVICES: [(&str, &str); 3] = [("http", "80/tcp"), ("https", "443/tcp"), ("kube-apiserver", "6443/tcp")];
+
+/// How long one query may take. Both managers are Python programs, which start slowly on a small or busy machine.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A query that did not finish within [`QUERY_TIMEOUT`].
+#[derive(Debug)]
+struct QueryTimedOut;
 
 /// The firewall manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,15 +61,22 @@ pub(crate) struct Firewall {
     /// The rules and ports for traffic from outside to pods.
     #[serde(default)]
     forwarding: Forwarding,
+    /// Set if the manager did not respond, so that its rules are unknown.
+    #[serde(default)]
+    timed_out: bool,
 }
 
 impl Firewall {
     /// Detects the active firewall. `pods` and `services` hold the cluster's CIDRs, if known.
     pub(crate) fn detect(config: &Config, pods: &[IpNet], services: &[IpNet]) -> Option<Self> {
-        let (keeper, admits) = match firewalld_status() {
+        let (keeper, admits) = match firewalld_status().transpose() {
             Some(status) => (FirewallManager::Firewalld, status),
-            None => (FirewallManager::Ufw, ufw::status()?),
+            None => (FirewallManager::Ufw, ufw::status().transpose()?),
         };
+
+        let rules = admits.and_then(|admits| Ok((admits, Forwarding::read(keeper, services)?)));
+        let timed_out = rules.is_err();
+        let (admits, forwarding) = rules.unwrap_or_default();
 
         let ports = [
             format!("{}/udp", config.listen.port()),
@@ -68,8 +84,7 @@ impl Firewall {
             format!("{}/tcp", config.api_listen.port()),
         ];
         let pods = if config.pods { pods.to_vec() } else { Vec::new() };
-        let forwarding = Forwarding::read(keeper, services);
-        Some(Self { keeper, admits, ports, pods, ingress: Vec::new(), relay: Vec::new(), forwarding })
+        Some(Self { keeper, admits, ports, pods, ingress: Vec::new(), relay: Vec::new(), forwarding, timed_out })
     }
 
     /// Also checks the ports of Services and pods.
@@ -99,6 +114,13 @@ impl Firewall {
             FirewallManager::Ufw => "ufw",
             FirewallManager::Firewalld => "firewalld",
         };
+
+        if self.timed_out {
+            return warn(
+                format!("{name} did not respond within {QUERY_TIMEOUT:?}, so its rules were not checked"),
+                format!("run `mesh check` again; if this persists, see `systemctl status {name}`"),
+            );
+        }
 
         let pods = self.allow_pods();
         let cluster = [self.open(&self.ports), pods].concat();
@@ -179,10 +201,19 @@ fn lists_port(text: &str, port: &str) -> bool {
 }
 
 /// Returns the default zone's open ports and the trusted sources, or `None` if firewalld is not running.
-fn firewalld_status() -> Option<String> {
-    let zone = output_of("firewall-cmd", &["--list-all"]).ok()?;
-    let sources = output_of("firewall-cmd", &["--zone=trusted", "--list-sources"]).unwrap_or_default();
-    Some(format!("{}\n{sources}", open_ports(&zone)))
+fn firewalld_status() -> Result<Option<String>, QueryTimedOut> {
+    let Some(zone) = query("firewall-cmd", &["--list-all"])? else { return Ok(None) };
+    let sources = query("firewall-cmd", &["--zone=trusted", "--list-sources"])?.unwrap_or_default();
+    Ok(Some(format!("{}\n{sources}", open_ports(&zone))))
+}
+
+/// Returns the output of a manager's command, or `None` if the manager is not installed or not running.
+fn query(program: &str, args: &[&str]) -> Result<Option<String>, QueryTimedOut> {
+    match output_within(program, args, QUERY_TIMEOUT) {
+        Ok(output) => Ok(Some(output)),
+        Err(ProgramError::Failed) => Ok(None),
+        Err(ProgramError::TimedOut) => Err(QueryTimedOut),
+    }
 }
 
 /// Returns the ports that a firewalld zone opens, given the output of `firewall-cmd --list-all`.

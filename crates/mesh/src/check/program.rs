@@ -14,32 +14,44 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum output that is read, in bytes.
 const OUTPUT_MAX: u64 = 64 << 10;
 
-/// Runs a command and returns its standard output. Returns an error message if it fails or times out.
-pub(super) fn output_of(program: &str, args: &[&str]) -> Result<String, String> {
+/// Why a command gave no output.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum ProgramError {
+    /// It is not installed, or it exited with an error.
+    Failed,
+    /// It was killed after its timeout.
+    TimedOut,
+}
+
+/// Runs a command and returns its standard output.
+pub(super) fn output_of(program: &str, args: &[&str]) -> Result<String, ProgramError> {
+    output_within(program, args, TIMEOUT)
+}
+
+/// Like [`output_of`], with another timeout.
+pub(super) fn output_within(program: &str, args: &[&str], limit: Duration) -> Result<String, ProgramError> {
     let spawned =
-        Command::new(program).args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = spawned.map_err(|error| format!("{program}: {error}"))?;
-    let deadline = Instant::now() + TIMEOUT;
-    let status = loop {
-        match child.try_wait().map_err(|error| error.to_string())? {
-            Some(status) => break status,
-            None if Instant::now() >= deadline => {
+        Command::new(program).args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
+    let mut child = spawned.map_err(|_| ProgramError::Failed)?;
+
+    let deadline = Instant::now() + limit;
+    loop {
+        match child.try_wait() {
+            Ok(Some(status)) if status.success() => break,
+            Ok(Some(_)) | Err(_) => return Err(ProgramError::Failed),
+            Ok(None) if Instant::now() >= deadline => {
                 let _ = child.kill().and_then(|()| child.wait());
-                return Err(format!("{program} did not exit within {TIMEOUT:?}"));
+                return Err(ProgramError::TimedOut);
             }
-            None => sleep(POLL_INTERVAL),
+            Ok(None) => sleep(POLL_INTERVAL),
         }
-    };
+    }
+
     // The output of these commands fits in a pipe buffer, so reading after the exit cannot deadlock.
-    let read = |from: Option<&mut dyn Read>| {
-        let mut text = String::new();
-        let _ = from.map(|from| from.take(OUTPUT_MAX).read_to_string(&mut text));
-        text
-    };
-    let out = read(child.stdout.as_mut().map(|out| out as &mut dyn Read));
-    let err = read(child.stderr.as_mut().map(|err| err as &mut dyn Read));
-    let why = || format!("{program}: {}", err.lines().next().unwrap_or("failed with no output"));
-    status.success().then_some(out).ok_or_else(why)
+    let mut output = Vec::new();
+    let stdout = child.stdout.ok_or(ProgramError::Failed)?;
+    stdout.take(OUTPUT_MAX).read_to_end(&mut output).map_err(|_| ProgramError::Failed)?;
+    Ok(String::from_utf8_lossy(&output).into_owned())
 }
 
 #[cfg(test)]
@@ -48,9 +60,9 @@ mod tests {
 
     #[test]
     fn reports_missing_failing_and_hanging_commands() {
-        assert!(output_of("no-such-program", &[]).is_err_and(|why| why.contains("no-such-program")));
-        assert!(output_of("sh", &["-c", "echo why >&2; exit 1"]).is_err_and(|why| why == "sh: why"));
-        assert!(output_of("sleep", &["60"]).is_err_and(|why| why.contains("did not exit")));
+        assert_eq!(output_of("no-such-program", &[]), Err(ProgramError::Failed));
+        assert_eq!(output_of("false", &[]), Err(ProgramError::Failed));
+        assert_eq!(output_within("sleep", &["60"], Duration::ZERO), Err(ProgramError::TimedOut));
         assert_eq!(output_of("echo", &["a"]), Ok("a\n".into()));
     }
 }

@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::{ALL_PORTS, Firewall, FirewallManager, ufw};
-use crate::check::program::output_of;
+use super::{ALL_PORTS, Firewall, FirewallManager, QueryTimedOut, query, ufw};
 
 const UFW_RULES_V4: &str = "/etc/ufw/before.rules";
 const UFW_RULES_V6: &str = "/etc/ufw/before6.rules";
@@ -35,20 +34,18 @@ pub(super) struct Advice {
 }
 
 impl Forwarding {
-    pub(super) fn read(manager: FirewallManager, services: &[IpNet]) -> Self {
+    pub(super) fn read(manager: FirewallManager, services: &[IpNet]) -> Result<Self, QueryTimedOut> {
         let text = match manager {
             FirewallManager::Ufw => {
                 [UFW_RULES_V4, UFW_RULES_V6].map(|path| std::fs::read_to_string(path).unwrap_or_default()).join("\n")
             }
-            FirewallManager::Firewalld => {
-                output_of("firewall-cmd", &["--direct", "--get-all-rules"]).unwrap_or_default()
-            }
+            FirewallManager::Firewalld => query("firewall-cmd", &["--direct", "--get-all-rules"])?.unwrap_or_default(),
         };
 
         let rules = text.lines().map(str::trim).filter(|line| line.contains("conntrack") && !line.starts_with('#'));
         // firewalld quotes the negation.
         let rules = rules.map(|rule| rule.replace('\'', "")).collect();
-        Self { rules, services: services.to_vec(), published: BTreeMap::new() }
+        Ok(Self { rules, services: services.to_vec(), published: BTreeMap::new() })
     }
 
     /// Returns the ports that a rule forwards for at least some clients.

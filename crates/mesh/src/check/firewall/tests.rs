@@ -15,6 +15,7 @@ const ACCEPT_5432: &str =
 fn firewall(keeper: FirewallManager, admits: &str) -> Firewall {
     Firewall {
         keeper,
+        timed_out: false,
         admits: admits.to_owned(),
         ports: ["7443/udp", "7444/udp", "6443/tcp"].map(str::to_owned),
         pods: vec!["10.42.0.0/16".parse().unwrap()],
@@ -112,4 +113,10 @@ fn reports_blocked_ingress_ports() {
     assert_eq!(blocked.suggested_fix, "firewall-cmd --permanent --add-port=443/tcp; firewall-cmd --reload");
     assert_eq!(evaluate("default", "http https kube-apiserver").suggested_fix, "");
     assert_eq!(evaluate("ACCEPT", "").suggested_fix, "");
+}
+
+#[test]
+fn manager_that_does_not_respond_is_reported_without_guessing_its_rules() {
+    let result = Firewall { timed_out: true, ..firewall(Firewalld, "") }.evaluate().unwrap();
+    assert!(result.message.contains("firewalld did not respond") && !result.suggested_fix.contains("--add-port"));
 }

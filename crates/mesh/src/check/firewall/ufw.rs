@@ -1,7 +1,6 @@
 //! Reads the table that `ufw status verbose` prints.
 
-use super::lists_port;
-use crate::check::program::output_of;
+use super::{QueryTimedOut, lists_port, query};
 
 /// One row of the table.
 struct Rule<'a> {
@@ -11,8 +10,8 @@ struct Rule<'a> {
 }
 
 /// Returns the status, or `None` unless ufw is active.
-pub(super) fn status() -> Option<String> {
-    output_of("ufw", &["status", "verbose"]).ok().filter(|text| text.contains("Status: active"))
+pub(super) fn status() -> Result<Option<String>, QueryTimedOut> {
+    Ok(query("ufw", &["status", "verbose"])?.filter(|text| text.contains("Status: active")))
 }
 
 /// Returns the rules of the direction `IN` or `FWD`, in the order in which they apply.
