@@ -1,5 +1,7 @@
 //! The access log, and request metrics with the names that ingress-nginx uses.
 
+mod failures;
+
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::failures::Failures;
 use crate::body::{self, Body};
 use crate::forwarded::Origin;
 
@@ -47,6 +50,7 @@ type Route = (Name, String, String);
 #[derive(Debug, Default)]
 pub struct Observer {
     routes: Mutex<HashMap<Route, RouteMetrics>>,
+    failures: Mutex<Failures>,
     /// Log lines, and the number of dropped ones.
     log: Mutex<(Vec<u8>, u64)>,
     recorded: Notify,
@@ -92,6 +96,15 @@ impl Observer {
     /// Returns the new lines in the CRI log format, and how many were dropped.
     pub fn take_log(&self) -> (Vec<u8>, u64) {
         std::mem::take(&mut self.log.lock())
+    }
+
+    /// Returns the objects whose requests keep failing, as in `Ingress shop/web` or `httproutes shop/web`.
+    pub fn failing_objects(&self) -> Vec<String> {
+        let describe = |object: &Name| {
+            let (kind, name) = object.name.split_once('/').unwrap_or(("Ingress", &object.name));
+            format!("{kind} {}/{name}", object.namespace)
+        };
+        self.failures.lock().failing(Instant::now()).into_iter().map(describe).collect()
     }
 
     /// Returns the current metrics.
@@ -227,6 +240,7 @@ impl Drop for Observation {
             self.log(entry, elapsed);
         }
         if let Some(route) = self.route.take() {
+            self.observer.failures.lock().record(&route, self.status, elapsed, self.started + elapsed);
             self.count(route, elapsed);
         }
         self.observer.recorded.notify_one();

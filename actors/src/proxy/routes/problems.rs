@@ -68,11 +68,13 @@ impl Reporter {
         let view = self.context.view().await?;
         let context = self.context.clone();
         let started = Instant::now();
-        let problems = tokio::task::spawn_blocking(move || scan::run(&context, view)).await?;
+        let scan = move || (scan::until_next_expiry(&context, &view), scan::run(&context, view));
+        let (until_expiry, problems) = tokio::task::spawn_blocking(scan).await?;
 
         let now = Instant::now();
         *self.paused_until.lock() = now + ((now - started) * PAUSE_FACTOR).min(RESYNC_INTERVAL);
-        let next = if problems.is_empty() { Next::Done } else { Next::After(RECHECK_INTERVAL) };
+        let interval = if problems.is_empty() { RESYNC_INTERVAL } else { RECHECK_INTERVAL };
+        let next = Next::After(interval.min(until_expiry.unwrap_or(interval)));
 
         let mut tracker = self.tracker.lock();
         tracker.update(problems, now);

@@ -58,8 +58,8 @@ impl<'a> Checker<'a> {
         let reporting = if self.has_issuer(object) { Reporting::IfLasting } else { Reporting::Immediate };
         for listener in listeners(source) {
             // The proxy serves the first certificate.
-            let problem = listener.certificates.first().and_then(|secret| self.check_secret(secret, &listener.host));
-            problems.extend(problem.map(|problem| problem.reported(reporting)));
+            let secret = listener.certificates.first();
+            problems.extend(secret.and_then(|secret| self.check_secret(secret, &listener.host, reporting)));
         }
 
         problems.extend(self.check_issuer(object));
@@ -97,15 +97,16 @@ impl<'a> Checker<'a> {
         Some(Problem::new("CertificateIssuerMissing", message))
     }
 
-    fn check_secret(&self, name: &Name, pattern: &str) -> Option<Problem> {
+    fn check_secret(&self, name: &Name, pattern: &str, reporting: Reporting) -> Option<Problem> {
         let subject = format!("TLS Secret {}/{}", name.namespace, name.name);
-        let invalid = |why: String| Some(Problem::new("CertificateInvalid", format!("{subject} {why}")));
+        let invalid =
+            |why: String| Some(Problem::new("CertificateInvalid", format!("{subject} {why}")).reported(reporting));
 
         let Some(secret) = self.view.get(&SECRET, &name.namespace, &name.name) else {
             let message = format!(
                 "{subject} does not exist, so clients may get a self-signed certificate; create it, or check its issuer"
             );
-            return Some(Problem::new("CertificateMissing", message));
+            return Some(Problem::new("CertificateMissing", message).reported(reporting));
         };
 
         if let Some(error) = self.proxy.unusable_secrets.get(name) {
@@ -114,7 +115,9 @@ impl<'a> Checker<'a> {
 
         let certificate = Certificate::of_secret(&secret)?;
         if certificate.not_after < self.now {
-            return invalid(format!("expired at {}; renew it", certificate.not_after));
+            // An issuer has had weeks to renew it, so there is no grace period.
+            let message = format!("{subject} expired at {}; renew it", certificate.not_after);
+            return Some(Problem::new("CertificateInvalid", message));
         }
         if !certificate.covers(pattern) {
             let host = pattern.replace("**", "*");

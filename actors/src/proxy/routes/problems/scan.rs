@@ -1,14 +1,18 @@
 //! Gathers the inputs of [`route_problems::find`] from a voter's state.
 
+use std::time::Duration;
+
 use api::kinds::ingress::INGRESS;
 use api::kinds::secret::{SECRET, decoded};
 use apiserver::object;
 use controllers::Object;
 use controllers::route_problems::{self, Problem, ProxyState};
 use ingress_proxy::{CertificateError, Certificates};
+use ingress_routes::certificate::Certificate;
 use ingress_routes::ingress::MIDDLEWARE_GROUPS;
 use ingress_routes::{Name, Source, gateway};
 use net_pod::dataplane::ObjectKind;
+use net_pod::dataplane::wire::ObjectRef;
 use net_pod::pod::ingress_address;
 use network_policy::{ClusterPolicy, proxy};
 use store::View;
@@ -51,6 +55,18 @@ pub(super) fn run(context: &Context, view: View) -> Vec<(Object, Problem)> {
 
     let cache = SnapshotCache::default();
     route_problems::find(&Snapshot::new(view, context, &cache, None), &state, clock::now())
+}
+
+/// Returns the time until the next served certificate expires. No write marks that moment.
+pub(super) fn until_next_expiry(context: &Context, view: &View) -> Option<Duration> {
+    let published = context.routes.borrow().clone()?;
+    let now = clock::now();
+
+    let remaining = |name: &ObjectRef| {
+        let secret = object::decode(view.get(&object::key(&SECRET, &name.namespace, &name.name))?);
+        Duration::try_from(now.duration_until(Certificate::of_secret(&secret)?.not_after)).ok()
+    };
+    published.keys().filter(|name| name.kind == ObjectKind::Certificate).filter_map(remaining).min()
 }
 
 /// Loads a TLS Secret as a proxy does, and describes the failure.
