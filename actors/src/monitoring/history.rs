@@ -90,6 +90,11 @@ impl MonitoringBackend for HistoryClient {
         peers.iter().map(node).collect()
     }
 
+    fn problems(&self) -> Vec<u8> {
+        let listed = self.context.problems.listed.borrow().clone();
+        serde_json::json!({ "problems": *listed }).to_string().into_bytes()
+    }
+
     async fn network_map(&self) -> Bytes {
         self.network_map.get(&self.context).await
     }

@@ -20,6 +20,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::watch;
 
 use crate::context::Context;
+use crate::context::problems::Problem;
 
 /// Updates the counters until all watched channels close.
 pub(crate) async fn count(context: Arc<Context>, live: watch::Receiver<BTreeSet<NodeId>>) {
@@ -84,6 +85,7 @@ struct Sample {
     /// Resident memory in bytes, and CPU time in hundredths of a second.
     process: (u64, u64),
     timings: Timings,
+    problems: Arc<Vec<Problem>>,
 }
 
 impl Sample {
@@ -112,6 +114,7 @@ impl Sample {
             usage: context.raft.usage(),
             process: super::process::usage().unwrap_or_default(),
             timings: context.raft.timings().clone(),
+            problems: context.problems.listed.borrow().clone(),
         }
     }
 }
@@ -125,7 +128,7 @@ struct Metric {
     value: fn(&Sample) -> u64,
 }
 
-/// All metrics except [`CPU_SECONDS`], [`MEMBER`], [`LEADER`], [`LAG`] and [`HISTOGRAMS`].
+/// All metrics except [`CPU_SECONDS`], [`MEMBER`], [`LEADER`], [`LAG`], [`PROBLEMS`] and [`HISTOGRAMS`].
 const METRICS: &[Metric] = &[
     Metric {
         name: "etcd_server_has_leader",
@@ -221,6 +224,9 @@ const MEMBER: (&str, &str) = ("mesh_member_reachable", "Whether a member is reac
 /// The current leader. Absent if there is none.
 const LEADER: (&str, &str) = ("mesh_consensus_leader", "1 for the member that is the leader");
 
+/// The cluster's list of problems. A healthy cluster has no series.
+const PROBLEMS: (&str, &str) = ("mesh_problems", "Number of problems in the cluster, by node, check and severity");
+
 /// A histogram without labels: name, help text and accessor.
 type HistogramMetric = (&'static str, &'static str, fn(&Timings) -> &Histogram);
 
@@ -284,8 +290,22 @@ impl Collector for NodeCollector {
         for (member, lag) in &sample.lags {
             gauge(*lag).encode(family.encode_family(&[("member", member.as_str())])?)?;
         }
-        Ok(())
+        encode_problems(&sample.problems, &mut encoder)
     }
+}
+
+fn encode_problems(problems: &[Problem], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let mut counts = BTreeMap::new();
+    for problem in problems {
+        let labels = [("node", problem.node.as_str()), ("check", &problem.name), ("severity", problem.state.as_str())];
+        *counts.entry(labels).or_default() += 1;
+    }
+
+    let mut family = encoder.encode_descriptor(PROBLEMS.0, PROBLEMS.1, None, MetricType::Gauge)?;
+    for (labels, count) in counts {
+        gauge(count).encode(family.encode_family(&labels)?)?;
+    }
+    Ok(())
 }
 
 /// Returns the role as spelled in `mesh status -o json`.
@@ -347,6 +367,7 @@ mod tests {
             usage: (9, 10),
             process: (11, 250),
             timings: Timings::default(),
+            problems: Arc::new(vec![Problem::warn("routes", "", "").on("node-2"); 2]),
         };
         let mut registry = Registry::default();
         registry.register_collector(Box::new(NodeCollector(Box::new(sample))));
@@ -385,6 +406,7 @@ mod tests {
             r#"mesh_consensus_leader{member="node-1"} 1"#,
             r#"mesh_consensus_lag_entries{member="node-2"} 3"#,
             r#"mesh_consensus_lag_entries{member="node-3"} 0"#,
+            r#"mesh_problems{node="node-2",check="routes",severity="warn"} 2"#,
         ];
         assert_eq!(found, expect);
     }

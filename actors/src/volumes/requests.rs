@@ -12,6 +12,7 @@ use store::{Freshness, Storage, View};
 use supervisor::Error;
 use volume_plan::{Action, Changes, STATE};
 
+pub(crate) use self::status::problems_by_volume;
 pub use self::status::{Listing, Summary, VolumeStatus, list, summary};
 use super::inventory::{Inventory, node_of};
 use crate::context::{Context, WriteRejected};

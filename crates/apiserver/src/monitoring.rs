@@ -12,6 +12,7 @@ mod logs;
 mod loki;
 mod network;
 pub(crate) mod permissions;
+mod problems;
 mod prometheus;
 pub(crate) mod routes;
 mod rules;
@@ -88,6 +89,7 @@ pub(crate) async fn handle(
             state_metrics::handle(authorized).await.map(|response| compress::maybe(head, response))
         }
         Endpoint::Network => network::handle(authorized).await,
+        Endpoint::Problems => problems::handle(authorized).await,
         Endpoint::LokiTail => {
             let socket = Socket::negotiate(shared, head, upgrade)?;
             Ok(socket.send(loki::tail::messages(authorized).await?))

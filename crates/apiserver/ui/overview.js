@@ -1,6 +1,6 @@
-// The overview page: nodes, quorum, resource usage, and pods and warnings that need attention.
+// The overview page: problems, nodes, quorum, resource usage, and pods and warnings that need attention.
 
-import { pathOf } from './api.js';
+import { json, pathOf, poll } from './api.js';
 import { h, put, state, userText } from './dom.js';
 import { lastSeen } from './events.js';
 import { href, permissions, findKind } from './kinds.js';
@@ -8,7 +8,7 @@ import { Live } from './live.js';
 import { mesh, sample, usage } from './metrics.js';
 import { ago, amount, bytes, compare, condition, cores, count, level, list } from './format.js';
 
-/** How often membership is polled, in milliseconds. */
+/** How often membership and problems are polled, in milliseconds. */
 const POLL_INTERVAL = 5000;
 
 /** Maximum number of pods and of warnings that are listed. */
@@ -58,7 +58,7 @@ function quorum({ members, leader }) {
 
 export function overview({ signal, namespace }) {
   const view = { nodes: null, pods: null, uses: new Map(), mesh: { members: new Map() } };
-  const parts = { top: h('div'), nodes: h('section'), pods: h('section'), events: h('section') };
+  const parts = { top: h('div'), problems: h('section.problems'), nodes: h('section'), pods: h('section'), events: h('section') };
   const draw = () => {
     drawNodes(parts, view, namespace);
     drawPods(parts.pods, view.pods, namespace);
@@ -78,8 +78,39 @@ export function overview({ signal, namespace }) {
       sample('nodes', (found) => ((view.uses = new Map(found?.items.map((one) => [one.metadata.name, usage(one.usage)]))), draw()), signal);
     }
     if (allowed.path('/metrics')) followMesh(view, draw, signal);
+    if (allowed('list', nodes) && allowed('list', findKind('core', 'events'))) followProblems(parts.problems, signal);
   });
-  return h('div.page.overview', parts.top, parts.nodes, h('div.columns', parts.pods, parts.events));
+  return h('div.page.overview', parts.top, parts.problems, parts.nodes, h('div.columns', parts.pods, parts.events));
+}
+
+/** Shows the list of `mesh status`. */
+function followProblems(section, signal) {
+  let shown = null;
+
+  const load = async () => {
+    const { problems } = await json('/mesh/v1/problems', { signal });
+    // Drawing again would clear the selection of a user who is copying a command.
+    if (shown === JSON.stringify(problems)) return;
+    shown = JSON.stringify(problems);
+
+    if (!problems.length) return put(section, h('p', state('ok', 'No problems.')));
+    put(section, h('h2', count(problems.length, 'problem')), h('ul', problems.map(problemItem)));
+  };
+
+  const failed = (error) => {
+    shown = null;
+    put(section, h('p', state('wait', 'Problems are unknown:'), h('span.quiet', ` ${error.message}. Run mesh status on any node.`)));
+  };
+  poll(load, failed, POLL_INTERVAL, signal);
+}
+
+function problemItem({ node, name, state: severity, message, suggestedFix }) {
+  const withCode = (text) => text.split('`').map((part, index) => (index % 2 ? h('code', part) : part));
+  return h(
+    'li',
+    h('div', state(severity === 'fail' ? 'bad' : 'wait', name, severity), h('div.quiet', node)),
+    h('div', withCode(message), h('div.quiet', 'Next step: ', withCode(suggestedFix))),
+  );
 }
 
 async function followMesh(view, draw, signal) {

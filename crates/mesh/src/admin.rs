@@ -184,6 +184,8 @@ pub(crate) enum Request {
     },
     /// Pings the reachable members, and returns the path to each by name.
     ProbePaths,
+    /// Returns the cluster's problems.
+    Problems,
     /// Transfers Raft leadership.
     MoveLeader {
         /// The new leader's name or ID. Defaults to the most up-to-date voter.

@@ -15,12 +15,12 @@ pub(crate) mod machine;
 mod packages;
 mod pods;
 pub(crate) mod pre;
+pub(crate) mod problems;
 mod program;
 mod published;
 mod reachability;
 mod resources;
 mod routes;
-pub(crate) mod summary;
 mod sync;
 
 use diagnostics::Diagnostics;
@@ -73,7 +73,7 @@ pub(crate) struct Check<F> {
 
 /// The checks for a running node, in output order.
 const GROUPS: &[&[Check<Diagnostics>]] =
-    &[consensus::CHECKS, reachability::CHECKS, api::CHECKS, pods::CHECKS, resources::CHECKS];
+    &[consensus::CHECKS, reachability::CHECKS, api::CHECKS, pods::CHECKS, resources::CHECKS, problems::CHECKS];
 
 /// Runs all checks for a running node.
 pub(crate) fn running(diagnostics: &Diagnostics) -> Vec<Finding> {

@@ -1,6 +1,7 @@
 //! Reports the state of volumes, of their backups, and of data that no record explains.
 
 use serde::{Deserialize, Serialize};
+use store::View;
 use supervisor::Error;
 use tracing::debug;
 use volume_plan::survey::{Item, Survey};
@@ -8,6 +9,7 @@ use volume_plan::{Cluster, Location, Record, STATE, Target, Vanished, describe};
 
 use super::{Selector, is_voter, load, select};
 use crate::context::Context;
+use crate::context::problems::{CLUSTER, Problem};
 use crate::pki::recovery_key;
 use crate::volumes::inventory::Inventory;
 use crate::volumes::{node, survey};
@@ -80,17 +82,10 @@ pub async fn summary(context: &Context) -> Result<Option<Summary>, Error> {
     let inventory = Inventory::load(context, view)?;
     let cluster = &inventory.cluster;
 
-    let mut problems = Vec::new();
+    let mut problems = Vec::from_iter(general_problem(&inventory));
     for (name, record) in &cluster.records {
         let subject = describe(name, record);
         problems.extend(cluster.problems(name).iter().map(|problem| format!("{subject}: {problem}")));
-    }
-    if cluster.ownership.is_drill {
-        problems.insert(0, volume_plan::Rejection::Drill.to_string());
-    } else if cluster.settings.s3.is_some() && !recovery_key::is_exported(&inventory.view) {
-        problems.push(
-            "the backups in S3 are useless without the recovery key; save the output of `mesh backup key`".into(),
-        );
     }
 
     Ok(Some(Summary {
@@ -103,6 +98,43 @@ pub async fn summary(context: &Context) -> Result<Option<Summary>, Error> {
             .count(),
         problems,
     }))
+}
+
+/// Returns the problems of [`summary`] for the cluster's list, with one entry for each volume.
+pub(crate) fn problems_by_volume(context: &Context, view: View) -> Result<Vec<Problem>, Error> {
+    const FIX: &str = "see `mesh volume list` and `mesh backup list` on a voter";
+
+    let inventory = Inventory::load(context, view)?;
+    let cluster = &inventory.cluster;
+    let general = general_problem(&inventory).map(|message| Problem::warn("backups", message, FIX).on(CLUSTER));
+    let mut problems = Vec::from_iter(general);
+
+    for (name, record) in &cluster.records {
+        let messages = cluster.problems(name);
+        if messages.is_empty() {
+            continue;
+        }
+
+        // Each voter counts as the node of the cluster's state, and a volume can outlive its member.
+        let node = cluster.volumes.get(name).filter(|_| name != STATE).map(|volume| volume.node.as_str());
+        let node = node.filter(|node| cluster.nodes.iter().any(|member| member.name == *node)).unwrap_or(CLUSTER);
+
+        let subject = describe(name, record);
+        let message = format!("{subject}: {}", messages.join("; "));
+        problems.push(Problem::warn("backups", message, FIX).about(subject).on(node));
+    }
+    Ok(problems)
+}
+
+/// Returns the problem that affects all backups, if there is one.
+fn general_problem(inventory: &Inventory<'_>) -> Option<String> {
+    if inventory.cluster.ownership.is_drill {
+        return Some(volume_plan::Rejection::Drill.to_string());
+    }
+
+    let lacks_key = inventory.cluster.settings.s3.is_some() && !recovery_key::is_exported(&inventory.view);
+    lacks_key
+        .then(|| "the backups in S3 are useless without the recovery key; save the output of `mesh backup key`".into())
 }
 
 /// Lists the volumes, and checks the records against the disks of all reachable members.

@@ -53,6 +53,9 @@ pub trait MonitoringBackend: Send + Sync + 'static {
     /// Returns all members.
     fn nodes(&self) -> Vec<Node>;
 
+    /// Returns the cluster's problems, as JSON.
+    fn problems(&self) -> Vec<u8>;
+
     /// Returns the members and the paths between them, as JSON.
     async fn network_map(&self) -> Bytes;
 

@@ -30,6 +30,10 @@ impl MonitoringBackend for FakeNode {
         vec![Node { name: "n1".to_owned(), unreachable_for: None }]
     }
 
+    fn problems(&self) -> Vec<u8> {
+        br#"{"problems":[]}"#.to_vec()
+    }
+
     async fn network_map(&self) -> Bytes {
         Bytes::from_static(br#"{"members":[]}"#)
     }
@@ -120,12 +124,14 @@ async fn role_binding_grants_access_only_since_namespace_creation() {
 }
 
 #[tokio::test]
-async fn network_map_needs_a_cluster_wide_permission() {
+async fn network_map_and_problems_need_a_cluster_wide_permission() {
     let cluster = Cluster::new().await;
     cluster.server.set_monitoring_backend(Arc::new(FakeNode::default()));
     let ((_, mut user), mut admin) = (tenant(&cluster, "a").await, cluster.admin(Protocol::H2).await);
     check(&mut user, http_request("GET /mesh/v1/network"), 403, "cannot list resource").await;
     check(&mut admin, http_request("GET /mesh/v1/network"), 200, r#"{"members":[]}"#).await;
+    check(&mut user, http_request("GET /mesh/v1/problems"), 403, "cannot list resource").await;
+    check(&mut admin, http_request("GET /mesh/v1/problems"), 200, r#"{"problems":[]}"#).await;
 }
 
 #[tokio::test]

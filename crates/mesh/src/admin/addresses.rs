@@ -40,6 +40,13 @@ impl<'a> AddressView<'a> {
         member.api_addresses.iter().copied().find(|address| self.reaches(member, *address))
     }
 
+    /// Returns whether a member's API port must be open to this node. Between sites, only the two UDP ports must.
+    pub(super) fn needs_api_port(&self, member: &Member) -> bool {
+        // A member is in the default site until it has measured its own.
+        let is_neighbor = self.own.site() == member.site() && self.own.is_closed() == member.is_closed();
+        self.layout == Layout::Flat || is_neighbor
+    }
+
     /// Returns the names and API addresses of the other members, for a kubeconfig. Addresses that work from here come
     /// first, then mapped public ones, whose API port may be closed. Voters come first within each group, because they
     /// serve requests without forwarding.
@@ -122,6 +129,15 @@ mod tests {
         let mut unmeasured = sites();
         unmeasured[0].reachability.site.clear();
         assert_eq!(dialed(5, &unmeasured), "server");
+    }
+
+    #[test]
+    fn api_port_may_be_closed_between_sites() {
+        for (members, expected) in [(sites(), "a1 a2"), (lan(), "n1 n2")] {
+            let view = AddressView::of(NodeId(1), &members).unwrap();
+            let needed = members.iter().filter(|member| view.needs_api_port(member));
+            assert_eq!(needed.map(|member| member.name.as_str()).collect::<Vec<_>>().join(" "), expected);
+        }
     }
 
     #[test]

@@ -4,11 +4,13 @@
 //! or relays the API, and that the server behind it has a quorum.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use actors::Node;
 use actors::context::Context;
+use actors::context::problems::Problem;
 use actors::pki::secrets::Secrets;
+use actors::{Node, health};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -32,6 +34,9 @@ const CONCURRENCY: usize = 128;
 
 /// The maximum response size that is read, in bytes.
 const RESPONSE_MAX: usize = 4 << 10;
+
+/// The source under which failed probes are kept as problems.
+const SOURCE: &str = "api probes";
 
 /// The results of one round.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,28 +64,72 @@ pub(crate) struct ApiFailure {
     pub(crate) error: String,
 }
 
+impl ApiFailure {
+    fn to_problem(&self, prober: &str) -> Problem {
+        let Self { name, error } = self;
+        let fix = format!(
+            "open the API's TCP port on {name} and the voters, and run `mesh check` on {name}; until then, use another \
+             node's context in the kubeconfig"
+        );
+        Problem::fail("api", format!("API requests from {prober} are failing: {name} ({error})"), fix).on(name)
+    }
+}
+
 /// Probes this node and, unless `only_here`, every reachable member. Returns within `limit`.
+pub(crate) async fn probe_members(node: &Node, only_here: bool, limit: Duration) -> ApiProbes {
+    probe_selected(node, |name| !only_here || name == node.context().name, limit).await
+}
+
+/// Repeats the probes that have failed until they succeed, so that their problems end without another command.
+pub(super) async fn repeat_failed(node: Arc<Node>) {
+    loop {
+        clock::tick(health::PERIOD).await;
+
+        let failed = node.context().problems.of(SOURCE);
+        if !failed.is_empty() {
+            probe_selected(&node, |name| failed.iter().any(|problem| problem.node == name), health::PERIOD).await;
+        }
+    }
+}
+
+/// Probes the members with the selected names, and adds the failures to the cluster's problems.
 ///
 /// Members that are unreachable anyway are reported by other checks, and would only use up the time. Members whose
 /// API address works only at another site are skipped too.
-pub(crate) async fn probe_members(node: &Node, only_here: bool, limit: Duration) -> ApiProbes {
-    let (context, deadline) = (node.context(), Instant::now() + limit);
+async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: Duration) -> ApiProbes {
+    let context = node.context();
+    let deadline = Instant::now() + limit;
     let live = node.live().borrow().clone();
+    let client = Client::new(api_trust(context).await.unwrap_or(Trust::Unverified), Route::Direct);
+
     let mut members = ping::members(context);
     members.sort_by_key(|member| (member.id != context.id(), member.role != Role::Voter));
-    let client = Client::new(api_trust(context).await.unwrap_or(Trust::Unverified), Route::Direct);
-    let view = AddressView::of(context.id(), &members);
-    let should_probe = |member: &Member| !only_here && live.contains(&member.id) && !has_private_api(member);
-    let probe_one = |member: &Member| {
-        let address = view.as_ref()?.api_address(member);
+    let Some(view) = AddressView::of(context.id(), &members) else { return ApiProbes::default() };
+
+    let mut probes = Vec::new();
+    for member in members.iter().filter(|member| is_selected(&member.name)) {
+        let address = view.api_address(member);
         let is_at_other_site = address.is_none() && !member.api_addresses.is_empty();
-        let name = member.name.clone();
-        let client = client.clone();
-        let is_probed = member.id == context.id() || should_probe(member) && !is_at_other_site;
-        is_probed.then(|| async move { (name, probe(&client, address).await) }.boxed())
-    };
-    let probes = members.iter().filter_map(probe_one).collect();
-    collect(probes, deadline).await
+        let is_skipped = !live.contains(&member.id) || has_private_api(member) || is_at_other_site;
+
+        if member.id == context.id() || !is_skipped {
+            let name = member.name.clone();
+            let client = client.clone();
+            probes.push(async move { (name, probe(&client, address).await) }.boxed());
+        }
+    }
+
+    let mut results = collect(probes, deadline).await;
+    let is_needed = |name: &str| members.iter().any(|member| member.name == name && view.needs_api_port(member));
+    results.failing.retain(|failure| is_needed(&failure.name));
+
+    let mut problems = context.problems.of(SOURCE);
+    problems.retain(|problem| !is_selected(&problem.node));
+    problems.extend(results.failing.iter().map(|failure| failure.to_problem(&context.name)));
+    problems.sort_by(|left, right| left.node.cmp(&right.node));
+    context.problems.set(SOURCE, problems);
+
+    results
 }
 
 async fn collect(probes: Vec<BoxFuture<'static, (String, Result<StatusCode>)>>, deadline: Instant) -> ApiProbes {

@@ -78,6 +78,7 @@ pub(super) fn describe(request: &Request, response: &Value, here: &str) -> Optio
         | Request::PodRanges
         | Request::ProbeApi { .. }
         | Request::ProbePaths
+        | Request::Problems
         | Request::Rotation
         | Request::Status { .. } => return None,
     })

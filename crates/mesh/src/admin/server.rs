@@ -65,6 +65,9 @@ impl Server {
     /// Serves requests until one of them shuts the node down.
     pub(crate) async fn run(self, node: Arc<Node>) -> ShutdownReason {
         let (left, mut leaves) = tokio::sync::mpsc::channel(1);
+        let mut background = tokio::task::JoinSet::new();
+        background.spawn(super::api_probe::repeat_failed(node.clone()));
+
         loop {
             let stream = tokio::select! {
                 accepted = self.0.accept() => match accepted {
@@ -136,6 +139,7 @@ async fn handle(node: &Node, request: Request, archive: &mut Option<Backup>) -> 
         Request::CreateWorkerToken { ttl_seconds, once } => tokens::create(context, ttl_seconds, once, true).await,
         Request::ProbeApi { only_here } => Ok(json!(status::probe_api(node, only_here).await)),
         Request::ProbePaths => Ok(json!(paths::probe(context).await)),
+        Request::Problems => Ok(json!(*actors::health::problems(context).await)),
         Request::ListTokens => tokens::list(context).await,
         Request::RevokeToken { id } => tokens::revoke(context, &id).await,
         Request::PodRanges => pod_ranges::list(context).await,

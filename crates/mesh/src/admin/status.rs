@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actors::Node;
 use actors::context::Context;
+use actors::health::readiness::why_not_ready;
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, anyhow};
 use container_runtime::HostReport;
@@ -12,7 +13,6 @@ use membership::reachability::Reachability;
 use membership::{Member, NodeId, Role, features, member, sites};
 use net_pod::dataplane::{DataplaneCommand, Report};
 use serde::{Deserialize, Serialize};
-use store::Storage;
 use supervisor::Observation;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -213,7 +213,7 @@ async fn now(node: &Node) -> Result<Status> {
     Ok(Status {
         name: context.name.clone(),
         id: context.id(),
-        why_not_ready: why_not_ready(node, &raft),
+        why_not_ready: why_not_ready(context).map(str::to_owned),
         cluster: membership.cluster,
         leader: raft.leader.map(|id| peers.get(id).map_or(id.to_string(), |peer| peer.name.clone())),
         term: raft.term,
@@ -257,31 +257,4 @@ async fn dataplane(context: &Context) -> Option<DataplaneStatus> {
         Ok(_) => DataplaneStatus::Down("unexpected response".into()),
         Err(error) => DataplaneStatus::Down(error.to_string()),
     })
-}
-
-/// Returns why the node is not ready. A voter needs a leader and a running API server. Any other member needs a
-/// reachable voter to forward API requests to.
-fn why_not_ready(node: &Node, group: &actors::RaftStatus) -> Option<String> {
-    let context = node.context();
-    let peers = context.peers.load();
-    let role = peers.get(context.id()).map(|peer| peer.role);
-    let live = node.live().borrow().clone();
-    match role {
-        None => Some("this node is not in the member list".into()),
-        Some(Role::Voter) if group.rolled_back => Some(
-            "its disk was rolled back, so it cannot vote until a leader brings it up to date; if no leader is \
-             elected, run `mesh recover` on the voter with the newest state"
-                .into(),
-        ),
-        Some(Role::Voter) if group.leader.is_none() => {
-            Some("there is no leader; check that a majority of the voters is running".into())
-        }
-        Some(Role::Voter) if context.raft.behind().is_some() => {
-            Some("the leader is unreachable; check that a majority of the voters is running".into())
-        }
-        Some(Role::Voter) if context.api.borrow().is_none() => Some("the API server is starting".into()),
-        Some(Role::Voter) => None,
-        Some(_) if peers.iter().any(|peer| peer.role == Role::Voter && live.contains(&peer.id)) => None,
-        Some(_) => Some("no voter is reachable".into()),
-    }
 }

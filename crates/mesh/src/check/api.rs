@@ -11,7 +11,7 @@ pub(super) const CHECKS: &[Check<Diagnostics>] =
     &[Check { name: "api", evaluate: |diagnostics| evaluate(diagnostics.api.as_ref()) }];
 
 /// `probes` is `None` if the running node's release does not probe the API.
-pub(super) fn evaluate(probes: Option<&ApiProbes>) -> Option<CheckResult> {
+fn evaluate(probes: Option<&ApiProbes>) -> Option<CheckResult> {
     let Some(ApiProbes { serving, unauthorized, failing, unfinished }) = probes else {
         return warn(
             "the running node did not probe the API",

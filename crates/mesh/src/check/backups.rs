@@ -1,19 +1,22 @@
 //! The check of local volumes and scheduled backups.
 
-use super::{CheckResult, ok, warn};
+use super::diagnostics::Diagnostics;
+use super::{CheckResult, ok, problems, warn};
 use crate::admin::status::Status;
+use crate::text::printable;
 
-/// Maximum number of problems that are spelled out.
-const SHOWN_MAX: usize = 3;
+pub(super) fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let status = &diagnostics.status;
+    let lines = match &status.backups {
+        // A voter knows more problems than fit into the cluster's list.
+        Some(summary) => summary.problems.clone(),
+        None => problems::messages(diagnostics, "backups"),
+    };
 
-pub(super) fn evaluate(status: &Status) -> Option<CheckResult> {
-    let summary = status.backups.as_ref()?;
-    let (shown, rest) = summary.problems.split_at(summary.problems.len().min(SHOWN_MAX));
-    if shown.is_empty() {
-        return summary.last_state_backup.and_then(|_| ok(describe(status)?));
+    if lines.is_empty() {
+        return status.backups.as_ref()?.last_state_backup.and_then(|_| ok(describe(status)?));
     }
-    let more = if rest.is_empty() { String::new() } else { format!("; and {} more", rest.len()) };
-    warn(format!("{}{more}", shown.join("; ")), "see `mesh volume list` and `mesh backup list`")
+    warn(printable(&lines.join("\n")), "see `mesh volume list` and `mesh backup list` on a voter")
 }
 
 /// Summarizes the backups in one line. Returns `None` while there are neither backups nor volumes.

@@ -4,7 +4,7 @@ use actors::membership::removal::NO_QUORUM_FIX;
 use membership::Role;
 
 use super::diagnostics::Diagnostics;
-use super::{Check, CheckResult, State, bytes, fail, high, ok, warn};
+use super::{Check, CheckResult, bytes, fail, high, ok, warn};
 use crate::admin::status::Status;
 use crate::text::age;
 
@@ -52,7 +52,7 @@ fn lacks_quorum(status: &Status) -> bool {
     unreachable > 0 && unreachable * 2 >= voters.count()
 }
 
-pub(super) fn ready(status: &Status) -> Option<CheckResult> {
+fn ready(status: &Status) -> Option<CheckResult> {
     match &status.why_not_ready {
         None => ok(format!("{} is ready", status.name)),
         Some(why) if lacks_quorum(status) => fail(why.clone(), NO_QUORUM_FIX),
@@ -75,7 +75,7 @@ fn quorum(diagnostics: &Diagnostics) -> Option<CheckResult> {
     }
 }
 
-pub(super) fn voters(status: &Status) -> Option<CheckResult> {
+fn voters(status: &Status) -> Option<CheckResult> {
     let voters: Vec<_> = status.members.iter().filter(|member| member.role == Role::Voter).collect();
     let unreachable: Vec<_> = voters.iter().filter(|voter| !voter.reachable).map(|voter| voter.name.as_str()).collect();
     let spare = (voters.len().saturating_sub(1) / 2).saturating_sub(unreachable.len());
@@ -96,7 +96,7 @@ pub(super) fn voters(status: &Status) -> Option<CheckResult> {
 }
 
 /// Returns the suggested fix for unreachable members.
-pub(super) fn unreachable_fix(status: &Status, unreachable: &[&str]) -> String {
+fn unreachable_fix(status: &Status, unreachable: &[&str]) -> String {
     if lacks_quorum(status) {
         return NO_QUORUM_FIX.into();
     }
@@ -184,20 +184,23 @@ fn clock(diagnostics: &Diagnostics) -> Option<CheckResult> {
 }
 
 fn certificates(diagnostics: &Diagnostics) -> Option<CheckResult> {
-    let (name, end) = diagnostics.certificates.iter().min_by_key(|(_, end)| *end)?;
+    // Only voters hold the CAs. Members ignore validity dates between each other (ADR 011).
+    let Some((name, end)) = diagnostics.certificates.iter().min_by_key(|(_, end)| *end) else {
+        return ok("this node has no certificate that needs manual renewal".to_owned());
+    };
+
     let left = end - diagnostics.now;
     let message = format!("{name} is the first to expire, in {}", age(left));
     match left {
-        // Members ignore validity dates between each other (ADR 011), so the cluster keeps running. API clients do
-        // check them.
-        ..0 => Some(CheckResult {
-            state: State::Fail,
-            message: format!("{name} expired {} ago", age(-left)),
-            suggested_fix: "check this machine's clock; if it is correct, restart mesh on this node to renew the \
-             certificates"
-                .into(),
-        }),
-        0..EXPIRY_WARNING_SECONDS => warn(message, "restart mesh on this node before then to renew the certificates"),
+        ..0 => fail(
+            format!("{name} expired {} ago", age(-left)),
+            "check this machine's clock; if it is correct, the leader renews the CA, or `mesh rotate begin` and \
+             `mesh rotate finish --force` replace it; then run `mesh kubeconfig`",
+        ),
+        0..EXPIRY_WARNING_SECONDS => warn(
+            message,
+            "run `mesh rotate begin`, replace kubeconfigs with `mesh kubeconfig`, then run `mesh rotate finish`",
+        ),
         _ => ok(message),
     }
 }

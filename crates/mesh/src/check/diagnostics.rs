@@ -1,5 +1,6 @@
 //! The state that a running node sends over the admin socket for `mesh check`.
 
+use actors::context::problems::Problem;
 use serde::{Deserialize, Serialize};
 
 use super::exposure::PublicAddress;
@@ -46,6 +47,9 @@ pub(crate) struct Diagnostics {
     /// The result of the latest consistency check, if one has run.
     #[serde(default)]
     pub(crate) audit: Option<ConsistencyCheck>,
+    /// The cluster's problems; absent if the node runs an older release.
+    #[serde(default)]
+    pub(crate) problems: Option<Vec<Problem>>,
 }
 
 /// The result of comparing the voters' state hashes.

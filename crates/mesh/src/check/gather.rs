@@ -1,17 +1,16 @@
 //! Collects diagnostics on a running node by probing the quorum, every member, DNS, containerd and the disk.
 
-use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use actors::Node;
 use actors::context::{Context, unix_now};
+use actors::health::dns_probe;
 use actors::pki::secrets::Secrets;
-use anyhow::{Result, bail, ensure};
+use anyhow::Result;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use membership::{Member, Role};
 use store::{Freshness, Storage};
-use tokio::net::UdpSocket;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -31,12 +30,6 @@ const API_PROBES_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How many members are pinged concurrently.
 const PING_CONCURRENCY: usize = 32;
-
-/// The index of the DNS address among the hosts of the Service CIDR, which gives `.10`.
-const DNS_ADDRESS: usize = 9;
-
-/// Maximum size of a DNS response over UDP without EDNS (RFC 1035 §4.2.1), in bytes.
-const DNS_RESPONSE_MAX: usize = 512;
 
 /// Runs all probes concurrently and returns when the slowest has finished.
 pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
@@ -76,6 +69,7 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
         exposure,
         machine,
         audit,
+        problems: Some(actors::health::problems(context).await.to_vec()),
     })
 }
 
@@ -132,12 +126,10 @@ async fn audit(context: &Context) -> Option<ConsistencyCheck> {
 async fn certificates(context: &Context) -> Vec<(String, i64)> {
     let view = context.view().await.ok();
     let mut found = Vec::new();
-    let mut add =
-        |name: &str, der: &[u8]| found.extend(net_cluster::key::certificate_expiry(der).map(|end| (name.into(), end)));
-    if let Ok(Some(membership)) = context.data_dir.membership() {
-        add("the node certificate", &membership.certificate);
-        add("the node CA", &membership.authority);
-    }
+    let mut add = |name: &str, der: &[u8]| {
+        found.extend(net_cluster::key::certificate_validity(der).map(|validity| (name.into(), validity.end)));
+    };
+
     let key = context.cluster_key.borrow().clone();
     if let Some(Ok(secrets)) = key.zip(view).map(|(key, view)| Secrets::open(&view, &key)) {
         add("the API server CA", secrets.api.certificate());
@@ -162,73 +154,8 @@ async fn syncs(context: &Context) -> Result<Vec<u64>, String> {
 }
 
 async fn dns(context: &Context) -> Option<Result<u64, String>> {
-    let cluster =
-        context.feed.borrow().as_ref().and_then(|feed| feed.cluster.clone()).filter(|_| context.config.pods)?;
-    let server: IpAddr = cluster.service_ranges.iter().find_map(|range| range.hosts().nth(DNS_ADDRESS))?;
-    let name = format!("kubernetes.default.svc.{}", cluster.domain);
-    let sent = Instant::now();
-    Some(match timeout(PROBE_TIMEOUT, resolve(SocketAddr::new(server, 53), &name)).await {
-        Ok(Ok(())) => Ok(u64::try_from(sent.elapsed().as_micros()).unwrap_or(u64::MAX)),
-        Ok(Err(error)) => Err(format!("{server}: {}", chain(&error))),
-        Err(_) => Err(format!("{server} did not respond within {PROBE_TIMEOUT:?}")),
+    Some(match dns_probe::run(context, PROBE_TIMEOUT).await? {
+        Ok(elapsed) => Ok(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)),
+        Err(error) => Err(error.to_string()),
     })
-}
-
-/// Sends one address query (RFC 1035 §4.1). Fails unless the response contains a record.
-async fn resolve(server: SocketAddr, name: &str) -> Result<()> {
-    let socket =
-        UdpSocket::bind(SocketAddr::new(if server.is_ipv4() { [0; 4].into() } else { [0; 16].into() }, 0)).await?;
-    socket.connect(server).await?;
-    let id: [u8; 2] = rand::random();
-    socket.send(&dns_query(id, name, server.is_ipv4())).await?;
-    let mut response = [0; DNS_RESPONSE_MAX];
-    loop {
-        let length = socket.recv(&mut response).await?;
-        if let Some(outcome) = check_response(&response[..length], id) {
-            return outcome;
-        }
-    }
-}
-
-fn dns_query(id: [u8; 2], name: &str, ipv4: bool) -> Vec<u8> {
-    // The header: recursion desired, one question.
-    let mut dns_query = [id.as_slice(), &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0]].concat();
-    for label in name.trim_end_matches('.').split('.') {
-        dns_query.push(u8::try_from(label.len()).unwrap_or(0));
-        dns_query.extend(label.as_bytes());
-    }
-    // The root label, type A or AAAA, class IN.
-    dns_query.extend([0, 0, if ipv4 { 1 } else { 28 }, 0, 1]);
-    dns_query
-}
-
-/// Checks a DNS response. Returns `None` if it belongs to another query.
-fn check_response(response: &[u8], id: [u8; 2]) -> Option<Result<()>> {
-    let header = response.get(..12).filter(|header| header[..2] == id && header[2] & 0x80 != 0)?;
-    let (code, answers) = (header[3] & 0xf, u16::from_be_bytes([header[6], header[7]]));
-    let outcome = || {
-        if code != 0 {
-            bail!("DNS response code {code} (RFC 1035 §4.1.1)");
-        }
-        ensure!(answers > 0, "the response contains no address");
-        Ok(())
-    };
-    Some(outcome())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn encodes_dns_query_and_classifies_responses() {
-        let sent = dns_query([1, 2], "a.bc.", true);
-        assert_eq!(sent, [1, 2, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, b'a', 2, b'b', b'c', 0, 0, 1, 0, 1]);
-        let check = |response: &[u8]| check_response(response, [1, 2]).map(|outcome| outcome.is_ok());
-        assert_eq!(check(&[1, 2, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]), Some(true));
-        assert_eq!(check(&[1, 2, 0x81, 0x83, 0, 1, 0, 0, 0, 0, 0, 0]), Some(false), "no such name");
-        assert_eq!(check(&[1, 2, 0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0]), Some(false), "no address");
-        assert_eq!(check(&[9, 2, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]), None, "response to another query");
-        assert_eq!([check(&sent), check(&[])], [None, None], "not a response");
-    }
 }

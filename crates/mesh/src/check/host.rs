@@ -1,23 +1,14 @@
 //! Turns the kubelet's host checks into results, so that `mesh check` agrees with the Node's Ready condition.
 
+use actors::health::host::CHECK_NAMES;
 use container_runtime::{HostPart, HostProblem, HostReport};
 
 use super::packages::native;
 use super::{CheckResult, Finding, fail, ok, warn};
 
-/// The name of each part's check, in output order. The preflight checks use the same names.
-const NAMES: [(HostPart, &str); 6] = [
-    (HostPart::Cgroups, "control groups"),
-    (HostPart::Nftables, "packet filter"),
-    (HostPart::Veth, "veth"),
-    (HostPart::Tun, "tun"),
-    (HostPart::Snapshotter, "overlay"),
-    (HostPart::OciRuntime, "runc"),
-];
-
 /// Returns a finding for each part that was tried.
 pub(super) fn findings(report: &HostReport) -> impl Iterator<Item = Finding> {
-    NAMES.into_iter().filter_map(|(part, name)| Some(Finding { name, result: evaluate(report, part)? }))
+    CHECK_NAMES.into_iter().filter_map(|(part, name)| Some(Finding { name, result: evaluate(report, part)? }))
 }
 
 /// Returns the result for one part, or `None` if it was not tried.

@@ -17,7 +17,7 @@ pub(super) const CHECKS: &[Check<Diagnostics>] = &[
     Check { name: "containerd", evaluate: containerd },
 ];
 
-pub(super) fn dataplane(status: &Status) -> Option<CheckResult> {
+fn dataplane(status: &Status) -> Option<CheckResult> {
     let state = match status.dataplane.as_ref()? {
         Up(state) => state,
         Down(why) => {
@@ -78,7 +78,7 @@ fn containerd(diagnostics: &Diagnostics) -> Option<CheckResult> {
     }
 }
 
-pub(super) fn containerd_down(why: &str) -> Option<CheckResult> {
+fn containerd_down(why: &str) -> Option<CheckResult> {
     let fix = "run `systemctl start containerd`; mesh reconnects automatically, and containers keep running";
     fail(format!("not responding: {why}"), fix)
 }

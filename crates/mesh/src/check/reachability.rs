@@ -40,7 +40,7 @@ fn nat(status: &Status) -> Option<CheckResult> {
     }
 }
 
-pub(super) fn relays(status: &Status) -> Option<CheckResult> {
+fn relays(status: &Status) -> Option<CheckResult> {
     let closed = status.members.iter().filter(|member| member.is_closed()).count();
     if closed == 0 {
         return None;

@@ -17,8 +17,8 @@ const FILES_LIMITS: (u64, u64) = (70, 95);
 pub(super) const CHECKS: &[Check<Diagnostics>] = &[
     Check { name: "disk latency", evaluate: |diagnostics| sync::evaluate(&diagnostics.syncs) },
     Check { name: "disk space", evaluate: |diagnostics| space(&diagnostics.machine) },
-    Check { name: "routes", evaluate: |diagnostics| super::routes::evaluate(&diagnostics.status) },
-    Check { name: "backups", evaluate: |diagnostics| super::backups::evaluate(&diagnostics.status) },
+    Check { name: "routes", evaluate: super::routes::evaluate },
+    Check { name: "backups", evaluate: super::backups::evaluate },
     Check { name: "memory", evaluate: memory_and_own },
     Check { name: "open files", evaluate: |diagnostics| files(&diagnostics.machine) },
 ];

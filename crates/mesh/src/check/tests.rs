@@ -1,5 +1,6 @@
 //! Tests each check of a running node on diagnostics that have exactly one defect.
 
+use actors::context::problems::{CLUSTER, Problem};
 use api_json::{Value, json};
 
 use super::*;
@@ -35,7 +36,7 @@ fn healthy() -> Value {
         "certificates": [["this node's", 1_300_000_000]], "dns": { "Ok": 300 }, "containerd": { "Ok": "containerd 1.6.20" },
         "syncs": { "Ok": [1700, 1800, 26_000] }, "stored": [40 << 20, 8_u64 << 30], "machine": machine,
         "api": { "serving": 3, "failing": [], "unfinished": 0 },
-        "audit": { "revision": 40, "same": 3, "others": [] },
+        "audit": { "revision": 40, "same": 3, "others": [] }, "problems": [],
     })
 }
 
@@ -158,13 +159,23 @@ fn skips_checks_that_do_not_apply_to_the_node() {
 }
 
 #[test]
-fn status_reports_a_member_that_is_reachable_but_does_not_serve_the_api() {
-    let names = |failing: Value| {
-        let mut diagnostics = healthy();
-        diagnostics["api"]["failing"] = failing;
-        let Diagnostics { status, api, machine, .. } = api_json::from_value(diagnostics).expect("facts");
-        summary::problems(&summary::HealthInput { status, api, machine }).iter().map(|one| one.name).collect::<Vec<_>>()
-    };
-    assert!(names(json!([])).is_empty());
-    assert_eq!(names(json!([{ "name": "node-3", "error": "/readyz returned 500" }])), ["api"]);
+fn only_failures_of_this_node_or_the_cluster_fail_the_command() {
+    use State::{Fail, Warn};
+    let listed = |node: &str| json!([Problem::fail("dns", "broken", "fix it").on(node)]);
+
+    check("/problems", listed("node-1"), &[("problems", Fail)]);
+    check("/problems", listed(CLUSTER), &[("problems", Fail)]);
+    check("/problems", listed("node-2"), &[("problems", Warn)]);
+    check("/problems", Value::Null, &[("problems", Warn)]);
+}
+
+#[test]
+fn worker_shows_every_listed_route_and_backup() {
+    for name in ["routes", "backups"] {
+        let mut diagnostics: Diagnostics = api_json::from_value(healthy()).expect("diagnostics");
+        diagnostics.problems = Some((0..9).map(|index| Problem::warn(name, index.to_string(), "fix it")).collect());
+
+        let finding = running(&diagnostics).into_iter().find(|finding| finding.name == name).expect("a finding");
+        assert_eq!(finding.result.message.lines().count(), 9);
+    }
 }

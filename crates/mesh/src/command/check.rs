@@ -2,28 +2,45 @@
 
 use std::time::Duration;
 
+use actors::context::problems::Problem;
 use actors::data_dir::MEMBERSHIP;
 use anyhow::{Result, bail};
+use serde::Serialize;
 
 use crate::admin::{Request, client};
 use crate::check::diagnostics::Diagnostics;
+use crate::check::problems::{self, ProblemOutput};
 use crate::check::{Finding, State, pre, running};
 use crate::cli::NodeArgs;
 use crate::config;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::{Output, colours, painted, table};
 
-/// How long the node may take to collect diagnostics. Probes of unreachable members take several seconds to time out.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the node may take to collect diagnostics. Probes of unreachable members take several seconds to time out,
+/// and so does a firewall.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The ANSI color of each state.
 const COLOURS: [(&str, u8); 3] = [("ok", 32), ("warn", 33), ("FAIL", 31)];
 
+/// One entry of `-o json`.
+#[derive(Serialize)]
+struct FindingOutput<'a> {
+    #[serde(flatten)]
+    finding: &'a Finding,
+    /// The list is nested, because scripts expect one entry per check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problems: Option<Vec<ProblemOutput<'a>>>,
+}
+
 /// Checks the running node, or runs the preflight checks if there is no node yet.
 pub(crate) async fn run(preflight: bool, output: Output, node: &NodeArgs) -> Result<()> {
-    let config = config::load(node)?;
+    let mut config = config::load(node)?;
+    actors::boot::ip_family::adapt(&mut config, &[]);
+
     // A stopped member does not get the preflight checks: the user should see that it is not running.
     let has_no_node = !config.data_dir.join(MEMBERSHIP).exists() && !client::running(&config.data_dir).await?;
+    let mut listed = Vec::new();
     let findings = if preflight || has_no_node {
         if !preflight {
             eprintln!("There is no node on this machine yet. Running the preflight checks (--pre).");
@@ -32,30 +49,51 @@ pub(crate) async fn run(preflight: bool, output: Output, node: &NodeArgs) -> Res
     } else {
         let diagnostics: Diagnostics =
             client::call_with_timeout(&config.data_dir, &Request::Check, RESPONSE_TIMEOUT).await?;
+        listed = diagnostics.problems.clone().unwrap_or_default();
         running(&diagnostics)
     };
-    output.print(&with_both_names(&findings, fields::CHECK)?, render(&findings))?;
-    let failed: Vec<_> = findings.iter().filter(|one| one.result.state == State::Fail).map(|one| one.name).collect();
+
+    let with_list = |finding| FindingOutput {
+        finding,
+        problems: (finding.name == problems::NAME).then(|| ProblemOutput::of_all(&listed)),
+    };
+    let json = with_both_names(&findings.iter().map(with_list).collect::<Vec<_>>(), fields::CHECK)?;
+    output.print(&json, render(&findings) + &render_problems(&listed))?;
+
+    let failed = findings.iter().filter(|finding| finding.result.state == State::Fail);
+    let failed: Vec<_> = failed.map(|finding| finding.name).collect();
     if !failed.is_empty() {
         bail!("{} of {} checks failed: {}", failed.len(), findings.len(), failed.join(", "));
     }
     Ok(())
 }
 
-/// Renders a table with one row per check, followed by its suggested fix.
-pub(super) fn render(findings: &[Finding]) -> String {
-    let word = |state| match state {
-        State::Ok => "ok",
-        State::Warn => "warn",
-        State::Fail => "FAIL",
-    };
-    let rows = findings.iter().flat_map(|Finding { name, result }| {
-        let line = vec![word(result.state).to_owned(), (*name).to_owned(), result.message.clone()];
-        let fix = (!result.suggested_fix.is_empty())
-            .then(|| vec![String::new(), String::new(), format!("-> {}", result.suggested_fix)]);
-        std::iter::once(line).chain(fix)
-    });
-    let text = table(&["STATE", "CHECK", "RESULT"], rows);
+/// Renders a table with one row per check, followed by its further lines and its suggested fix.
+fn render(findings: &[Finding]) -> String {
+    let mut rows = Vec::new();
+    for Finding { name, result } in findings {
+        let word = match result.state {
+            State::Ok => "ok",
+            State::Warn => "warn",
+            State::Fail => "FAIL",
+        };
+
+        let mut lines = result.message.lines().map(str::to_owned);
+        rows.push(vec![word.to_owned(), (*name).to_owned(), lines.next().unwrap_or_default()]);
+
+        let fix = (!result.suggested_fix.is_empty()).then(|| format!("-> {}", result.suggested_fix));
+        rows.extend(lines.chain(fix).map(|line| vec![String::new(), String::new(), line]));
+    }
+    paint_states(table(&["STATE", "CHECK", "RESULT"], rows.into_iter()))
+}
+
+/// Renders the cluster's problems for the end of a command's output. Empty if there are none.
+pub(super) fn render_problems(listed: &[Problem]) -> String {
+    if listed.is_empty() { String::new() } else { format!("\n\n{}", paint_states(problems::render(listed))) }
+}
+
+/// Colors the first word of each row.
+fn paint_states(text: String) -> String {
     if !colours() {
         return text;
     }

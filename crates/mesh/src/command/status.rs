@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use actors::context::problems::Problem;
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, bail};
 use serde::Serialize;
@@ -12,9 +13,7 @@ use super::ping::{millis, path_name};
 use crate::admin::api_probe::ApiProbes;
 use crate::admin::status::{DataplaneStatus, MemberStatus, Status};
 use crate::admin::{Request, client};
-use crate::check::Finding;
-use crate::check::machine::Machine;
-use crate::check::summary::{HealthInput, problems};
+use crate::check::problems::{self, ProblemOutput};
 use crate::cli::ClientArgs;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::{printable, table};
@@ -28,7 +27,7 @@ struct StatusOutput<'a> {
     #[serde(flatten)]
     status: &'a Status,
     api: Option<&'a ApiProbes>,
-    problems: &'a [Finding],
+    problems: Vec<ProblemOutput<'a>>,
 }
 
 /// Prints the status. With `wait`, first waits for the node to become ready.
@@ -47,21 +46,22 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClientArgs) -> Result<(
     // Health checks run `--wait` every few seconds on every node, so it must not cost a request to each member.
     let only_here = wait.is_some();
     let is_ready = status.why_not_ready.is_none();
-    let api = async {
-        // The `api` check reports a missing result.
-        if is_ready { client::call(&at.data_dir, &Request::ProbeApi { only_here }).await.ok() } else { None }
-    };
+    let api =
+        async { if is_ready { client::call(&at.data_dir, &Request::ProbeApi { only_here }).await.ok() } else { None } };
     let paths = async { if only_here { Ok(()) } else { measure_paths(&at.data_dir, &mut status).await } };
     let (api, measured) = tokio::join!(api, paths);
     if let Err(error) = measured {
         eprintln!("failed to measure the paths: {error:#}");
     }
-    let input = HealthInput { status, api, machine: Machine::read(&at.data_dir) };
-    let (problems, status) = (problems(&input), &input.status);
-    client_args.output.print(
-        &with_both_names(&StatusOutput { status, api: input.api.as_ref(), problems: &problems }, fields::STATUS)?,
-        render(status, &problems, only_here),
-    )?;
+
+    // The list comes last, because it includes the failed probes.
+    let listed: Result<Vec<Problem>> = client::call(&at.data_dir, &Request::Problems).await;
+    let listed = listed.unwrap_or_else(|_| vec![problems::unknown(&status.name)]);
+
+    let output = StatusOutput { status: &status, api: api.as_ref(), problems: ProblemOutput::of_all(&listed) };
+    let text = render(&status, api.as_ref(), &listed, only_here);
+    client_args.output.print(&with_both_names(&output, fields::STATUS)?, text)?;
+
     match (wait, &status.why_not_ready) {
         (Some(seconds), Some(why)) => bail!("not ready after {seconds} s: {why}"),
         _ => Ok(()),
@@ -79,13 +79,27 @@ async fn measure_paths(data_dir: &Path, status: &mut Status) -> Result<()> {
     Ok(())
 }
 
-fn render(status: &Status, problems: &[Finding], only_here: bool) -> String {
+/// Returns whether nothing is wrong at this moment. The list holds only the problems that have lasted.
+fn is_settled(status: &Status, api: Option<&ApiProbes>) -> bool {
+    let has_dataplane_error = match &status.dataplane {
+        Some(DataplaneStatus::Up(state)) => !state.errors.is_empty(),
+        Some(DataplaneStatus::Down(_)) => true,
+        None => false,
+    };
+
+    api.is_some_and(|probes| probes.failing.is_empty() && probes.unfinished == 0)
+        && status.reachable_count() == status.members.len()
+        && status.containerd_down.is_none()
+        && !has_dataplane_error
+}
+
+fn render(status: &Status, api: Option<&ApiProbes>, problems: &[Problem], only_here: bool) -> String {
     let ready = status.why_not_ready.as_ref().map_or("ready".into(), |why| format!("not ready: {why}"));
     let health = match problems.len() {
+        0 if !is_settled(status, api) => "starting or changing, no problem has lasted yet".to_owned(),
         0 if only_here => "this node is healthy, other members' API addresses were not probed".to_owned(),
         0 => "healthy".to_owned(),
-        1 => "1 problem, see below".to_owned(),
-        many => format!("{many} problems, see below"),
+        _ => format!("{}, see below", problems::count(problems)),
     };
     let mut head = vec![
         format!("Node     {} ({}), {ready}", status.name, status.id),
@@ -110,7 +124,7 @@ fn render(status: &Status, problems: &[Finding], only_here: bool) -> String {
     if let Some(backups) = crate::check::backups::describe(status) {
         head.insert(head.len() - 1, format!("Backups  {backups}"));
     }
-    let below = if problems.is_empty() { String::new() } else { format!("\n\n{}", super::check::render(problems)) };
+    let below = super::check::render_problems(problems);
     format!("{}\n\n{}{}{below}", head.join("\n"), render_members(status), render_reasons(&status.members))
 }
 
@@ -179,7 +193,7 @@ mod tests {
         let status = json!({
             "name": "n0", "id": members[0]["id"], "cluster": "c", "term": 1, "applied": 1, "members": members, "actors": [],
         });
-        let text = render(&api_json::from_value(status).unwrap(), &[], false);
+        let text = render(&api_json::from_value(status).unwrap(), None, &[], false);
         text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()
     }
 

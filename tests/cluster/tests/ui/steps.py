@@ -39,6 +39,7 @@ def signs_in(browser, address):
     browser.open(address)
     browser.shows("1 node, all ready")
     browser.shows("Leader node-1, 1 voter")
+    browser.shows("problem")
     assert "token" not in browser.run("location.href"), "the token leaves the address bar"
     loaded = "performance.getEntriesByType('resource').filter((one) => one.name.includes('/ui/'))"
     size = browser.run(f"{loaded}.reduce((sum, one) => sum + one.encodedBodySize, 0)")

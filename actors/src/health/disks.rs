@@ -1,0 +1,115 @@
+//! Checks the file systems that hold this node's data, Raft log and images.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use kubelet::KubeletContext;
+use nix::sys::statvfs::{FsFlags, statvfs};
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::timeout;
+
+use super::{PROBE_TIMEOUT, host};
+use crate::context::Context;
+use crate::context::problems::Problem;
+
+pub(super) const CHECK: &str = "disk space";
+
+/// The kubelet evicts pods below this share of free space, in percent.
+const LOW_PERCENT: u64 = 10;
+
+/// A disk counts as full below this share of free space or inodes, in percent.
+const FULL_PERCENT: u64 = 3;
+
+/// The state of one file system.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Usage {
+    pub(super) free_percent: u64,
+    pub(super) free_inodes_percent: u64,
+    pub(super) is_read_only: bool,
+}
+
+/// Checks the disks without writing to them.
+#[derive(Debug, Default)]
+pub(super) struct DiskChecker {
+    /// A measurement that has not returned. A hung disk must not collect one blocked thread per round.
+    pending: Option<JoinHandle<Vec<Problem>>>,
+    /// Whether a measurement has explained the Node's DiskPressure, which can outlast its cause.
+    is_pressure_explained: bool,
+}
+
+impl DiskChecker {
+    pub(super) async fn check(&mut self, context: &Context, kubelet: Option<&KubeletContext>) -> Vec<Problem> {
+        let pending = self.pending.get_or_insert_with(|| {
+            let mut directories = vec![context.config.data_dir.clone()];
+            directories.extend(context.config.log_dir.clone());
+            directories.extend(kubelet.and_then(|kubelet| kubelet.images_dir.get()?.clone()));
+
+            let node = context.name.clone();
+            spawn_blocking(move || measure(&node, &directories))
+        });
+
+        let Ok(measured) = timeout(PROBE_TIMEOUT, pending).await else {
+            return vec![Problem::fail("disk latency", "a disk does not respond", repair_fix(&context.name))];
+        };
+        self.pending = None;
+        let mut problems = measured.unwrap_or_default();
+
+        // The eviction thresholds are configurable, so the kubelet can evict pods before the measurement warns.
+        let pressure = kubelet.into_iter().flat_map(host::own_conditions).find(|problem| problem.name == CHECK);
+        self.is_pressure_explained = !problems.is_empty() || (self.is_pressure_explained && pressure.is_some());
+        if !self.is_pressure_explained {
+            problems.extend(pressure);
+        }
+        problems
+    }
+}
+
+fn measure(node: &str, directories: &[PathBuf]) -> Vec<Problem> {
+    let mut devices = BTreeSet::new();
+    let mut problems = Vec::new();
+
+    for directory in directories {
+        // containerd's directory is not visible if Mesh runs in another mount namespace.
+        let (Ok(metadata), Ok(disk)) = (directory.metadata(), statvfs(directory)) else { continue };
+        if !devices.insert(metadata.dev()) {
+            continue;
+        }
+
+        // Btrfs reports no inodes at all.
+        let percent = |free: u64, total: u64| free.saturating_mul(100).checked_div(total).unwrap_or(100);
+        let usage = Usage {
+            free_percent: percent(disk.blocks_available(), disk.blocks()),
+            free_inodes_percent: percent(disk.files_available(), disk.files()),
+            is_read_only: disk.flags().contains(FsFlags::ST_RDONLY),
+        };
+        problems.extend(evaluate(node, directory, usage));
+    }
+    problems
+}
+
+pub(super) fn evaluate(node: &str, directory: &Path, usage: Usage) -> Option<Problem> {
+    let disk = format!("the disk of {}", directory.display());
+
+    let problem = if usage.is_read_only {
+        Problem::fail(CHECK, format!("{disk} is read-only"), repair_fix(node))
+    } else if usage.free_percent < FULL_PERCENT {
+        Problem::fail(CHECK, format!("{disk} is full: less than {FULL_PERCENT}% is free"), free_space_fix(node))
+    } else if usage.free_inodes_percent < FULL_PERCENT {
+        let fix = format!("delete files on {node}; `du --inodes -x` shows where they are");
+        Problem::fail(CHECK, format!("{disk} has almost no free inodes"), fix)
+    } else if usage.free_percent < LOW_PERCENT {
+        Problem::warn(CHECK, format!("{disk} has less than {LOW_PERCENT}% free space"), free_space_fix(node))
+    } else {
+        return None;
+    };
+    Some(problem.about(directory.display().to_string()))
+}
+
+pub(super) fn free_space_fix(node: &str) -> String {
+    format!("free space on {node}: delete files outside the data directory, or run `mesh image remove` there")
+}
+
+fn repair_fix(node: &str) -> String {
+    format!("look for I/O errors in `dmesg` on {node}, and repair or replace the disk")
+}

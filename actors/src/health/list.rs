@@ -1,0 +1,182 @@
+//! Combines the members' summaries and their reachability into the cluster's list.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use membership::{Member, Role, features};
+
+use super::name_some;
+use super::summary::{self, CLUSTER_SECTION, OWN_SECTION, Summary};
+use crate::context::Context;
+use crate::context::problems::{CLUSTER, Problem};
+use crate::membership::removal::NO_QUORUM_FIX;
+
+/// Maximum length of the list. It also bounds the number of series of the metric.
+pub(super) const LISTED_MAX: usize = 200;
+
+/// Whether this node reaches a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contact {
+    Reachable,
+    /// The member has just joined, or this node has just started.
+    Awaited,
+    Unreachable,
+}
+
+/// What this node knows about one member, or about itself.
+#[derive(Clone, Debug)]
+pub(super) struct MemberHealth {
+    pub(super) member: Arc<Member>,
+    pub(super) contact: Contact,
+    /// `None` if the member runs release 0.2.0, or its record has not arrived.
+    pub(super) summary: Option<Summary>,
+    /// The problems that the member has found in the replicated state.
+    pub(super) cluster_problems: Vec<Problem>,
+}
+
+impl MemberHealth {
+    /// Returns all members, sorted by ID.
+    pub(super) fn of_all(context: &Context) -> Vec<Self> {
+        let Some(feed) = context.feed.borrow().clone() else { return Vec::new() };
+        let records = context.gossip.records().borrow().clone();
+        let live = context.liveness.live().borrow().clone();
+        let expected = context.problems.expected_members.borrow().clone();
+
+        let health_of = |member: &Arc<Member>| {
+            let is_own = member.id == context.id();
+            let contact = if is_own || live.contains(&member.id) {
+                Contact::Reachable
+            } else if expected.contains(&member.id) {
+                Contact::Unreachable
+            } else {
+                Contact::Awaited
+            };
+
+            // A member that was rolled back leaves its last record behind.
+            let is_current = is_own || feed.supports(member.id, features::SIGNED_GOSSIP);
+            let record = records.get(&member.id).filter(|_| is_current);
+            Self {
+                member: member.clone(),
+                contact,
+                summary: record.and_then(|record| record.section(OWN_SECTION)),
+                cluster_problems: record.and_then(|record| record.section(CLUSTER_SECTION)).unwrap_or_default(),
+            }
+        };
+        feed.members.iter().map(health_of).collect()
+    }
+
+    /// Returns whether the member is reachable and past its start.
+    pub(super) fn is_running(&self) -> bool {
+        self.contact == Contact::Reachable && self.summary.as_ref().is_none_or(|summary| summary.has_started)
+    }
+
+    pub(super) fn is_voter(&self) -> bool {
+        self.member.role == Role::Voter
+    }
+}
+
+/// Returns the cluster's problems, failures first.
+pub(super) fn combine(members: &[MemberHealth]) -> Vec<Problem> {
+    let lost_quorum = lost_quorum(members);
+    let has_quorum = lost_quorum.is_none();
+
+    let mut problems = Vec::from_iter(lost_quorum);
+    problems.extend(members.iter().filter_map(|health| unreachable(health, has_quorum)));
+    problems.extend(lost_relays(members));
+    problems.extend(published(members, has_quorum));
+
+    // Several members can report one problem. The sort is stable, so every reader keeps the same text.
+    problems.sort_by(|left, right| left.identity().cmp(&right.identity()).then(left.state.cmp(&right.state)));
+    problems.dedup_by(|left, right| left.identity() == right.identity());
+
+    if problems.len() > LISTED_MAX {
+        let omitted = summary::omitted(problems.len() - LISTED_MAX, CLUSTER);
+        problems = summary::by_priority(problems);
+        problems.truncate(LISTED_MAX);
+        problems.push(omitted);
+    }
+
+    problems.sort_by_key(|problem| problem.state);
+    problems
+}
+
+/// Returns the problems that reachable members have published. The last summary of any other member is out of date.
+fn published(members: &[MemberHealth], has_quorum: bool) -> Vec<Problem> {
+    let mut problems = Vec::new();
+
+    for health in members.iter().filter(|health| health.contact == Contact::Reachable) {
+        for problem in health.summary.iter().flat_map(|summary| &summary.problems) {
+            // A member speaks only for itself, except that it may have probed another member's API address.
+            let is_probe = problem.name == "api" && !problem.node.is_empty();
+            let node = if is_probe { &problem.node } else { &health.member.name };
+            problems.push(problem.clone().on(node));
+        }
+
+        if health.is_voter() {
+            problems.extend(health.cluster_problems.iter().cloned());
+        }
+    }
+
+    let by_name: BTreeMap<&str, &MemberHealth> =
+        members.iter().map(|health| (health.member.name.as_str(), health)).collect();
+    problems.retain(|problem| match by_name.get(problem.node.as_str()) {
+        // Without a quorum, the API fails on every node.
+        Some(health) if problem.name == "api" => has_quorum && health.is_running(),
+        Some(_) => true,
+        None => problem.node == CLUSTER && problem.name != "api",
+    });
+
+    problems.into_iter().map(summary::sanitized).collect()
+}
+
+fn lost_quorum(members: &[MemberHealth]) -> Option<Problem> {
+    let voters: Vec<_> = members.iter().filter(|health| health.is_voter()).collect();
+    let lost = unreachable_names(&voters);
+    if lost.is_empty() || lost.len() * 2 < voters.len() {
+        return None;
+    }
+
+    let message = format!("there is no quorum, so the API fails; unreachable voters: {}", name_some(&lost));
+    Some(Problem::fail("quorum", message, NO_QUORUM_FIX).on(CLUSTER))
+}
+
+fn unreachable(health: &MemberHealth, has_quorum: bool) -> Option<Problem> {
+    if health.contact != Contact::Unreachable {
+        return None;
+    }
+
+    let name = &health.member.name;
+    let port = health.member.addresses.first().map(|address| format!(" {}", address.port())).unwrap_or_default();
+    let mut fix = format!("start {name} with `mesh up`, or repair the network to its UDP port{port}");
+    if has_quorum {
+        fix += &format!("; if it is permanently lost, run `mesh remove {name}`");
+    }
+
+    let check = if health.is_voter() { "voters" } else { "members" };
+    Some(Problem::warn(check, format!("{name} is unreachable"), fix).on(name))
+}
+
+/// One relay is enough, and a cluster at one site needs none.
+fn lost_relays(members: &[MemberHealth]) -> Option<Problem> {
+    let closed = members.iter().find(|health| health.member.is_closed())?;
+    let spans_sites = members.iter().any(|health| health.member.site() != closed.member.site());
+
+    let relays: Vec<_> = members.iter().filter(|health| health.member.is_relay()).collect();
+    let lost = unreachable_names(&relays);
+    if !spans_sites || lost.len() < relays.len() {
+        return None;
+    }
+
+    let fix = match lost.first() {
+        Some(relay) => format!("start mesh on {relay}, and open its UDP and TCP ports 7443 and 7444"),
+        None => "add a member with a public address, or set relay.enabled to true on one".to_owned(),
+    };
+    Some(Problem::fail("relays", "members are behind a NAT or firewall, and no relay is reachable", fix).on(CLUSTER))
+}
+
+fn unreachable_names<'a>(members: &[&'a MemberHealth]) -> Vec<&'a str> {
+    let lost = members.iter().filter(|health| health.contact == Contact::Unreachable);
+    let mut names: Vec<_> = lost.map(|health| health.member.name.as_str()).collect();
+    names.sort_unstable();
+    names
+}

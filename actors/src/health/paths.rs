@@ -1,0 +1,63 @@
+//! Finds the members whose pods this node cannot reach.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use membership::NodeId;
+
+use super::list::{Contact, MemberHealth};
+use super::name_some;
+use super::summary::OverlayState;
+use crate::context::problems::Problem;
+
+/// Decides which dead paths this node reports. If one node loses most of its paths, only that node reports them.
+#[derive(Debug, Default)]
+pub(super) struct PathChecker {
+    /// The members whose pods were reachable. Nothing else shows that a member without a summary runs pods.
+    reached: BTreeSet<NodeId>,
+}
+
+impl PathChecker {
+    /// `paths` holds whether the data plane reaches each member.
+    pub(super) fn check(
+        &mut self,
+        own: NodeId,
+        members: &[MemberHealth],
+        paths: &BTreeMap<NodeId, bool>,
+    ) -> (OverlayState, Option<Problem>) {
+        self.reached.retain(|id| paths.is_empty() || paths.contains_key(id));
+        self.reached.extend(paths.iter().filter(|(_, is_alive)| **is_alive).map(|(id, _)| *id));
+
+        let mut peers: Vec<_> = members.iter().filter(|health| health.member.id != own).collect();
+        peers.retain(|health| health.contact == Contact::Reachable && self.overlay(health) != OverlayState::Off);
+
+        let mut dead: Vec<_> = peers.iter().filter(|health| paths.get(&health.member.id) == Some(&false)).collect();
+        let state = if dead.len() * 2 > peers.len() { OverlayState::Isolated } else { OverlayState::Up };
+        if state == OverlayState::Up {
+            dead.retain(|health| self.overlay(health) != OverlayState::Isolated);
+        }
+        dead.sort_by_key(|health| &health.member.name);
+
+        let names: Vec<_> = dead.iter().map(|health| &health.member.name).collect();
+        let own = members.iter().find(|health| health.member.id == own);
+        let problem = own.zip(names.first()).map(|(own, first)| {
+            let node = &own.member.name;
+            let port = own.member.pods_endpoints().first().map_or(0, |address| address.port());
+            Problem::fail(
+                "paths",
+                format!("no pod traffic passes between {node} and {}", name_some(&names)),
+                format!(
+                    "open UDP port {port} on these nodes and their relays; test with `mesh ping {first}` on {node}"
+                ),
+            )
+        });
+        (state, problem)
+    }
+
+    fn overlay(&self, health: &MemberHealth) -> OverlayState {
+        match &health.summary {
+            Some(summary) => summary.overlay,
+            None if self.reached.contains(&health.member.id) => OverlayState::Up,
+            None => OverlayState::Off,
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Reports the beginning and the end of each problem to the URL in the Secret `kube-system/mesh-alerts`.
+//!
+//! Voters and standbys read the Secret from their own copy of the state, so they need no quorum. One of them sends,
+//! and all of them share a ledger of what was sent, so that any other can take over.
+
+mod delivery;
+mod ledger;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::secret::{SECRET, decoded};
+use apiserver::object;
+use futures::future::BoxFuture;
+use membership::Role;
+use serde::{Deserialize, Serialize};
+use supervisor::{Error, Next, Rules, Work};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use tracing::warn;
+
+use self::delivery::DeliveryError;
+use self::ledger::Ledger;
+use self::plan::{Planner, Turn};
+use super::list::{self, MemberHealth};
+use super::{PERIOD, summary};
+use crate::context::Context;
+use crate::context::problems::Problem;
+
+const SECRET_NAMESPACE: &str = "kube-system";
+const SECRET_NAME: &str = "mesh-alerts";
+
+/// The gossip section with a member's [`SenderState`], or `null` if it has no URL.
+const SECTION: &str = "health-webhook";
+
+/// The name of the problem of a failing webhook.
+const CHECK: &str = "webhook";
+
+/// How long the ledger of an unreachable member is still merged. It may have sent an event just before it died.
+const LEDGER_VALIDITY: Duration = Duration::from_secs(60);
+
+/// What a member with the URL publishes. **Stable wire format**: JSON, which may gain fields.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct SenderState {
+    ledger: Ledger,
+    is_failing: bool,
+}
+
+pub(crate) fn rules() -> Rules<()> {
+    Rules { name: "health-webhook", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
+}
+
+/// The actor that calls the webhook.
+pub(crate) struct Notifier {
+    context: Arc<Context>,
+    planner: Mutex<Planner>,
+}
+
+impl Notifier {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        let state: SenderState = summary::published(&context, SECTION).unwrap_or_default();
+        Self { context, planner: Mutex::new(Planner::new(state.ledger)) }
+    }
+
+    async fn notify(&self) -> Result<Next, Error> {
+        let context = &self.context;
+        let mut planner = self.planner.lock().await;
+
+        let Some(url) = self.url().await? else {
+            self.set_failure(None);
+            summary::publish(context, SECTION, &None::<SenderState>);
+            return Ok(Next::Done);
+        };
+
+        let members = MemberHealth::of_all(context);
+        let problems = list::combine(&members);
+        let turn = self.read_senders(&members, &mut planner.ledger);
+        let events = planner.plan(&problems, &members, turn, Instant::now());
+
+        if !events.is_empty() {
+            let outcome = delivery::send(context, &url, &events, problems.len()).await;
+            planner.on_attempt(&events, outcome.is_ok(), Instant::now());
+            self.set_failure(outcome.err());
+        } else if !planner.is_failing() {
+            // A mistyped URL should be noticed before the first problem.
+            self.set_failure(delivery::parse_url(&url).err().filter(|_| turn.is_some_and(Turn::is_first)));
+        }
+
+        let state = SenderState { ledger: planner.ledger.clone(), is_failing: planner.is_failing() };
+        summary::publish(context, SECTION, &state);
+        Ok(Next::Done)
+    }
+
+    /// Returns the Secret's URL, or `None` if there is no Secret.
+    async fn url(&self) -> Result<Option<Vec<u8>>, Error> {
+        // A worker that once was a standby has an outdated copy.
+        if self.context.peers.load().get(self.context.id()).is_none_or(|peer| peer.role == Role::Worker) {
+            return Ok(None);
+        }
+
+        let view = self.context.view().await?;
+        let secret = view.get(&object::key(&SECRET, SECRET_NAMESPACE, SECRET_NAME));
+        Ok(secret.map(|secret| decoded(&object::decode(secret), "url").unwrap_or_default()))
+    }
+
+    /// Merges the senders' ledgers, and returns this node's place among them. Returns `None` while it starts.
+    fn read_senders(&self, members: &[MemberHealth], ledger: &mut Ledger) -> Option<Turn> {
+        let records = self.context.gossip.records().borrow().clone();
+
+        // Voters come first, because they verify that a member is unreachable.
+        let mut replicas: Vec<_> = members.iter().filter(|health| health.member.role != Role::Worker).collect();
+        replicas.retain(|health| health.summary.is_some());
+        replicas.sort_by_key(|health| !health.is_voter());
+
+        let mut senders = Vec::new();
+        let mut ledgers = Vec::new();
+        for health in replicas {
+            let id = health.member.id;
+            let Some(state) = records.get(&id).and_then(|record| record.section::<SenderState>(SECTION)) else {
+                continue;
+            };
+
+            if health.is_running() {
+                senders.push((id, state.is_failing));
+            }
+            if self.context.liveness.unreachable_for(id).is_none_or(|time| time < LEDGER_VALIDITY) {
+                ledgers.push(state.ledger);
+            }
+        }
+        ledger.merge(&ledgers);
+
+        let rank = senders.iter().position(|(id, _)| *id == self.context.id())?;
+        let (_, is_first_failing) = senders[0];
+        Some(Turn { rank, senders: senders.len(), is_first_failing })
+    }
+
+    fn set_failure(&self, error: Option<DeliveryError>) {
+        let problem = error.map(|error| {
+            let fix = format!(
+                "check the key `url` of the Secret {SECRET_NAMESPACE}/{SECRET_NAME}, and that {} can reach the server",
+                self.context.name
+            );
+            Problem::warn(CHECK, format!("problems cannot be sent to the webhook: {error}"), fix)
+        });
+
+        if let Some(problem) = problem.as_ref().filter(|_| self.context.problems.of(CHECK).is_empty()) {
+            warn!("{}", problem.message);
+        }
+        self.context.problems.set(CHECK, problem);
+    }
+}
+
+impl Work for Notifier {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.notify())
+    }
+}
