@@ -1,7 +1,8 @@
 //! Graceful node shutdown: pods terminate in priority groups, each within its grace period.
 //!
 //! A pod that has a controller fails, so that it is replaced on another node. Nothing would replace a bare or static
-//! pod, so it is only suspended: its containers stop gracefully and start again after the reboot.
+//! pod, so it is only suspended: its containers stop gracefully and start again after the reboot. The same holds
+//! for all pods of a node that is cut off from the controllers.
 //!
 //! See <https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#graceful-node-shutdown>.
 
@@ -16,6 +17,9 @@ use crate::model::{Pod, RestartPolicy};
 
 /// The `status.reason` of a pod that was terminated by a node shutdown.
 pub const REASON: &str = "Terminated";
+
+/// Replaces [`REASON`] in the eviction of a pod that is only suspended.
+pub(crate) const SUSPENDED: &str = "Suspended";
 
 const MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";
 
@@ -63,11 +67,20 @@ enum Effect {
     Ignore,
 }
 
-fn effect(pod: &Pod) -> Effect {
+/// Whether the node can reach the controllers that would replace its pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Connectivity {
+    /// A quorum responds.
+    Connected,
+    /// No quorum responds, and none may after the reboot.
+    CutOff,
+}
+
+fn effect(pod: &Pod, connectivity: Connectivity) -> Effect {
     // A static pod's controller is its Node.
-    let is_replaced = !is_static(pod) && pod.metadata.owner_references.iter().any(|owner| owner.controller);
+    let has_controller = !is_static(pod) && pod.metadata.owner_references.iter().any(|owner| owner.controller);
     match pod.spec.restart_policy {
-        _ if is_replaced => Effect::Terminate,
+        _ if has_controller && connectivity == Connectivity::Connected => Effect::Terminate,
         RestartPolicy::Always => Effect::Suspend,
         RestartPolicy::Never if !is_static(pod) => Effect::Terminate,
         _ => Effect::Ignore,
@@ -76,8 +89,8 @@ fn effect(pod: &Pod) -> Effect {
 
 /// Returns whether an eviction only stops the pod's containers until the node has rebooted.
 #[must_use]
-pub fn is_suspension(pod: &Pod, eviction: &Eviction) -> bool {
-    eviction.reason == REASON && effect(pod) == Effect::Suspend
+pub fn is_suspension(eviction: &Eviction) -> bool {
+    eviction.reason == SUSPENDED
 }
 
 impl Default for GracePeriods {
@@ -153,10 +166,16 @@ impl GracePeriods {
 
     /// Groups pods by period, lowest priority first.
     #[must_use]
-    pub fn groups(&self, pods: &[Arc<Pod>]) -> Vec<ShutdownGroup> {
+    pub fn groups(&self, pods: &[Arc<Pod>], connectivity: Connectivity) -> Vec<ShutdownGroup> {
         let mut groups: Vec<ShutdownGroup> =
             self.0.iter().map(|one| ShutdownGroup { within: one.whole(), pods: Vec::new() }).collect();
-        for pod in pods.iter().filter(|pod| effect(pod) != Effect::Ignore) {
+        for pod in pods {
+            let reason = match effect(pod, connectivity) {
+                Effect::Terminate => REASON,
+                Effect::Suspend => SUSPENDED,
+                Effect::Ignore => continue,
+            };
+
             let priority = pod.spec.priority.unwrap_or_default();
             // A pod below the lowest priority joins the lowest group.
             let at = self.0.iter().rposition(|one| one.priority <= priority).unwrap_or_default();
@@ -164,7 +183,7 @@ impl GracePeriods {
             let own = pod.spec.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS);
             group.pods.push(Eviction {
                 uid: pod.metadata.uid.clone(),
-                reason: REASON,
+                reason,
                 message: MESSAGE.to_owned(),
                 grace_seconds: own.min(period.seconds.into()),
             });
@@ -209,7 +228,7 @@ mod tests {
         let pods =
             [pod("low", -5, 5), pod("usual", 0, 60), pod("high", 100_000, 60), pod("critical", CRITICAL + 1000, 60)];
         let describe = |one: &Eviction| format!("{} {}", one.uid, one.grace_seconds);
-        let groups = periods.groups(&pods).into_iter().map(|group| {
+        let groups = periods.groups(&pods, Connectivity::Connected).into_iter().map(|group| {
             format!("{}: {}", group.within.as_secs(), group.pods.iter().map(describe).collect::<Vec<_>>().join(", "))
         });
         assert_eq!(groups.collect::<Vec<_>>(), expect, "{periods:?}");
@@ -248,7 +267,11 @@ mod tests {
         for (metadata, expect) in cases {
             let pod =
                 |policy| Pod::read(&json!({ "metadata": metadata, "spec": { "restartPolicy": policy } })).unwrap();
-            assert_eq!(["Always", "OnFailure", "Never"].map(|policy| effect(&pod(policy))), expect, "{metadata}");
+            assert_eq!(
+                ["Always", "OnFailure", "Never"].map(|policy| effect(&pod(policy), Connectivity::Connected)),
+                expect,
+                "{metadata}"
+            );
         }
     }
 
@@ -277,5 +300,15 @@ mod tests {
         let both = json!({ "shutdownGracePeriod": "5s",
             "shutdownGracePeriodByPodPriority": [{ "priority": 5, "shutdownGracePeriodSeconds": 5 }] });
         check(both, "cannot be combined");
+    }
+
+    #[test]
+    fn cut_off_node_suspends_pods_that_have_a_controller() {
+        let pod = json!({ "metadata": { "ownerReferences": [{ "controller": true }] }, "spec": {} });
+        let pods = [Arc::new(Pod::read(&pod).unwrap())];
+        let suspends = |connectivity| is_suspension(&GracePeriods::default().groups(&pods, connectivity)[0].pods[0]);
+
+        assert!(suspends(Connectivity::CutOff));
+        assert!(!suspends(Connectivity::Connected));
     }
 }

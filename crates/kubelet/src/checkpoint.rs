@@ -48,10 +48,21 @@ pub fn save(pod_dir: &Path, history: &PodHistory) -> io::Result<()> {
 /// Returns the I/O error.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temp_path = path.with_extension("new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
-    file.write_all(bytes)?;
-    drop(file);
+    create(&temp_path, bytes)?;
     fs::rename(&temp_path, path)
+}
+
+/// Like [`write()`], but a power cut leaves the old or the new file, and never a partial one.
+pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temp_path = path.with_extension("new");
+    create(&temp_path, bytes)?.sync_data()?;
+    fs::rename(&temp_path, path)
+}
+
+fn create(path: &Path, bytes: &[u8]) -> io::Result<File> {
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    file.write_all(bytes)?;
+    Ok(file)
 }
 
 /// Removes a pod's directory. Its volumes must already be torn down.

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use api::kinds::read::text;
+use api::kinds::pod::is_terminal;
+use api::meta;
 use api_client::Api;
 use api_json::Value;
 use container_runtime::{CgroupUsage, ContainerRuntime, Features, RuntimeError};
@@ -15,6 +16,8 @@ use kubelet_core::model::Pod;
 use kubelet_core::node::HostInfo;
 use kubelet_core::observed::{Network as PodAddresses, NodeInfo, Observed};
 use kubelet_core::stats::{LifecycleCounters, ProbeCounters};
+use net_cluster::seal::SealKey;
+use net_pod::pod::Ipam;
 use parking_lot::{Mutex, RwLock};
 use supervisor::Handle;
 use tokio::sync::{Notify, OnceCell, watch};
@@ -30,6 +33,7 @@ use super::node_status::Registration;
 use super::pod_manager::PodManager;
 use super::pod_store::PodStore;
 use super::pull_records::{FetchImage, PullRecords};
+use super::readiness::Readiness;
 use super::references::ReferenceCache;
 use super::runtime_cache::RuntimeCache;
 use super::user_namespaces::UserRanges;
@@ -98,6 +102,12 @@ pub struct KubeletContext {
     pub runtime: Arc<dyn ContainerRuntime>,
     /// The pod network. `None` until it is opened.
     pub network: watch::Sender<Option<Arc<dyn Network>>>,
+    /// Whether the kernel enforces the network policies. Until it does, no pod is attached.
+    pub policies_enforced: watch::Sender<bool>,
+    /// The pods' readiness, for the data plane.
+    pub readiness: Readiness,
+    /// Encrypts the saved tokens.
+    pub(crate) disk_key: SealKey,
     /// The plugins that run after a pod is attached.
     pub cni: crate::cni::Cni,
     /// The error, if the pod network could not be opened.
@@ -191,11 +201,18 @@ impl KubeletContext {
         found.or_else(|| if self.pods.synced() { None } else { self.last_known.get(uid) })
     }
 
-    /// Returns the pods that are not in a terminal phase.
+    /// Returns the pods that are not in a terminal phase, including checkpointed ones until the pod list has synced.
     pub fn running(&self) -> Vec<Arc<Pod>> {
-        let is_terminal = |pod: &Value| ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
-        let all = self.pods.list();
-        all.iter().filter(|pod| !is_terminal(pod)).filter_map(|pod| self.pods.read(pod).ok()).collect()
+        let checkpointed = if self.pods.synced() { Vec::new() } else { self.last_known.pods() };
+
+        let mut pods = self.pods.list();
+        pods.extend(checkpointed.into_iter().filter(|pod| self.pods.by_uid(meta::uid(pod)).is_none()));
+        pods.iter().filter(|pod| !is_terminal(pod)).filter_map(|pod| self.pods.read(pod).ok()).collect()
+    }
+
+    /// Returns the address management, once the host's pod network is open.
+    pub fn ipam(&self) -> Option<Arc<Ipam>> {
+        self.network.borrow().as_ref()?.ipam()
     }
 
     /// Returns the host's current resources and health, with the eviction thresholds.

@@ -14,7 +14,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::meta;
 use container_runtime::ContainerSpec;
 use kubelet_core::Observed;
 use kubelet_core::model::{Container, Pod};
@@ -251,9 +250,7 @@ impl NodeAllocations {
 
 /// Returns the pods that are not in a terminal phase.
 pub(crate) fn alive(kubelet: &KubeletContext) -> BTreeSet<Uid> {
-    let pods = kubelet.pods.list();
-    let alive = pods.iter().filter(|pod| !["Succeeded", "Failed"].contains(&api_views::Pod::of(pod).status().phase()));
-    alive.map(|pod| meta::uid(pod).to_owned()).collect()
+    kubelet.running().iter().map(|pod| pod.metadata.uid.clone()).collect()
 }
 
 #[cfg(test)]

@@ -56,6 +56,8 @@ pub mod pod_worker;
 pub mod prober;
 pub mod pull_records;
 pub mod qos_cgroups;
+pub mod readiness;
+mod reboot;
 pub mod references;
 mod removed_pods;
 pub mod runtime_cache;
@@ -134,7 +136,7 @@ impl Kubelet {
         self.remember(worker, object);
 
         // Observe afterwards, so that the observation includes the effects of every sequence that has finished.
-        let (history, results, in_flight) = worker.begin_plan();
+        let (mut history, results, in_flight) = worker.begin_plan();
         let references = self.kubelet.references.of(&pod);
         let mut observed = self.observe(worker, Some((&pod, &references))).await;
         self.kubelet.claims.observe(object, &mut observed);
@@ -142,7 +144,7 @@ impl Kubelet {
             host_files::refresh(&self.kubelet.node_info);
         }
         let node_info = self.kubelet.node_info();
-        let now = clock::now();
+        let now = follow_clock(&mut history);
 
         let rejection = match history.first_seen {
             None => self.admit(&pod, &node_info).await.err(),
@@ -252,6 +254,8 @@ impl Kubelet {
     }
 
     fn execute(&self, worker: &Arc<PodWorker>, object: Option<&Value>, plan: Plan) -> Next {
+        self.kubelet.readiness.update(&worker.uid, object, plan.history.last_status.as_ref());
+
         let finished = plan.finished;
         let held = worker.status_delay(plan.status.as_ref());
         if let Err(error) = worker.store_history(&self.kubelet, plan.history, plan.persist) {
@@ -304,6 +308,16 @@ impl Kubelet {
             }
         }
     }
+}
+
+/// Returns the current time, and adjusts the pod's timers to the clock's steps.
+fn follow_clock(history: &mut PodHistory) -> Timestamp {
+    let timeline = clock::timeline();
+    let steady_since = timeline.ago(timeline.steady_for());
+
+    history.active_since = history.first_seen.map(|seen| timeline.rebase(seen).unwrap_or(steady_since));
+    history.follow_clock(timeline.now(), timeline.shift());
+    timeline.now()
 }
 
 /// Returns the time until `at`, or zero if it has passed.

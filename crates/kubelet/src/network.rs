@@ -1,9 +1,10 @@
 //! The kubelet's interface to pod networking. [`PodNetwork`] implements it on a real node, and a fake does in tests.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use net_pod::pod::{Attachment, PodNetwork};
+use net_pod::pod::{Attachment, Ipam, PodNetwork};
 use tokio::sync::watch;
 
 /// Attaches pods to the network. All operations are idempotent.
@@ -18,7 +19,7 @@ pub trait Network: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<PathBuf, String>> {
         Box::pin(async { Err("this pod network does not support CNI plugins".to_owned()) })
     }
-    /// Releases a pod's namespace and addresses.
+    /// Removes a pod's namespace.
     fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>>;
     /// Returns all attached pods, including those attached by an earlier process.
     fn attached(&self) -> Vec<(String, Attachment)>;
@@ -27,6 +28,10 @@ pub trait Network: Send + Sync + 'static {
     /// Returns a pod's attachment.
     fn attachment(&self, uid: &str) -> Option<Attachment> {
         self.attached().into_iter().find(|(attached, _)| attached == uid).map(|(_, attachment)| attachment)
+    }
+    /// Returns the address management. A simulated network has none.
+    fn ipam(&self) -> Option<Arc<Ipam>> {
+        None
     }
 }
 
@@ -55,6 +60,10 @@ impl Network for PodNetwork {
 
     fn changes(&self) -> watch::Receiver<u64> {
         PodNetwork::changes(self)
+    }
+
+    fn ipam(&self) -> Option<Arc<Ipam>> {
+        Some(PodNetwork::ipam(self))
     }
 }
 

@@ -16,13 +16,13 @@ use futures::StreamExt;
 use kubelet_core::Config;
 use kubelet_core::eviction::Eviction;
 use kubelet_core::observed::{ContainerState, Observed};
-use kubelet_core::shutdown::{self, GracePeriods, ShutdownGroup};
+use kubelet_core::shutdown::{self, Connectivity, GracePeriods, ShutdownGroup};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 use zbus::{Connection, OwnedFd, fdo};
 
 use super::context::{KubeletContext, Membership};
-use super::{Uid, checkpoint};
+use super::{Uid, checkpoint, reboot};
 
 /// The delay before reconnecting to the system bus.
 const RETRY: Duration = Duration::from_secs(30);
@@ -192,7 +192,9 @@ fn write(path: &Path, desired: Duration) -> io::Result<()> {
 
 /// Terminates all pods, one priority group at a time.
 async fn terminate_pods(kubelet: &KubeletContext, periods: &GracePeriods) {
-    for ShutdownGroup { within, pods } in periods.groups(&kubelet.running()) {
+    let connectivity = if reboot::is_cut_off(kubelet).await { Connectivity::CutOff } else { Connectivity::Connected };
+
+    for ShutdownGroup { within, pods } in periods.groups(&kubelet.running(), connectivity) {
         let uids: BTreeSet<Uid> = pods.iter().map(|one| one.uid.clone()).collect();
         info!(pods = uids.len(), ?within, "terminating pods for node shutdown");
         let named = |one: Eviction| (one.uid.clone(), one);
@@ -215,10 +217,12 @@ async fn terminate_pods(kubelet: &KubeletContext, periods: &GracePeriods) {
 
 /// Returns the pods whose containers are stopped only until the node has rebooted.
 fn suspended(kubelet: &KubeletContext) -> BTreeSet<Uid> {
-    let mut pods = kubelet.running();
     let evictions = kubelet.evictions.lock();
-    pods.retain(|pod| evictions.get(&pod.metadata.uid).is_some_and(|eviction| shutdown::is_suspension(pod, eviction)));
-    pods.iter().map(|pod| pod.metadata.uid.clone()).collect()
+    evictions
+        .values()
+        .filter(|eviction| shutdown::is_suspension(eviction))
+        .map(|eviction| eviction.uid.clone())
+        .collect()
 }
 
 /// Restarts the suspended pods after a cancelled shutdown.

@@ -1,8 +1,7 @@
 //! An encrypted checkpoint of this node's pods and the objects that they reference. It lets pods run while no voter is
 //! reachable.
 //!
-//! The files are encrypted with the node's disk key, because they contain Secrets. ServiceAccount tokens are not
-//! included. They exist only in memory-backed volumes and are lost on reboot.
+//! The files are encrypted with the node's disk key, because they contain Secrets.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -56,8 +55,8 @@ impl std::fmt::Debug for PodStore {
 }
 
 impl PodStore {
-    /// Loads the checkpoint from the data directory. The store is empty if any part is corrupt, because the kubelet
-    /// would stop a pod that is missing from it.
+    /// Loads the checkpoint from the data directory. A pod whose file is corrupt is neither started nor stopped until
+    /// the API server responds.
     pub fn open(data_dir: &Path, key: SealKey) -> Self {
         let mut files = Files::new(data_dir, key);
         let known = files.read().unwrap_or_else(|error| {
@@ -88,6 +87,11 @@ impl PodStore {
         let known = self.known.read();
         let objects = known.iter().flat_map(|known| &known.objects);
         objects.filter(|((of, ..), _)| of == kind).map(|(_, object)| object.clone()).collect()
+    }
+
+    /// Returns all pods.
+    pub fn pods(&self) -> Vec<Arc<Value>> {
+        self.known.read().iter().flat_map(|known| known.pods.values().cloned()).collect()
     }
 
     /// Returns the UIDs of all pods.

@@ -1,5 +1,5 @@
-//! A watch-based cache of the objects that this node's pods reference: ConfigMaps, Secrets, claims, PersistentVolumes
-//! and Services. Each object is watched while a pod uses it.
+//! A watch-based cache of the objects that this node's pods reference: ConfigMaps, Secrets, claims, PersistentVolumes,
+//! RuntimeClasses and Services. Each object is watched while a pod uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -9,10 +9,11 @@ use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::read::text;
+use api::kinds::runtime_class::RUNTIME_CLASS;
 use api::kinds::secret::SECRET;
 use api::meta;
 use api_client::{Api, Informer};
-use api_json::Value;
+use api_json::{Value, json};
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Reference, References};
 use kubelet_core::volume;
@@ -85,23 +86,44 @@ impl ReferenceCache {
 
     /// Returns the current state of the objects that a pod references, and starts watching them.
     pub fn of(&self, pod: &Pod) -> References {
-        let (needs, namespace) = (volume::references(pod), &pod.metadata.namespace);
         let mut used = BTreeSet::new();
-        let mut fetch = |kind: &'static Kind, namespace: &str, names: &BTreeSet<String>| {
-            let mut found = BTreeMap::new();
-            for name in names {
-                let key = self.key(kind, namespace, name, &pod.metadata.uid);
-                found.insert(name.clone(), self.one(kind, &key, pod));
-                used.insert(key);
-            }
-            found
+        let references = self.resolve(pod, |kind, key| {
+            self.ensure_watch(kind, key, pod);
+            used.insert(key.clone());
+            self.lookup(kind, key, &pod.metadata.uid)
+        });
+
+        self.drop_unused(&pod.metadata.uid, used);
+        References { services: self.services_of(pod), ..references }
+    }
+
+    /// Calls `lookup` for each object that a pod references, except Services.
+    fn resolve(&self, pod: &Pod, mut lookup: impl FnMut(&'static Kind, &WatchKey) -> Reference) -> References {
+        let needs = volume::references(pod);
+        let namespace = &pod.metadata.namespace;
+        let mut fetch = |kind: &'static Kind, namespace: &str, names: &BTreeSet<String>| -> BTreeMap<_, _> {
+            let key = |name: &str| self.key(kind, namespace, name, &pod.metadata.uid);
+            names.iter().map(|name| (name.clone(), lookup(kind, &key(name)))).collect()
         };
+
+        // Plans do not need the class, but the step that starts the sandbox does.
+        if !pod.spec.runtime_class_name.is_empty() {
+            fetch(&RUNTIME_CLASS, "", &BTreeSet::from([pod.spec.runtime_class_name.clone()]));
+        }
+
         let config_maps = fetch(&CONFIG_MAP, namespace, &needs.config_maps);
         let secrets = fetch(&SECRET, namespace, &needs.secrets);
         let claims = fetch(&PERSISTENT_VOLUME_CLAIM, namespace, &needs.claims);
         let volumes = fetch(&PERSISTENT_VOLUME, "", &bound_to(&claims));
-        self.drop_unused(&pod.metadata.uid, used);
-        References { config_maps, secrets, claims, volumes, services: self.services_of(pod) }
+        References { config_maps, secrets, claims, volumes, services: None }
+    }
+
+    /// Returns the last known state of a Secret, ConfigMap or RuntimeClass that a pod references.
+    pub(crate) fn cached(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Arc<Value>> {
+        match self.lookup(kind, &self.key(kind, namespace, name, ""), "") {
+            Reference::Found(object) => Some(object),
+            Reference::Missing | Reference::Unknown => None,
+        }
     }
 
     /// Stops the watches that only this pod used.
@@ -114,12 +136,24 @@ impl ReferenceCache {
         &self.services
     }
 
-    /// Returns all cached objects that the node's `pods` need in order to start.
-    pub fn objects(&self, pods: &[Arc<Value>]) -> Vec<Arc<Value>> {
-        let services = self.services_in(&pods.iter().map(|pod| meta::namespace(pod)).collect());
-        let followed = self.followed.lock();
-        let objects = followed.iter().filter_map(|((_, namespace, name, _), one)| one.informer.get(namespace, name));
-        objects.chain(services).collect()
+    /// Returns what the checkpoint must hold for `pods` to start. An object that has not been fetched since this process
+    /// started is carried over.
+    pub fn objects(&self, pods: &[Arc<Pod>]) -> Vec<Arc<Value>> {
+        let mut objects = self.services_in(&pods.iter().map(|pod| pod.metadata.namespace.as_str()).collect());
+
+        for pod in pods {
+            self.resolve(pod, |kind, key| {
+                let reference = self.lookup(kind, key, &pod.metadata.uid);
+                match &reference {
+                    Reference::Found(object) => objects.push(object.clone()),
+                    Reference::Missing => objects.push(absence(kind, key)),
+                    Reference::Unknown => {}
+                }
+                reference
+            });
+        }
+
+        objects
     }
 
     /// Waits until an object has been fetched or changed since the last call.
@@ -155,19 +189,30 @@ impl ReferenceCache {
         (kind.plural, namespace.to_owned(), name.to_owned(), pod)
     }
 
-    fn one(&self, kind: &'static Kind, key: &WatchKey, pod: &Pod) -> Reference {
-        let ((_, namespace, name, own), uid) = (key, &pod.metadata.uid);
+    fn ensure_watch(&self, kind: &'static Kind, key: &WatchKey, pod: &Pod) {
         let mut followed = self.followed.lock();
-        let entry = followed.entry(key.clone()).or_insert_with(|| self.follow(kind, key, pod));
-        entry.users.lock().insert(uid.to_owned());
-        match (entry.informer.get(namespace, name), entry.informer.synced()) {
-            (Some(object), _) => Reference::Found(object),
-            (None, true) => Reference::Missing,
-            (None, false) if !own.is_empty() && !self.old.contains(uid) => Reference::Unknown,
-            (None, false) => match self.last_known.object(kind.kind, namespace, name) {
-                Some(object) => Reference::Found(object),
-                None => Reference::Unknown,
-            },
+        let watch = followed.entry(key.clone()).or_insert_with(|| self.follow(kind, key, pod));
+        watch.users.lock().insert(pod.metadata.uid.clone());
+    }
+
+    /// Reads an object from its watch, or from the checkpoint until the watch has synced.
+    fn lookup(&self, kind: &Kind, key: &WatchKey, uid: &str) -> Reference {
+        let (_, namespace, name, owner) = key;
+        let is_old_pod = self.old.contains(uid);
+
+        if let Some(watch) = self.followed.lock().get(key).filter(|watch| watch.informer.synced()) {
+            return watch.informer.get(namespace, name).map_or(Reference::Missing, Reference::Found);
+        }
+        if !owner.is_empty() && !is_old_pod {
+            return Reference::Unknown;
+        }
+
+        match self.last_known.object(kind.kind, namespace, name) {
+            Some(object) => Reference::Found(object),
+            None if is_old_pod && self.last_known.object(&absent_kind(kind), namespace, name).is_some() => {
+                Reference::Missing
+            }
+            None => Reference::Unknown,
         }
     }
 
@@ -203,6 +248,15 @@ impl ReferenceCache {
             by_pod.insert(uid.to_owned(), used);
         }
     }
+}
+
+/// Returns the checkpoint's record that an object does not exist. A pod for which it is optional can then start.
+fn absence(kind: &Kind, (_, namespace, name, _): &WatchKey) -> Arc<Value> {
+    Arc::new(json!({ "kind": absent_kind(kind), "metadata": { "namespace": namespace, "name": name } }))
+}
+
+fn absent_kind(kind: &Kind) -> String {
+    format!("Absent{}", kind.kind)
 }
 
 /// Returns the names of the volumes that claims are bound to.

@@ -16,7 +16,7 @@ use kubelet_core::observed::NodeInfo;
 use kubelet_core::root_dir::Root;
 use kubelet_core::{Config, config};
 use net_cluster::seal::SealKey;
-use net_pod::pod::{Congestion, PodNetwork, PodNetworkConfig, pod_mtu};
+use net_pod::pod::{AddressHistory, Congestion, PodNetwork, PodNetworkConfig, pod_mtu};
 use parking_lot::{Mutex, RwLock};
 use supervisor::{ActorSystem, Handle};
 use tokio::sync::{Notify, OnceCell, watch};
@@ -41,7 +41,7 @@ use super::references::ReferenceCache;
 use super::runtime_cache::RuntimeCache;
 use super::user_namespaces::UserRanges;
 use super::{
-    Kubelet, RULES, Uid, csi, host_files, log_links, node_shutdown, plugin_watcher, pod_resources, static_pods,
+    Kubelet, RULES, Uid, csi, host_files, log_links, node_shutdown, plugin_watcher, pod_resources, reboot, static_pods,
     sync_triggers,
 };
 
@@ -123,7 +123,9 @@ pub fn start(system: &ActorSystem, setup: Setup, tasks: &mut JoinSet<()>) -> Run
     let (state_dir, static_pods) = (setup.state_dir.clone(), setup.static_pods.clone());
     let dir = setup.device_plugins.parent().unwrap_or(&setup.device_plugins).to_owned();
     let uses_host_network = setup.network.is_none();
+    let data_dir = setup.data_dir.clone();
     let kubelet = Arc::new(kubelet_context(setup));
+    let history = reboot::address_history(&kubelet, &data_dir);
     tasks.spawn(host_checks::run(kubelet.clone(), uses_host_network));
 
     kubelet.cni.install();
@@ -158,7 +160,7 @@ pub fn start(system: &ActorSystem, setup: Setup, tasks: &mut JoinSet<()>) -> Run
     let context = kubelet.clone();
     tasks.spawn(async move { pod_resources::serve(context, &dir).await });
     tasks.spawn(super::cri::serve(kubelet.clone(), state_dir.clone()));
-    tasks.spawn(follow_membership(state_dir, kubelet.clone(), registered, node.clone()));
+    tasks.spawn(follow_membership(state_dir, history, kubelet.clone(), registered, node.clone()));
     tasks.spawn(wake_node(kubelet.clone(), own, node.clone()));
     Running { context: kubelet, pods, node, evictor }
 }
@@ -185,6 +187,10 @@ fn kubelet_context(setup: Setup) -> KubeletContext {
         claims: DraManager::new(setup.data_dir.join("claims.json")),
         devices: Arc::new(DeviceManager::new(setup.device_plugins, setup.data_dir.join("device-resources"))),
         runtime,
+        // A simulated network has no policies.
+        policies_enforced: watch::Sender::new(setup.network.is_some()),
+        readiness: Default::default(),
+        disk_key: SealKey::from_bytes(setup.disk_key),
         network: watch::Sender::new(setup.network),
         network_error: RwLock::default(),
         host_checks: HostChecks::default(),
@@ -232,6 +238,7 @@ fn node_info(setup: &Setup, paths: &KubeletPaths) -> NodeInfo {
 /// later.
 async fn follow_membership(
     state_dir: PathBuf,
+    history: AddressHistory,
     kubelet: Arc<KubeletContext>,
     registered: watch::Sender<Option<Registration>>,
     node: Handle<()>,
@@ -243,6 +250,7 @@ async fn follow_membership(
         let known = membership.borrow_and_update().clone();
         if let Some(known) = known {
             apply_cluster_settings(&kubelet, &known);
+            reboot::estimate_allocatable(&kubelet);
             // The Node must exist to report that the network cannot be opened.
             if own.is_none() {
                 registered.send_replace(Some(known.registration.clone()));
@@ -251,7 +259,9 @@ async fn follow_membership(
             own = match own {
                 _ if is_given => None,
                 Some((network, before)) if before == *ranges => Some((network, before)),
-                before => Some((open_network(&state_dir, &kubelet, before, ranges, &node).await, ranges.clone())),
+                before => {
+                    Some((open_network(&state_dir, &history, &kubelet, before, ranges, &node).await, ranges.clone()))
+                }
             };
             own.iter().for_each(|(network, _)| set_congestion(network, &kubelet));
             // A new CIDR appears in the Node only now, so that every pod created afterwards gets an address from it.
@@ -318,6 +328,7 @@ fn set_congestion(network: &PodNetwork, kubelet: &KubeletContext) {
 /// Opens the pod network or adds CIDRs to the open one, retrying until it succeeds.
 async fn open_network(
     state_dir: &Path,
+    history: &AddressHistory,
     kubelet: &KubeletContext,
     before: Option<(PodNetwork, Vec<IpNet>)>,
     ranges: &[IpNet],
@@ -326,9 +337,10 @@ async fn open_network(
     let mtu = u32::from(pod_mtu(&kubelet.node_info.read().addresses));
     loop {
         let config = PodNetworkConfig { ranges: ranges.to_vec(), state_dir: state_dir.to_owned(), mtu };
+        let history = history.clone();
         let opened = match &before {
             Some((network, _)) => Ok(network.add_ranges(config.ranges).await.map(|()| network.clone())),
-            None => tokio::task::spawn_blocking(move || PodNetwork::open(config)).await,
+            None => tokio::task::spawn_blocking(move || PodNetwork::resume(config, history)).await,
         };
         let why = match opened {
             Ok(Ok(network)) => {

@@ -3,17 +3,19 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::kinds::runtime_class::RUNTIME_CLASS;
 use api_json::json;
+use api_views::RuntimeClass;
 use container_runtime::{ContainerId, Propagation, Resources, RuntimeError};
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Network, start_error};
 use kubelet_core::probe::ProbeResult;
 use kubelet_core::step::{Outcome, START_INTERRUPTED, Step, Target};
 use termination_message::{read_termination_message, remove_log};
+use tokio::time::timeout;
 use tracing::warn;
 
 use super::context::KubeletContext;
@@ -29,6 +31,9 @@ mod pull;
 mod termination_message;
 mod user_namespaces;
 mod volumes;
+
+/// How long a pod waits for the data plane before that is reported.
+const POLICIES_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Executes the steps of one sequence.
 pub struct StepExecutor<'a> {
@@ -118,9 +123,13 @@ impl<'a> StepExecutor<'a> {
         if class.is_empty() {
             return Ok(String::new());
         }
+        if let Some(cached) = self.kubelet.references.cached(&RUNTIME_CLASS, "", class) {
+            return Ok(RuntimeClass::of(&cached).handler().to_owned());
+        }
+
         let found = self.kubelet.api.get(&RUNTIME_CLASS, "", class).await;
         let found = found.map_err(|error| Failure(format!("failed to get runtime class {class:?}: {error}")))?;
-        Ok(text(&found, "/handler").to_owned())
+        Ok(RuntimeClass::of(&found).handler().to_owned())
     }
 
     async fn call_runtime(&mut self, step: &Step) -> Result<(), Failure> {
@@ -219,6 +228,14 @@ impl<'a> StepExecutor<'a> {
     }
 
     async fn attach(&self) -> Result<(), Failure> {
+        // After a reboot the kernel has no rules, and would let every packet through.
+        let mut enforced = self.kubelet.policies_enforced.subscribe();
+        if timeout(POLICIES_TIMEOUT, enforced.wait_for(|enforced| *enforced)).await.is_err() {
+            let reason = "the data plane has not loaded the network policies";
+            warn!(pod = %self.worker.uid, reason, "cannot attach a pod");
+            return Err(Failure(format!("{reason}: run `mesh check` on the node")));
+        }
+
         let (cni, uid) = (&self.kubelet.cni, &self.worker.uid);
         // A reboot or a crash can have left the state of an earlier attempt.
         if cni.has(uid) {

@@ -31,10 +31,6 @@ const BATCH_WINDOW: Duration = Duration::from_millis(10);
 /// The retry delay while the runtime is not responding.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Minimum interval between writes of the pod checkpoint. A crash in between loses only what is fetched from the
-/// cluster anyway.
-const SAVE_PAUSE: Duration = Duration::from_secs(1);
-
 /// Runs all sync triggers until dropped.
 pub async fn run(kubelet: Arc<KubeletContext>) {
     tokio::join!(
@@ -49,7 +45,7 @@ pub async fn run(kubelet: Arc<KubeletContext>) {
         resync(&kubelet),
         super::runtime_leaks::collect(&kubelet),
         super::log_archive::follow_labels(&kubelet),
-        save(&kubelet)
+        super::reboot::keep_checkpoint(&kubelet)
     );
 }
 
@@ -201,8 +197,14 @@ async fn follow_listing(kubelet: &KubeletContext) {
 async fn resync(kubelet: &KubeletContext) {
     let mut ticks = interval(RESYNC);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut steps = clock::steps();
+
     for round in (0..SETTLED_ROUNDS).cycle() {
-        ticks.tick().await;
+        tokio::select! {
+            _ = ticks.tick() => {}
+            _ = steps.changed() => wake_all(kubelet),
+        }
+
         // The cache reports runtime outages itself.
         let _ = list(kubelet, Scope::All).await;
         if round == 0 {
@@ -213,28 +215,6 @@ async fn resync(kubelet: &KubeletContext) {
         if let Some(gone) = super::orphans::logs(kubelet) {
             super::log_archive::archive_pods(kubelet, gone).await;
         }
-    }
-}
-
-async fn save(kubelet: &Arc<KubeletContext>) {
-    kubelet.pods.wait_synced().await;
-    let mut changes = kubelet.pods.changes();
-    loop {
-        let saved = kubelet.clone();
-        let write = move || {
-            let pods = saved.pods.list();
-            let objects = saved.references.objects(&pods);
-            saved.last_known.save(pods, objects)
-        };
-        let written = super::volumes::mounts::blocking(write).await;
-        if let Err(error) = written {
-            warn!(error, "cannot checkpoint this node's pods; they will not start after a reboot without quorum");
-        }
-        tokio::select! {
-            _ = changes.next() => {}
-            () = kubelet.references.changed() => {}
-        }
-        tokio::time::sleep(SAVE_PAUSE).await;
     }
 }
 

@@ -15,6 +15,7 @@ pub mod mounts;
 pub mod nfs;
 pub mod persistent;
 pub(crate) mod prepare;
+pub(crate) mod saved_token;
 mod sub_paths;
 pub mod tokens;
 

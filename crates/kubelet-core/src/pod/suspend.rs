@@ -7,7 +7,7 @@ use crate::shutdown;
 
 /// Returns whether the pod is suspended.
 pub(super) fn is_suspended(run: &PlanRun<'_>) -> bool {
-    run.input.evicted.is_some_and(|eviction| shutdown::is_suspension(run.input.pod, eviction))
+    run.input.evicted.is_some_and(shutdown::is_suspension)
 }
 
 /// Stops the running containers. The sandbox and the volumes stay.

@@ -293,7 +293,9 @@ impl Mounting {
                 expiration_seconds: seconds.unwrap_or(TOKEN_SECONDS),
                 renew: true,
             };
-            let (token, times) = tokens::request_token(&self.kubelet.api, &self.pod, &request).await?;
+            let (token, times) = tokens::request_token(&self.kubelet.api, &self.pod, &request)
+                .await
+                .map_err(|error| error.to_string())?;
             let expires = api::meta::time(times.expires_at);
             let token = String::from_utf8_lossy(&token).into_owned();
             all.insert(audience.clone(), json!({ "token": token, "expirationTimestamp": expires }));

@@ -12,6 +12,7 @@ use api_json::Value;
 use net_cluster::seal::SealKey;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use super::Checkpoint;
 use crate::checkpoint;
@@ -65,11 +66,18 @@ impl Files {
             return Ok(Some(Checkpoint::new(contents.pods, contents.objects)));
         }
         let Some(entries) = if_exists(fs::read_dir(self.data_dir.join(DIR)))? else { return Ok(None) };
-        let (mut pods, mut objects) = (Vec::new(), Vec::new());
+
+        let mut pods = Vec::new();
+        let mut objects = Vec::new();
+        let mut is_intact = true;
         for entry in entries {
             let path = entry?.path();
             if path.extension().is_some_and(|extension| extension == EXTENSION) {
-                let contents = self.read_file(&path, 2)?;
+                let contents = self.read_file(&path, 2).unwrap_or_else(|error| {
+                    warn!(path = %path.display(), %error, "cannot read a checkpointed pod or object");
+                    is_intact = false;
+                    Contents::default()
+                });
                 pods.extend(contents.pods);
                 objects.extend(contents.objects);
             } else {
@@ -77,8 +85,10 @@ impl Files {
                 _ = fs::remove_file(path);
             }
         }
-        self.written = Some(Checkpoint::new(pods, objects));
-        Ok(self.written.clone())
+
+        let checkpoint = Checkpoint::new(pods, objects);
+        self.written = is_intact.then(|| checkpoint.clone());
+        Ok((is_intact || !checkpoint.pods.is_empty()).then_some(checkpoint))
     }
 
     fn read_file(&self, path: &Path, version: u32) -> io::Result<Contents> {
@@ -100,6 +110,7 @@ impl Files {
             _ = self.read();
         }
         match self.written.take() {
+            Some(old) if old == *new => {}
             Some(old) => self.write_changes(&dir, &old, new)?,
             // The directory appears all at once, because a part of it would read as a node with fewer pods.
             None => {
@@ -107,7 +118,6 @@ impl Files {
                 if_exists(fs::remove_dir_all(&partial))?;
                 DirBuilder::new().recursive(true).mode(0o700).create(&partial)?;
                 self.write_changes(&partial, &Checkpoint::default(), new)?;
-                File::open(&partial)?.sync_all()?;
                 let replaced = dir.with_extension("old");
                 if_exists(fs::remove_dir_all(&replaced))?;
                 if_exists(fs::rename(&dir, &replaced))?;
@@ -135,20 +145,15 @@ impl Files {
         })?;
         let pods = removed(&old.pods, &new.pods).map(pod_path);
         pods.chain(removed(&old.objects, &new.objects).map(object_path))
-            .try_for_each(|path| if_exists(fs::remove_file(path)).map(drop))
+            .try_for_each(|path| if_exists(fs::remove_file(path)).map(drop))?;
+
+        File::open(dir)?.sync_all()
     }
 
     fn write_file(&self, path: &Path, contents: Contents) -> io::Result<()> {
         let json = serde_json::to_vec(&Contents { version: 2, ..contents }).map_err(io::Error::other)?;
         let sealed = self.key.seal(CONTEXT, &json, &mut rand::rng());
-        if path.exists() {
-            return checkpoint::write(path, &sealed);
-        }
-        // File systems flush a file that replaces another, but a new one could be empty after a power cut.
-        let unsynced = path.with_extension("unsynced");
-        checkpoint::write(&unsynced, &sealed)?;
-        File::open(&unsynced)?.sync_data()?;
-        fs::rename(unsynced, path)
+        checkpoint::write_synced(path, &sealed)
     }
 }
 

@@ -57,7 +57,7 @@ fn writes_only_what_changed() {
 }
 
 #[test]
-fn one_corrupt_file_discards_the_checkpoint_until_the_next_save() {
+fn corrupt_file_loses_only_its_own_pod() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     open(dir).save(vec![pod("a", "1"), pod("b", "1")], Vec::new()).unwrap();
@@ -65,7 +65,7 @@ fn one_corrupt_file_discards_the_checkpoint_until_the_next_save() {
     assert_eq!((open(dir).uids().len(), files(dir).len()), (2, 2));
     fs::write(&files(dir).first().unwrap().0, "").unwrap();
     let store = open(dir);
-    assert!(!store.is_loaded());
+    assert_eq!(store.uids().len(), 1);
     store.save(vec![pod("c", "1")], Vec::new()).unwrap();
     assert_eq!(open(dir).uids(), ["c"]);
 }

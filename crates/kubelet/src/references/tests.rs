@@ -64,7 +64,7 @@ async fn checkpoints_only_services_that_local_pods_need() {
     let watched = |api: Api| ReferenceCache::new(api.clone(), Informer::start(api, kind, "", &[]), last_known.clone());
     let (online, pods) = (watched(cluster.local_api()), vec![Arc::new(pod("old"))]);
     online.services().wait_synced().await;
-    last_known.save(pods.clone(), online.objects(&pods)).unwrap();
+    last_known.save(pods.clone(), online.objects(&[Arc::new(Pod::read(&pods[0]).unwrap())])).unwrap();
     assert_eq!(["n", "n2"].map(|name| last_known.object("Service", name, name).is_some()), [true, false]);
     let offline = watched(FakeVoters::new(vec![None]).api());
     let knows = |uid| {
@@ -90,4 +90,27 @@ async fn a_watch_ends_with_its_last_pod() {
         assert_eq!(cache.followed.lock().len(), watches, "after {released}");
     }
     assert!(cache.used.lock().is_empty());
+}
+
+#[tokio::test]
+async fn checkpoint_keeps_unfetched_objects_and_known_absences() {
+    let mut object = pod("old");
+    object["spec"]["runtimeClassName"] = json!("boxed");
+    let parsed = Arc::new(Pod::read(&object).unwrap());
+    let saved = vec![
+        Arc::new(json!({ "kind": "RuntimeClass", "metadata": { "name": "boxed" } })),
+        Arc::new(json!({ "kind": "AbsentConfigMap", "metadata": { "namespace": "n", "name": "m" } })),
+    ];
+
+    let dir = tempfile::tempdir().unwrap();
+    let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
+    last_known.save(vec![Arc::new(object)], saved.clone()).unwrap();
+
+    let api = FakeVoters::new(vec![None]).api();
+    let services = Informer::start(api.clone(), &api::kinds::service::SERVICE, "", &[]);
+    let cache = ReferenceCache::new(api, services, last_known);
+
+    assert!(matches!(cache.of(&parsed).config_maps["m"], Reference::Missing));
+    assert!(cache.cached(&RUNTIME_CLASS, "", "boxed").is_some());
+    assert_eq!(cache.objects(&[parsed]), saved);
 }

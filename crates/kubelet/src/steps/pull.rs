@@ -8,7 +8,7 @@ use api::kinds::service_account::SERVICE_ACCOUNT;
 use api_views::{Pod, Secret, ServiceAccount};
 use container_runtime::PullError;
 use container_runtime::pushed::is_pushed;
-use kubelet_core::observed::Image;
+use kubelet_core::observed::{Image, Observed};
 use kubelet_core::step::Outcome;
 use tracing::warn;
 
@@ -16,11 +16,20 @@ use super::StepExecutor;
 use crate::credential_providers::PullIdentity;
 use crate::network::error_chain;
 use crate::pull_records::{ImageSource, Login, Owner, PullRecords, logins_of};
+use crate::reboot;
 
 impl StepExecutor<'_> {
     /// Pulls a container's image, unless the pod turns out to have access to the local copy. A plan sees only the
     /// pod's Secrets, not its ServiceAccount or the credential providers.
     pub(super) async fn pull_for(&self, container: &str, reference: &str, secrets: &[String], any: bool) -> Outcome {
+        // A node that is cut off probably has no registry either, and nothing would replace the pod.
+        if let Some(image) = self.image_of_earlier_attempt(container, reference).await
+            && reboot::is_cut_off(self.kubelet).await
+        {
+            warn!(image = reference, "no quorum is reachable; restarting a container without pulling its image");
+            return Outcome::Pulled(image);
+        }
+
         if self.accepts_local_image(container)
             && let Ok(Some(image)) = self.kubelet.runtime.image(reference).await.map(|image| image.map(Image::from))
             && self.has_access(reference, &image, secrets).await
@@ -29,6 +38,17 @@ impl StepExecutor<'_> {
         }
 
         self.pull(reference, secrets, any).await
+    }
+
+    /// Returns the local image if this container has already run it, which proves that the pod has access to it.
+    async fn image_of_earlier_attempt(&self, container: &str, reference: &str) -> Option<Image> {
+        let mut observed = Observed::default();
+        self.kubelet.cache.observe(&self.worker.uid, &mut observed);
+        let attempts = observed.containers.iter().filter(|attempt| attempt.name == container);
+        let latest = attempts.max_by_key(|attempt| attempt.attempt)?;
+
+        let image = self.kubelet.runtime.image(reference).await.ok()??;
+        (image.digest == latest.image_digest).then(|| image.into())
     }
 
     fn accepts_local_image(&self, container: &str) -> bool {
@@ -179,14 +199,7 @@ impl StepExecutor<'_> {
             Ok(secret) => Some(secret.into()),
             Err(error) if [403, 404].contains(&error.code()) => None,
             Err(_) => {
-                // Among the cached kinds, only Secrets have a type.
-                let mut cached =
-                    self.kubelet.references.objects(&[]).into_iter().map(Arc::unwrap_or_clone).map(Secret::from);
-                cached.find(|object| {
-                    !object.type_().is_empty()
-                        && object.metadata().namespace() == namespace
-                        && object.metadata().name() == name
-                })
+                self.kubelet.references.cached(&SECRET, namespace, name).map(Arc::unwrap_or_clone).map(Secret::from)
             }
         }
     }

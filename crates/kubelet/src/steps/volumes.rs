@@ -10,6 +10,7 @@ use super::{Failure, StepExecutor};
 use crate::csi::Csi;
 use crate::volumes::atomic_writer::{self, Payload};
 use crate::volumes::mounts::blocking;
+use crate::volumes::saved_token::SavedToken;
 use crate::volumes::{cleanup, empty_dir, export, host_path, nfs, persistent, prepare, tokens};
 
 /// The state of a volume that containers can use.
@@ -91,7 +92,11 @@ impl StepExecutor<'_> {
                 Content::Token(request) => {
                     let path = volume.path.join(atomic_writer::DATA).join(&file.path);
                     let known = self.worker.inner.lock().tokens.get(&request.key).copied();
-                    let token = tokens::get(&self.kubelet.api, &pod, request, known, &path).await?;
+                    let key = self.kubelet.disk_key.clone();
+                    let saved = SavedToken::new(&self.kubelet.paths.pods, &pod.uid, &request.key, key);
+
+                    let token = tokens::get(&self.kubelet.api, &pod, request, known, &path, saved).await;
+                    let token = token.map_err(|error| error.to_string())?;
 
                     if let Some(reason) = token.renewal_error {
                         freshness = Freshness::OldToken(reason);

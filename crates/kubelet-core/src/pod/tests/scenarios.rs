@@ -160,8 +160,12 @@ impl Action {
         match self {
             Self::Delete(grace) => world.delete(grace),
             Self::ShutDown(grace_seconds) => {
-                world.evicted =
-                    Some(Eviction { uid: "u".into(), reason: shutdown::REASON, message: String::new(), grace_seconds });
+                world.evicted = Some(Eviction {
+                    uid: "u".into(),
+                    reason: shutdown::SUSPENDED,
+                    message: String::new(),
+                    grace_seconds,
+                });
             }
             Self::RemoveManifest => world.is_removed = true,
             Self::UpdateImage(name) => {

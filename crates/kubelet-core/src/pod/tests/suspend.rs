@@ -12,7 +12,7 @@ fn bare_pod_stops_for_shutdown_and_runs_after_reboot() {
     let mut world = World::new(pod, |name, _| if name == "a" { Behavior::IgnoreSignals } else { Behavior::Serve });
     world.run_to(10);
     world.evicted =
-        Some(Eviction { uid: "u".into(), reason: shutdown::REASON, message: String::new(), grace_seconds: 5 });
+        Some(Eviction { uid: "u".into(), reason: shutdown::SUSPENDED, message: String::new(), grace_seconds: 5 });
     world.run_to(60);
     let first_stop = world.steps.iter().find(|step| step.ends_with("StopContainer"));
     assert_eq!(first_stop.unwrap(), "15 StopContainer", "the sidecar outlives the main container");
