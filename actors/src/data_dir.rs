@@ -6,7 +6,7 @@
 //! - `disk.key`: encrypts the Raft log and snapshots
 //! - `feed.json`: the last membership feed
 //! - `raft/`: the Raft log and snapshots
-//! - `standings`: other nodes' durable log positions
+//! - `standings`, `standings.latest`: other nodes' durable log positions
 //! - `mesh.sock`: the socket for local commands
 //!
 //! The directory has mode 0700 and its files 0600.
@@ -22,6 +22,7 @@ use volume_tasks::disk::{Disk, PROTECTED};
 use volume_tasks::erase::{Disposal, vacate};
 use wal::KeyId;
 
+pub(crate) mod learned;
 mod log_positions;
 pub mod marker;
 

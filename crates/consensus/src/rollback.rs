@@ -40,6 +40,15 @@ pub trait PositionStore: Send + Sync {
     /// Fails on an I/O error.
     fn write(&self, bytes: &[u8]) -> io::Result<()>;
 
+    /// Like [`Self::write`], for a value in which only the positions have advanced. An earlier release may still read
+    /// the value of the last `write`.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    fn advance(&self, bytes: &[u8]) -> io::Result<()> {
+        self.write(bytes)
+    }
+
     /// Returns the last known nodes that hold the log. A rolled-back log may not list them.
     fn holders(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
@@ -161,6 +170,23 @@ impl PositionTracker {
         let record: Record = (*self.found.lock(), known);
         codec::encode(&record).to_vec()
     }
+}
+
+/// Stores an encoded [`Record`] in the cheapest way that is safe. Blocks.
+fn save(store: &dyn PositionStore, bytes: &[u8]) -> io::Result<()> {
+    let Some(stored) = store.read()? else { return store.write(bytes) };
+    if stored == bytes {
+        return Ok(());
+    }
+
+    if outline(&stored) == outline(bytes) { store.advance(bytes) } else { store.write(bytes) }
+}
+
+/// Returns the part of a record that every release must see: the position at startup, and the nodes that have entries.
+fn outline(bytes: &[u8]) -> Option<(Option<DurablePosition>, Vec<u64>)> {
+    let (found, known): Record = codec::decode(bytes).ok()?;
+    let holders = known.into_iter().filter(|(_, position)| position.index > 0).map(|(id, _)| id);
+    Some((found, holders.collect()))
 }
 
 impl DurablePosition {

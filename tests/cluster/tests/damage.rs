@@ -93,7 +93,8 @@ fn voter_refills_damaged_log_and_keeps_volumes() {
     };
     step("a voter's log is corrupted while it is stopped", || {
         // Peers persist each other's log positions every few seconds. The next record includes this node's.
-        let positions = || std::fs::read(cluster.nodes[(node + 1) % 3].dir.join("standings")).ok();
+        let peer_dir = &cluster.nodes[(node + 1) % 3].dir;
+        let positions = || ["standings", "standings.latest"].map(|name| std::fs::read(peer_dir.join(name)).ok());
         let before = positions();
         cluster.newest(node).prints("create configmap before -n default", "", &["created"])?;
         eventually("a record of its log position", RECOVERY, || {

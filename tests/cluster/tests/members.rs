@@ -187,16 +187,17 @@ fn rolled_back_disk(cluster: &mut Cluster) -> Result<()> {
     copied(cluster, node, TOGETHER)?;
     cluster.settle()?;
     // Peers persist this node's log position. The second record is from after the first object was written.
-    let note = cluster.nodes[(node + 1) % 3].dir.join("standings");
+    let peer_dir = &cluster.nodes[(node + 1) % 3].dir;
+    let positions = || ["standings", "standings.latest"].map(|name| std::fs::read(peer_dir.join(name)).ok());
     for name in ["later", "latest"] {
-        let before = std::fs::read(&note).ok();
+        let before = positions();
         cluster.newest(0).prints(
             &format!("create configmap {name} -n default --from-literal=k=v"),
             "",
             &["created"],
         )?;
         cluster::eventually("the log position is recorded", GOSSIP_LIMIT, || {
-            ensure!(std::fs::read(&note).ok() != before, "the record has not changed");
+            ensure!(positions() != before, "the record has not changed");
             Ok(())
         })?;
     }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
-use super::{DiskState, verify, verify_lost_log};
+use super::{DiskState, save, verify, verify_lost_log};
 use crate::codec;
 use crate::log::LogStore;
 use crate::node::{Inner, elect_the_only_voter};
@@ -69,6 +69,8 @@ pub(crate) async fn run(inner: Arc<Inner>, found: DurablePosition, disk: Durable
     while !reporter.write().await {
         sleep(PERIOD * PERIODS_PER_WRITE).await;
     }
+
+    let mut rounds_as_learner = 0_u64;
     loop {
         for _ in 0..PERIODS_PER_WRITE {
             reporter.report().await;
@@ -76,10 +78,13 @@ pub(crate) async fn run(inner: Arc<Inner>, found: DurablePosition, disk: Durable
             clock::tick(PERIOD).await;
         }
         reporter.write().await;
+
         // Repeat a learner's report. A delayed report from while it was rolled back may have overtaken the latest one,
         // and would block its promotion until the next write. A voter in that situation is demoted, which is itself a
-        // write.
-        if !reporter.votes() {
+        // write. Such a delay becomes ever less likely, so the pauses double.
+        let is_intact_learner = !reporter.votes() && reporter.inner.positions.may_vote();
+        rounds_as_learner = if is_intact_learner { rounds_as_learner + 1 } else { 0 };
+        if rounds_as_learner.is_power_of_two() {
             reporter.reported_to.clear();
         }
     }
@@ -226,10 +231,7 @@ impl PositionReporter {
         let Some(store) = self.inner.positions.store.clone() else { return true };
         self.inner.positions.retain(&others(&self.inner));
         let bytes = self.inner.positions.record();
-        let write = move || match store.read()? {
-            Some(written) if written == bytes => Ok(()),
-            _ => store.write(&bytes),
-        };
+        let write = move || save(&*store, &bytes);
         let written = match self.inner.blocks {
             true => tokio::task::spawn_blocking(write).await.map_err(io::Error::other).flatten(),
             false => write(),

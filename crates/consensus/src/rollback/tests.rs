@@ -122,3 +122,15 @@ fn node_without_log_votes_only_if_majority_confirms_no_promises() {
         assert_eq!(verify_lost_log(&[2, 3].map(NodeId).into(), &responses), expected, "{replies:?}");
     }
 }
+
+#[test]
+fn only_advancing_positions_keep_the_outline() {
+    let of = |record: Record| outline(&codec::encode(&record));
+    let stored = of((None, vec![(2, at(1, 5))]));
+
+    assert_eq!(stored, of((None, vec![(2, at(2, 900))])));
+    assert_ne!(stored, of((Some(at(1, 5)), vec![(2, at(1, 5))])));
+    assert_ne!(stored, of((None, vec![(2, at(1, 0))])));
+    assert_ne!(stored, of((None, vec![(3, at(1, 5))])));
+    assert_ne!(stored, outline(b"nonsense"));
+}
