@@ -3,11 +3,12 @@
 //! openraft's leader sends each follower ten acknowledged heartbeats per second, which was half of an idle voter's
 //! work. Here the leader sends unacknowledged heartbeat datagrams, plus one heartbeat RPC per second. The RPC responses
 //! say whether the datagrams arrive. If they do not, as with an older release, the leader sends RPCs at the full
-//! heartbeat rate.
+//! heartbeat rate. Between sites, [`crate::quiet`] skips some RPCs.
 //!
 //! Followers that hear no leader for the lease time campaign in turn, so that they rarely collide. They wait somewhat
 //! longer if the cluster is idle.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use tokio::time::{Instant, sleep};
 use crate::heartbeat_sender::{Beat, HeartbeatSender};
 use crate::heartbeat_state::RPC_PERIOD;
 use crate::node::Inner;
+use crate::quiet::Rounds;
 use crate::runtime::ThreadRng;
 use crate::types::TypeConfig;
 use crate::wire;
@@ -65,6 +67,7 @@ struct ElectionTimer {
     others: Vec<NodeId>,
     /// When the leader sends its next heartbeat RPC, to check that the datagrams arrive.
     next_call: Option<Instant>,
+    rounds: Rounds,
     /// Sends the datagrams while this node is the leader and they arrive.
     heartbeat_sender: Option<HeartbeatSender>,
     /// The earliest time of the next campaign.
@@ -82,6 +85,7 @@ impl ElectionTimer {
             last_led_term: None,
             others: Vec::new(),
             next_call: None,
+            rounds: Rounds::default(),
             heartbeat_sender: None,
             next: None,
             jitter: ThreadRng.random(),
@@ -102,6 +106,9 @@ impl ElectionTimer {
         self.heartbeat_sender = None;
         let voters = now.membership_config.membership().voter_ids();
         self.others = voters.filter(|id| *id != self.inner.id).collect();
+
+        // A learner may have become a voter.
+        self.inner.heartbeats.set_quiet_learners(BTreeSet::new());
     }
 
     /// Sends heartbeats as the leader. Returns the delay until the next call.
@@ -111,18 +118,22 @@ impl ElectionTimer {
             self.heartbeat_sender = None;
             return Ok(period);
         }
-        let is_due = self.next_call.is_none_or(|at| at <= Instant::now());
-        let confirmed_until = inner.heartbeats.confirmed_until(&self.others);
+
+        let mut needs_rpcs = false;
+        if self.next_call.is_none_or(|at| at <= Instant::now()) {
+            self.next_call = Some(clock::tick_after(Instant::now(), RPC_PERIOD));
+            needs_rpcs = self.rounds.begin(inner, &self.others);
+        }
+
         // Only one RPC per follower is in flight, so on a high-latency path RPCs alone are too far apart.
+        let confirmed_until = inner.heartbeats.confirmed_until(&self.others);
         if confirmed_until.is_none() {
             self.others.iter().for_each(|id| _ = inner.dial.send_heartbeat(*id, Protocol::Raft, term));
         }
-        if is_due {
-            self.next_call = Some(clock::tick_after(Instant::now(), RPC_PERIOD));
-        }
-        if is_due || confirmed_until.is_none() {
+        if needs_rpcs || confirmed_until.is_none() {
             inner.raft.trigger().heartbeat().await?;
         }
+
         self.set_datagrams(confirmed_until.is_some());
         Ok(confirmed_until.map_or(period, |until| until.min(self.next_call.unwrap_or(until)) - Instant::now()))
     }

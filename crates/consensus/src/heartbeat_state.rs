@@ -1,6 +1,6 @@
 //! Tracks the delivery of heartbeat datagrams, on both the leader and its followers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use net_cluster::NodeId;
@@ -21,6 +21,8 @@ pub(crate) struct HeartbeatState {
     last_received: Mutex<Option<(Instant, u64)>>,
     /// When each follower last confirmed that this node's datagrams arrive.
     arrived: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The learners that get no heartbeat RPCs for now; see [`crate::quiet`].
+    quiet_learners: Mutex<BTreeSet<NodeId>>,
     /// The term in which this node transferred leadership.
     resigned: Mutex<Option<u64>>,
 }
@@ -45,6 +47,23 @@ impl HeartbeatState {
     /// Records a follower's confirmation.
     pub(crate) fn confirm(&self, at: NodeId) {
         self.arrived.lock().insert(at, Instant::now());
+    }
+
+    /// Discards a follower's confirmation, so that it gets RPCs until it confirms again.
+    pub(crate) fn revoke(&self, follower: NodeId) {
+        self.arrived.lock().remove(&follower);
+    }
+
+    pub(crate) fn is_confirmed_within(&self, follower: NodeId, time: Duration) -> bool {
+        self.arrived.lock().get(&follower).is_some_and(|at| at.elapsed() < time)
+    }
+
+    pub(crate) fn set_quiet_learners(&self, learners: BTreeSet<NodeId>) {
+        *self.quiet_learners.lock() = learners;
+    }
+
+    pub(crate) fn is_quiet_learner(&self, id: NodeId) -> bool {
+        self.quiet_learners.lock().contains(&id)
     }
 
     /// Returns until when delivery to all of `followers` is confirmed, or `None` if it is not confirmed now.

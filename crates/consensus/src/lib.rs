@@ -13,6 +13,7 @@
 mod activity;
 mod admin;
 mod codec;
+mod commit_mark;
 mod compaction;
 mod config;
 mod contact;
@@ -31,6 +32,7 @@ mod membership;
 mod node;
 mod peers;
 mod propose;
+mod quiet;
 mod read;
 mod reclaim;
 mod recover;

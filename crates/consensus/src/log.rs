@@ -14,6 +14,7 @@ use futures::Stream;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use wal::{AppendError, Log, Position, ReadError, Record};
 
@@ -42,6 +43,7 @@ pub(crate) struct LogStore {
 struct Appended {
     last: Option<LogId>,
     bytes: u64,
+    commit_mark: Option<Position>,
 }
 
 impl LogStore {
@@ -82,6 +84,22 @@ impl LogStore {
     /// See [`Log::start_of_newest`].
     pub(crate) fn start_of_newest(&self, entries: u64, bytes: u64) -> u64 {
         self.log.start_of_newest(entries, bytes)
+    }
+
+    /// Returns where the latest commit index is in the log, if one was saved since startup.
+    pub(crate) fn commit_mark(&self) -> Option<Position> {
+        self.appended.lock().commit_mark
+    }
+
+    /// Waits until `position` is durable or the log has failed, which the next append reports.
+    pub(crate) async fn sync_up_to(&self, position: Position) {
+        if position <= self.log.durable() {
+            return;
+        }
+
+        let (sender, receiver) = oneshot::channel();
+        self.syncer.when_durable(position, Box::new(|_| _ = sender.send(())));
+        let _ = receiver.await;
     }
 
     fn vote(&self) -> io::Result<Option<Vote>> {
@@ -232,7 +250,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Some(committed) = committed else { return Ok(()) };
         let bytes = codec::encode(&wire::LogId::from(committed));
-        self.change(|log| log.set_committed(bytes.clone())).await?; // Persisted with the next sync.
+
+        // Persisted with the next sync; see `commit_mark`.
+        let position = self.change(|log| log.set_committed(bytes.clone())).await?;
+        self.appended.lock().commit_mark = Some(position);
         Ok(())
     }
 

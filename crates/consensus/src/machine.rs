@@ -15,8 +15,9 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::RwLock;
 use prometheus_client::metrics::histogram::Histogram;
 use store::{Command, State, View, WatchHub};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
+use crate::commit_mark;
 use crate::snapshot::{Builder, SnapshotData, Snapshots};
 use crate::types::{Applied, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -38,11 +39,18 @@ pub(crate) struct Published {
     view: RwLock<View>,
     pub(crate) hub: WatchHub,
     pub(crate) progress: watch::Sender<Progress>,
+    /// Wakes [`commit_mark::run`].
+    pub(crate) needs_commit_mark: Notify,
 }
 
 impl Published {
     pub(crate) fn new(state: &State) -> Self {
-        Self { view: RwLock::new(state.view()), hub: WatchHub::new(state), progress: watch::Sender::default() }
+        Self {
+            view: RwLock::new(state.view()),
+            hub: WatchHub::new(state),
+            progress: watch::Sender::default(),
+            needs_commit_mark: Notify::new(),
+        }
     }
 
     /// Returns the latest applied state.
@@ -108,6 +116,11 @@ impl StateMachine {
     }
 
     fn publish(&self, pending: &mut Pending) {
+        let mut changes = pending.events.iter().flat_map(|events| events.iter());
+        if changes.any(|event| commit_mark::is_needed_after_restart(event)) {
+            self.published.needs_commit_mark.notify_one();
+        }
+
         for events in pending.events.drain(..) {
             self.published.hub.publish(&events);
         }

@@ -39,7 +39,7 @@ use crate::transfer::Transfers;
 use crate::types::TypeConfig;
 use crate::votes::Ballots;
 use crate::wire::DurablePosition;
-use crate::{compaction, elections};
+use crate::{commit_mark, compaction, elections};
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -195,6 +195,7 @@ impl Node {
         tasks.spawn(hand_over_when_full(inner.clone()));
         tasks.spawn(membership::finish_changes(inner.clone()));
         tasks.spawn(reporter::run(inner.clone(), found, disk));
+        tasks.spawn(commit_mark::run(inner.clone()));
         tasks.spawn(compaction::run(inner.clone(), log, snapshots.clone()));
         Ok(Self { inner, snapshots, timings, tasks: Mutex::new(tasks) })
     }

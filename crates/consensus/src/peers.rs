@@ -94,6 +94,7 @@ pub(crate) struct Peer {
     /// An idle append channel for reuse. openraft treats each heartbeat as a stream of one request, which would
     /// otherwise open a new channel.
     idle_channel: append::IdleChannel,
+    is_for_heartbeats: bool,
 }
 
 /// Opens a channel with a timeout.
@@ -188,7 +189,16 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeId, _node: &()) -> Peer {
-        Peer { id: target, shared: self.clone(), idle_channel: append::IdleChannel::default() }
+        Peer {
+            id: target,
+            shared: self.clone(),
+            idle_channel: append::IdleChannel::default(),
+            is_for_heartbeats: false,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &()) -> Peer {
+        Peer { is_for_heartbeats: true, ..self.new_client(target, node).await }
     }
 }
 
@@ -218,6 +228,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
+            // openraft can only send a heartbeat to all nodes. It ignores one that has no response.
+            if self.is_for_heartbeats && self.shared.heartbeats.is_quiet_learner(self.id) {
+                return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
+            }
+
             let first = input.next().now_or_never();
             if let Some(Some(request)) = &first
                 && let Some(last) = self.already_has(request).await

@@ -84,7 +84,14 @@ impl RaftService {
         match method {
             calls::APPEND => self.append(caller, self.meter(caller, channel).0).await,
             calls::STANDING => {
-                let known = self.inner.positions.on_report(caller, request(&mut channel).await?);
+                let report: wire::PositionReport = request(&mut channel).await?;
+
+                // A node that has just started may have lost entries or the commit index. An RPC repairs both.
+                if report.position.index == 0 {
+                    self.inner.heartbeats.revoke(caller);
+                }
+
+                let known = self.inner.positions.on_report(caller, report);
                 respond(&mut channel, Ok::<_, String>(known)).await
             }
             calls::VOTE | calls::PRE_VOTE | calls::TRANSFER if !self.inner.positions.may_vote() => {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{Config, Follower, Node, Status};
-use net_cluster::NodeId;
+use net_cluster::{NodeId, Pace};
 use store::{Freshness, Storage};
 use tokio::time::sleep;
 
@@ -58,9 +58,13 @@ pub(crate) async fn run_machine(world: Arc<World>, number: u64) -> io::Result<()
     let flaw = world.plan.flaw;
     let machine = world.machines[&number].clone();
     tokio::spawn(machine.clone().run_clock());
+
+    // In a third of the runs, each machine is at a site of its own, so the leader skips heartbeats.
+    let pace = if world.seed.is_multiple_of(3) { Pace::Distant } else { Pace::Local };
+
     let node = loop {
         let id = machine.id();
-        let dial = Arc::new(SimDial::new(id, flaw, world.network_faults.clone(), world.wire.clone()));
+        let dial = Arc::new(SimDial::new(id, pace, flaw, world.network_faults.clone(), world.wire.clone()));
         match Node::start(id, config(&world.plan), machine.power_on(), dial).await {
             Ok(node) => break Arc::new(node),
             Err(_) if machine.is_full() => sleep(RESTART_PAUSE).await,

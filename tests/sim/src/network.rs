@@ -9,7 +9,7 @@ use std::io::{self, Cursor};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Protocol, Role, Serve};
+use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Pace, Protocol, Role, Serve};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
@@ -33,6 +33,7 @@ const HEARTBEAT: u8 = u8::MAX - 1;
 /// Dials other nodes on behalf of one node.
 pub struct SimDial {
     from: NodeId,
+    pace: Pace,
     flaw: Option<Flaw>,
     network_faults: NetworkFaults,
     wire: Wire,
@@ -44,8 +45,8 @@ pub struct SimDial {
 
 impl SimDial {
     /// Creates a dialer for the node `from`.
-    pub(crate) fn new(from: NodeId, flaw: Option<Flaw>, network_faults: NetworkFaults, wire: Wire) -> Self {
-        Self { from, flaw, network_faults, wire, connected: Mutex::default(), forgotten: Mutex::default() }
+    pub(crate) fn new(from: NodeId, pace: Pace, flaw: Option<Flaw>, network_faults: NetworkFaults, wire: Wire) -> Self {
+        Self { from, pace, flaw, network_faults, wire, connected: Mutex::default(), forgotten: Mutex::default() }
     }
 
     async fn connect(&self, to: NodeId, protocol: Protocol, method: Method) -> io::Result<Channel> {
@@ -73,6 +74,10 @@ impl SimDial {
 }
 
 impl Dial for SimDial {
+    fn pace(&self, _: NodeId) -> Pace {
+        self.pace
+    }
+
     fn send_heartbeat(&self, to: NodeId, _: Protocol, payload: u64) -> bool {
         let (here, there) = (machine_of(self.from), machine_of(to));
         if self.connected.lock().get(&there) != Some(&self.wire.start_count(there)) {

@@ -1,12 +1,16 @@
 //! An in-process network: [`net_cluster::Dial`] over in-memory pipes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
-use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Protocol, Role, Serve};
+use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Pace, Protocol, Role, Serve};
 use parking_lot::Mutex;
+use tokio::io::{AsyncRead, DuplexStream, ReadBuf, ReadHalf};
 use tokio::sync::watch;
 
 /// Buffer size of each direction of a channel.
@@ -21,6 +25,10 @@ pub(crate) struct Switchboard {
     plugged: watch::Sender<BTreeSet<NodeId>>,
     /// Number of heartbeat datagrams delivered.
     pub(crate) heartbeats: Arc<AtomicUsize>,
+    /// Number of times that a caller's data was delivered on a channel.
+    pub(crate) requests: Arc<AtomicUsize>,
+    /// Whether each node is at a site of its own.
+    pub(crate) is_distant: Arc<AtomicBool>,
 }
 
 /// One node's connection to the switchboard.
@@ -48,7 +56,34 @@ impl Switchboard {
     }
 }
 
+/// Counts the reads that had to wait, which is once for each request on an otherwise idle channel.
+struct CountingReader {
+    reader: ReadHalf<DuplexStream>,
+    count: Arc<AtomicUsize>,
+    is_waiting: bool,
+}
+
+impl AsyncRead for CountingReader {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.reader).poll_read(context, buffer);
+        if self.is_waiting && read.is_ready() {
+            self.count.fetch_add(1, Ordering::Relaxed);
+        }
+
+        self.is_waiting = read.is_pending();
+        read
+    }
+}
+
 impl Dial for Line {
+    fn pace(&self, _: NodeId) -> Pace {
+        if self.board.is_distant.load(Ordering::Relaxed) { Pace::Distant } else { Pace::Local }
+    }
+
     fn send_heartbeat(&self, to: NodeId, protocol: Protocol, payload: u64) -> bool {
         let services = self.board.services.lock();
         let plugged = services.contains_key(&(self.from, protocol as u8));
@@ -72,18 +107,18 @@ impl Dial for Line {
         Box::pin(async move {
             let service = service.ok_or(DialError::Unknown(to))?;
             let (here, there) = tokio::io::duplex(PIPE);
-            let channel = |end| {
-                let (reader, writer) = tokio::io::split(end);
-                Channel::new(reader, writer)
-            };
-            let served = service.serve(Caller::Member(from, Role::Voter), method, channel(there));
+            let (reader, writer) = tokio::io::split(there);
+            let reader = CountingReader { reader, count: self.board.requests.clone(), is_waiting: true };
+            let served = service.serve(Caller::Member(from, Role::Voter), method, Channel::new(reader, writer));
             tokio::spawn(async move {
                 tokio::select! {
                     () = served => {}
                     _ = plugged.wait_for(|ids| !ids.contains(&from) || !ids.contains(&to)) => {}
                 }
             });
-            Ok(channel(here))
+
+            let (reader, writer) = tokio::io::split(here);
+            Ok(Channel::new(reader, writer))
         })
     }
 }
