@@ -1,8 +1,9 @@
 //! Detects a node that the voters can reach but that cannot use the API (ADR 093).
 //!
-//! Such a node cannot write its own Ready condition, and gossip says that it is alive. So it reports the failure to the
-//! voters directly, and the node lifecycle controller treats it like a node whose control process is down. A healthy node
-//! sends nothing: probing starts only after one of the kubelet's own requests has failed.
+//! Such a node cannot write its own Ready condition, and its heartbeats say that it is alive. So it reports the failure
+//! to the voters directly, and the node lifecycle controller treats it like a node whose control process is down. Probing
+//! starts after one of the kubelet's own requests has failed. An idle kubelet makes few, so a node also probes
+//! periodically where that is cheap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use api_json::Value;
 use apiserver::ApiError;
 use futures::future::{BoxFuture, join_all};
 use net_cluster::calls::API_UNREACHABLE;
-use net_cluster::{Caller, Channel, Dial, NodeId, Protocol, Role};
+use net_cluster::{Caller, Channel, Dial, NodeId, Pace, Protocol, Role};
 use store::{Freshness, Storage};
 use supervisor::Error;
 use tokio::time::{sleep, timeout};
@@ -25,6 +26,10 @@ use crate::context::Context;
 
 /// Pause between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Interval between probes while no request fails, and the largest cluster in which nodes send them.
+const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(10);
+const IDLE_PROBE_MEMBERS_MAX: usize = 32;
 
 /// How long a probe, or one report to a voter, may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,7 +76,8 @@ fn is_outage(error: &ApiError) -> bool {
 /// The node's side. After a failed request it probes the API until it works, and reports each failure to every voter.
 pub(crate) async fn monitor(context: Arc<Context>, api: Api) {
     loop {
-        context.liveness.api_access.failed.notified().await;
+        wait_for_probe(&context).await;
+
         // Dropping a channel withdraws the report.
         let mut channels: BTreeMap<NodeId, Channel> = BTreeMap::new();
         let (began, mut logged) = (Instant::now(), false);
@@ -92,6 +98,22 @@ pub(crate) async fn monitor(context: Arc<Context>, api: Api) {
             info!("this node can use the API again");
         }
         sleep(PROBE_INTERVAL).await;
+    }
+}
+
+/// Returns when a request has failed, or when a periodic probe is due. Those never cross a line between sites.
+async fn wait_for_probe(context: &Context) {
+    loop {
+        tokio::select! {
+            () = context.liveness.api_access.failed.notified() => return,
+            () = clock::tick(IDLE_PROBE_INTERVAL) => {}
+        }
+
+        let peers = context.peers.load();
+        let is_local = peers.voters().all(|voter| context.endpoint.pace(voter.id) == Pace::Local);
+        if is_local && peers.iter().count() <= IDLE_PROBE_MEMBERS_MAX {
+            return;
+        }
     }
 }
 

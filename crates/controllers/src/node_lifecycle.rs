@@ -8,6 +8,7 @@
 //! reports NotReady. Eviction is in [`crate::taint_eviction`].
 
 mod conditions;
+mod lease;
 mod taints;
 
 use api::kinds::lease::LEASE;
@@ -91,7 +92,11 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if is_down && !reachable {
         actions.extend(view.pods().by_index(NODE_INDEX, &key.name).filter_map(|pod| not_ready(&pod, now)));
     }
-    Plan { actions, wake_at: wake_at.or(grace_ends) }
+
+    let expiry = outage.map(|outage| lease::shorten(view, &key.name, outage, now)).unwrap_or_default();
+    actions.extend(expiry.actions);
+
+    Plan { actions, wake_at: [wake_at, grace_ends, expiry.wake_at].into_iter().flatten().min() }
 }
 
 /// Returns whether the node's member has left or was removed.
@@ -106,8 +111,10 @@ fn down_at(view: &dyn View, node: &Node) -> Option<Timestamp> {
         return member.outage.map(|outage| after(outage.since, MEMBER_GRACE));
     }
     let lease = view.leases().get(LEASES, meta::name(node))?;
-    // A fresh Lease is checked again when it would expire.
-    meta::parse_time(lease.spec().renew_time()).map(|renewed| after(renewed, LEASE_GRACE))
+    let renewed = meta::parse_time(lease.spec().renew_time())?;
+
+    // A fresh Lease is checked again when it would expire. A node whose clock is ahead must not count as down.
+    Some(after(renewed.max(view.rebase(renewed)), LEASE_GRACE))
 }
 
 /// Returns `timeAdded` for a new taint. For an unreachable node, this is the start of the outage.

@@ -41,8 +41,8 @@ pub struct Config {
     pub images: ImageGcPolicy,
     /// Limits for container log rotation.
     pub container_logs: LogLimits,
-    /// `nodeLeaseDurationSeconds`: a node whose Lease is older than this counts as unreachable.
-    pub lease: Duration,
+    /// `nodeLeaseDurationSeconds`: the duration of the node Lease. The default depends on the cluster size.
+    pub lease: Option<Duration>,
     /// `logRetentionTime`, `logRetentionSize`: retention of the logs of removed containers. Mesh extension.
     pub logs: Retention,
     /// `metricsRetentionTime`, `metricsRetentionSize`: retention of node and pod metrics. Mesh extension.
@@ -73,9 +73,6 @@ pub struct Retention {
     /// Maximum size on disk, in bytes.
     pub bytes: u64,
 }
-
-/// Upstream's default.
-const LEASE: Duration = Duration::from_secs(40);
 
 /// `leaseDurationSeconds` is a 32-bit field, and one day is already longer than any useful value.
 const LEASE_SECONDS_MAX: u64 = 86_400;
@@ -264,7 +261,7 @@ impl Default for Config {
             reserved: Reserved::default(),
             images: ImageGcPolicy::default(),
             container_logs: LogLimits::default(),
-            lease: LEASE,
+            lease: None,
             logs: LOGS,
             history: HISTORY,
             events: EVENTS,
@@ -323,7 +320,7 @@ impl Config {
         match &fields["nodeLeaseDurationSeconds"] {
             Value::Null => {}
             given => match given.as_u64().filter(|given| (1..=LEASE_SECONDS_MAX).contains(given)) {
-                Some(given) => config.lease = Duration::from_secs(given),
+                Some(given) => config.lease = Some(Duration::from_secs(given)),
                 None => {
                     errors.push(format!("nodeLeaseDurationSeconds: {given} is not between 1 and {LEASE_SECONDS_MAX}"))
                 }
@@ -432,7 +429,7 @@ mod tests {
         let (found, _) =
             Config::read("containerLogMaxSize: 1Mi\ncontainerLogMaxFiles: 3\nnodeLeaseDurationSeconds: 60");
         assert_eq!(found.container_logs, LogLimits { bytes_max: 1 << 20, files_max: 3 });
-        assert_eq!(found.lease, Duration::from_secs(60));
+        assert_eq!(found.lease, Some(Duration::from_secs(60)));
         check(
             "containerLogMaxSize: 0\ncontainerLogMaxFiles: 1\nnodeLeaseDurationSeconds: 0",
             false,

@@ -1,5 +1,5 @@
-//! Registers this node and maintains its Node object and Lease. The status is written when it changes, and every five
-//! minutes. Labels, taints and annotations that users set are preserved.
+//! Registers this node and maintains its Node object and Lease. The status is written when it changes, and
+//! periodically. Labels, taints and annotations that users set are preserved.
 //!
 //! [`NodeStatusManager`] is a singleton [`Work`]. Heartbeats cause no status writes, because gossip detects node
 //! failures. The Lease is renewed only for external tools.
@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use api::kinds::lease::LEASE;
 use api::kinds::node::{BACKUP_TARGET, MEMBER_ID, NODE};
 use api::kinds::read::{items, text};
 use api::{condition, meta};
@@ -22,16 +21,18 @@ use container_runtime::Features;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kubelet_core::node;
+use lease::LeaseRenewer;
 use parking_lot::Mutex;
-use registration::{addresses, lease, node_patch, object, pod_cidrs, ranges, renewal};
+use registration::{addresses, node_patch, object, pod_cidrs, ranges};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::context::KubeletContext;
 use super::host_info;
 
+mod lease;
 mod registration;
 
 pub use registration::{CloudSettings, Registration};
@@ -39,8 +40,8 @@ pub use registration::{CloudSettings, Registration};
 /// How often the status is computed. Upstream's `nodeStatusUpdateFrequency`.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// How often an unchanged status is written, with up to 20% jitter. Upstream's `nodeStatusReportFrequency`.
-const HEARTBEAT: Duration = Duration::from_secs(300);
+/// An unchanged status may be written this early, so that it goes with the Lease renewal that is due at the same time.
+const REPORT_TOLERANCE: Duration = Duration::from_secs(1);
 
 /// How long the first status waits for the host checks, so that a healthy node does not report NotReady first.
 const HOST_CHECKS_WAIT: Duration = Duration::from_secs(5);
@@ -60,7 +61,7 @@ pub struct NodeStatusManager {
     /// Watches this node's Node object.
     informer: Informer,
     written: Mutex<Option<LastWrite>>,
-    leased: Mutex<Option<Instant>>,
+    lease: LeaseRenewer,
     ignored_label_warning: Once,
     started: Instant,
 }
@@ -68,7 +69,8 @@ pub struct NodeStatusManager {
 /// The last written status, without heartbeat times.
 #[derive(Debug)]
 struct LastWrite {
-    at: Instant,
+    /// When it is written again even if it has not changed.
+    due: Instant,
     computed: Value,
     /// The status as the API server stored it, which may omit empty fields.
     stored: Value,
@@ -93,7 +95,7 @@ impl NodeStatusManager {
             registration,
             informer,
             written: Mutex::default(),
-            leased: Mutex::default(),
+            lease: LeaseRenewer::new(),
             ignored_label_warning: Once::new(),
             started: Instant::now(),
         }
@@ -112,8 +114,10 @@ impl NodeStatusManager {
 
         self.kubelet.node.send_replace(Some(node.clone()));
         let wake_at = self.write_status(&registration, &node).await?;
-        self.lease(&node).await?;
-        Ok(wake_at.map_or(Next::Done, |at| Next::After(super::until(at).max(super::MIN_SYNC_DELAY))))
+        let next_status = wake_at.map(|at| super::until(at).max(super::MIN_SYNC_DELAY));
+        let next_renewal = self.lease.renew_if_due(&self.kubelet, &node).await;
+
+        Ok(next_status.into_iter().chain(next_renewal).min().map_or(Next::Done, Next::After))
     }
 
     /// Warns if the node was configured with a backup target label that its Node does not have.
@@ -179,10 +183,15 @@ impl NodeStatusManager {
         }
 
         let old = node.get("status").cloned().unwrap_or_default();
+
+        // The node was marked as down, so its Lease may have been shortened.
+        if condition::find(items(&old, "/conditions"), "Ready").is_some_and(|ready| ready["status"] == "Unknown") {
+            self.lease.make_due();
+        }
+
         let (computed, stored) = (without_heartbeats(&status), without_heartbeats(&old));
-        let rest = HEARTBEAT.mul_f64(0.8 + rand::random::<f64>() / 5.0);
         let is_current =
-            |last: &LastWrite| last.at.elapsed() <= rest && (computed == stored || last.has(&computed, &stored));
+            |last: &LastWrite| Instant::now() < last.due && (computed == stored || last.has(&computed, &stored));
         if self.written.lock().as_ref().is_some_and(is_current) {
             return Ok(wake_at);
         }
@@ -195,7 +204,8 @@ impl NodeStatusManager {
         let patched = self.kubelet.api.patch(&NODE, "", name, "status", &patch, PatchType::JsonPatch).await;
         let patched = patched.map_err(|error| failed("cannot write the Node's status", &error))?;
         let stored = without_heartbeats(patched.get("status").unwrap_or(&Value::Null));
-        *self.written.lock() = Some(LastWrite { at: Instant::now(), computed, stored });
+        let due = Instant::now() + lease::schedule(&self.kubelet).next_report(clock::now()) - REPORT_TOLERANCE;
+        *self.written.lock() = Some(LastWrite { due, computed, stored });
         self.record_condition_events(&old, &patched);
         self.kubelet.node.send_replace(Some(Arc::new(patched)));
         Ok(wake_at)
@@ -277,31 +287,6 @@ impl NodeStatusManager {
             }
         }
     }
-
-    /// Renews the Lease when it is due. If renewal fails, for example without quorum, the Lease correctly goes stale.
-    async fn lease(&self, node: &Value) -> Result<(), Error> {
-        const NAMESPACE: &str = "kube-node-lease";
-        let nodes = self.kubelet.membership.borrow().as_ref().map_or(1, |known| known.nodes);
-        let period = node::lease::period(self.kubelet.node_info().config.lease, nodes);
-        // Prefer renewing half a period early to half a period late.
-        if self.leased.lock().is_some_and(|at| at.elapsed() + PERIOD / 2 < period) {
-            return Ok(());
-        }
-        let (api, name) = (&self.kubelet.api, &self.kubelet.name);
-        let renewal = renewal(name, period * node::lease::RENEWALS, clock::now());
-        let patch = json!({ "spec": renewal });
-        let renewed = match api.patch(&LEASE, NAMESPACE, name, "", &patch, PatchType::MergePatch).await {
-            Err(error) if error.code() == 404 => {
-                api.create(&LEASE, NAMESPACE, &lease(name, meta::uid(node), &renewal)).await
-            }
-            result => result,
-        };
-        match renewed {
-            Ok(_) => *self.leased.lock() = Some(Instant::now()),
-            Err(error) => debug!(%error, "cannot renew the node Lease"),
-        }
-        Ok(())
-    }
 }
 
 /// Returns `status.runtimeHandlers`, the features of each runtime handler.
@@ -358,7 +343,7 @@ mod tests {
 
     #[test]
     fn fields_omitted_by_the_api_are_not_a_change() {
-        let last = LastWrite { at: Instant::now(), computed: json!({ "name": "" }), stored: json!({}) };
+        let last = LastWrite { due: Instant::now(), computed: json!({ "name": "" }), stored: json!({}) };
         assert!(last.has(&json!({ "name": "" }), &json!({})));
         assert!(!last.has(&json!({ "name": "a" }), &json!({})));
         assert!(!last.has(&json!({ "name": "" }), &json!({ "name": "b" })), "another writer changed the status");

@@ -192,8 +192,15 @@ pub const SYSTEM_ROLES: &[RoleSpec] = &[
     ),
 ];
 
+/// Mesh-specific: lets the node lifecycle controller shorten the Lease of a node that is down.
+const NODE_LEASE_EXPIRY: &str = "mesh:node-lease-expiry";
+
 /// The namespaced roles.
 pub const NAMESPACED_ROLES: &[RoleSpec] = &[
+    RoleSpec {
+        namespace: "kube-node-lease",
+        ..role(NODE_LEASE_EXPIRY, &[on("patch", "coordination.k8s.io", "leases")])
+    },
     RoleSpec {
         namespace: "kube-system",
         ..role(
@@ -240,6 +247,10 @@ pub const BINDINGS: &[BindingSpec] = &[
     cluster("system:service-account-issuer-discovery", &[("Group", "system:serviceaccounts")]),
     // Kubelets use the node authorizer. This empty binding exists because upstream has it.
     cluster("system:node", &[]),
+    BindingSpec {
+        namespace: "kube-node-lease",
+        ..cluster(NODE_LEASE_EXPIRY, &[("ServiceAccount", "node-controller")])
+    },
     BindingSpec {
         namespace: "kube-system",
         name: "system::extension-apiserver-authentication-reader",

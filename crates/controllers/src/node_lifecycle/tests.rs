@@ -137,3 +137,17 @@ fn pods_of_a_site_that_is_cut_off_are_evicted_late() {
     );
     assert_eq!([evicts(&world(60)), evicts(&world(120))], [false, true]);
 }
+
+#[test]
+fn extended_lease_of_down_member_expires_as_upstream() {
+    let world = |down_for, extended: &str| {
+        let lease = json!({ "metadata": { "annotations": { "mesh.dev/extended": extended } } });
+        World::default().member(member(down_for)).with(&NODE, "", "a", node("True")).with(&LEASE, LEASES, "a", lease)
+    };
+    let marked = ["patch nodes a", "event NodeNotReady"];
+
+    assert_eq!(check(&world(None, "true"), &[]), None);
+    assert_eq!(check(&world(Some(10), "true"), &marked), Some(after(NOW, SignedDuration::from_secs(20))));
+    check(&world(Some(30), "true"), &[marked[0], marked[1], "patch leases kube-node-lease/a"]);
+    assert_eq!(check(&world(Some(30), "false"), &marked), None);
+}
