@@ -6,6 +6,7 @@
 //! The API's normal authorization (node authorizer, NodeRestriction, RBAC) then applies.
 
 pub mod backend;
+mod bookmarks;
 pub mod client;
 mod encoded;
 pub mod events;

@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use tracing::debug;
 
 use super::backend::{Local, LocalWatch, call_local, watch_local};
+use super::bookmarks::BookmarkFilter;
 use super::encoded::EventCache;
 use super::pace::{Pace, Pacer};
 use super::wire::{Call, REQUEST_LIMIT, Reply, Request, WireEvent};
@@ -144,6 +145,8 @@ async fn stream(
     };
     // Confirm the watch immediately, however long the first events take.
     sender.send(b"[]").await?;
+
+    let mut bookmarks = BookmarkFilter::default();
     loop {
         let next = async {
             match &mut pace {
@@ -155,7 +158,9 @@ async fn stream(
             changes = next => changes,
             _ = receiver.receive() => return Ok(()),
         };
-        let Some(changes) = changes else { return Ok(sender.finish().await?) };
+        let Some(mut changes) = changes else { return Ok(sender.finish().await?) };
+        changes.retain(|change| bookmarks.admit(change));
+
         let events = server.encode_batch(&mut feed, changes).await;
         for frame in frames(&events) {
             sender.send(&frame).await?;
