@@ -14,6 +14,7 @@ use crate::build::build;
 use crate::host::packages::{self, PACKAGES};
 use crate::workspace::{Features, Workspace};
 
+mod churn;
 mod concurrency;
 mod costs;
 mod death;
@@ -24,6 +25,7 @@ mod lifecycle;
 mod nat;
 mod node;
 mod pods;
+mod quiet;
 mod row;
 mod rows;
 mod sample;
@@ -48,8 +50,8 @@ const FLEET: (&str, &[&str]) = ("fleet-", &["-p", "actors", "--example", "swarm"
 /// The only target that the lifecycle and audit benchmarks need.
 const LOAD: &[&str] = &["-p", "xtask", "--example", "load"];
 
-/// The name prefix of the NAT benchmarks, which need only the binary under test.
-const NAT: &str = "nat-";
+/// The name prefixes of the benchmarks that need only the binary under test.
+const WITHOUT_LOAD: [&str; 5] = ["churn", "nat-", "volume-", "quiet-", "dead-machine"];
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -91,6 +93,9 @@ pub(crate) struct Options {
     /// Duration of `nat-elections`, in minutes
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     election_minutes: u32,
+    /// Duration of each `quiet-` measurement, in minutes. The default covers a report of every node's status
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    quiet_minutes: u32,
     /// Number of workers in the `fleet-` benchmarks. Each uses about 8 MiB of disk and of memory
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(3..=16_000))]
     workers: u32,
@@ -113,8 +118,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let profile = if options.release { "release" } else { "fast" };
     let binary: &[&str] = if options.mesh.is_some() { &[] } else { &["-p", "mesh", "--bin", "mesh"] };
     let all_start_with = |prefix| chosen.iter().all(|row| row.name.starts_with(prefix));
+    let needs_load = |row: &&Benchmark| !WITHOUT_LOAD.iter().any(|prefix| row.name.starts_with(prefix));
     let load = match () {
-        () if all_start_with(NAT) || all_start_with("volume-") => &[],
+        () if !chosen.iter().any(needs_load) => &[],
         () if all_start_with("life-") || all_start_with("audit-") => LOAD,
         () => BUILT,
     };

@@ -2,12 +2,14 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 
 use super::fleet::Fleet;
 use super::lifecycle::Results;
 use super::node::{self, Node};
+use super::quiet::HomeResults;
 use super::row::Measurement;
 use super::sample::Sample;
 use super::sandbox::Sandbox;
@@ -43,6 +45,10 @@ pub(crate) struct Lab {
     pub(crate) repeats: u16,
     /// How long elections are counted.
     pub(crate) election_minutes: u32,
+    /// How long an idle cluster is measured.
+    pub(crate) quiet_time: Duration,
+    /// The cached results of the idle four-node cluster.
+    pub(crate) quiet_home: Option<HomeResults>,
     /// Number of pods in the lifecycle benchmarks.
     pub(crate) pods: u32,
     /// Their cached results.
@@ -74,6 +80,8 @@ impl Lab {
             seconds,
             repeats,
             election_minutes,
+            quiet_time: Duration::from_secs(60) * options.quiet_minutes,
+            quiet_home: None,
             pods: options.pods / 5 * 5,
             lifecycle: None,
             workers,

@@ -5,9 +5,10 @@
 
 use super::fleet::{self, Stage};
 use super::lab::Lab;
+use super::quiet::{self, Line};
 use super::row::{Benchmark, Measurement};
 use super::traffic::{self, NetworkPath};
-use super::{concurrency, costs, death, idle, lifecycle, nat, pods, times, volumes};
+use super::{churn, concurrency, costs, death, idle, lifecycle, nat, pods, times, volumes};
 
 /// Units of CPU time.
 const MICROSECONDS: &str = "us";
@@ -15,6 +16,7 @@ const MILLISECONDS: &str = "ms";
 
 /// Units of a value and of its CPU time.
 const TRAFFIC: [&str; 2] = ["Gbit/s", "s/GB"];
+const MONTHLY: [&str; 2] = ["GB/month", ""];
 const LIFE: [&str; 2] = ["s", "ms/pod"];
 const FLEET: [&str; 2] = ["s", "ms/worker"];
 
@@ -88,6 +90,13 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     },
     unreferenced("rest-50", "idle node, 50 pods, all features", ["MiB", "ms/s"], |lab| idle::run(lab, 50)),
     unreferenced("rest-17", "idle node, 17 pods, all features", ["MiB", "ms/s"], |lab| idle::run(lab, 17)),
+    unreferenced("churn", "memory growth over 3,000 namespaces", ["MiB", "ms/cycle"], churn::run),
+    unreferenced("quiet-home-line", "home line of four idle nodes", MONTHLY, |lab| Ok(quiet::home(lab)?.line)),
+    unreferenced("quiet-home-syncs", "syncs of the busiest of them", ["/day", ""], |lab| Ok(quiet::home(lab)?.syncs)),
+    unreferenced("quiet-home-disk", "writes to the busiest disk", ["GB/day", ""], |lab| Ok(quiet::home(lab)?.written)),
+    unreferenced("quiet-pair", "home line of two idle nodes", MONTHLY, quiet::pair),
+    unreferenced("quiet-worker", "idle worker among eight sites", MONTHLY, |lab| quiet::worker(lab, Line::Unmetered)),
+    unreferenced("quiet-metered", "the same on a metered line", MONTHLY, |lab| quiet::worker(lab, Line::Metered)),
     time("start-new", "start to ready, new cluster", Some((2000.0, None)), times::bootstrapped),
     time("start-again", "start to ready, after a kill", Some((2000.0, None)), times::restarted),
     time("join", "join to ready", None, times::joined),
