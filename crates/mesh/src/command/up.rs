@@ -1,9 +1,9 @@
 //! `mesh up` and `mesh join`: run the node in this process until a signal stops it.
 
+mod resolve;
 mod service;
 mod welcome;
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use actors::boot::rollback;
 use actors::membership::duplicate;
 use actors::{Config, Node, StartError, StartMode};
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail};
 use nix::unistd::{AccessFlags, access};
 use supervisor::ActorSystem;
 use tokio::signal::unix::{SignalKind, signal};
@@ -34,9 +34,6 @@ use crate::text::Output;
 /// How long an already running node may take to return its name. After that, the error omits the name.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The default control port, used for addresses without a port.
-const CONTROL_PORT: u16 = 7443;
-
 /// `mesh up`.
 pub(crate) fn up((service, output): (bool, Output), args: &NodeArgs) -> Result<()> {
     let config = config::load(args)?;
@@ -57,26 +54,9 @@ pub(crate) fn join(
 ) -> Result<()> {
     let config = config::load(args)?;
     let token = join_token::take(token, file)?;
-    let addresses = resolve(addresses)?;
+    let addresses = resolve::join_addresses(addresses, &config.data_dir)?;
     let start_mode = StartMode::Join { addresses, token, replace };
     if service { service::run(&start_mode, output, args) } else { serve(config, start_mode, output) }
-}
-
-fn resolve(addresses: &[String]) -> Result<Vec<SocketAddr>> {
-    let mut resolved = Vec::new();
-    for address in addresses {
-        ensure!(
-            !address.contains('/'),
-            "invalid address {address:?}: expected ADDRESS:PORT, as printed by `mesh token create`"
-        );
-        let is_bare = !address.contains(':') || address.parse::<IpAddr>().is_ok();
-        let found = match is_bare {
-            true => (address.as_str(), CONTROL_PORT).to_socket_addrs(),
-            false => address.to_socket_addrs(),
-        };
-        resolved.extend(found.with_context(|| format!("cannot resolve {address:?} as the ADDRESS:PORT of a member"))?);
-    }
-    Ok(resolved)
 }
 
 /// Fails with a suggested fix if the data directory is not writable.
