@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::state::DataPlaneState;
+use crate::data_dir::{DataDir, learned};
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -63,6 +64,11 @@ impl Tunnels {
 
     async fn reconcile(&self) -> Result<Next, Error> {
         let Some(node) = self.state.node() else { return Ok(Next::Done) };
+        if self.state.is_suspended() {
+            self.shutdown(false).await;
+            return Ok(Next::Done);
+        }
+
         let peers: Vec<_> = self.state.peers().iter().map(net_pod::dataplane::DataplanePeer::overlay).collect();
         self.peers.send_if_modified(|before| {
             let changed = *before != peers;
@@ -123,6 +129,7 @@ impl Tunnels {
     async fn start(&self, node: &DataplaneNode) -> Result<(), Error> {
         let (data_dir, info, peers) = (self.data_dir.clone(), node.clone(), self.peers.subscribe());
         let carriage = self.carriage;
+        let fences = self.state.fences.clone();
         let start = move || -> Result<Overlay, Error> {
             let identity = Identity::load_or_create(&data_dir.join("identity"), &mut rand::rng())?;
             if identity.id() != info.id {
@@ -135,6 +142,7 @@ impl Tunnels {
                 addresses: overlay_addresses(&info),
                 mtu: info.mtu,
                 mode: carriage,
+                fences,
             };
             let overlay = Overlay::start(config, peers)?;
             host_routes::route_services(&info.service_ranges, &overlay_addresses(&info))?;
@@ -145,6 +153,9 @@ impl Tunnels {
         info!(listen = %node.listen, "the pod overlay is listening");
         *self.state.router.lock() = overlay.router();
         let mut tasks = JoinSet::new();
+        if let Some(router) = overlay.router().upgrade() {
+            tasks.spawn(learned::persist_paths(DataDir::open(&self.data_dir)?, learned::POD_PATHS, &router));
+        }
         tasks.spawn(track_reachability(self.state.clone(), overlay.paths()));
         *self.running.lock() = Some(Running { node: node.clone(), overlay, _tasks: tasks });
         Ok(())

@@ -92,6 +92,33 @@ async fn every_pair_of_nats_connects_and_goes_direct_where_possible() {
 }
 
 #[tokio::test]
+async fn restored_paths_connect_two_nats_without_a_relay() {
+    let places = [None, Some((1, Nat::Home)), Some((2, Nat::Home))];
+    let before = cluster(&Internet::new(), &places);
+    Conversation::open(&before[1], &before[2]).await.until(is_direct).await;
+
+    // The same addresses, with new sessions and NATs that have lost their mappings.
+    let internet = Internet::new();
+    let after = cluster(&internet, &places);
+    internet.unplug(after[0].address);
+
+    for (from, to) in [(1, 2), (2, 1)] {
+        let mut saved = before[from].endpoint.router().last_direct_paths();
+        let address = with_timeout(saved.wait_for(|paths| !paths.is_empty())).await.unwrap()[&before[to].id()];
+
+        let router = after[from].endpoint.router();
+        router.restore_direct_paths([(after[to].id(), address)].into());
+
+        let link = router.link(after[to].id()).unwrap();
+        link.state.lock().indirect_since = Some(Instant::now() - last_direct::RELAY_HEAD_START);
+        link.touch();
+    }
+
+    // On a busy machine, a dial may time out before the link is up.
+    with_timeout(async { while after[1].call(after[2].id(), Protocol::Rpc, 1).await.is_err() {} }).await;
+}
+
+#[tokio::test]
 async fn members_behind_one_router_do_not_need_the_router() {
     let nodes = cluster(&Internet::new(), &[Some((1, Nat::Strict)), Some((1, Nat::Strict))]);
     with_timeout(nodes[0].call(nodes[1].id(), Protocol::Rpc, 1)).await.unwrap();
