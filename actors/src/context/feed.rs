@@ -81,6 +81,12 @@ impl Feed {
         Some(&self.members[index])
     }
 
+    /// Returns whether a member has reported that its release supports a feature level.
+    pub fn supports(&self, id: NodeId, level: u32) -> bool {
+        let index = self.features.binary_search_by_key(&id, |(member, _)| *member);
+        index.is_ok_and(|index| self.features[index].1 >= level)
+    }
+
     /// Returns the pod and Service ranges, which no member's address may be in.
     pub(crate) fn reserved_ranges(&self) -> Vec<IpNet> {
         let ranges = self.cluster.iter().flat_map(|cluster| cluster.pod_ranges.iter().chain(&cluster.service_ranges));

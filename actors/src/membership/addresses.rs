@@ -3,6 +3,7 @@
 //! [`select`] decides which addresses this node has, [`record`] writes them into its member record, and [`search`] finds
 //! the other members while their records are out of date. The Node, certificates, overlay and Services follow the record.
 
+mod legacy_hints;
 mod local_history;
 pub(crate) mod record;
 mod search;
@@ -18,19 +19,14 @@ use membership::addresses::Addresses;
 use net_cluster::hints::Source;
 use net_cluster::hints::discovery::Discovery;
 use net_cluster::host::AddressMonitor;
-use supervisor::Error;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
 
 use crate::context::Context;
 use crate::context::feed::Feed;
-
-/// File in the data directory with the address hints: a JSON object from node id to addresses.
-const HINTS_FILE: &str = "hints.json";
-
-/// Shortest time between two writes of [`HINTS_FILE`].
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+use crate::data_dir::learned;
+use crate::membership::gossip;
 
 /// Wait after a netlink notification: a DHCP client changes address and routes in several steps.
 const SETTLE: Duration = Duration::from_millis(100);
@@ -60,9 +56,13 @@ pub(crate) async fn run(context: Arc<Context>) {
         Ok(None) => return,
         Err(error) => return warn!(%error, "address changes will not be followed"),
     };
-    if let Err(error) = load_hints(&context) {
-        warn!(%error, file = HINTS_FILE, "ignoring unreadable address hints");
+
+    let hints = context.endpoint.hints();
+    let saved: BTreeMap<NodeId, Vec<SocketAddr>> = learned::load(&context.data_dir, learned::HINTS);
+    for (node, addresses) in saved {
+        hints.add(node, Source::Stored, &addresses);
     }
+
     let (sender, own) = watch::channel(OwnAddresses::default());
     let discovery = Discovery::new(context.endpoint.clone(), cluster);
     tokio::join!(
@@ -70,11 +70,11 @@ pub(crate) async fn run(context: Arc<Context>) {
         record::keep_current(&context, own.clone()),
         search::run(&context, &discovery, own.clone()),
         discovery.listen(|| own.borrow().current.control.clone()),
-        save_hints(&context),
+        learned::keep_saved(&context.data_dir, learned::HINTS, hints.changes(), || hints.all()),
     );
 }
 
-/// Updates `own` whenever the machine's addresses or the member record change.
+/// Updates `own` and this node's gossip record whenever the machine's addresses or the member record change.
 async fn detect(context: &Context, own: watch::Sender<OwnAddresses>) {
     let (mut feeds, mut monitor) = (context.feed.subscribe(), AddressMonitor::open());
     if let Err(error) = &monitor {
@@ -85,6 +85,8 @@ async fn detect(context: &Context, own: watch::Sender<OwnAddresses>) {
         if let Some(feed) = feed {
             context.endpoint.hints().set_reserved(feed.reserved_ranges());
             if let Some((member, current)) = feed.member(context.id()).zip(current(context, &feed)) {
+                gossip::publish(context, &current, member.site());
+
                 let new = OwnAddresses { current, recorded: Addresses::of(member) };
                 if new != *own.borrow() {
                     remember_local(context, &new.current).await;
@@ -121,27 +123,5 @@ async fn remember_local(context: &Context, Addresses { control, api, pods }: &Ad
     let data_dir = context.data_dir.clone();
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || local_history::add(&data_dir, &local)).await {
         warn!(%error, "failed to save this node's addresses; it may not follow their next change");
-    }
-}
-
-fn load_hints(context: &Context) -> Result<(), Error> {
-    let Some(bytes) = context.data_dir.read(HINTS_FILE)? else { return Ok(()) };
-    for (node, addresses) in serde_json::from_slice::<BTreeMap<NodeId, Vec<SocketAddr>>>(&bytes)? {
-        context.endpoint.hints().add(node, Source::Stored, &addresses);
-    }
-    Ok(())
-}
-
-async fn save_hints(context: &Context) {
-    let mut changes = context.endpoint.hints().changes();
-    // After `mesh leave` the data directory is emptied and must stay empty.
-    let is_member = || context.data_dir.path(crate::data_dir::MEMBERSHIP).exists();
-    while changes.changed().await.is_ok() && is_member() {
-        let (data_dir, hints) = (context.data_dir.clone(), context.endpoint.hints().all());
-        let save = move || -> Result<(), Error> { Ok(data_dir.write(HINTS_FILE, &serde_json::to_vec(&hints)?)?) };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
-            warn!(%error, "failed to save address hints");
-        }
-        sleep(SAVE_INTERVAL).await;
     }
 }

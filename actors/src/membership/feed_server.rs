@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::select_all;
-use membership::member;
+use membership::{NodeId, features, member};
 use store::{Freshness, Revision, Storage, View};
 use supervisor::Error;
 use tokio::sync::watch;
@@ -18,7 +18,10 @@ use crate::context::Context;
 use crate::context::feed::{affects_feed, feed_scopes};
 
 /// How long a request waits for a change.
-pub(crate) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The same for a member of release 0.2.0, whose requests time out after 25 s.
+const LEGACY_POLL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Batching delay per member, which is one second in a cluster of 1,000. A node scans all members on each update, so
 /// this keeps its cost per second independent of the cluster's size.
@@ -74,14 +77,24 @@ impl MembershipFeed {
     }
 
     /// Returns a view once the feed has changed after revision `seen`, or after the long-poll timeout.
-    pub(crate) async fn wait_for_change(&self, context: &Context, seen: Revision) -> Result<View, Error> {
+    pub(crate) async fn wait_for_change(
+        &self,
+        context: &Context,
+        caller: NodeId,
+        seen: Revision,
+    ) -> Result<View, Error> {
         // A node without a feed cannot start, so respond immediately.
         if seen == Revision(0) {
             return context.view().await;
         }
+
+        let waits_long =
+            context.feed.borrow().as_ref().is_some_and(|feed| feed.supports(caller, features::LONG_FEED_POLL));
+        let limit = if waits_long { LONG_POLL_TIMEOUT } else { LEGACY_POLL_TIMEOUT };
+
         let mut changes = self.changed.subscribe();
         let changed = async { changes.wait_for(|changed| *changed > seen).await.map(|changed| *changed) };
-        if let Ok(changed) = timeout(LONG_POLL_TIMEOUT, changed).await {
+        if let Ok(changed) = timeout(limit, changed).await {
             // Watches are notified before views are updated.
             context.raft.read(Freshness::AtLeast(changed?)).await?;
             wait_for_batch(context, seen).await?;

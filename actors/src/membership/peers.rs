@@ -2,6 +2,7 @@
 //! reads its own state; other nodes long-poll a voter.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -30,10 +31,13 @@ const PERIOD: Duration = Duration::from_secs(30);
 const LEFT_BEHIND: Duration = Duration::from_secs(2);
 
 /// Timeout of one request, covering the long poll and a slow network.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(65);
 
 /// Delay before retrying a failed write, which is usually due to an election.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Delay before a worker retries such a write. Hundreds may do so during an outage.
+const SYNC_RETRY_DELAY: Duration = Duration::from_secs(20);
 
 /// Timeout for publishing this node's settings.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +50,7 @@ const _: () = assert!(LONG_POLL_TIMEOUT.as_secs() < REQUEST_TIMEOUT.as_secs());
 
 /// Returns the supervision settings for [`Peers`].
 pub fn rules() -> Rules<()> {
-    Rules { name: "peers", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
+    Rules { name: "peers", deadline: REQUEST_TIMEOUT * 3, resync: Some((PERIOD, vec![()])) }
 }
 
 /// Tells the Raft node whether it belongs to the group, which its own log may not show.
@@ -60,12 +64,14 @@ pub struct Peers {
     seen: Mutex<Revision>,
     /// Time and revision of the last write to disk.
     written: Mutex<Option<(Instant, Revision)>>,
+    /// Whether the last update of this node's settings or certificate failed.
+    sync_failed: AtomicBool,
 }
 
 impl Peers {
     /// Creates the actor.
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, seen: Mutex::default(), written: Mutex::default() }
+        Self { context, seen: Mutex::default(), written: Mutex::default(), sync_failed: AtomicBool::default() }
     }
 
     async fn refresh(&self) -> Result<Next, Error> {
@@ -92,11 +98,16 @@ impl Peers {
                 Err(_) => return Ok(Next::After(LEFT_BEHIND)),
             }
         } else {
-            self.fetch(Revision(0)).await?
+            tokio::select! {
+                fetched = self.fetch(Revision(0)) => fetched?,
+                Some(feed) = self.sync_retry_is_due() => feed,
+                Err(error) = self.finish_deferred_write(), if !is_first => return Err(error),
+            }
         };
         let feed = self.publish(feed);
         self.write(&feed)?;
         let synced = self.sync_settings(&feed).await & self.renew_certificate(&feed).await;
+        self.sync_failed.store(!synced, Ordering::Relaxed);
         Ok(Next::After(if synced { Duration::ZERO } else { RETRY_DELAY }))
     }
 
@@ -105,6 +116,17 @@ impl Peers {
     fn newer_than(&self, own: &Feed) -> Option<Arc<Feed>> {
         let is_newer = |known: &Arc<Feed>| known.incarnation == own.incarnation && known.revision > own.revision;
         self.context.feed.borrow().clone().filter(|known| is_newer(known) && self.context.leading().is_none())
+    }
+
+    /// After a failed update of the settings or the certificate, returns the same feed sooner than a long poll would.
+    async fn sync_retry_is_due(&self) -> Option<Feed> {
+        if !self.sync_failed.load(Ordering::Relaxed) {
+            return None;
+        }
+
+        sleep(SYNC_RETRY_DELAY).await;
+        let revision = *self.seen.lock();
+        self.context.feed.borrow().as_deref().map(|feed| Feed { revision, ..feed.clone() })
     }
 
     async fn leader_is_back(&self) {
@@ -128,7 +150,7 @@ impl Peers {
     /// Queries the voters in turn until one returns a feed of at least this revision.
     async fn fetch(&self, at_least: Revision) -> Result<Feed, Error> {
         let mut last = Error::from("no voter is known");
-        for voter in self.voters() {
+        for voter in self.context.nearest_voters() {
             match timeout(REQUEST_TIMEOUT, self.fetch_from(voter)).await {
                 Ok(Ok(feed)) if feed.incarnation < self.incarnation() => {
                     last = format!("{voter} does not know about the recovery yet").into();
@@ -166,16 +188,6 @@ impl Peers {
         Ok(serde_json::from_slice(&response)?)
     }
 
-    fn voters(&self) -> Vec<NodeId> {
-        let peers = self.context.peers.load();
-        let voters = peers.voters().filter(|peer| peer.id != self.context.id());
-        let mut voters: Vec<NodeId> = voters.map(|peer| peer.id).collect();
-        // Spread the nodes' first choice across the voters.
-        let first = self.context.id().0 as usize % voters.len().max(1);
-        voters.rotate_left(first);
-        voters
-    }
-
     /// Publishes the feed to the rest of the node if it changed, and returns the published feed.
     fn publish(&self, mut feed: Feed) -> Arc<Feed> {
         report_role(&self.context.raft, &feed);
@@ -194,12 +206,23 @@ impl Peers {
         for refused in refused {
             warn!(%refused, "ignoring an invalid member");
         }
-        self.context
-            .endpoint
-            .router()
-            .set_topology(self.context.joined_network.control(&feed, &self.context.config.relay));
+        self.context.endpoint.router().set_topology(self.context.joined_network.control(
+            &feed,
+            self.context.id(),
+            &self.context.config.relay,
+        ));
         self.context.feed.send_replace(Some(feed.clone()));
         feed
+    }
+
+    /// Writes a feed that arrived too soon after the previous one. Otherwise it would wait for the next response, which
+    /// never comes if the voters fail.
+    async fn finish_deferred_write(&self) -> Result<(), Error> {
+        let Some(feed) = self.context.feed.borrow().clone() else { return Ok(()) };
+        while let Some(remaining) = self.write(&feed)? {
+            sleep(remaining).await;
+        }
+        Ok(())
     }
 
     /// Writes the feed to disk unless the last write was too recent. In that case, returns how long to wait.
@@ -262,7 +285,7 @@ impl Peers {
         if self.context.raft.status().voters.contains(&self.context.id()) {
             return update_settings(&self.context, self.context.id(), settings.clone()).await;
         }
-        let voter = self.voters().into_iter().next().ok_or("no voter is known")?;
+        let voter = self.context.nearest_voters().into_iter().next().ok_or("no voter is known")?;
         let mut channel = self.context.endpoint.open(voter, Protocol::Rpc, SETTINGS).await?;
         channel.send(&serde_json::to_vec(settings)?).await?;
         channel.finish().await?;

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use apiserver::AuditAction;
 use auth::User;
 use futures::future::BoxFuture;
-use membership::NodeId;
 use net_cluster::calls::{
-    ANNOUNCE, API_UNREACHABLE, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, HEARTBEAT, HINTS, IMAGE_PART,
-    INDIRECT_PROBE, LEAVE, MEMBERS, MEMBERS_SINCE, PATHS, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES, SET_ADDRESSES,
-    SET_REACHABILITY, SETTINGS, TAKE_KEY, WHOSE,
+    ANNOUNCE, API_UNREACHABLE, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, GOSSIP, HINTS, IMAGE_PART,
+    INDIRECT_PROBE, LEAVE, MEMBERS, MEMBERS_SINCE, PATHS, POD_REFERENCES, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES,
+    SET_ADDRESSES, SET_REACHABILITY, SETTINGS, SITE, TAKE_KEY, UNREACHABLE_MEMBERS, WHOSE,
 };
-use net_cluster::gossip::LastContact;
-use net_cluster::hints::exchange;
+use net_cluster::gossip::Link;
+use net_cluster::hints::legacy_exchange;
 use net_cluster::seal::SealKey;
 use net_cluster::{Caller, Channel, Method, Serve};
 use supervisor::Error;
@@ -23,11 +22,12 @@ use crate::context::Context;
 use crate::context::feed::FeedUpdate;
 use crate::controllers::local_volumes;
 use crate::data_dir::KeyBytes;
+use crate::dataplane::address_survey;
 use crate::kubelet::{images, streams};
 use crate::membership::addresses::record;
 use crate::membership::feed_server::MembershipFeed;
 use crate::membership::settings::update_settings;
-use crate::membership::{api_access, failure_detector, heartbeats, ping, reachability, removal};
+use crate::membership::{api_access, failure_detector, ping, reachability, removal};
 use crate::monitoring::{history, network_map};
 use crate::pki::secrets::Secrets;
 use crate::pki::{certificate, cluster_key, rotation};
@@ -43,6 +43,7 @@ enum Audit {
 /// The unary methods that [`Rpc::handle`] serves.
 const UNARY_METHODS: &[(Method, Audit)] = &[
     (SET_REACHABILITY, Audit::Skip),
+    (SITE, Audit::Skip),
     (MEMBERS, Audit::Skip),
     (MEMBERS_SINCE, Audit::Skip),
     (LEAVE, Audit::Record { verb: "leave", resource: "members" }),
@@ -70,8 +71,6 @@ const MAX_REQUEST_BYTES: usize = 4 << 10;
 pub struct Rpc {
     /// The node's shared state.
     pub context: Arc<Context>,
-    /// Time of the last direct contact with each member.
-    pub last_contact: Arc<LastContact>,
     /// Serves long polls of the membership feed.
     pub(crate) membership_feed: MembershipFeed,
     /// Serves members' API requests.
@@ -93,9 +92,11 @@ impl Serve for Rpc {
             FIND_IMAGE | IMAGE_PART => Box::pin(async move { images::serve(&context, method, channel).await }),
             PATHS => Box::pin(async move { network_map::serve(&context, channel).await }),
             RECORDS => Box::pin(async move { history::serve(&context, channel).await }),
-            HEARTBEAT => Box::pin(async move { heartbeats::serve(&context, &self.last_contact, id, channel).await }),
-            HINTS => Box::pin(async move { Ok(exchange::serve(&context.endpoint, id, channel).await?) }),
+            UNREACHABLE_MEMBERS => Box::pin(async move { failure_detector::reports::serve(&context, channel).await }),
+            GOSSIP => Box::pin(async move { Ok(Link::serve(context.gossip.clone(), id, channel).await?) }),
+            HINTS => Box::pin(async move { Ok(legacy_exchange::serve(&context.endpoint, id, channel).await?) }),
             API_UNREACHABLE => return Box::pin(async move { api_access::serve(&context, caller, channel).await }),
+            POD_REFERENCES => Box::pin(async move { address_survey::serve(&context, id, channel).await }),
             ROUTES => Box::pin(async move { routes::serve(&context, caller, channel).await }),
             REMOVE_VOLUME => Box::pin(async move { local_volumes::serve(&context, channel).await }),
             _ if streams::METHODS.contains(&method.0) => {
@@ -117,10 +118,6 @@ impl Serve for Rpc {
                 debug!(?caller, ?method, %error, "failed to handle a call");
             }
         })
-    }
-
-    fn on_heartbeat(&self, from: NodeId, _: u64) {
-        self.last_contact.record(from);
     }
 }
 
@@ -167,7 +164,7 @@ impl Rpc {
             (ROTATION, _) => serde_json::to_vec(&rotation::VoterStatus::local(&self.context))?,
             (INDIRECT_PROBE, _) => {
                 let about = serde_json::from_slice(request)?;
-                serde_json::to_vec(&failure_detector::probe_for_voter(&self.context, about).await)?
+                serde_json::to_vec(&failure_detector::responds(&self.context, about).await)?
             }
             (ECHO, _) => ping::encode_response(&self.context)?,
             (LEAVE, Caller::Member(id, _)) => {
@@ -185,18 +182,19 @@ impl Rpc {
             (SET_ADDRESSES, Caller::Member(id, _)) => {
                 serde_json::to_vec(&record::set(&self.context, id, serde_json::from_slice(request)?).await?)?
             }
+            (SITE, _) => serde_json::to_vec(&reachability::site::current_record(&self.context))?,
             (SET_REACHABILITY, Caller::Member(id, _)) => serde_json::to_vec(
                 &reachability::record::set(&self.context, id, serde_json::from_slice(request)?).await?,
             )?,
-            (MEMBERS, _) => {
+            (MEMBERS, Caller::Member(id, _)) => {
                 let view =
-                    self.membership_feed.wait_for_change(&self.context, serde_json::from_slice(request)?).await?;
+                    self.membership_feed.wait_for_change(&self.context, id, serde_json::from_slice(request)?).await?;
                 serde_json::to_vec(&self.context.feed_of(&view).ok_or(NO_CLUSTER)?)?
             }
-            (MEMBERS_SINCE, _) => {
+            (MEMBERS_SINCE, Caller::Member(id, _)) => {
                 let seen = serde_json::from_slice(request)?;
                 serde_json::to_vec(
-                    &FeedUpdate::of(&self.membership_feed.wait_for_change(&self.context, seen).await?, seen)
+                    &FeedUpdate::of(&self.membership_feed.wait_for_change(&self.context, id, seen).await?, seen)
                         .ok_or(NO_CLUSTER)?,
                 )?
             }

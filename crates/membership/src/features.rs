@@ -27,7 +27,8 @@ pub const OLDEST: u32 = 1;
 /// 3. The filter of former members ([`crate::former`]), worker-only join tokens, and CA rotation.
 /// 4. Non-voters may send heartbeats to voters instead of gossiping.
 /// 5. Relays, and members' reachability and sites.
-pub const NEWEST: u32 = 5;
+/// 6. Signed gossip records. Members report this level, but it is never activated.
+pub const NEWEST: u32 = 6;
 
 /// The highest level that is activated without being needed. A cluster that stays here can still be rolled back to the
 /// previous release, and admits its nodes.
@@ -35,6 +36,12 @@ pub const AUTOMATIC: u32 = 4;
 
 /// From this level on, every member can use relays. It is activated when a member first needs it.
 pub const RELAYS: u32 = 5;
+
+/// Members that support this level publish and forward signed gossip records.
+pub const SIGNED_GOSSIP: u32 = 6;
+
+/// Members that support this level wait longer for a change of the membership feed.
+pub const LONG_FEED_POLL: u32 = 6;
 
 /// Members that support this level can revoke certificates that are backdated by only five minutes.
 pub const SHORT_BACKDATE: u32 = 5;

@@ -16,7 +16,7 @@ pub fn join_reply(bytes: &[u8]) -> bool {
 
 /// Returns whether a peer's certificate can be parsed.
 pub fn certificate(der: &[u8]) -> bool {
-    key::of_certificate(der).is_some() && key::certificate_expiry(der).is_some()
+    key::of_certificate(der).is_some() && key::certificate_validity(der).is_some()
 }
 
 /// A datagram from the local subnet. Returns whether it is a valid announcement of a made-up member.
@@ -33,4 +33,24 @@ pub fn routed(bytes: &[u8]) -> bool {
 /// The optional second frame of a join request or response. Returns whether it is valid as either.
 pub fn join_details(bytes: &[u8]) -> bool {
     serde_json::from_slice::<wire::JoinDetails>(bytes).is_ok() | serde_json::from_slice::<wire::Barriers>(bytes).is_ok()
+}
+
+/// A stored gossip record, with a field that this release does not know.
+pub const GOSSIP_RECORD: &str = concat!(
+    "MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEibFjTMayriY6WumEiNZzxo5laAwi",
+    "MX1CfHt54xAsK5qYTNBZ6OAubeVWn3b3sz6xGi3eN880AqZYszyc6U4gbA== ",
+    "MEUCIQDH1rR1TdttoZ3JlZS2ujihJ1dslRKf3/qzsV0AFik/nAIgdZQDKPdB4ry0bXKTV+RLVJZZgwl3jdsF7XiNUDeHAU4= ",
+    r#"{"member":"0000000000000007","version":9,"sections":{"node":{"site":"home"}},"later":1}"#,
+);
+
+/// A gossip record that a member forwards. Returns whether it is signed with the key that it contains.
+pub fn gossip_record(bytes: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(bytes);
+    let public_key = text.split(' ').next().and_then(|part| data_encoding::BASE64.decode(part.as_bytes()).ok());
+    crate::gossip::Record::verify(&text, |_| public_key.as_deref().map(key::of_spki)).is_ok()
+}
+
+/// A frame on a gossip link. Returns whether it is well formed.
+pub fn gossip_frame(bytes: &[u8]) -> bool {
+    crate::gossip::wire::Frame::decode(bytes).is_ok()
 }

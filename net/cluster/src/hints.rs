@@ -4,7 +4,7 @@
 //! only ever dialed: the handshake proves the member's key, so a wrong hint costs one failed connection attempt.
 
 pub mod discovery;
-pub mod exchange;
+pub mod legacy_exchange;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use membership::addresses::AddressPolicy;
+use membership::addresses::{ADDRESSES_MAX, AddressPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::{NodeId, PeerTable};
+use crate::{NodeId, Peer, PeerTable};
 
 /// Maximum number of hints per member and source: one per address family.
 const PER_SOURCE: usize = 2;
@@ -31,13 +31,13 @@ const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 /// Where a hint came from. Each source has its own slot, so that a relayed hint cannot evict a directly observed one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// The member sent it over an authenticated connection.
+    /// The member sent it in a [`legacy_exchange`].
     Claimed,
     /// The source address of an authenticated connection from the member.
     Observed,
     /// The source address of an announcement on the local subnet.
     Announced,
-    /// Another member sent it.
+    /// Another member sent it in a [`legacy_exchange`].
     Reported,
     /// The member's record had it before its last change. A replica that replays its log passes through old records.
     Previous,
@@ -58,6 +58,8 @@ struct State {
     reserved: Vec<IpNet>,
     /// Newest slot first.
     members: BTreeMap<NodeId, Vec<Slot>>,
+    /// The addresses in each member's gossip record. They stay until it signs others.
+    published: BTreeMap<NodeId, Vec<SocketAddr>>,
 }
 
 /// The hints that one endpoint has for the other members.
@@ -90,8 +92,7 @@ impl Hints {
     /// follow each other too quickly are ignored.
     pub fn add(&self, node: NodeId, source: Source, addresses: &[SocketAddr]) {
         let Some(peer) = self.peers.load().get(node).cloned() else { return };
-        let is_useful = |address: &SocketAddr| !peer.addresses.contains(address) && self.is_valid(*address);
-        let addresses: Vec<_> = addresses.iter().copied().map(canonical).filter(is_useful).take(PER_SOURCE).collect();
+        let addresses = self.useful(&peer, addresses);
         if addresses.is_empty() {
             return;
         }
@@ -107,14 +108,37 @@ impl Hints {
         self.changes.send_replace(());
     }
 
-    /// Returns a member's hints, newest first.
-    pub fn of(&self, node: NodeId) -> Vec<SocketAddr> {
-        self.state.lock().members.get(&node).map_or_else(Vec::new, |slots| flatten(slots))
+    /// Sets the addresses from a member's gossip record. Returns whether they show that the member has moved.
+    pub fn set_published(&self, node: NodeId, addresses: &[SocketAddr]) -> bool {
+        let Some(peer) = self.peers.load().get(node).cloned() else { return false };
+        let addresses = &addresses[..addresses.len().min(ADDRESSES_MAX)];
+
+        let before = self.state.lock().published.insert(node, addresses.to_vec());
+        let has_moved = !addresses.is_empty() && before.as_ref().unwrap_or(&peer.addresses) != addresses;
+        if has_moved {
+            self.changes.send_replace(());
+        }
+        has_moved
     }
 
-    /// Returns all hints, so that they can be persisted.
+    /// Returns a member's hints: the published ones, and then the others, newest first.
+    pub fn of(&self, node: NodeId) -> Vec<SocketAddr> {
+        let Some(peer) = self.peers.load().get(node).cloned() else { return Vec::new() };
+        let published = self.state.lock().published.get(&node).cloned().unwrap_or_default();
+        let published = self.useful(&peer, &published);
+
+        flatten(published, self.state.lock().members.get(&node).map_or(&[], Vec::as_slice))
+    }
+
+    /// Returns the first few addresses that are valid and not recorded.
+    fn useful(&self, peer: &Peer, addresses: &[SocketAddr]) -> Vec<SocketAddr> {
+        let is_useful = |address: &SocketAddr| !peer.addresses.contains(address) && self.is_valid(*address);
+        addresses.iter().copied().map(canonical).filter(is_useful).take(PER_SOURCE).collect()
+    }
+
+    /// Returns the hints to persist. Published ones are persisted with their records.
     pub fn all(&self) -> BTreeMap<NodeId, Vec<SocketAddr>> {
-        self.state.lock().members.iter().map(|(node, slots)| (*node, flatten(slots))).collect()
+        self.state.lock().members.iter().map(|(node, slots)| (*node, flatten(Vec::new(), slots))).collect()
     }
 
     /// Returns a receiver that is notified of every change.
@@ -132,12 +156,14 @@ impl Hints {
     /// Forgets the hints of former members.
     pub(crate) fn sweep(&self) {
         let peers = self.peers.load();
-        self.state.lock().members.retain(|node, _| peers.get(*node).is_some());
+        let mut state = self.state.lock();
+        state.members.retain(|node, _| peers.get(*node).is_some());
+        state.published.retain(|node, _| peers.get(*node).is_some());
     }
 }
 
-fn flatten(slots: &[Slot]) -> Vec<SocketAddr> {
-    let mut addresses = Vec::new();
+/// Appends the slots' addresses to `addresses`, without duplicates and up to the limit.
+fn flatten(mut addresses: Vec<SocketAddr>, slots: &[Slot]) -> Vec<SocketAddr> {
     for address in slots.iter().flat_map(|slot| &slot.addresses) {
         if addresses.len() < PER_MEMBER && !addresses.contains(address) {
             addresses.push(*address);

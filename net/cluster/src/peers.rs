@@ -118,6 +118,14 @@ impl Peers {
         })
     }
 
+    /// The members that `before` does not have.
+    pub(crate) fn added_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
+        before.members.diff(&self.members).filter_map(|change| match change {
+            DiffItem::Add(id, _) => Some(*id),
+            _ => None,
+        })
+    }
+
     /// Returns the snapshot after a full update.
     fn next(&self, members: Vec<Peer>, removed: &[Removed]) -> (Self, Vec<RejectedPeer>) {
         let next = Self {

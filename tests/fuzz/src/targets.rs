@@ -43,6 +43,8 @@ pub const TARGETS: &[Target] = &[
     nodes::PODS_PACKETS,
     nodes::NOTES,
     nodes::ANNOUNCEMENT,
+    nodes::GOSSIP_RECORD,
+    nodes::GOSSIP_FRAME,
     nodes::ROUTED,
     nodes::JOIN_DETAILS,
     names::PACKET,

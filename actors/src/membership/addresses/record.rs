@@ -81,8 +81,11 @@ pub(super) async fn keep_current(context: &Context, mut own: watch::Receiver<Own
 
 /// Tries the voters in turn, this node first and unreachable ones last, until one of them accepts.
 async fn request(context: &Context, own: &OwnAddresses) -> Result<SetAddressesResponse, Error> {
-    let mut voters: Vec<NodeId> = context.peers.load().voters().map(|peer| peer.id).collect();
-    voters.sort_by_cached_key(|id| (*id != context.id(), context.liveness.unreachable_for(*id).is_some()));
+    let mut voters = context.nearest_voters();
+    if context.peers.load().voters().any(|voter| voter.id == context.id()) {
+        voters.insert(0, context.id());
+    }
+
     let mut last = Err("no voter is known".into());
     for voter in voters {
         let outcome = timeout(REQUEST_TIMEOUT, request_from(context, voter, own)).await;

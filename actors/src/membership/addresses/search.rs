@@ -1,20 +1,20 @@
-//! Spreads and collects address hints while this node has moved or cannot reach a majority of the voters.
+//! Contacts other members while this node has moved or cannot reach a majority of the voters. Gossip carries the new
+//! addresses from there.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
 use membership::{NodeId, Role};
+use net_cluster::gossip::Link;
 use net_cluster::hints::discovery::Discovery;
-use net_cluster::hints::exchange::{self, ExchangeError, HintRequest};
-use rand::seq::IndexedRandom;
+use supervisor::Error;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
-use super::OwnAddresses;
+use super::{OwnAddresses, legacy_hints};
 use crate::context::Context;
 
 /// How long a majority must be unreachable before the search begins. A node that starts needs about a second.
@@ -24,33 +24,33 @@ const GRACE: Duration = Duration::from_secs(2);
 const PAUSE_FIRST: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// Number of non-voters that are queried in each round, because one of them may have kept its address.
-const SAMPLE: usize = 3;
+/// How long contacting a member may take, including a handshake at a round trip of 300 ms.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum number of concurrent calls.
+/// How long a temporary gossip link stays open. An exchange takes one round trip.
+const LINK_TIME: Duration = Duration::from_secs(1);
+
+/// Maximum number of members that are contacted at once.
 const CONCURRENCY: usize = 128;
 
-/// Runs until `own` is closed.
-pub(super) async fn run(context: &Context, discovery: &Discovery, mut own: watch::Receiver<OwnAddresses>) {
+/// Runs until it is dropped.
+pub(super) async fn run(context: &Context, discovery: &Discovery, own: watch::Receiver<OwnAddresses>) {
+    tokio::join!(search_while_lost(context, discovery, own.clone()), report_moves(context, own));
+}
+
+async fn search_while_lost(context: &Context, discovery: &Discovery, mut own: watch::Receiver<OwnAddresses>) {
     let mut live = context.liveness.live();
     loop {
         let state = own.borrow_and_update().clone();
-        let moved = state.current.control != state.recorded.control;
-        if moved || !reaches_majority(context, &live.borrow_and_update()) {
-            if moved {
-                info!(from = ?state.recorded.control, to = ?state.current.control, "this node's address changed");
-            }
-            tokio::select! {
-                () = search(context, discovery, &state.current.control, moved) => continue,
-                changed = own.changed() => if changed.is_ok() { continue } else { return },
-            }
-        }
-        let changed = tokio::select! {
-            changed = own.changed() => changed,
-            changed = live.changed() => changed,
-        };
-        if changed.is_err() {
-            return;
+        let has_moved = state.current.control != state.recorded.control;
+        let is_lost = |live: &BTreeSet<NodeId>| has_moved || !reaches_majority(context, live);
+        let was_lost = is_lost(&live.borrow());
+        let delay = if has_moved { Duration::ZERO } else { GRACE };
+
+        tokio::select! {
+            () = search(context, discovery, &state.current.control, delay), if was_lost => {}
+            _ = live.wait_for(|live| is_lost(live) != was_lost) => {}
+            Ok(()) = own.changed() => {}
         }
     }
 }
@@ -61,57 +61,69 @@ fn reaches_majority(context: &Context, live: &BTreeSet<NodeId>) -> bool {
     reached * 2 > peers.voters().count()
 }
 
-/// Searches until a majority is reachable. After a move it continues until the caller sees the new record.
-async fn search(context: &Context, discovery: &Discovery, addresses: &[SocketAddr], moved: bool) {
-    let mut live = context.liveness.live();
-    let mut uninformed = if moved { dependants(context) } else { BTreeSet::new() };
-    let (mut pause, mut is_first) = (if moved { Duration::ZERO } else { GRACE }, true);
+/// Announces this node on its subnet until it is dropped.
+async fn search(context: &Context, discovery: &Discovery, addresses: &[SocketAddr], delay: Duration) {
+    sleep(delay).await;
+
+    let mut pause = PAUSE_FIRST;
     loop {
-        let found = async { live.wait_for(|live| !moved && reaches_majority(context, live)).await.is_ok() };
-        if timeout(pause, found).await.is_ok() {
-            return;
-        }
         discovery.announce(addresses);
-        let wanted = unreachable_voters(context);
-        let call = |to: NodeId| -> BoxFuture<'_, (NodeId, Result<(), ExchangeError>)> {
-            let (addresses, wanted) = (addresses.to_vec(), wanted.clone());
-            let request = HintRequest { addresses, moved: uninformed.contains(&to), wanted };
-            Box::pin(async move { (to, exchange::call(&context.endpoint, to, &request).await) })
-        };
-        let calls: Vec<_> = targets(context, &uninformed).into_iter().map(call).collect();
-        let mut outcomes = futures::stream::iter(calls).buffer_unordered(CONCURRENCY);
-        while let Some((member, outcome)) = outcomes.next().await {
-            match outcome {
-                Ok(()) => drop(uninformed.remove(&member)),
-                // QUIC connections follow this node to its new address. If one did not, the peer has probably moved too.
-                Err(ExchangeError::Timeout) if moved && is_first => context.endpoint.disconnect_except(member, &[]),
-                Err(error) => debug!(%member, %error, "failed to exchange address hints"),
-            }
-        }
-        pause = if std::mem::take(&mut is_first) { PAUSE_FIRST } else { (pause * 2).min(PAUSE_MAX) };
+        legacy_hints::query(context, addresses).await;
+
+        sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
     }
 }
 
-/// The members that have connections to this node: all of them for a voter, otherwise the voters.
-fn dependants(context: &Context) -> BTreeSet<NodeId> {
+/// After each move, contacts the members that depend on this node. Their own gossip links may lead to its old address.
+async fn report_moves(context: &Context, mut own: watch::Receiver<OwnAddresses>) {
+    loop {
+        let moved = own.wait_for(|own| own.current.control != own.recorded.control);
+        let Ok(OwnAddresses { current, recorded }) = moved.await.map(|own| own.clone()) else { return };
+        info!(from = ?recorded.control, to = ?current.control, "this node's address changed");
+
+        let report = async {
+            let reports = dependants(context).into_iter().map(|id| report_move(context, id, &current.control).boxed());
+            let reports: Vec<_> = reports.collect();
+            futures::stream::iter(reports).buffer_unordered(CONCURRENCY).count().await;
+            std::future::pending().await
+        };
+
+        // Continue after the record has changed, because a sole voter changes it before any member can notice.
+        tokio::select! {
+            () = report => {}
+            _ = own.wait_for(|own| own.current.control != current.control) => {}
+        }
+    }
+}
+
+/// The members that have connections to this node: the voters, and for a voter all others too.
+fn dependants(context: &Context) -> Vec<NodeId> {
     let peers = context.peers.load();
     let votes = peers.get(context.id()).is_some_and(|own| own.role == Role::Voter);
-    let members = peers.iter().filter(|peer| peer.id != context.id() && (votes || peer.role == Role::Voter));
-    members.map(|peer| peer.id).collect()
+
+    let non_voters = peers.iter().filter(|peer| votes && peer.role != Role::Voter);
+    peers.voters().chain(non_voters).map(|peer| peer.id).filter(|id| *id != context.id()).collect()
 }
 
-fn unreachable_voters(context: &Context) -> Vec<NodeId> {
-    let peers = context.peers.load();
-    let voters = peers.voters().map(|voter| voter.id);
-    voters.filter(|id| *id != context.id() && context.liveness.unreachable_for(*id).is_some()).collect()
+/// Tries twice. A member that is unreachable now learns the address from this node's next connection to it.
+async fn report_move(context: &Context, member: NodeId, addresses: &[SocketAddr]) {
+    if contact(context, member, addresses).await.is_ok() {
+        return;
+    }
+
+    // QUIC connections follow this node to its new address. If one did not, the peer has probably moved too.
+    context.endpoint.disconnect_except(member, &[]);
+    if let Err(error) = contact(context, member, addresses).await {
+        debug!(%member, %error, "failed to report this node's new address");
+    }
 }
 
-/// The members to call in one round, voters first.
-fn targets(context: &Context, uninformed: &BTreeSet<NodeId>) -> Vec<NodeId> {
-    let peers = context.peers.load();
-    let others = peers.iter().filter(|peer| peer.id != context.id());
-    let (voters, rest): (Vec<_>, Vec<_>) = others.partition(|peer| peer.role == Role::Voter);
-    let (pending, informed): (Vec<_>, Vec<_>) = rest.into_iter().partition(|peer| uninformed.contains(&peer.id));
-    let sample = informed.sample(&mut rand::rng(), SAMPLE).copied();
-    voters.into_iter().chain(pending).chain(sample).map(|peer| peer.id).collect()
+async fn contact(context: &Context, member: NodeId, addresses: &[SocketAddr]) -> Result<(), Error> {
+    if legacy_hints::is_needed_by(context, member) {
+        return Ok(legacy_hints::report_move(context, member, addresses).await?);
+    }
+
+    let link = timeout(CONTACT_TIMEOUT, Link::connect(context.gossip.clone(), &context.endpoint, member)).await??;
+    Ok(timeout(LINK_TIME, link.run()).await.unwrap_or(Ok(()))?)
 }

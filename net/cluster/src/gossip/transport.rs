@@ -1,263 +1,191 @@
-//! Adapts chitchat's UDP transport to channels between members.
+//! Runs chitchat over queues instead of UDP, so that its messages can travel on authenticated channels.
 //!
-//! A member's gossip address is derived from its ID, so no address is learned from gossip. Chitchat exposes its codec
-//! only through its UDP socket, so each message passes through a pair of loopback sockets, one of which is chitchat's.
-//!
-//! An exchange updates both sides regardless of which one starts it. A member that started one within the last interval
-//! is therefore not contacted. This halves the traffic in small clusters, where all nodes contact each other.
+//! A member's chitchat address is derived from its ID and is never dialed.
 
-use std::collections::HashMap;
-use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use async_trait::async_trait;
-use bytes::Bytes;
-use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport, UdpSocket as Codec};
-use chitchat::{ChitchatEnvelope, ChitchatMessage};
+use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
+use chitchat::{
+    ChitchatConfig, ChitchatEnvelope, ChitchatHandle, ChitchatId, ChitchatMessage, FailureDetectorConfig,
+    ProtocolVersion,
+};
 use parking_lot::Mutex;
-use tokio::io::Interest;
+use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
-use super::outbound::Outbound;
-use crate::socket::udp::register_fd;
-use crate::{Dial, NodeId};
+use crate::NodeId;
 
 /// Maximum size of a chitchat message, in bytes. Chitchat limits itself to the largest UDP payload.
-pub(super) const MESSAGE_LIMIT: usize = 65_507;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 65_507;
 
-/// The magic number that starts a chitchat message. Messages without it are dropped before the loopback.
-const MAGIC: [u8; 2] = 45_139u16.to_le_bytes();
+/// Capacity of an instance's queues, enough for one round among 32 members.
+pub(crate) const QUEUE: usize = 64;
 
-/// Loopback delivery is immediate, so a message that has not been decoded by then was malformed.
-const LOOP_TIMEOUT: Duration = Duration::from_millis(50);
+/// Chitchat decompresses any number of zstd frames, to 64 KiB each. A genuine message has at most five.
+const ZSTD_FRAMES_MAX: usize = 16;
+const ZSTD_MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
+
+/// Loopback delivery is immediate, so this expires only if a firewall drops the datagram.
+const LOOPBACK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Dead nodes are forgotten after this long, so that old generations of restarted nodes do not accumulate in digests.
+const FORGET_AFTER: Duration = Duration::from_secs(120);
 
 /// Prefix of the synthetic node addresses. It is a unique local prefix (RFC 4193) that is never routed.
 const PREFIX: u128 = 0xfd6d_6573_6800_0000 << 64;
 
-/// Rounds between exchanges with a member whose heartbeats are arriving.
-const ROUNDS_WITH_HEARTBEATS: u32 = 10;
+/// A message with its sender or recipient.
+pub(crate) type Addressed = (NodeId, ChitchatEnvelope);
 
-/// A placeholder, because chitchat's addresses need a port.
-const PORT: u16 = 1;
-
-/// Returns a node's synthetic address.
-pub(super) fn address_of(node: NodeId) -> SocketAddr {
-    (Ipv6Addr::from(PREFIX | u128::from(node.0)), PORT).into()
+/// Returns a node's synthetic address. The port is a placeholder.
+pub(crate) fn address_of(node: NodeId) -> SocketAddr {
+    (Ipv6Addr::from(PREFIX | u128::from(node.0)), 1).into()
 }
 
-/// Returns the node for a synthetic address.
-pub(super) fn node_at(address: SocketAddr) -> Option<NodeId> {
+fn node_at(address: SocketAddr) -> Option<NodeId> {
     let SocketAddr::V6(v6) = address else { return None };
     let node = NodeId(u128::from(*v6.ip()) as u64);
     (address_of(node) == address).then_some(node)
 }
 
-/// Returns whether a member is live and sending heartbeats. Such a member needs only one exchange per
-/// [`ROUNDS_WITH_HEARTBEATS`].
-type HasHeartbeats = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
-
-/// Carries chitchat's messages over [`Dial`]. Can be opened only once.
-pub(super) struct MemberTransport {
-    dial: Arc<dyn Dial>,
-    own: NodeId,
-    interval: Duration,
-    has_heartbeats: HasHeartbeats,
-    inbox: Mutex<Option<mpsc::Receiver<(NodeId, Bytes)>>>,
+/// A running chitchat server. It stops when dropped.
+pub(crate) struct Instance {
+    pub(crate) handle: ChitchatHandle,
+    /// The messages that it sends. The queue closes once the inbox is closed and processed, or if chitchat panics.
+    pub(crate) outbox: mpsc::Receiver<Addressed>,
 }
 
-impl MemberTransport {
-    /// `interval` is the time between gossip rounds.
-    pub(super) fn new(
-        dial: Arc<dyn Dial>,
-        own: NodeId,
+impl Instance {
+    /// Starts a server that reads `inbox` and begins a round every `interval`.
+    pub(crate) async fn start(
+        id: ChitchatId,
+        cluster: &str,
         interval: Duration,
-        has_heartbeats: HasHeartbeats,
-        inbox: mpsc::Receiver<(NodeId, Bytes)>,
-    ) -> Self {
-        Self { dial, own, interval, has_heartbeats, inbox: Mutex::new(Some(inbox)) }
+        inbox: mpsc::Receiver<Addressed>,
+    ) -> anyhow::Result<Self> {
+        let address = id.gossip_advertise_addr;
+        let config = ChitchatConfig {
+            chitchat_id: id,
+            cluster_id: cluster.into(),
+            gossip_interval: interval,
+            listen_addr: address,
+            seed_nodes: Vec::new(),
+            failure_detector_config: FailureDetectorConfig {
+                // Nothing reads chitchat's opinion of who is alive, so keep its samples small.
+                sampling_window_size: 5,
+                max_interval: FORGET_AFTER,
+                dead_node_grace_period: FORGET_AFTER,
+                ..FailureDetectorConfig::default()
+            },
+            marked_for_deletion_grace_period: FORGET_AFTER,
+            catchup_callback: None,
+            extra_liveness_predicate: None,
+            protocol_version: ProtocolVersion::V1,
+        };
+
+        let (sender, outbox) = mpsc::channel(QUEUE);
+        let transport = QueueTransport(Mutex::new(Some(QueueSocket { address, inbox, outbox: Some(sender) })));
+        let handle = chitchat::spawn_chitchat(config, Vec::new(), &transport).await?;
+        Ok(Self { handle, outbox })
     }
 }
 
+impl Drop for Instance {
+    fn drop(&mut self) {
+        self.handle.abort();
+    }
+}
+
+struct QueueTransport(Mutex<Option<QueueSocket>>);
+
 #[async_trait]
-impl Transport for MemberTransport {
+impl Transport for QueueTransport {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let inbox = self.inbox.lock().take().context("the gossip transport is already open")?;
-        let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let codec = Codec::open(any).await?;
-        let codec_address = codec.local_addr()?;
-        let tap = UdpSocket::bind(any)?;
-        let tap_address = tap.local_addr()?;
-        tap.connect(codec_address)?;
-        tap.set_nonblocking(true)?;
-        Ok(Box::new(MemberSocket {
-            own: self.own,
-            outbound: Outbound::new(self.dial.clone()),
-            inbox,
-            received_syns: RecentExchanges { interval: self.interval, by: HashMap::new() },
-            called: RecentExchanges {
-                interval: self.interval * ROUNDS_WITH_HEARTBEATS - self.interval / 2,
-                by: HashMap::new(),
-            },
-            caller: RecentExchanges {
-                interval: self.interval * ROUNDS_WITH_HEARTBEATS + self.interval / 2,
-                by: HashMap::new(),
-            },
-            has_heartbeats: self.has_heartbeats.clone(),
-            codec,
-            tap,
-            tap_address,
-            buffer: vec![0; MESSAGE_LIMIT].into(),
-            in_flight: None,
-        }))
+        Ok(Box::new(self.0.lock().take().context("the gossip transport is already open")?))
     }
 }
 
-struct MemberSocket {
-    own: NodeId,
-    outbound: Outbound,
-    inbox: mpsc::Receiver<(NodeId, Bytes)>,
-    received_syns: RecentExchanges,
-    /// Exchanges within [`ROUNDS_WITH_HEARTBEATS`] that this node started (`called`) and that the peer started
-    /// (`caller`). The side that started one also starts the next.
-    called: RecentExchanges,
-    caller: RecentExchanges,
-    has_heartbeats: HasHeartbeats,
-    /// Chitchat's end of the loopback pair.
-    codec: Codec,
-    /// Our end of the loopback pair. It is connected, so it receives from no other socket.
-    tap: UdpSocket,
-    tap_address: SocketAddr,
-    buffer: Box<[u8]>,
-    /// The sender and deadline of the one message that is in the loopback.
-    in_flight: Option<(NodeId, Instant)>,
-}
-
-/// Records when recent exchanges with each member started.
-struct RecentExchanges {
-    interval: Duration,
-    /// Holds only the last interval, so the inbox's throughput bounds its size.
-    by: HashMap<NodeId, Instant>,
-}
-
-impl RecentExchanges {
-    fn record(&mut self, node: NodeId, now: Instant) {
-        let interval = self.interval;
-        self.by.retain(|_, at| now.duration_since(*at) < interval);
-        self.by.insert(node, now);
-    }
-
-    fn is_recent(&self, node: NodeId, now: Instant) -> bool {
-        self.by.get(&node).is_some_and(|at| now.duration_since(*at) < self.interval)
-    }
-}
-
-impl MemberSocket {
-    /// Returns whether this node should start an exchange with a member now.
-    fn take_turn(&mut self, node: NodeId, now: Instant) -> bool {
-        let can_skip =
-            (self.has_heartbeats)(node) && (self.called.is_recent(node, now) || self.caller.is_recent(node, now));
-        let is_due = !can_skip && !self.received_syns.is_recent(node, now);
-        if is_due {
-            self.called.record(node, now);
-        }
-        is_due
-    }
-}
-
-/// Reads from the loopback. The data is usually ready, which avoids a wake-up.
-async fn receive(tap: &UdpSocket, buffer: &mut [u8]) -> io::Result<usize> {
-    loop {
-        match tap.recv(buffer) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let _ = register_fd(tap.try_clone()?, Interest::READABLE)?.readable().await?;
-            }
-            received => return received,
-        }
-    }
+struct QueueSocket {
+    address: SocketAddr,
+    inbox: mpsc::Receiver<Addressed>,
+    outbox: Option<mpsc::Sender<Addressed>>,
 }
 
 #[async_trait]
-impl Socket for MemberSocket {
+impl Socket for QueueSocket {
     fn local_addr(&self) -> anyhow::Result<SocketAddr> {
-        Ok(address_of(self.own))
+        Ok(self.address)
     }
 
     async fn send(&mut self, to: SocketAddr, envelope: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
-        let is_syn = matches!(envelope.message, ChitchatMessage::Syn { .. });
-        if is_syn && node_at(to).is_some_and(|node| !self.take_turn(node, Instant::now())) {
-            return Ok(SendOutcome { num_bytes_sent: 0 });
+        // A forged address maps to no node.
+        if let Some((outbox, node)) = self.outbox.as_ref().zip(node_at(to)) {
+            // This fails only while the instance is being dropped.
+            let _ = outbox.send((node, envelope)).await;
         }
-        let outcome = self.codec.send(self.tap_address, envelope).await?;
-        let length = timeout(LOOP_TIMEOUT, receive(&self.tap, &mut self.buffer)).await??;
-        // Drop messages to a forged address, which maps to no node.
-        if let Some(node) = node_at(to).filter(|node| *node != self.own) {
-            self.outbound.send(node, Bytes::copy_from_slice(&self.buffer[..length]));
-        }
-        Ok(outcome)
+        Ok(SendOutcome { num_bytes_sent: 0 })
     }
 
-    /// Cancel-safe: the message in the loopback is tracked in `self`.
     async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
-        loop {
-            if let Some((node, deadline)) = self.in_flight {
-                let received = timeout_at(deadline, self.codec.recv()).await;
-                match received {
-                    Ok(outcome) => {
-                        let outcome = outcome?;
-                        // Ignore datagrams from other local processes.
-                        if outcome.from_addr == self.tap_address {
-                            self.in_flight = None;
-                            if matches!(outcome.envelope.message, ChitchatMessage::Syn { .. }) {
-                                self.received_syns.record(node, Instant::now());
-                                self.caller.record(node, Instant::now());
-                            }
-                            return Ok(RecvOutcome { from_addr: address_of(node), ..outcome });
-                        }
-                    }
-                    Err(_) => self.in_flight = None,
-                }
-            } else {
-                let (node, message) = self.inbox.recv().await.context("gossip is stopping")?;
-                if message.starts_with(&MAGIC) {
-                    self.tap.send(&message)?;
-                    self.in_flight = Some((node, Instant::now() + LOOP_TIMEOUT));
-                }
-            }
-        }
+        let Some((node, envelope)) = self.inbox.recv().await else {
+            // Chitchat would log an error from here as a warning.
+            self.outbox = None;
+            return std::future::pending().await;
+        };
+        Ok(RecvOutcome { from_addr: address_of(node), envelope, num_bytes_received: 0 })
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Chitchat's encoding. Chitchat exposes it only through its UDP socket, so each message passes through a pair of
+/// loopback sockets. Do not use a codec again after an error or a cancelled call.
+pub(crate) struct Codec {
+    chitchat: chitchat::transport::UdpSocket,
+    /// Connected to `chitchat`, so it receives from no other socket.
+    tap: UdpSocket,
+}
 
-    #[test]
-    fn skips_member_that_recently_started_an_exchange() {
-        let (one, other, start) = (NodeId(1), NodeId(2), Instant::now());
-        let mut received_syns = RecentExchanges { interval: Duration::from_millis(300), by: HashMap::new() };
-        received_syns.record(one, start);
-        for (after, is_recent) in [(0, true), (299, true), (300, false)] {
-            let now = start + Duration::from_millis(after);
-            assert_eq!(
-                (received_syns.is_recent(one, now), received_syns.is_recent(other, now)),
-                (is_recent, false),
-                "{after}"
-            );
-        }
-        received_syns.record(other, start + Duration::from_millis(300));
-        assert_eq!(received_syns.by.len(), 1, "the old entry expires");
+impl Codec {
+    pub(crate) async fn open() -> anyhow::Result<Self> {
+        let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let chitchat = chitchat::transport::UdpSocket::open(any_port).await?;
+
+        let tap = UdpSocket::bind(any_port).await?;
+        tap.connect(chitchat.local_addr()?).await?;
+        Ok(Self { chitchat, tap })
     }
 
-    #[test]
-    fn address_maps_to_one_node() {
-        let node = NodeId(0x00ab_cdef_0123_4567);
-        assert_eq!(node_at(address_of(node)), Some(node));
-        for other in ["10.0.0.1:1", "[fd00::1]:1", "[fd6d:6573:6800::1]:2"] {
-            assert_eq!(node_at(other.parse().unwrap()), None, "{other}");
-        }
+    pub(crate) async fn encode(&mut self, envelope: ChitchatEnvelope) -> anyhow::Result<Vec<u8>> {
+        let sent = self.chitchat.send(self.tap.local_addr()?, envelope).await?;
+
+        let mut message = vec![0; sent.num_bytes_sent];
+        timeout(LOOPBACK_TIMEOUT, self.tap.recv(&mut message)).await??;
+        Ok(message)
+    }
+
+    pub(crate) async fn decode(&mut self, message: &[u8]) -> anyhow::Result<ChitchatEnvelope> {
+        let frames = message.windows(ZSTD_MAGIC.len()).filter(|bytes| *bytes == ZSTD_MAGIC).count();
+        ensure!(frames <= ZSTD_FRAMES_MAX, "the message has too many compressed blocks");
+
+        // Chitchat skips a malformed message and waits for the next, so a marker follows the message.
+        let marker = || ChitchatEnvelope { version: ProtocolVersion::V1, message: ChitchatMessage::BadCluster };
+        let encoded_marker = self.encode(marker()).await?;
+        self.tap.send(message).await?;
+        self.tap.send(&encoded_marker).await?;
+
+        let envelope = self.receive().await?;
+        ensure!(envelope != marker(), "the message is malformed");
+
+        self.receive().await?;
+        Ok(envelope)
+    }
+
+    async fn receive(&mut self) -> anyhow::Result<ChitchatEnvelope> {
+        let received = timeout(LOOPBACK_TIMEOUT, self.chitchat.recv()).await??;
+        ensure!(received.from_addr == self.tap.local_addr()?, "another local process sent a message");
+        Ok(received.envelope)
     }
 }

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::exchange::{self, HintRequest};
+use super::legacy_exchange::{self, HintRequest};
 use super::*;
 use crate::ca::Ca;
 use crate::testing::{Echo, Node, authority, introduce, voters, with_timeout};
@@ -71,12 +71,28 @@ async fn hints_are_bounded_and_rate_limited_per_source() {
     assert!(hints.all().is_empty());
 }
 
+#[test]
+fn published_addresses_are_validated_and_outlast_other_hints() {
+    let hints = table("10.0.0.1:1");
+    assert!(!hints.set_published(MEMBER, &addresses(&["10.0.0.2:1", "127.0.0.2:1"])), "the recorded addresses");
+
+    let published = addresses(&["10.43.0.1:443", "127.0.0.9:1", "10.1.0.1:1"]);
+    assert!(hints.set_published(MEMBER, &published));
+    assert!(!hints.set_published(MEMBER, &published));
+
+    hints.add(MEMBER, Source::Observed, &addresses(&["10.2.0.1:1"]));
+    assert_eq!(hints.of(MEMBER), addresses(&["10.1.0.1:1", "10.2.0.1:1"]));
+
+    hints.clear(MEMBER);
+    assert_eq!(hints.of(MEMBER), addresses(&["10.1.0.1:1"]));
+}
+
 struct ServeHints(Endpoint);
 
 impl Serve for ServeHints {
     fn serve(self: Arc<Self>, caller: Caller, _: Method, channel: Channel) -> BoxFuture<'static, ()> {
         let Caller::Member(from, _) = caller else { panic!("only members get here") };
-        async move { exchange::serve(&self.0, from, channel).await.unwrap() }.boxed()
+        async move { legacy_exchange::serve(&self.0, from, channel).await.unwrap() }.boxed()
     }
 }
 
@@ -117,7 +133,7 @@ async fn one_unmoved_member_reconnects_the_others() {
     let (nodes, _dead) = with_stale_records(&authority(), 3, 1);
     for (node, other) in [(&nodes[1], &nodes[2]), (&nodes[2], &nodes[1])] {
         let request = HintRequest { addresses: vec![node.address], moved: true, wanted: vec![other.id()] };
-        with_timeout(exchange::call(&node.endpoint, nodes[0].id(), &request)).await.unwrap();
+        with_timeout(legacy_exchange::call(&node.endpoint, nodes[0].id(), &request)).await.unwrap();
     }
     with_timeout(nodes[2].call(nodes[1].id(), Protocol::Raft, 1)).await.unwrap();
     with_timeout(nodes[1].call(nodes[2].id(), Protocol::Raft, 1)).await.unwrap();
@@ -126,7 +142,7 @@ async fn one_unmoved_member_reconnects_the_others() {
 #[tokio::test]
 async fn hint_with_wrong_key_is_never_used() {
     let (nodes, _dead) = with_stale_records(&authority(), 3, 2);
-    nodes[0].endpoint.hints().add(nodes[2].id(), Source::Reported, &[nodes[1].address]);
+    nodes[0].endpoint.hints().set_published(nodes[2].id(), &[nodes[1].address]);
     let error = with_timeout(nodes[0].call(nodes[2].id(), Protocol::Raft, 1)).await.unwrap_err();
     assert!(error.contains(&nodes[1].address.to_string()), "it was dialed, and rejected: {error}");
     assert!(with_timeout(nodes[0].endpoint.verify_addresses(nodes[2].id(), &[nodes[1].address])).await.is_err());

@@ -75,6 +75,20 @@ pub(super) const ANNOUNCEMENT: Target = Target {
     seeds: || vec![[[9, 1, 0x1d, 0x13].as_slice(), &[7; 24]].concat()],
 };
 
+/// Signed gossip records, which any member can forward.
+pub(super) const GOSSIP_RECORD: Target = Target {
+    name: "gossip record",
+    run: |bytes| _ = net_cluster::fuzz::gossip_record(bytes),
+    seeds: || vec![net_cluster::fuzz::GOSSIP_RECORD.into()],
+};
+
+/// The frames of a gossip link.
+pub(super) const GOSSIP_FRAME: Target = Target {
+    name: "gossip frame",
+    run: |bytes| _ = net_cluster::fuzz::gossip_frame(bytes),
+    seeds: || vec![vec![0, 1, 1, 2, 3, 4, 5, 6, 7, 8], vec![1], vec![2, 1, 7, 1, 9]],
+};
+
 /// The router's datagrams and TCP frames, which any host can send to either port.
 pub(super) const ROUTED: Target = Target {
     name: "router datagram",

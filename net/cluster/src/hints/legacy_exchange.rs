@@ -1,4 +1,6 @@
 //! The [`HINTS`] call: a member reports its own addresses and requests those of the members that it cannot reach.
+//!
+//! It is made only by, to or about members of release 0.2.0. Later releases use [`crate::gossip`].
 
 use std::net::SocketAddr;
 use std::time::Duration;
