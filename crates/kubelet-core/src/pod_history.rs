@@ -1,11 +1,13 @@
 //! Per-pod state that survives kubelet restarts. [`PodHistory`] is checkpointed as a small JSON file next to the pod's
 //! volumes.
 
+mod clock;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api_json::Value;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::model::Resources;
@@ -24,6 +26,12 @@ pub(crate) const RETRY_MAX: Duration = Duration::from_secs(10);
 pub struct PodHistory {
     /// When this node first saw the pod. Reported as `startTime`.
     pub first_seen: Option<Timestamp>,
+    /// [`Self::first_seen`] on the present clock, which may have stepped since. The active deadline counts from it.
+    #[serde(skip)]
+    pub active_since: Option<Timestamp>,
+    /// The sum of the clock's steps that the deadlines already reflect.
+    #[serde(skip)]
+    pub clock_shift: Option<SignedDuration>,
     /// State by container name.
     pub containers: BTreeMap<String, ContainerHistory>,
     /// Pull backoff by image reference.

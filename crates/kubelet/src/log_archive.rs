@@ -81,6 +81,6 @@ pub async fn remove_all(kubelet: &KubeletContext) -> u64 {
 
 fn limits(retention: Retention) -> Limits {
     let now = clock::now().as_nanosecond();
-    let since = now - i128::try_from(retention.age.as_nanos()).unwrap_or(now);
+    let since = now - i128::try_from(clock::safe_age(retention.age).as_nanos()).unwrap_or(now);
     Limits { since: i64::try_from(since).unwrap_or_default(), bytes: retention.bytes }
 }

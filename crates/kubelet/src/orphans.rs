@@ -57,7 +57,8 @@ pub fn logs(kubelet: &KubeletContext) -> Option<BTreeSet<String>> {
 
 fn is_old(path: &Path) -> bool {
     let changed = fs::metadata(path).and_then(|known| known.modified());
-    changed.is_ok_and(|at| clock::machine().duration_since(at).is_ok_and(|age| age > LOG_GRACE))
+    // A time in the future comes from a clock that was ahead.
+    changed.is_ok_and(|at| clock::machine().duration_since(at).unwrap_or_else(|ahead| ahead.duration()) > LOG_GRACE)
 }
 
 #[cfg(test)]

@@ -69,9 +69,9 @@ impl Kubelet {
 
     /// Plans the stop of a pod that no longer exists, and then its cleanup.
     pub(super) fn plan_removed(&self, worker: &Arc<PodWorker>) -> Plan {
-        let (history, results, in_flight) = worker.begin_plan();
+        let (mut history, results, in_flight) = worker.begin_plan();
         let observed = self.observe_now(worker);
-        let now = clock::now();
+        let now = super::follow_clock(&mut history);
 
         if let Some(seen) = worker.mark_removed()
             && !self.kubelet.leaving.load(Ordering::Relaxed)

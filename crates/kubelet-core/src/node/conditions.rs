@@ -48,6 +48,8 @@ pub fn plan(host: &HostInfo, status: &Value, now: Timestamp) -> NodePlan {
         let since = stored
             .filter(|one| one["status"] == "True")
             .and_then(|one| meta::parse_time(one["lastTransitionTime"].as_str()?));
+        // A transition in the future was dated by a wrong clock.
+        let since = since.filter(|since| *since <= now);
         let held_until = since.map(|since| later(since, PRESSURE_MIN)).filter(|until| !pressure.holds && *until > now);
         found.wake_at = [found.wake_at, held_until].into_iter().flatten().min();
         let holds = pressure.holds || held_until.is_some();
@@ -68,7 +70,7 @@ pub fn plan(host: &HostInfo, status: &Value, now: Timestamp) -> NodePlan {
         HostHealth::Unknown => errors.push("the host checks have not completed; run `mesh check`".to_owned()),
         HostHealth::Broken { problems, since } => {
             let deadline = later(*since, HOST_GRACE_PERIOD);
-            if was_ready && deadline > now {
+            if was_ready && (*since..deadline).contains(&now) {
                 found.wake_at = found.wake_at.into_iter().chain([deadline]).min();
             } else {
                 errors.extend_from_slice(problems);
@@ -109,8 +111,9 @@ fn condition(
 
 /// Returns until when a Ready node stays Ready while its runtime is unresponsive. Containers keep running meanwhile.
 fn grace_deadline(host: &HostInfo, was_ready: bool, now: Timestamp) -> Option<Timestamp> {
-    let until = host.runtime_outage.as_ref().map(|outage| later(outage.since, RUNTIME_GRACE_PERIOD))?;
-    (was_ready && until > now).then_some(until)
+    let since = host.runtime_outage.as_ref()?.since;
+    let until = later(since, RUNTIME_GRACE_PERIOD);
+    (was_ready && (since..until).contains(&now)).then_some(until)
 }
 
 fn errors(host: &HostInfo, in_grace_period: bool) -> Vec<String> {

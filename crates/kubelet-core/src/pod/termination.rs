@@ -80,7 +80,7 @@ fn deadline(run: &mut PlanRun<'_>) {
     if run.history.ending.is_some() || run.history.failure.is_some() {
         return;
     }
-    let at = later(since, seconds(limit));
+    let at = later(run.history.active_since.unwrap_or(since), seconds(limit));
     if at > run.input.now {
         return run.wake(at);
     }

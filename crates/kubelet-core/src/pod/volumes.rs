@@ -90,7 +90,7 @@ fn update(run: &mut PlanRun<'_>, volume: Volume) -> bool {
 
     for request in volume.tokens().filter(|request| !request.renew) {
         if let Some(token) = observed.tokens.get(&request.key) {
-            run.wake(volume::refresh_at(token));
+            run.wake(volume::refresh_at(token, request));
         }
     }
 

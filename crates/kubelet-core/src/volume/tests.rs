@@ -131,19 +131,24 @@ fn later_projection_wins() {
 
 #[test]
 fn tokens_renew_at_80_percent_of_lifetime() {
-    let spec = json!({"volumes": [{"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}}]});
+    let source = json!({"serviceAccountToken": {"path": "t", "expirationSeconds": 365 * 86_400}});
+    let spec = json!({"volumes": [{"name": "v", "projected": {"sources": [source]}}]});
 
     for (issued, expires, due, renew) in [
         ("2025-12-31T23:50:00Z", "2026-01-01T00:50:00Z", "2026-01-01T00:38:00Z", false),
         ("2025-12-31T23:00:00Z", "2026-01-01T00:00:00Z", "2025-12-31T23:48:00Z", true),
         ("2025-12-31T12:00:00Z", "2026-12-31T12:00:00Z", "2026-01-01T12:00:00Z", false),
+        // Both clocks were ahead.
+        ("2026-01-31T00:00:00Z", "2026-01-31T01:00:00Z", "2026-01-31T00:48:00Z", true),
+        // The API server's clock was ahead.
+        ("2026-01-01T00:00:00Z", "2027-01-01T00:10:00Z", "2026-01-01T00:00:30Z", false),
         // The node's clock is ahead.
         ("2026-01-01T00:00:00Z", "2025-12-31T00:00:00Z", "2026-01-01T00:00:10Z", false),
     ] {
         let token = Token { issued_at: issued.parse().unwrap(), expires_at: expires.parse().unwrap() };
         let volume = plan_with(spec.clone(), &references(), &BTreeMap::from([("v/t".into(), token)])).unwrap();
 
-        assert_eq!(refresh_at(&token).to_string(), due);
+        assert_eq!(refresh_at(&token, volume.tokens().next().unwrap()).to_string(), due);
         assert_eq!(volume.tokens().next().unwrap().renew, renew);
     }
 }

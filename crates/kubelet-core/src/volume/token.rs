@@ -9,7 +9,7 @@ use super::content::DEFAULT_MODE;
 use super::{Content, File, Source, TokenRequest, Volume};
 use crate::model::{Kind, Pod, TokenSource};
 use crate::observed::Token;
-use crate::text::{between, later};
+use crate::text::{between, later, seconds};
 
 /// A token is renewed after this percentage of its lifetime.
 const RENEWAL_PERCENT: u32 = 80;
@@ -20,14 +20,25 @@ const AGE_MIN: Duration = Duration::from_secs(10);
 /// The latest renewal, as upstream.
 const AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
+/// How much later than requested a token may expire. Beyond that, its issuer's clock was so far ahead that other API
+/// servers reject the token as not yet valid.
+const SKEW_MAX: Duration = Duration::from_secs(60);
+
+/// When such a token is replaced.
+const SKEWED_AGE: Duration = Duration::from_secs(30);
+
 const DEFAULT_LIFETIME_SECONDS: i64 = 3_600;
 
 /// The mode of a token in a pod with an `fsGroup` or a single user.
 const PRIVATE_MODE: u32 = 0o600;
 
 /// Returns when a token must be renewed.
-pub(crate) fn refresh_at(token: &Token) -> Timestamp {
+pub(crate) fn refresh_at(token: &Token, request: &TokenRequest) -> Timestamp {
     let lifetime = between(token.issued_at, token.expires_at);
+    if lifetime.saturating_sub(SKEW_MAX) > seconds(request.expiration_seconds) {
+        return later(token.issued_at, SKEWED_AGE);
+    }
+
     later(token.issued_at, (lifetime * RENEWAL_PERCENT / 100).clamp(AGE_MIN, AGE_MAX))
 }
 
@@ -55,7 +66,9 @@ pub(super) fn file(pod: &Pod, volume: &str, spec: &TokenSource, mode: Option<u32
 pub(super) fn mark_due(files: &mut [File], tokens: &BTreeMap<String, Token>, now: Timestamp) {
     for file in files {
         if let Content::Token(request) = &mut file.content {
-            request.renew = tokens.get(&request.key).is_some_and(|token| refresh_at(token) <= now);
+            // An issue time in the future means that the clock was set back.
+            let is_due = |token: &Token| refresh_at(token, request) <= now || token.issued_at > later(now, AGE_MIN);
+            request.renew = tokens.get(&request.key).is_some_and(is_due);
         }
     }
 }
