@@ -182,10 +182,14 @@ impl BlobStore {
 
     /// Removes the files that are not in `used` and have not been written or reserved for [`UNUSED_RETENTION`].
     pub(super) async fn remove_unused(&self, used: &[Blob]) -> io::Result<()> {
+        self.remove_older(used, clock::safe_age(UNUSED_RETENTION)).await
+    }
+
+    async fn remove_older(&self, used: &[Blob], max_age: Duration) -> io::Result<()> {
         let used: BTreeSet<PathBuf> = used.iter().map(|blob| self.path(&blob.digest)).collect();
         self.blocking(move |store| {
             for (path, file) in store.files()?.into_iter().filter(|(path, _)| !used.contains(path)) {
-                if clock::machine().duration_since(file.modified()?).is_ok_and(|age| age > UNUSED_RETENTION) {
+                if clock::machine().duration_since(file.modified()?).is_ok_and(|age| age > max_age) {
                     fs::remove_file(path)?;
                 }
             }
@@ -270,7 +274,7 @@ mod tests {
             file.set_modified(clock::machine() - UNUSED_RETENTION * 2).unwrap();
         }
         store.reserve(vec![blob("reserved")]).await.unwrap();
-        store.remove_unused(&[blob("used")]).await.unwrap();
+        store.remove_older(&[blob("used")], UNUSED_RETENTION).await.unwrap();
         assert_eq!(store.missing(all.map(blob).to_vec()).await.unwrap(), [blob("unused")]);
     }
 }

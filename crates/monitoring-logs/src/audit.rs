@@ -48,6 +48,12 @@ impl AuditFiles {
         }
     }
 
+    /// Changes [`Rotation::age`].
+    pub fn set_max_age(&mut self, age: std::time::Duration) {
+        self.main.set_max_age(age);
+        self.overflow.set_max_age(age);
+    }
+
     /// Appends the events of authenticated users, as complete lines.
     ///
     /// # Errors

@@ -80,8 +80,9 @@ async fn follow(context: &Arc<Context>, journal: &Arc<Mutex<Journal>>) -> Result
                 }
             }
             _ = trims.tick() => {
-                let Retention { bytes, .. } = retention(context);
-                let since = i64::try_from(oldest(context).as_nanosecond()).unwrap_or_default();
+                let Retention { bytes, age } = retention(context);
+                let timeline = clock::timeline();
+                let since = i64::try_from(timeline.ago(timeline.safe_age(age)).as_nanosecond()).unwrap_or_default();
                 tokio::task::spawn_blocking(move || journal.lock().trim(Limits { since, bytes })).await??;
             }
         }

@@ -104,7 +104,7 @@ async fn collect(
 }
 
 fn limits(retention: Retention) -> Limits {
-    let age = i64::try_from(retention.age.as_millis()).unwrap_or(i64::MAX);
+    let age = i64::try_from(clock::safe_age(retention.age).as_millis()).unwrap_or(i64::MAX);
     Limits { since: clock::now().as_millisecond().saturating_sub(age), bytes: retention.bytes }
 }
 

@@ -35,6 +35,14 @@ impl RotatingLog {
         Self { directory, rotation, pruned_on: None }
     }
 
+    pub(super) fn set_max_age(&mut self, age: Duration) {
+        // Today's pass may have retained files that have now expired.
+        if age < self.rotation.age / 2 {
+            self.pruned_on = None;
+        }
+        self.rotation.age = age;
+    }
+
     /// Appends complete lines. The file is opened each time, so it can be moved or deleted.
     pub(super) fn append(&mut self, lines: &[u8], now: Timestamp) -> io::Result<()> {
         self.prune_daily(now);
@@ -85,7 +93,11 @@ impl RotatingLog {
         // On a full disk, the partial copy would take the last free space.
         copied.inspect_err(|_| drop(fs::remove_file(&partial)))?;
 
-        fs::rename(partial, self.directory.join(format!("audit-{}.log.zst", now.as_nanosecond())))?;
+        // If the clock is behind, the file must still sort as the newest. Otherwise it would be the first to be deleted.
+        let after_newest = rotated(&self.directory).first().map_or(0, |(time, _)| time.as_nanosecond() + 1);
+        let nanos = now.as_nanosecond().max(after_newest);
+
+        fs::rename(partial, self.directory.join(format!("audit-{nanos}.log.zst")))?;
         File::open(&self.directory)?.sync_all()?;
         fs::remove_file(current)?;
         self.prune(now);

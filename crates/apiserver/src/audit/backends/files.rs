@@ -105,6 +105,9 @@ async fn with_writer(shared: &Arc<ServerState>, write: fn(&mut Writer<'_>) -> io
         if files.is_none() {
             *files = config.directory.as_ref().map(|directory| AuditFiles::new(directory, rotation));
         }
+        if let Some(files) = files.as_mut() {
+            files.set_max_age(clock::safe_age(rotation.age));
+        }
 
         write(&mut Writer { state: &shared.audit, files: files.as_mut(), has_webhook })
     });
