@@ -94,6 +94,7 @@ pub(crate) struct Acme {
 #[derive(Default)]
 struct RetryState {
     settings: Settings,
+    clock_steps: u64,
     failed: BTreeMap<Name, FailedOrder>,
 }
 
@@ -160,8 +161,15 @@ impl Acme {
         let requested = self.context.requested_certificates.borrow().clone();
         let mut tries = self.tries.lock();
         if tries.settings != *settings {
-            *tries = RetryState { settings: settings.clone(), failed: BTreeMap::new() };
+            *tries = RetryState { settings: settings.clone(), ..RetryState::default() };
         }
+
+        // While the clock was wrong, the CA's own certificate looked invalid.
+        let clock_steps = clock::timeline().step_count();
+        if std::mem::replace(&mut tries.clock_steps, clock_steps) != clock_steps {
+            tries.failed.retain(|_, failed| matches!(failed.failure, Failure::Busy | Failure::RateLimited));
+        }
+
         tries
             .failed
             .retain(|secret, failed| requested.get(secret).is_some_and(|(request, _)| *request == failed.request));
@@ -200,7 +208,8 @@ impl Acme {
             let excluded = self.context.gateway_evaluator.borrow().findings.excluded_nodes.clone();
             self_check::wait_for_nodes(view, &excluded, &request, account.key_thumbprint()).await?;
             let issued = order::order(account, &request.hosts).await?;
-            write(client, settings, &secret, known, &issued).await
+            write(client, settings, &secret, known, &issued).await?;
+            self.check_not_due(settings, &secret, &request).await
         };
         match issued.await {
             Err(error) => self.record_failure(secret, request, &error),
@@ -215,6 +224,23 @@ impl Acme {
                 PERIOD
             }
         }
+    }
+
+    /// Fails if a new certificate is already due. Without a backoff, a wrong clock would use up the CA's rate limit.
+    async fn check_not_due(
+        &self,
+        settings: &Settings,
+        secret: &Name,
+        request: &DesiredCertificate,
+    ) -> Result<(), IssueError> {
+        let view = self.context.view().await.map_err(|error| IssueError::new(error.to_string()))?;
+        let Some(record) = view.get(&object::key(&SECRET, &secret.namespace, &secret.name)) else { return Ok(()) };
+
+        if matches!(acme::due(&object::decode(record), &request.hosts, &settings.directory, clock::now()), Due::Now) {
+            let node = &self.context.name;
+            return Err(IssueError::new(format!("the new one is already due for renewal; check the clock of {node}")));
+        }
+        Ok(())
     }
 
     /// Records a warning Event on the requesting objects and returns the exponential backoff.

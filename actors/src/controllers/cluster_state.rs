@@ -1,6 +1,7 @@
 //! Cluster state that reconcilers read besides API objects, and the loop that enqueues keys when it changes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,8 +41,25 @@ pub(super) fn of(view: &View, context: &Context) -> Cluster {
             .filter(|member| layout.hides(member))
             .map(|member| (member.name.clone(), member.addresses.iter().map(|address| address.ip()).collect()))
             .collect(),
-        leader_started_at: Some(context.started_at),
+        api_sites: api_sites(&members, layout),
+        leader_started_at: Some(before(context.started_at.elapsed())),
     }
+}
+
+/// Returns the site of each API address, or nothing if the cluster has one site.
+fn api_sites(members: &[Arc<membership::Member>], layout: Layout) -> BTreeMap<IpAddr, String> {
+    let mut sites = BTreeMap::new();
+    if members.iter().all(|member| member.site() == members[0].site()) {
+        return sites;
+    }
+
+    // An EndpointSlice accepts only label values as hints.
+    for member in members.iter().filter(|member| api::names::label_value(member.site()).is_empty()) {
+        for address in network::api_addresses(member, layout) {
+            sites.insert(address.ip(), member.site().to_owned());
+        }
+    }
+    sites
 }
 
 /// Returns the remote sites that have no reachable member.
@@ -92,6 +110,7 @@ pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<()
     let mut newest = view.revision();
     // The secrets may become readable only once this node has the next cluster key.
     let mut key = context.cluster_key.subscribe();
+    let clock_steps = clock::timeline().step_count();
     let (mut before, mut authorities) = (Arc::new(Cluster::default()), None);
     loop {
         // Watches are notified before views are updated, so wait for the revision to avoid a stale read.
@@ -99,7 +118,7 @@ pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<()
         let term = context.leading();
         let now = Arc::new(without_jitter(&before, of(&view, context)));
         // Cache it before returning: the next round may enqueue keys before it runs this loop again.
-        queues.cache.set_cluster_state(term, &view, now.clone());
+        queues.cache.set_cluster_state(term, clock_steps, &view, now.clone());
         if authorities.replace(now.root_ca_pem.clone()).is_some_and(|known| known != now.root_ca_pem) {
             return Ok(());
         }
@@ -124,6 +143,8 @@ pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<()
 /// Keeps the start times of continuing outages. Otherwise every change to one member would make the controllers read all
 /// pods of every unreachable node again.
 fn without_jitter(before: &Cluster, mut now: Cluster) -> Cluster {
+    now.leader_started_at = before.leader_started_at.or(now.leader_started_at);
+
     let former = by_id(before);
     for member in &mut now.members {
         if let Some(outage) = &mut member.outage

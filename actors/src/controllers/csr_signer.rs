@@ -76,7 +76,9 @@ impl CertificateRequests {
 
     async fn process(&self, view: &View, client: &Client, csr: Value) -> Result<(), Error> {
         let now = clock::now();
-        if signer::is_expired(&csr, now) {
+        let is_clock_steady = clock::safe_age(CLOCK_STEADY_MIN) == CLOCK_STEADY_MIN;
+
+        if is_clock_steady && signer::is_expired(&csr, now) {
             client.delete(&CERTIFICATE_SIGNING_REQUEST, "", meta::name(&csr), &Value::Null).await?;
         } else if let Some(subresource) = signer::auto_approval_permission(&csr) {
             approve(client, csr, subresource, now).await?;
@@ -93,6 +95,9 @@ impl CertificateRequests {
         Ok(())
     }
 }
+
+/// How long after a step of the clock no request expires. This is the time that a client has to fetch its certificate.
+const CLOCK_STEADY_MIN: Duration = Duration::from_secs(3600);
 
 /// Approves the request if the requester has permission to create `subresource`.
 async fn approve(client: &Client, mut csr: Value, subresource: &str, now: Timestamp) -> Result<(), Error> {

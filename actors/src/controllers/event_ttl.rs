@@ -43,6 +43,8 @@ pub struct EventExpiry {
 /// The leader's index of Events for one term.
 struct EventIndex {
     term: u64,
+    /// A step of the clock invalidates the write times.
+    clock_steps: u64,
     expiry: Expiry,
     changes: Watch,
 }
@@ -57,17 +59,18 @@ impl EventExpiry {
         let ttl = self.context.config.api.event_ttl_seconds;
         let index = self.index.lock().take();
         let Some(term) = self.context.leading().filter(|_| ttl > 0) else { return Ok(Next::Done) };
-        let mut index = match index.filter(|index| index.term == term) {
+        let timeline = clock::timeline();
+        let mut index = match index.filter(|index| index.term == term && index.clock_steps == timeline.step_count()) {
             Some(index) => index,
-            None => self.relist(term).await?,
+            None => self.relist(term, &timeline).await?,
         };
-        let now = clock::now();
+        let now = timeline.now();
         // After any error from here on, the index is dropped and the next run relists.
         while let Some(batch) = index.changes.next().now_or_never() {
             batch.ok_or("the watch ended")??.iter().for_each(|event| index.apply(event, now));
         }
         let view = self.context.view().await?;
-        let ttl = SignedDuration::from_secs(i64::try_from(ttl).unwrap_or(i64::MAX));
+        let ttl = SignedDuration::try_from(timeline.safe_age(Duration::from_secs(ttl))).unwrap_or(SignedDuration::MAX);
         let read = |key: &str| view.get(key).map(|record| Arc::new(object::decode(record)));
         let Due { expired, next } = index.expiry.due(now, ttl, read);
         *self.index.lock() = Some(index);
@@ -81,9 +84,9 @@ impl EventExpiry {
         Ok(Next::After(PAUSE))
     }
 
-    async fn relist(&self, term: u64) -> Result<EventIndex, Error> {
+    async fn relist(&self, term: u64, timeline: &clock::Timeline) -> Result<EventIndex, Error> {
         let (view, prefix) = (self.context.view().await?, object::prefix(&CORE_EVENT, ""));
-        let mut expiry = Expiry::new(clock::now());
+        let mut expiry = Expiry::new(timeline.now());
         for (at, record) in view.range(&prefix, None).enumerate() {
             expiry.on_existing(record.modified.0, record.key.clone());
             if at % YIELD_EVERY == YIELD_EVERY - 1 {
@@ -91,7 +94,7 @@ impl EventExpiry {
             }
         }
         let changes = self.context.raft.watch(Scope { prefix, index: None }, view.revision())?;
-        Ok(EventIndex { term, expiry, changes })
+        Ok(EventIndex { term, clock_steps: timeline.step_count(), expiry, changes })
     }
 }
 

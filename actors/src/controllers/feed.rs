@@ -59,6 +59,7 @@ impl Feed {
         let fed = feeding.as_mut().is_some_and(|(fed, task)| *fed == term && task.try_join_next().is_none());
         if !fed {
             info!(term, "starting controllers on this node");
+            self.queues.cache.begin_term();
             let mut task = JoinSet::new();
             task.spawn_on(feed(self.context.clone(), self.queues.clone()), &crate::context::threads::bulk());
             *feeding = Some((term, task));
@@ -81,7 +82,10 @@ async fn feed(context: Arc<Context>, queues: Queues) {
         if context.api.subscribe().wait_for(Option::is_some).await.is_err() {
             return;
         }
+        let mut clock_steps = clock::steps();
         let result = tokio::select! {
+            // Every key that waits for a time must be planned again.
+            _ = clock_steps.changed() => Ok(()),
             result = follow(&context, &queues) => result,
             result = resync::periodically(&context, &queues) => result,
             result = cluster_state::follow(&context, &queues) => result,

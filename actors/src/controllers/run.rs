@@ -86,8 +86,8 @@ impl Runner {
         self.settle(&key, term).await?;
         // Writes return only after this node has applied them, so this view includes the writes of the last run.
         let view = self.context.view().await?;
-        let (now, began) = (clock::now(), Instant::now());
-        let Plan { actions, wake_at } = self.decide(view, &key, now);
+        let began = Instant::now();
+        let (Plan { actions, wake_at }, now) = self.decide(view, &key);
         if let Some(delay) = self.status_pacer.lock().delay(&key, &actions, began) {
             return Ok(Next::After(delay));
         }
@@ -125,16 +125,17 @@ impl Runner {
         Ok(())
     }
 
-    fn decide(&self, view: View, key: &Key, now: Timestamp) -> Plan {
+    /// Returns the plan and the time for which it was made.
+    fn decide(&self, view: View, key: &Key) -> (Plan, Timestamp) {
         let refused = self.rejections.lock().get(key).cloned();
         let began = Instant::now();
         let snapshot = Snapshot::new(view, &self.context, &self.cache, refused);
-        let plan = (self.controller.reconcile)(&snapshot, key, now);
+        let plan = (self.controller.reconcile)(&snapshot, key, snapshot.now());
         let took = began.elapsed();
         if took > SLOW_THRESHOLD {
             self.cooldowns.lock().insert(key.clone(), began + took * (1 + COOLDOWN_FACTOR));
         }
-        plan
+        (plan, snapshot.now())
     }
 
     /// Returns the remaining cooldown of a key, if any.

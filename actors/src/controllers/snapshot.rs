@@ -8,7 +8,10 @@ use std::time::{Duration, Instant};
 use api::catalog::Catalog;
 use api::kinds::{Kind, OWNER_INDEX};
 use apiserver::object;
+use clock::Timeline;
+use controllers::view::Calendar;
 use controllers::{Change, Cluster, Object};
+use jiff::Timestamp;
 use membership::member;
 use parking_lot::Mutex;
 use store::{Record, Revision, View};
@@ -21,11 +24,16 @@ use crate::context::Context;
 /// How long an unused index is kept. It holds on to the view that it reflects.
 const INDEX_TTL: Duration = Duration::from_secs(120);
 
+/// How long after a step of the clock no CronJob starts. The other nodes are asked for their time meanwhile.
+const CALENDAR_PAUSE: Duration = Duration::from_secs(8);
+
 /// Cached cluster state and the conditions under which it is valid.
 #[derive(Clone, Debug)]
 struct CachedClusterState {
     /// The leader's term. Reachability observed in another term may be out of date.
     term: Option<u64>,
+    /// A step of the clock invalidates the times of outages.
+    clock_steps: u64,
     /// Revision of the view that it was read from.
     revision: Revision,
     cluster: Arc<Cluster>,
@@ -38,20 +46,27 @@ pub(crate) struct SnapshotCache {
     selectors: Mutex<BTreeMap<&'static str, (Instant, SelectorIndex)>>,
     fields: Mutex<BTreeMap<FieldQuery, (Instant, FieldIndex)>>,
     cluster_state: Mutex<Option<CachedClusterState>>,
+    /// When this node last became the leader.
+    term_began: Mutex<Option<Instant>>,
 }
 
 impl SnapshotCache {
+    pub(super) fn begin_term(&self) {
+        *self.term_began.lock() = Some(Instant::now());
+    }
+
     /// Caches the cluster state read from `view` in `term`.
-    pub(super) fn set_cluster_state(&self, term: Option<u64>, view: &View, cluster: Arc<Cluster>) {
-        *self.cluster_state.lock() = Some(CachedClusterState { term, revision: view.revision(), cluster });
+    pub(super) fn set_cluster_state(&self, term: Option<u64>, clock_steps: u64, view: &View, cluster: Arc<Cluster>) {
+        *self.cluster_state.lock() = Some(CachedClusterState { term, clock_steps, revision: view.revision(), cluster });
     }
 
     /// Returns the cached cluster state, or recomputes it if the term or the members have changed.
-    fn cluster_state(&self, view: &View, context: &Context) -> Arc<Cluster> {
+    fn cluster_state(&self, view: &View, context: &Context, clock_steps: u64) -> Arc<Cluster> {
         let known = self.cluster_state.lock().clone().filter(|cached| {
             let members = cached.cluster.members.len();
             cached.term.is_some()
                 && cached.term == context.leading()
+                && cached.clock_steps == clock_steps
                 && member::are_unchanged(view, cached.revision, members)
         });
         known.map_or_else(|| Arc::new(cluster_state::of(view, context)), |cached| cached.cluster)
@@ -77,11 +92,30 @@ pub(crate) struct Snapshot<'a> {
     cluster: OnceCell<Arc<Cluster>>,
     catalog: Arc<Catalog>,
     refused: Option<String>,
+    timeline: Timeline,
+    term_began: Timestamp,
 }
 
 impl<'a> Snapshot<'a> {
     pub(crate) fn new(view: View, context: &'a Context, cache: &'a SnapshotCache, refused: Option<String>) -> Self {
-        Self { view, context, cache, cluster: OnceCell::new(), catalog: catalog(context), refused }
+        let timeline = clock::timeline();
+        let term_began = timeline.ago(cache.term_began.lock().map(|began| began.elapsed()).unwrap_or_default());
+
+        Self {
+            view,
+            context,
+            cache,
+            cluster: OnceCell::new(),
+            catalog: catalog(context),
+            refused,
+            timeline,
+            term_began,
+        }
+    }
+
+    /// Returns the time of this snapshot.
+    pub(super) fn now(&self) -> Timestamp {
+        self.timeline.now()
     }
 }
 
@@ -134,11 +168,32 @@ impl controllers::View for Snapshot<'_> {
     }
 
     fn cluster(&self) -> &Cluster {
-        self.cluster.get_or_init(|| self.cache.cluster_state(&self.view, self.context))
+        self.cluster.get_or_init(|| self.cache.cluster_state(&self.view, self.context, self.timeline.step_count()))
     }
 
     fn gateway_evaluator(&self) -> ingress_routes::gateway::GatewayEvaluator {
         self.context.gateway_evaluator.borrow().clone()
+    }
+
+    fn rebase(&self, stored: Timestamp) -> Timestamp {
+        match self.timeline.rebase(stored) {
+            // Earlier leaders wrote their times by a clock that this one contradicts.
+            Some(time) if self.timeline.is_in_doubt() => time.max(self.term_began),
+            Some(time) => time,
+            None => self.term_began,
+        }
+    }
+
+    fn calendar(&self, now: Timestamp) -> Option<Calendar> {
+        let steady_for = self.timeline.steady_for();
+        if self.timeline.last_step().is_some() && steady_for < CALENDAR_PAUSE {
+            return None;
+        }
+
+        let correction = *self.context.clock_correction.lock();
+        let corrected = |time: Timestamp| time.checked_add(correction).unwrap_or(time);
+        let steady_since = self.timeline.ago(steady_for).max(self.term_began);
+        Some(Calendar { now: corrected(now), steady_since: corrected(steady_since) })
     }
 
     fn failure(&self) -> Option<&str> {

@@ -266,7 +266,7 @@ fn detach(view: &dyn View, attachment: &VolumeAttachment, volume: Option<&Persis
         return Plan::default();
     }
     let is_out_of_service = node.spec().taints().iter().any(|taint| taint.key() == OUT_OF_SERVICE);
-    let since = meta::annotation(attachment, DETACH_SINCE).and_then(meta::parse_time);
+    let since = meta::annotation(attachment, DETACH_SINCE).and_then(meta::parse_time).map(|at| view.rebase(at));
     match since.map(|since| since.saturating_add(UNMOUNT_TIMEOUT).unwrap_or(now)) {
         _ if is_out_of_service => plan(delete()),
         Some(until) if until <= now => plan(delete()),

@@ -17,6 +17,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::lister::controller_of;
+use crate::view::Calendar;
 use crate::workload::{PendingEvent, controlled, owner_reference, write_status};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
@@ -45,6 +46,9 @@ const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// Added to each wake-up time to allow for clock inaccuracy.
 const WAKE_MARGIN: jiff::SignedDuration = jiff::SignedDuration::from_millis(100);
 
+/// How soon to check again while there is no calendar.
+const CALENDAR_RETRY: jiff::SignedDuration = jiff::SignedDuration::from_secs(2);
+
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     for job in [change.before_as::<Job>(), change.after_as::<Job>()].into_iter().flatten() {
         let owner = controller_of(&job).filter(|owner| owner.kind() == CRON_JOB.kind);
@@ -56,22 +60,28 @@ fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
 struct Run<'a> {
     cron_job: &'a CronJob,
     jobs: &'a [Job],
-    now: Timestamp,
+    calendar: Calendar,
     status: CronJobStatus,
     events: Vec<PendingEvent>,
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(cron_job) = view.cron_jobs().get(&key.namespace, &key.name) else { return Plan::default() };
+    let Some(calendar) = view.calendar(now) else {
+        return Plan { actions: Vec::new(), wake_at: now.checked_add(CALENDAR_RETRY).ok() };
+    };
+
     let jobs = controlled::<Job>(view, &cron_job);
     let status = cron_job.get("status").filter(|status| status.is_object()).cloned().unwrap_or_else(|| json!({}));
-    let mut run = Run { cron_job: &cron_job, jobs: &jobs, now, status: status.into(), events: Vec::new() };
+    let mut run = Run { cron_job: &cron_job, jobs: &jobs, calendar, status: status.into(), events: Vec::new() };
     run.sync_status();
-    let mut plan = Plan { actions: history::surplus(&cron_job, &jobs), wake_at: None };
+
+    let mut plan = Plan { actions: history::surplus(view, &cron_job, &jobs), wake_at: None };
     if !meta::is_being_deleted(&cron_job)
         && let Some(schedule) = run.schedule()
     {
-        plan.wake_at = due::next(&cron_job, &schedule, now).and_then(|at| at.checked_add(WAKE_MARGIN).ok());
+        let next = due::next(&cron_job, &schedule, calendar);
+        plan.wake_at = next.and_then(|at| now.checked_add(at.duration_since(calendar.now) + WAKE_MARGIN).ok());
         if let Some(at) = run.due(&schedule) {
             plan.actions.extend(run.start(view, at));
             return plan;
@@ -144,9 +154,11 @@ impl Run<'_> {
         }))
     }
 
-    /// Sets a status timestamp, but never moves it backwards.
+    /// Sets a status timestamp. It moves backwards only if it lies in the future.
     fn advance(&mut self, field: &str, at: Option<Timestamp>) {
-        if let Some(at) = at.filter(|at| time(&self.status, field).is_none_or(|known| known < *at)) {
+        let Some(at) = at.filter(|at| !due::is_future(*at, self.calendar)) else { return };
+
+        if time(&self.status, field).is_none_or(|known| due::credible(known, self.calendar) < at) {
             self.status[field] = meta::time(at).into();
         }
     }
@@ -172,7 +184,7 @@ impl Run<'_> {
 
     /// Returns the scheduled time to create a Job for now, if any.
     fn due(&mut self, schedule: &Schedule) -> Option<Timestamp> {
-        let found = due::last(self.cron_job, time(&self.status, "lastScheduleTime"), schedule, self.now);
+        let found = due::last(self.cron_job, time(&self.status, "lastScheduleTime"), schedule, self.calendar);
         let (at, many) = match found {
             Ok(found) => found?,
             Err(why) => {
@@ -185,7 +197,7 @@ impl Run<'_> {
             let why = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
             self.events.push(PendingEvent::warning("TooManyMissedTimes", why.to_owned()));
         }
-        if due::is_too_late(self.cron_job, at, self.now) {
+        if due::is_too_late(self.cron_job, at, self.calendar.now) {
             let at = at.strftime("%a, %d %b %Y %H:%M:%S +0000");
             self.events
                 .push(PendingEvent::warning("MissSchedule", format!("Missed scheduled time to start a job: {at}")));

@@ -78,7 +78,7 @@ fn eviction_time(view: &dyn View, allocated: &DeviceRequestAllocationResult) -> 
     // Devices have the same taints and tolerations as nodes and pods.
     let taints: Vec<&Taint> = device.taints().iter().filter(evicts).map(|taint| Taint::of(taint)).collect();
     let tolerating = json!({ "spec": { "tolerations": allocated.tolerations() } });
-    match Tolerance::of(Pod::of(&tolerating), &taints) {
+    match Tolerance::of(view, Pod::of(&tolerating), &taints) {
         Tolerance::Until(at) if !taints.is_empty() => Some(at),
         _ => None,
     }

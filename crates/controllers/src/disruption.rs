@@ -83,7 +83,11 @@ fn of_owners(change: &dyn Change, keys: &mut Vec<Key>) {
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if let Some(name) = key.name.strip_prefix(TARGET) {
-        return view.pods().get(&key.namespace, name).map(|pod| clear_stale_target(&pod, now)).unwrap_or_default();
+        return view
+            .pods()
+            .get(&key.namespace, name)
+            .map(|pod| clear_stale_target(view, &pod, now))
+            .unwrap_or_default();
     }
     let Some(budget) = view.pod_disruption_budgets().get(&key.namespace, &key.name) else { return Plan::default() };
     let pods = view.pods().matching(&key.namespace, &selector(&budget));
@@ -91,7 +95,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let mut events = Vec::new();
     let status = match ExpectedPods::of(view, &budget, &pods) {
         Ok(expected) => {
-            let (disrupted, wake_at) = disrupted(&budget, &pods, now, &mut events);
+            let (disrupted, wake_at) = disrupted(view, &budget, &pods, now, &mut events);
             plan.wake_at = wake_at;
             events.extend(selection_event(&budget, &pods, &expected));
             compute_status(&budget, &pods, &expected, disrupted, now)
@@ -141,6 +145,7 @@ fn compute_status(
 
 /// Returns the evicted pods whose deletion has not been observed, and when the first of them times out.
 fn disrupted(
+    view: &dyn View,
     budget: &PodDisruptionBudget,
     pods: &[Pod],
     now: Timestamp,
@@ -150,7 +155,8 @@ fn disrupted(
     for (name, since) in budget.status().disrupted_pods() {
         let living = |pod: &&Pod| meta::name(pod) == name && !meta::is_being_deleted(pod);
         let Some(pod) = pods.iter().find(living) else { continue };
-        let until = deletion_deadline(since.as_str().and_then(meta::parse_time).unwrap_or(Timestamp::MIN));
+        let until =
+            deletion_deadline(since.as_str().and_then(meta::parse_time).map_or(Timestamp::MIN, |at| view.rebase(at)));
         if until > now {
             pending.insert(name, since.clone());
             wake_at = sooner(wake_at, Some(until));
@@ -190,8 +196,8 @@ fn target_since(pod: &Pod) -> Option<Timestamp> {
 }
 
 /// Clears the DisruptionTarget condition of a pod that was not deleted in time.
-fn clear_stale_target(pod: &Pod, now: Timestamp) -> Plan {
-    let Some(at) = target_since(pod).map(deletion_deadline) else { return Plan::default() };
+fn clear_stale_target(view: &dyn View, pod: &Pod, now: Timestamp) -> Plan {
+    let Some(at) = target_since(pod).map(|since| deletion_deadline(view.rebase(since))) else { return Plan::default() };
     if at > now {
         return Plan { actions: Vec::new(), wake_at: Some(at) };
     }

@@ -182,10 +182,10 @@ fn is_new(job: &Job) -> bool {
 }
 
 fn sync_pods(view: &dyn View, job: &Job, owned: &[Pod], now: Timestamp) -> Plan {
-    let state = JobState::of(job, owned, now);
+    let state = JobState::of(view, job, owned, now);
     let verdict = verdict::of(&state);
     let mut actions = Vec::new();
-    let mut wake_at = verdict.is_none().then(|| verdict::deadline(job)).flatten();
+    let mut wake_at = verdict.is_none().then(|| verdict::deadline(&state)).flatten();
     match &verdict {
         Some(verdict) if verdict.stored => actions.extend(pods::stop(&state)),
         None if !meta::is_being_deleted(job) => {

@@ -98,7 +98,7 @@ fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
             plan.actions.push(remove(&pod));
             continue;
         }
-        let at = quarantine_end(&pod, now);
+        let at = quarantine_end(view, &pod, now);
         if at <= now {
             plan.actions.push(if is_terminal(&pod) { remove(&pod) } else { failed(&pod, now) });
         } else {
@@ -110,10 +110,14 @@ fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
 
 /// Returns when the pod's quarantine expires. The Node's deletion time is not recorded, so the wait starts at the pod's
 /// deletion timestamp, or else its creation.
-fn quarantine_end(pod: &Pod, now: Timestamp) -> Timestamp {
+fn quarantine_end(view: &dyn View, pod: &Pod, now: Timestamp) -> Timestamp {
     let times = [meta::deletion_timestamp(pod), meta::creation_timestamp(pod)];
     let since = times.into_iter().find_map(meta::parse_time).unwrap_or(now);
-    since.saturating_add(QUARANTINE).unwrap_or(now)
+
+    // A deletion timestamp lies one grace period after the request.
+    let grace = SignedDuration::from_secs(pod.metadata().deletion_grace_period_seconds());
+    let requested = view.rebase(since.saturating_sub(grace).unwrap_or(since));
+    requested.saturating_add(grace.saturating_add(QUARANTINE)).unwrap_or(now)
 }
 
 fn failed(pod: &Pod, now: Timestamp) -> Action {

@@ -109,6 +109,7 @@ impl ReplicaManager {
             actions.push(PendingEvent::warning(reason, format!("Error creating: {why}")).record(set, self.name));
         }
         let observed = status::ObservedSet {
+            view,
             set,
             active: &active,
             terminating: self.counts_terminating.then_some(terminating),

@@ -61,7 +61,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     // Lazy, because this lists all nodes and every joining node is briefly tainted.
     let earliest = LazyCell::new(|| rate_limit::earliest(view, &node, &taints, now));
     for pod in view.pods().by_index(NODE_INDEX, &key.name).filter(|pod| !meta::is_being_deleted(pod)) {
-        match Tolerance::of(&pod, &taints) {
+        match Tolerance::of(view, &pod, &taints) {
             Tolerance::Forever => {}
             Tolerance::Until(at) => {
                 let at = at.max(local_deadline(view, key, &pod, &taints));

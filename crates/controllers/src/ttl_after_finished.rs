@@ -19,7 +19,7 @@ pub const CONTROLLER: Controller = Controller {
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(job) = view.jobs().get(&key.namespace, &key.name) else { return Plan::default() };
-    let Some(at) = expiry_time(&job).filter(|_| !meta::is_being_deleted(&job)) else { return Plan::default() };
+    let Some(at) = expiry_time(view, &job).filter(|_| !meta::is_being_deleted(&job)) else { return Plan::default() };
     if at > now {
         return Plan { actions: Vec::new(), wake_at: Some(at) };
     }
@@ -29,12 +29,12 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Returns when the Job expires, or `None` if it is unfinished or has no TTL.
-fn expiry_time(job: &Job) -> Option<Timestamp> {
+fn expiry_time(view: &dyn View, job: &Job) -> Option<Timestamp> {
     let seconds = job.spec().ttl_seconds_after_finished_opt()?;
     let finished = |one: &&JobCondition| matches!(one.type_(), "Complete" | "Failed") && one.status() == "True";
     let condition = job.status().conditions().iter().find(finished)?;
     let since = meta::parse_time(condition.last_transition_time())?;
-    Some(since.saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX))
+    Some(view.rebase(since).saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX))
 }
 
 #[cfg(test)]

@@ -27,6 +27,8 @@ pub struct Cluster {
     pub dns: Vec<IpAddr>,
     /// The addresses of the machines whose Nodes list an overlay address instead, by node name.
     pub lan_addresses: BTreeMap<String, Vec<IpAddr>>,
+    /// The site of each API address, if the cluster has several sites.
+    pub api_sites: BTreeMap<IpAddr, String>,
     /// When the process that runs the controllers started. The whole cluster may have been off before that.
     pub leader_started_at: Option<Timestamp>,
 }
@@ -62,6 +64,15 @@ impl Cluster {
     pub fn member(&self, name: &str) -> Option<&Member> {
         self.members.iter().find(|member| member.name == name)
     }
+}
+
+/// The time by which CronJobs are scheduled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Calendar {
+    /// The leader's time, or that of the other voters if they outvote it.
+    pub now: Timestamp,
+    /// Since when this leader has led without a step of its clock.
+    pub steady_since: Timestamp,
 }
 
 /// A read-only snapshot at one revision. Iterators decode objects lazily.
@@ -114,6 +125,17 @@ pub trait View {
     /// Returns the evaluation of all Gateways and routes. It may briefly differ from this revision.
     fn gateway_evaluator(&self) -> GatewayEvaluator {
         GatewayEvaluator::default()
+    }
+
+    /// Converts the stored time of a past event to the leader's present clock. Every wait that counts from a stored time
+    /// must use this, because the clock that wrote the time may have been wrong, or this one may be (ADR 138).
+    fn rebase(&self, stored: Timestamp) -> Timestamp {
+        stored
+    }
+
+    /// Returns the calendar at `now`, or `None` right after a step, while the clock is compared with other nodes'.
+    fn calendar(&self, now: Timestamp) -> Option<Calendar> {
+        Some(Calendar { now, steady_since: now })
     }
 
     /// Returns the API error of this key's last plan, or `None` if it succeeded.

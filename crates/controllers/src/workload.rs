@@ -99,11 +99,20 @@ pub(crate) fn ready_since(pod: &Pod) -> Option<Timestamp> {
 }
 
 /// Returns when a ready pod becomes available.
-pub(crate) fn available_at(pod: &Pod, min_ready_seconds: i64) -> Option<Timestamp> {
-    let since = ready_since(pod)?;
+pub(crate) fn available_at(view: &dyn View, pod: &Pod, min_ready_seconds: i64) -> Option<Timestamp> {
+    let reported = ready_since(pod)?;
     if min_ready_seconds == 0 {
         return Some(Timestamp::MIN);
     }
+
+    let mut since = view.rebase(reported);
+    // The node's clock is or was ahead. The pod's creation was dated by another clock, and is a lower bound.
+    if since < reported
+        && let Some(created) = meta::parse_time(meta::creation_timestamp(pod))
+    {
+        since = since.max(view.rebase(created));
+    }
+
     Some(since.saturating_add(SignedDuration::from_secs(min_ready_seconds)).unwrap_or(Timestamp::MAX))
 }
 

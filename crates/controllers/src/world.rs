@@ -23,6 +23,7 @@ pub(crate) struct World {
     failure: Option<String>,
     evaluator: GatewayEvaluator,
     now: Timestamp,
+    set_back_at: Option<Timestamp>,
 }
 
 impl Default for World {
@@ -34,6 +35,7 @@ impl Default for World {
             failure: None,
             evaluator: GatewayEvaluator::default(),
             now: Timestamp::UNIX_EPOCH,
+            set_back_at: None,
         }
     }
 }
@@ -119,6 +121,12 @@ impl World {
         self
     }
 
+    /// Sets the clock back. Stored times that lie in the future count from this moment.
+    pub(crate) fn set_back_to(self, second: i64) -> Self {
+        let world = self.at(second);
+        Self { set_back_at: Some(world.now), ..world }
+    }
+
     pub(crate) fn plan(&self, controller: &Controller, key: &Key) -> Plan {
         (controller.reconcile)(self, key, self.now)
     }
@@ -198,6 +206,14 @@ fn describe(action: &Action) -> String {
 }
 
 impl View for World {
+    fn rebase(&self, stored: Timestamp) -> Timestamp {
+        self.set_back_at.filter(|_| stored > self.now).unwrap_or(stored)
+    }
+
+    fn calendar(&self, now: Timestamp) -> Option<crate::view::Calendar> {
+        Some(crate::view::Calendar { now, steady_since: self.set_back_at.unwrap_or(now) })
+    }
+
     fn gateway_evaluator(&self) -> GatewayEvaluator {
         self.evaluator.clone()
     }

@@ -7,6 +7,10 @@ use api_views::CronJob;
 use jiff::{SignedDuration, Timestamp};
 
 use super::time;
+use crate::view::Calendar;
+
+/// How far an earlier leader's clock may have been ahead without counting as wrong.
+const SKEW_MAX: SignedDuration = SignedDuration::from_secs(30);
 
 /// More missed start times than this cause a warning Event.
 const TOO_MANY_MISSED: i64 = 100;
@@ -34,18 +38,20 @@ pub(super) fn last(
     cron_job: &CronJob,
     scheduled: Option<Timestamp>,
     schedule: &Schedule,
-    now: Timestamp,
+    calendar: Calendar,
 ) -> Result<Option<(Timestamp, bool)>, &'static str> {
-    let earliest = since(cron_job, scheduled);
+    let now = calendar.now;
+    let earliest = credible(since(cron_job, scheduled), calendar);
     let earliest = deadline(cron_job).map_or(earliest, |deadline| earliest.max(back(now, deadline)));
     let missed = missed(earliest, schedule, now)?;
     Ok(missed.last.map(|last| (last, missed.count > TOO_MANY_MISSED)))
 }
 
 /// Returns when to reconcile next.
-pub(super) fn next(cron_job: &CronJob, schedule: &Schedule, now: Timestamp) -> Option<Timestamp> {
+pub(super) fn next(cron_job: &CronJob, schedule: &Schedule, calendar: Calendar) -> Option<Timestamp> {
+    let now = calendar.now;
     let scheduled = cron_job.get("status").and_then(|status| time(status, "lastScheduleTime"));
-    let earliest = since(cron_job, scheduled);
+    let earliest = credible(since(cron_job, scheduled), calendar);
     let from = match missed(earliest, schedule, now) {
         Ok(Missed { last: Some(last), .. }) => last,
         Ok(Missed { count: 0, .. }) => earliest,
@@ -57,6 +63,16 @@ pub(super) fn next(cron_job: &CronJob, schedule: &Schedule, now: Timestamp) -> O
 /// Returns whether `at` is past the starting deadline.
 pub(super) fn is_too_late(cron_job: &CronJob, at: Timestamp, now: Timestamp) -> bool {
     deadline(cron_job).is_some_and(|deadline| at < back(now, deadline))
+}
+
+pub(super) fn is_future(stored: Timestamp, calendar: Calendar) -> bool {
+    stored.duration_since(calendar.now) > SKEW_MAX
+}
+
+/// Replaces a time in the future with the moment at which the clock may have been set back. The schedule resumes from
+/// there, so it neither sleeps until that time nor repeats an earlier run.
+pub(super) fn credible(stored: Timestamp, calendar: Calendar) -> Timestamp {
+    if is_future(stored, calendar) { calendar.steady_since } else { stored }
 }
 
 fn since(cron_job: &CronJob, scheduled: Option<Timestamp>) -> Timestamp {

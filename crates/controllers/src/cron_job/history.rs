@@ -5,10 +5,10 @@ use api::kinds::job::has_condition;
 use api::meta;
 use api_views::{CronJob, Job};
 
-use crate::Action;
+use crate::{Action, View};
 
 /// Deletes the oldest Jobs beyond the limits.
-pub(super) fn surplus(cron_job: &CronJob, jobs: &[Job]) -> Vec<Action> {
+pub(super) fn surplus(view: &dyn View, cron_job: &CronJob, jobs: &[Job]) -> Vec<Action> {
     let spec = cron_job.spec();
     let limits =
         [(spec.successful_jobs_history_limit_opt(), "Complete"), (spec.failed_jobs_history_limit_opt(), "Failed")];
@@ -18,8 +18,8 @@ pub(super) fn surplus(cron_job: &CronJob, jobs: &[Job]) -> Vec<Action> {
             jobs.iter().filter(|job| has_condition(job, condition) && !meta::is_being_deleted(job)).collect();
         // A Job without a start time sorts as the newest.
         finished.sort_by_key(|job| {
-            let start = job.status().start_time();
-            (start.is_empty(), start.to_owned(), meta::name(job).to_owned())
+            let start = meta::parse_time(job.status().start_time()).map(|start| view.rebase(start));
+            (start.is_none(), start, meta::name(job).to_owned())
         });
         let more = limit.map_or(0, |limit| finished.len().saturating_sub(limit));
         finished.into_iter().take(more)

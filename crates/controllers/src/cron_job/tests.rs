@@ -150,3 +150,33 @@ fn schedules_in_time_zone() {
     assert_eq!(meta::annotation(&job, SCHEDULED), Some("2026-01-01T09:00:00+01:00"));
     assert_eq!(text(&status(&world), "/lastScheduleTime"), "2026-01-01T08:00:00Z");
 }
+
+#[test]
+fn resumes_after_the_clock_was_ahead() {
+    let mut world = world(&json!({})).at(at("2026-01-31T00:10:00Z"));
+    step(&mut world);
+
+    world = world.set_back_to(at("2026-01-01T00:20:00Z"));
+    step(&mut world);
+    assert_eq!(jobs(&world).len(), 1);
+    assert_eq!(world.plan(&CONTROLLER, &key()).wake_at.map(Timestamp::as_second), Some(at("2026-01-01T01:00:00Z")));
+
+    world = world.at(at("2026-01-01T01:00:00Z"));
+    step(&mut world);
+    assert_eq!(jobs(&world).len(), 2);
+    assert_eq!(status(&world)["lastScheduleTime"], "2026-01-01T01:00:00Z");
+}
+
+#[test]
+fn repeats_no_run_after_the_clock_was_behind() {
+    let mut world = world(&json!({ "successfulJobsHistoryLimit": 0 })).at(at("2026-01-01T01:00:10Z"));
+    step(&mut world);
+    finish(&mut world, &format!("c-{ONE}"), "Complete");
+    step(&mut world);
+
+    world = world.set_back_to(600);
+    assert_eq!(step(&mut world), Vec::<String>::new());
+
+    world = world.at(at("2026-01-01T01:05:00Z"));
+    assert_eq!(step(&mut world), Vec::<String>::new());
+}

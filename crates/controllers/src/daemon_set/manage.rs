@@ -102,7 +102,7 @@ impl<'a> Daemons<'a> {
 
     /// Deletes a failed pod once its backoff has passed. Returns the failure count for its replacement.
     fn failed<'s>(&'s self, node: &str, pod: &'s Pod, changes: &mut PodChanges<'s>) -> Option<u32> {
-        let created_at = meta::parse_time(meta::creation_timestamp(pod)).unwrap_or(self.now);
+        let created_at = meta::parse_time(meta::creation_timestamp(pod)).map_or(self.now, |at| self.view.rebase(at));
         let is_first = self.now.duration_since(created_at) > BACK_OFF_MAX.saturating_mul(2);
         let failures = if is_first { 0 } else { pods::failures(pod) };
         let due = created_at.saturating_add(backoff(failures)).unwrap_or(self.now);

@@ -77,7 +77,7 @@ impl<'a> Daemons<'a> {
 
     /// Returns when the pod becomes available.
     pub(super) fn available_at(&self, pod: &api_views::Pod) -> Option<Timestamp> {
-        available_at(pod, self.set.spec().min_ready_seconds())
+        available_at(self.view, pod, self.set.spec().min_ready_seconds())
     }
 
     /// Returns whether a pod has the current template. Pods from old clients are matched by template generation.

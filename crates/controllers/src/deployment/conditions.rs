@@ -108,6 +108,6 @@ impl Rollout<'_> {
     /// Returns the progress deadline, counted from the last progress.
     pub(super) fn deadline(&self, status: &Value) -> Option<Timestamp> {
         let since = meta::parse_time(find(status, PROGRESSING)?.last_update_time())?;
-        since.checked_add(SignedDuration::from_secs(self.deadline_seconds()?)).ok()
+        self.view.rebase(since).checked_add(SignedDuration::from_secs(self.deadline_seconds()?)).ok()
     }
 }

@@ -60,7 +60,8 @@ impl ScalingHistory {
     /// Prunes old history, and seeds an empty one with the current replica count.
     pub(super) fn begin(&mut self, current: i64, now: Timestamp) {
         for list in [&mut self.recommendations, &mut self.scale_ups, &mut self.scale_downs] {
-            list.retain(|(at, _)| now.duration_since(*at) <= RETENTION);
+            // An entry from before the clock was set back would stay in every window.
+            list.retain(|(at, _)| *at <= now && now.duration_since(*at) <= RETENTION);
         }
         if self.recommendations.is_empty() {
             self.recommendations.push((now, current));

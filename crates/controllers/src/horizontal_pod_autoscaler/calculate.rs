@@ -187,6 +187,12 @@ impl<'a> ReplicaCalculator<'a> {
         };
         let since = time(ready.last_transition_time()).unwrap_or(Timestamp::MIN);
         let is_unready = ready.status() == "False";
+
+        // Times in the future come from a wrong clock. They must not exclude the pod until that date.
+        if started.max(since).duration_since(self.now) > INITIAL_READINESS {
+            return is_unready;
+        }
+
         match self.now.duration_since(started) < CPU_INITIALIZATION {
             true => is_unready || sample.at.duration_since(since) < sample.window,
             false => is_unready && since.duration_since(started) < INITIAL_READINESS,

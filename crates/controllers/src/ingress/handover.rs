@@ -75,7 +75,7 @@ fn recent_installation(view: &dyn View, now: Timestamp) -> Option<Timestamp> {
     let classes = view.ingress_classes().list("").filter(|class| ClassOwner::of(class) == ClassOwner::Traefik);
     let installed_at = classes.filter_map(|class| created(&class)).min()?;
 
-    (now.duration_since(installed_at) < HANDOVER_PERIOD).then_some(installed_at)
+    (now.duration_since(installed_at).abs() < HANDOVER_PERIOD).then_some(installed_at)
 }
 
 fn created(object: &Value) -> Option<Timestamp> {

@@ -11,6 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::state::{JobState, is_succeeded};
 use super::{is_new, is_tracked};
+use crate::View;
 use crate::lister::condition_of;
 
 /// The delay after the first failure.
@@ -49,15 +50,16 @@ impl RecentFailures {
             }
 
             if is_succeeded(pod) {
-                last_success = last_success.max(Some(finished(pod)));
+                last_success = last_success.max(Some(state.view.rebase(finished(pod))));
             } else if state.is_failed(pod) {
                 by_uid.entry(meta::uid(pod).to_owned()).or_insert_with(|| finished(pod));
             }
         }
 
         let mut failures: Vec<_> = by_uid.into_iter().map(|(uid, at)| (at, uid)).collect();
-        failures.retain(|(at, _)| last_success.is_none_or(|success| *at > success));
-        failures.sort_by(|left, right| right.cmp(left));
+        failures.retain(|(at, _)| last_success.is_none_or(|success| state.view.rebase(*at) > success));
+        failures.sort_by_key(|(at, _)| state.view.rebase(*at));
+        failures.reverse();
         failures.truncate(MAX_RECORDED);
         Self { failures }
     }
@@ -84,16 +86,16 @@ impl RecentFailures {
     }
 
     /// Returns when the Job may create pods again, or `None` if there are no failures.
-    pub(super) fn backoff_end(&self) -> Option<Timestamp> {
+    pub(super) fn backoff_end(&self, view: &dyn View) -> Option<Timestamp> {
         let (last, _) = self.failures.first()?;
-        Some(after(*last, i64::try_from(self.failures.len()).unwrap_or(i64::MAX)))
+        Some(after(view.rebase(*last), i64::try_from(self.failures.len()).unwrap_or(i64::MAX)))
     }
 }
 
 /// Returns when this pod, the latest failure of its index, can be replaced.
-pub(super) fn until_for(pod: &Pod) -> Timestamp {
+pub(super) fn until_for(view: &dyn View, pod: &Pod) -> Timestamp {
     let (counted, ignored) = failures(pod);
-    after(finished(pod), counted + ignored + 1)
+    after(view.rebase(finished(pod)), counted + ignored + 1)
 }
 
 /// Returns the counted and the ignored failures of the pod's index before this pod.

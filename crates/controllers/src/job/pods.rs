@@ -100,7 +100,7 @@ fn create(view: &dyn View, state: &JobState<'_>, missing: usize) -> Plan {
     if state.failed_indexes.is_some() {
         return create_per_index(view, state, batch, actions);
     }
-    if let Some(until) = backoff::RecentFailures::of(state).backoff_end().filter(|until| *until > state.now) {
+    if let Some(until) = backoff::RecentFailures::of(state).backoff_end(view).filter(|until| *until > state.now) {
         return Plan { actions, wake_at: Some(until) };
     }
     if state.indexed {
@@ -115,7 +115,7 @@ fn create(view: &dyn View, state: &JobState<'_>, missing: usize) -> Plan {
 /// Creates pods for a Job with `backoffLimitPerIndex`, where each index has its own backoff.
 fn create_per_index(view: &dyn View, state: &JobState<'_>, batch: usize, mut actions: Vec<Action>) -> Plan {
     let replaced = replaced(state);
-    let until = |index: &i64| replaced.get(index).map_or(Timestamp::MIN, |pod| backoff::until_for(pod));
+    let until = |index: &i64| replaced.get(index).map_or(Timestamp::MIN, |pod| backoff::until_for(view, pod));
     let open: Vec<i64> = open_indexes(state).into_iter().take(BURST).collect();
     let (ready, waiting): (Vec<i64>, Vec<i64>) = open.into_iter().partition(|index| until(index) <= state.now);
     let some = ready.iter().take(batch).enumerate();

@@ -12,10 +12,12 @@ use api_views::{Job, Pod};
 use jiff::Timestamp;
 
 use super::{is_tracked, policy};
+use crate::View;
 use crate::workload::{is_active, is_bound, is_terminating};
 
 /// A Job, its pods and the counts derived from them.
 pub(super) struct JobState<'a> {
+    pub(super) view: &'a dyn View,
     pub(super) job: &'a Job,
     /// The Job's pods, sorted by index for an Indexed Job.
     pub(super) pods: Vec<&'a Pod>,
@@ -52,7 +54,7 @@ pub(super) fn index_of(pod: &Pod) -> Option<i64> {
 }
 
 impl<'a> JobState<'a> {
-    pub(super) fn of(job: &'a Job, all: &'a [Pod], now: Timestamp) -> Self {
+    pub(super) fn of(view: &'a dyn View, job: &'a Job, all: &'a [Pod], now: Timestamp) -> Self {
         let list = |name: &str| -> BTreeSet<&'a str> {
             let uids = items(job, &format!("/status/uncountedTerminatedPods/{name}"));
             uids.iter().filter_map(Value::as_str).collect()
@@ -64,6 +66,7 @@ impl<'a> JobState<'a> {
         let mut pods: Vec<&Pod> = all.iter().collect();
         pods.sort_by_key(|pod| (index_of(pod).filter(|_| indexed), meta::name(pod).to_owned()));
         let mut state = Self {
+            view,
             job,
             active: pods.iter().copied().filter(|pod| is_active(pod)).collect(),
             pods,

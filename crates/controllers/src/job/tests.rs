@@ -401,3 +401,20 @@ fn adopts_matching_pods() {
 fn ignores_externally_managed_jobs() {
     assert_eq!(world(&json!({ "managedBy": "a.io/b" })).planned(&CONTROLLER, &key()), Vec::<String>::new());
 }
+
+#[test]
+fn waits_count_from_the_correction_of_a_clock_that_was_ahead() {
+    const AHEAD: i64 = 30 * 86_400;
+
+    for (spec, has_failed, wakes_at) in [(json!({ "activeDeadlineSeconds": 60 }), false, 160), (json!({}), true, 110)] {
+        let mut world = world(&spec).at(AHEAD);
+        settle(&mut world);
+        if has_failed {
+            end(&mut world, "Failed", |_| true, AHEAD);
+            settle(&mut world);
+        }
+
+        let plan = world.set_back_to(100).plan(&CONTROLLER, &key());
+        assert_eq!(plan.wake_at.map(Timestamp::as_second), Some(wakes_at), "{spec}");
+    }
+}

@@ -3,7 +3,6 @@
 
 use api::kinds::job::has_condition;
 use api::meta;
-use api_views::Job;
 use jiff::{SignedDuration, Timestamp};
 
 use super::policy;
@@ -51,7 +50,7 @@ fn by_failures(state: &JobState<'_>) -> Option<Verdict> {
     if state.failed > state.job.spec().backoff_limit() || restarts_too_often(state) {
         return Some(Verdict::new(true, "BackoffLimitExceeded", "Job has reached the specified backoff limit"));
     }
-    let late = deadline(state.job).is_some_and(|deadline| deadline <= state.now);
+    let late = deadline(state).is_some_and(|deadline| deadline <= state.now);
     late.then(|| Verdict::new(true, "DeadlineExceeded", "Job was active longer than specified deadline"))
 }
 
@@ -68,10 +67,11 @@ fn restarts_too_often(state: &JobState<'_>) -> bool {
 }
 
 /// Returns when a running Job exceeds `activeDeadlineSeconds`.
-pub(super) fn deadline(job: &Job) -> Option<Timestamp> {
+pub(super) fn deadline(state: &JobState<'_>) -> Option<Timestamp> {
+    let job = state.job;
     let seconds = job.spec().active_deadline_seconds_opt()?;
     let start = meta::parse_time(job.status().start_time()).filter(|_| !job.spec().suspend())?;
-    Some(start.saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX))
+    Some(state.view.rebase(start).saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX))
 }
 
 fn by_indexes(state: &JobState<'_>) -> Option<Verdict> {

@@ -6,6 +6,7 @@ use api_json::{Value, json};
 use api_views::{Pod, ReplicaSet, ReplicaSetCondition};
 use jiff::Timestamp;
 
+use crate::View;
 use crate::workload::{available_at, labels, ready_since, set_count};
 
 /// The condition for pods that could not be created or deleted.
@@ -13,6 +14,7 @@ const FAILURE: &str = "ReplicaFailure";
 
 /// The observed state of a ReplicaSet.
 pub(super) struct ObservedSet<'a> {
+    pub(super) view: &'a dyn View,
     pub(super) set: &'a ReplicaSet,
     pub(super) active: &'a [&'a Pod],
     /// The number of terminating pods, if the kind reports it.
@@ -25,7 +27,7 @@ pub(super) struct ObservedSet<'a> {
 impl ObservedSet<'_> {
     fn available(&self) -> impl Iterator<Item = Timestamp> {
         let min_ready = self.set.spec().min_ready_seconds();
-        self.active.iter().filter_map(move |pod| available_at(pod, min_ready))
+        self.active.iter().filter_map(move |pod| available_at(self.view, pod, min_ready))
     }
 
     /// Returns when the next pod becomes available.

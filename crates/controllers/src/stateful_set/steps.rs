@@ -70,7 +70,7 @@ impl Set<'_> {
 
     /// Returns whether the pod has been ready for `minReadySeconds`.
     pub(super) fn is_available(&self, pod: &Pod) -> bool {
-        let at = available_at(pod, self.set.spec().min_ready_seconds());
+        let at = available_at(self.view, pod, self.set.spec().min_ready_seconds());
         pod.status().phase() == "Running" && at.is_some_and(|at| at <= self.now)
     }
 
@@ -89,7 +89,8 @@ impl Set<'_> {
         }
         let slots = self.slots();
         let least = self.set.spec().min_ready_seconds();
-        let later = self.pods.iter().filter_map(|pod| available_at(pod, least)).filter(|at| *at > self.now).min();
+        let later =
+            self.pods.iter().filter_map(|pod| available_at(self.view, pod, least)).filter(|at| *at > self.now).min();
         let missing = slots.iter().find(|slot| slot.pod.is_none());
         let taken =
             missing.filter(|slot| self.is_taken(slot.ordinal)).map(|_| self.now.saturating_add(CONFLICT_RETRY_DELAY));

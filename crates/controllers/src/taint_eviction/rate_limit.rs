@@ -51,11 +51,11 @@ pub(super) fn earliest(view: &dyn View, node: &Node, taints: &[&Taint], now: Tim
     for other in view.nodes().list("") {
         let zone = zones.entry(zone_of(&other)).or_default();
         zone.nodes += 1;
-        zone.lost.extend(lost_since(&other).map(|since| (since, meta::name(&other).to_owned())));
+        zone.lost.extend(lost_since(view, &other).map(|since| (since, meta::name(&other).to_owned())));
     }
     let (all, lost) = zones.values().fold((0, 0), |(all, lost), zone| (all + zone.nodes, lost + zone.lost.len()));
     let not_before = match lost * 2 > all && lost > 1 {
-        true => lost_since(node).map_or(now, |since| after(since, MASS_FAILURE_DELAY)),
+        true => lost_since(view, node).map_or(now, |since| after(since, MASS_FAILURE_DELAY)),
         false => Timestamp::MIN,
     };
     let zone = zones.get(&zone_of(node));
@@ -92,10 +92,10 @@ fn zone_of(node: &Node) -> String {
     meta::label(node, ZONE).unwrap_or_default().to_owned()
 }
 
-fn lost_since(node: &Node) -> Option<Timestamp> {
+fn lost_since(view: &dyn View, node: &Node) -> Option<Timestamp> {
     let lost = |taint: &&Taint| KEYS.contains(&taint.key()) && taint.effect() == "NoExecute";
     let taint = node.spec().taints().iter().find(lost)?;
-    Some(meta::parse_time(taint.time_added()).unwrap_or(Timestamp::UNIX_EPOCH))
+    Some(meta::parse_time(taint.time_added()).map_or(Timestamp::UNIX_EPOCH, |at| view.rebase(at)))
 }
 
 fn after(at: Timestamp, wait: SignedDuration) -> Timestamp {

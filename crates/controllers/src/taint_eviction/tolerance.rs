@@ -5,6 +5,8 @@ use api::meta;
 use api_views::{Pod, Taint, Toleration};
 use jiff::{SignedDuration, Timestamp};
 
+use crate::View;
+
 /// How long a pod tolerates a set of NoExecute taints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tolerance {
@@ -16,11 +18,11 @@ pub(crate) enum Tolerance {
 
 impl Tolerance {
     /// Evaluates a pod against all the taints.
-    pub(crate) fn of(pod: &Pod, taints: &[&Taint]) -> Self {
+    pub(crate) fn of(view: &dyn View, pod: &Pod, taints: &[&Taint]) -> Self {
         let deadlines = taints.iter().filter_map(|taint| match wait(pod, taint) {
             None => Some(Timestamp::MIN),
             Some(None) => None,
-            Some(Some(wait)) => Some(added(taint).checked_add(wait).unwrap_or(Timestamp::MAX)),
+            Some(Some(wait)) => Some(added(view, taint).checked_add(wait).unwrap_or(Timestamp::MAX)),
         });
         deadlines.min().map_or(Self::Forever, Self::Until)
     }
@@ -42,8 +44,8 @@ fn wait(pod: &Pod, taint: &Taint) -> Option<Option<SignedDuration>> {
     Some(seconds.into_iter().flatten().min().map(|seconds| SignedDuration::from_secs(seconds.max(0))))
 }
 
-fn added(taint: &Taint) -> Timestamp {
-    meta::parse_time(taint.time_added()).unwrap_or(Timestamp::MIN)
+fn added(view: &dyn View, taint: &Taint) -> Timestamp {
+    meta::parse_time(taint.time_added()).map_or(Timestamp::MIN, |at| view.rebase(at))
 }
 
 /// Returns whether a toleration matches a taint. An empty key or effect matches all.
