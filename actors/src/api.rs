@@ -56,6 +56,8 @@ struct ServingSettings {
     names: BTreeSet<String>,
     /// Fingerprints of the CAs and keys in use.
     fingerprints: Vec<KeyFingerprint>,
+    /// The certificates of the CAs, which can be renewed without a new key.
+    authorities: Vec<Vec<u8>>,
     /// Revoked client certificates.
     revoked: Revoked,
 }
@@ -110,7 +112,8 @@ impl Api {
         let settings = settings(view, &self.context);
         names.insert(settings.advertised_host().to_owned());
         let revoked = Revoked { users: trust::revoked_users(view), certificates: trust::revoked_certificates(view) };
-        let desired = ServingSettings { names, fingerprints: secrets.fingerprints(now), revoked };
+        let authorities = secrets.dated_authorities().map(|(_, ca)| ca.certificate().to_vec()).into();
+        let desired = ServingSettings { names, fingerprints: secrets.fingerprints(now), authorities, revoked };
         if *self.serving_settings.lock() == desired && is_fresh(*self.issued.lock(), now) {
             return Ok(());
         }

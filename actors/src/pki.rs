@@ -3,6 +3,7 @@
 pub(crate) mod certificate;
 pub(crate) mod cluster_key;
 pub mod dashboard_token;
+pub(crate) mod dates;
 pub mod recovery_key;
 pub mod revocation;
 pub mod rotation;

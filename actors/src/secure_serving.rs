@@ -5,6 +5,7 @@ pub(crate) mod auth;
 
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,16 +18,17 @@ use http::{HeaderValue, Response, StatusCode, header};
 use nix::sys::socket::{Backlog, listen};
 use supervisor::Error;
 use tokio::net::TcpListener;
-use tokio::time::timeout;
 use tracing::{debug, info};
 
 use crate::context::Context;
 use crate::context::feed::Feed;
 use crate::pki::certificate;
-use crate::pki::secrets::CERTIFICATE_VALIDITY;
 
 /// Delay before requesting a certificate from a voter again.
 const CERTIFICATE_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// How often the certificate's dates are checked. This node's clock or the signer's may have been wrong.
+const FRESHNESS_PERIOD: Duration = Duration::from_secs(30);
 
 pub(crate) const TIMEOUTS: Timeouts = Timeouts { handshake: Duration::from_secs(10), header: Duration::from_secs(30) };
 
@@ -56,14 +58,19 @@ pub(crate) async fn serve<H: Handler>(
     let mut signed_for = inputs(&feed.borrow());
     let first = wait_for_tls_config(&context).await;
     info!(listen = listener.local_addr().ok().map(tracing::field::display), "the {name} is listening");
-    let acceptor = Acceptor::new(handler, first, TIMEOUTS, share);
+    let mut validity = first.validity;
+    let acceptor = Acceptor::new(handler, first.config, TIMEOUTS, share);
     let renewing = async {
         loop {
-            let changed = feed.wait_for(|feed| inputs(feed) != signed_for);
-            // Renew after either a change or the timeout.
-            let _ = timeout(CERTIFICATE_VALIDITY / 2, changed).await;
+            tokio::select! {
+                _ = feed.wait_for(|feed| inputs(feed) != signed_for) => {}
+                () = wait_until_due(validity) => {}
+            }
+
             signed_for = inputs(&feed.borrow());
-            acceptor.set_tls(wait_for_tls_config(&context).await);
+            let renewed = wait_for_tls_config(&context).await;
+            validity = renewed.validity;
+            acceptor.set_tls(renewed.config);
         }
     };
     tokio::select! {
@@ -72,8 +79,25 @@ pub(crate) async fn serve<H: Handler>(
     }
 }
 
+/// A TLS configuration and the validity period of its certificate, in Unix seconds.
+struct ServingTls {
+    config: rustls::ServerConfig,
+    validity: Range<i64>,
+}
+
+/// Waits until the time is outside the first half of a certificate's validity.
+async fn wait_until_due(validity: Range<i64>) {
+    let fresh = validity.start..validity.start.midpoint(validity.end);
+    loop {
+        clock::tick(FRESHNESS_PERIOD).await;
+        if !fresh.contains(&clock::unix_seconds()) {
+            return;
+        }
+    }
+}
+
 /// Retries until a voter signs a certificate. Without a quorum no client could be authorized anyway.
-async fn wait_for_tls_config(context: &Context) -> rustls::ServerConfig {
+async fn wait_for_tls_config(context: &Context) -> ServingTls {
     loop {
         match tls_config(context).await {
             Ok(config) => return config,
@@ -83,11 +107,15 @@ async fn wait_for_tls_config(context: &Context) -> rustls::ServerConfig {
     }
 }
 
-async fn tls_config(context: &Context) -> Result<rustls::ServerConfig, Error> {
+async fn tls_config(context: &Context) -> Result<ServingTls, Error> {
     let (chain, key) = certificate::kubelet(context).await?;
+    let validity = chain.first().and_then(|leaf| net_cluster::key::certificate_validity(leaf));
+    let validity = validity.ok_or("the voter sent a malformed certificate")?;
+
     let key = rustls_pki_types::PrivatePkcs8KeyDer::from(key.to_pkcs8()).into();
     // Accept any client certificate here. It is verified later, by a voter.
-    Ok(tls::config(chain.into_iter().map(Into::into).collect(), key, tls::accept_any_client())?)
+    let config = tls::config(chain.into_iter().map(Into::into).collect(), key, tls::accept_any_client())?;
+    Ok(ServingTls { config, validity })
 }
 
 /// Builds a plain text response.

@@ -14,16 +14,25 @@ use crate::context::{Context, unix_now};
 use crate::pki::secrets::CERTIFICATE_VALIDITY;
 
 /// How far certificates are backdated, in seconds.
-const BACKDATED: i64 = net_cluster::ca::BACKDATE.as_secs() as i64;
+pub(super) const BACKDATED: i64 = net_cluster::ca::BACKDATE.as_secs() as i64;
+
+/// How long a revocation outlives its certificates. A clock that is ahead must not delete one that is still needed.
+const RETENTION: std::time::Duration = std::time::Duration::from_secs(30 * 86_400);
 
 /// Revokes all certificates issued to a user so far.
 ///
 /// # Errors
-/// Fails if the revocation cannot be written.
+/// Fails if this node's clock is in doubt, or the revocation cannot be written.
 pub async fn user(context: &Context, name: &str) -> Result<(), Error> {
+    if clock::timeline().is_in_doubt() {
+        let why = "this node's clock may be wrong, so the revocation could miss certificates: set the clock, run the \
+                   command on another voter, or revoke one certificate with --file";
+        return Err(why.into());
+    }
+
     let view = view_if_supported(context).await?;
     let key = format!("{}{name}", keys::REVOKED_USERS);
-    let mut ops = delete_expired(&view, unix_now());
+    let mut ops = delete_expired(&view);
     ops.push(member::put(key.into(), &RevokedUser { before: unix_now() - BACKDATED + 1 }));
     context.write(Vec::new(), ops).await?;
     info!(user = name, "revoked all certificates of a user");
@@ -39,7 +48,7 @@ pub async fn certificate(context: &Context, der: &[u8]) -> Result<String, Error>
     let read = Certificate::read(der)?;
     let user = read.user.name.clone();
     let record = RevokedCertificate { user: user.clone(), expires: read.not_after };
-    let mut ops = delete_expired(&view, unix_now());
+    let mut ops = delete_expired(&view);
     ops.push(member::put(format!("{}{}", keys::REVOKED_CERTIFICATES, read.id).into(), &record));
     context.write(Vec::new(), ops).await?;
     info!(user, id = read.id, "revoked a certificate");
@@ -66,15 +75,18 @@ async fn view_if_supported(context: &Context) -> Result<View, Error> {
 }
 
 /// Returns the operations that delete revocation records of expired certificates.
-fn delete_expired(view: &View, now: i64) -> Vec<Op> {
+fn delete_expired(view: &View) -> Vec<Op> {
+    let timeline = clock::timeline();
+    let cutoff = timeline.ago(timeline.safe_age(RETENTION)).as_second();
+
     let validity = CERTIFICATE_VALIDITY.as_secs() as i64;
     let users = view.range(keys::REVOKED_USERS, None);
     let users = users.filter(|record| {
-        member::decode::<RevokedUser>(record).is_some_and(|user| user.before + BACKDATED + validity < now)
+        member::decode::<RevokedUser>(record).is_some_and(|user| user.before + BACKDATED + validity < cutoff)
     });
     let certificates = view.range(keys::REVOKED_CERTIFICATES, None);
-    let certificates =
-        certificates.filter(|record| member::decode::<RevokedCertificate>(record).is_some_and(|one| one.expires < now));
+    let certificates = certificates
+        .filter(|record| member::decode::<RevokedCertificate>(record).is_some_and(|revoked| revoked.expires < cutoff));
     users.chain(certificates).map(|record| Op::Delete(record.key.clone())).collect()
 }
 

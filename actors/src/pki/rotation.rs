@@ -280,7 +280,7 @@ fn unchanged(view: &View) -> Guard {
     unchanged_at(view, &keys::secret(NAMES[0]))
 }
 
-fn unchanged_at(view: &View, key: &str) -> Guard {
+pub(super) fn unchanged_at(view: &View, key: &str) -> Guard {
     match view.get(key) {
         Some(record) => Guard::Unchanged(key.into(), record.modified),
         None => Guard::Present(key.into()),

@@ -102,6 +102,11 @@ impl Secrets {
         named.map(|(name, bytes)| (name.clone(), sealed(key, &name, &bytes))).into()
     }
 
+    /// Returns the CAs whose dates clients check, each with the name of its secret. Members ignore the node CA's.
+    pub(crate) fn dated_authorities(&self) -> [(&'static str, &Ca); 2] {
+        [(API, &self.api), (FRONT_PROXY, &self.front_proxy)]
+    }
+
     fn plain(&self) -> [(&'static str, Vec<u8>); 4] {
         [
             (NODE, self.node.to_bytes()),

@@ -12,7 +12,7 @@ use crate::id::{KeyFingerprint, NodeId, Role};
 use crate::member::{Cluster, Member, VoterPreference, cluster, member, members, put};
 use crate::reachability::Reachability;
 use crate::token::{TokenRecord, tokens};
-use crate::{former, keys, ranges};
+use crate::{features, former, keys, ranges, sites};
 
 /// A node that wants to join. `key` was proven by the handshake; the rest is as the node presented it.
 #[derive(Clone, Debug)]
@@ -116,7 +116,11 @@ pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -
         return Err(AdmissionError::WorkerOnly(voter.name.clone()));
     }
     let voter = token.grants(candidate.voter);
-    let member = Member { voter, ..new_member(view, &members, candidate)? };
+    let mut member = Member { voter, ..new_member(view, &members, candidate)? };
+    if features::level(view) >= features::RELAYS {
+        sites::rank_last(&mut member, &members);
+    }
+
     // The holder of any other token can become a voter, and with that sign any certificate.
     if token.worker {
         let others: Vec<_> = members.iter().filter(|other| retired.is_none_or(|old| old.id != other.id)).collect();
@@ -173,7 +177,7 @@ fn check_token(view: &View, candidate: &Candidate, now: i64) -> Result<TokenReco
     if let Some(name) = &token.used_by {
         return Err(AdmissionError::Used(name.clone()));
     }
-    if now >= token.expires {
+    if !token.is_current(now) {
         return Err(AdmissionError::Expired);
     }
     Ok(token)

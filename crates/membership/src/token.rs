@@ -33,7 +33,16 @@ pub struct TokenRecord {
 impl TokenRecord {
     /// Returns whether the token still admits a node at `now` (Unix seconds).
     pub fn usable(&self, now: i64) -> bool {
-        now < self.expires && self.used_by.is_none()
+        self.is_current(now) && self.used_by.is_none()
+    }
+
+    /// Returns whether `now` is within the token's lifetime. Without the lower bound, a clock that is behind would revive
+    /// expired tokens, and one that was ahead would prolong new ones.
+    pub fn is_current(&self, now: i64) -> bool {
+        /// How far another voter's clock may be ahead, as for certificates.
+        const SKEW_SECONDS: i64 = 3600;
+
+        (self.created.saturating_sub(SKEW_SECONDS)..self.expires).contains(&now)
     }
 
     /// Returns the voter preference of a node that joins with this token and requests `requested`.

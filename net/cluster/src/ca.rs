@@ -118,13 +118,36 @@ impl Ca {
     /// [`CaError::Key`] or [`CaError::Name`].
     pub fn create(kind: CaKind, cluster: &str, now: SystemTime) -> Result<Self, CaError> {
         let key = KeyPairP256::generate()?.into_inner();
+        Self::certify(kind, cluster, key, now)
+    }
+
+    /// Returns this CA with a certificate that is valid at `now`, and whenever the old one is. Its name and key stay the
+    /// same, so everything that it has signed stays valid.
+    ///
+    /// # Errors
+    /// [`CaError::Key`] or [`CaError::Stored`].
+    pub fn renewed(&self, now: SystemTime) -> Result<Self, CaError> {
+        let old = parse_certificate(&self.certificate).ok_or(CaError::Stored)?;
+        let organization = old.subject().iter_organization().next();
+        let cluster = organization.and_then(|name| name.as_str().ok()).ok_or(CaError::Stored)?;
+        let old_expiry = SystemTime::from(old.validity().not_after.to_datetime());
+
+        let key = KeyPairP256::from_pkcs8(&self.issuer.key().serialize_der())?.into_inner();
+        Self::certify(self.kind, cluster, key, now.max(old_expiry - CA_VALIDITY))
+    }
+
+    fn certify(kind: CaKind, cluster: &str, key: KeyPair, now: SystemTime) -> Result<Self, CaError> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("mesh-{}-ca", kind.as_str()));
         params.distinguished_name.push(DnType::OrganizationName, cluster);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages =
             vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-        set_validity_and_serial(&mut params, now, CA_VALIDITY, BACKDATE)?;
+
+        // Clients keep their copy of this certificate, so it must be usable even if the clock is wrong now.
+        set_validity_and_serial(&mut params, now.max(clock::EARLIEST.into()), CA_VALIDITY, BACKDATE)?;
+        params.not_before = SystemTime::UNIX_EPOCH.into();
+
         let certificate = params.self_signed(&key)?.der().clone();
         Self::assemble(kind, certificate, key)
     }
@@ -281,7 +304,8 @@ fn set_validity_and_serial(
     SystemRandom::new().fill(&mut serial).map_err(|_| KeyError::from(rcgen::Error::RingUnspecified))?;
     serial[0] = serial[0] & 0x7f | 0x40;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
-    params.not_before = (now - backdate).into();
+    // rustls cannot parse a date before 1970.
+    params.not_before = (now - backdate).max(SystemTime::UNIX_EPOCH).into();
     params.not_after = (now + validity).into();
     params.use_authority_key_identifier_extension = true;
     Ok(())

@@ -27,9 +27,11 @@ pub fn of_certificate(der: &[u8]) -> Option<KeyFingerprint> {
     Some(of_spki(parse_certificate(der)?.public_key().raw))
 }
 
-/// Returns a DER certificate's expiry time in Unix seconds, or `None` if the certificate is malformed.
-pub fn certificate_expiry(der: &[u8]) -> Option<i64> {
-    Some(parse_certificate(der)?.validity().not_after.timestamp())
+/// Returns a DER certificate's validity period in Unix seconds, or `None` if the certificate is malformed.
+pub fn certificate_validity(der: &[u8]) -> Option<std::ops::Range<i64>> {
+    let certificate = parse_certificate(der)?;
+    let validity = certificate.validity();
+    Some(validity.not_before.timestamp()..validity.not_after.timestamp())
 }
 
 /// Parses a certificate and rejects trailing bytes.

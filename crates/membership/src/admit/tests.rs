@@ -199,3 +199,18 @@ fn worker_cannot_join_with_address_of_member_or_service() {
     assert!(matches!(service, Err(AdmissionError::Address(AddressError::Reserved(..)))), "{service:?}");
     world.admit(&Candidate { replace: true, ..worker(3, "n2", "10.0.0.2:7443") }).unwrap();
 }
+
+#[test]
+fn token_from_the_future_is_not_usable() {
+    let token = TokenRecord {
+        id: "a".into(),
+        secret_hash: String::new(),
+        created: 10_000,
+        expires: 20_000,
+        once: false,
+        worker: false,
+        used_by: None,
+    };
+
+    assert_eq!([0, 9_000, 19_999, 20_000].map(|now| token.usable(now)), [false, true, true, false]);
+}

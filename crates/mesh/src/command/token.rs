@@ -75,6 +75,7 @@ fn render(tokens: &[TokenRecord]) -> String {
         let state = match &token.used_by {
             Some(name) => format!("used by {name}"),
             None if now >= token.expires => "expired".into(),
+            None if !token.is_current(now) => "dated in the future".into(),
             None => format!("expires in {}", age(token.expires - now)),
         };
         let uses = if token.once { "once" } else { "many" };

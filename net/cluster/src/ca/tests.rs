@@ -171,3 +171,26 @@ fn short_lived_certificate_is_backdated_by_five_minutes() {
     let validity = parse_certificate(&der).unwrap().validity().clone();
     assert_eq!(validity.not_after.timestamp() - validity.not_before.timestamp(), 900);
 }
+
+#[test]
+fn ca_from_a_wrong_clock_is_valid_today() {
+    for created in [SystemTime::UNIX_EPOCH, now() - CA_VALIDITY * 2, now() + CA_VALIDITY * 2] {
+        let ca = Ca::create(CaKind::Api, "c", created).unwrap();
+        assert!(key::certificate_validity(ca.certificate()).unwrap().contains(&1_800_000_000));
+    }
+}
+
+#[test]
+fn renewal_keeps_name_and_key_and_never_shortens_the_validity() {
+    let old = Ca::create(CaKind::Api, "c", now() + CA_VALIDITY).unwrap();
+    let subject = |ca: &Ca| parse_certificate(ca.certificate()).unwrap().subject().as_raw().to_vec();
+    let expiry = |ca: &Ca| key::certificate_validity(ca.certificate()).unwrap().end;
+
+    for (time, gain) in [(SystemTime::UNIX_EPOCH, 0), (now() + CA_VALIDITY * 2, CA_VALIDITY.as_secs())] {
+        let renewed = old.renewed(time).unwrap();
+
+        assert_eq!(renewed.fingerprint(), old.fingerprint());
+        assert_eq!(subject(&renewed), subject(&old));
+        assert_eq!(expiry(&renewed) - expiry(&old), gain.cast_signed());
+    }
+}
