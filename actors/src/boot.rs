@@ -24,7 +24,7 @@ use crate::context::feed::Feed;
 use crate::context::network::JoinedNetwork;
 use crate::context::pod_streams::LocalStreams;
 use crate::data_dir::marker::NodeMarker;
-use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, MEMBERSHIP, Membership};
+use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, MEMBERSHIP, Membership, learned};
 use crate::membership::duplicate;
 use crate::pki::cluster_key;
 
@@ -35,8 +35,10 @@ mod damaged_log;
 pub(crate) mod empty_dir;
 mod error;
 pub(crate) mod former_node;
+pub mod ip_family;
 mod join;
 pub(crate) mod raft_dir;
+pub mod ranges;
 pub mod rollback;
 
 pub(crate) use bootstrap::first_member;
@@ -181,7 +183,7 @@ async fn assemble(
     let endpoint = in_transport_runtime(&config, || Endpoint::start(endpoint, socket))?;
     let joined_network = JoinedNetwork::load(&data_dir);
     let topology = match &feed {
-        Some(feed) => joined_network.control(feed, &config.relay),
+        Some(feed) => joined_network.control(feed, identity.id(), &config.relay),
         None if joined_network.barriers.is_empty() => Default::default(),
         None => joined_network.topology(&peers.load(), &config.relay),
     };
@@ -223,19 +225,25 @@ async fn assemble(
     let feed = watch::Sender::new(feed);
     crate::context::cluster_hosts::exempt_from_proxy(feed.subscribe());
 
+    let saved_records: Vec<String> = learned::load(&data_dir, learned::GOSSIP);
+    let gossip = net_cluster::Gossip::new(identity.clone(), peers.clone(), &saved_records);
+
     Ok(Context {
         config,
         data_dir,
         identity,
         name: known.name.clone(),
         peers,
+        gossip,
         endpoint,
         joined_network,
         raft: Arc::new(raft),
         cluster_key: watch::Sender::new(cluster_key),
         liveness: Default::default(),
+        problems: Default::default(),
         counts: Default::default(),
-        started_at: clock::now(),
+        started_at: std::time::Instant::now(),
+        clock_correction: Default::default(),
         leaving: AtomicBool::new(false),
         duplicate: watch::Sender::new(None),
         api: watch::Sender::new(None),

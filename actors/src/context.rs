@@ -7,8 +7,10 @@ pub mod events;
 pub mod feed;
 pub mod liveness;
 pub(crate) mod local_volumes;
+mod nearest;
 pub(crate) mod network;
 pub mod pod_streams;
+pub mod problems;
 mod route_problems;
 pub(crate) mod scheduler_metrics;
 pub(crate) mod threads;
@@ -59,6 +61,8 @@ pub struct Context {
     pub name: String,
     /// The cluster's members.
     pub peers: Arc<PeerTable>,
+    /// What the members have published about themselves.
+    pub gossip: Arc<net_cluster::Gossip>,
     /// The control endpoint.
     pub endpoint: Endpoint,
     /// What this node learned about NATs when it joined.
@@ -69,10 +73,14 @@ pub struct Context {
     pub cluster_key: watch::Sender<Option<SealKey>>,
     /// Reachability of the other members.
     pub liveness: Liveness,
+    /// The problems that this node has found.
+    pub problems: problems::Problems,
     /// Counters for metrics.
     pub counts: Counts,
     /// When this node started.
-    pub(crate) started_at: jiff::Timestamp,
+    pub(crate) started_at: std::time::Instant,
+    /// How far this node's clock is behind a majority of the voters. Zero unless they outvote it.
+    pub(crate) clock_correction: parking_lot::Mutex<jiff::SignedDuration>,
     /// Set if this node was told to leave, so that its removal is expected.
     pub leaving: AtomicBool,
     /// Set if another machine runs with this node's identity, so that this one must stop.

@@ -92,7 +92,7 @@ impl Manifests {
                 let errors = match &server {
                     Some(server) => apply(server, &path).await,
                     // A voter's API server starts shortly after the node.
-                    None if clock::now().duration_since(self.context.started_at).unsigned_abs() < PERIOD => {
+                    None if self.context.started_at.elapsed() < PERIOD => {
                         return Ok(Next::After(SETTLE));
                     }
                     None => vec!["only a voter applies manifests, and this node is not one".to_owned()],

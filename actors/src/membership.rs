@@ -3,15 +3,17 @@
 
 pub(crate) mod addresses;
 pub(crate) mod api_access;
+pub(crate) mod clocks;
 pub mod drain;
 pub mod duplicate;
 pub mod failure_detector;
 pub(crate) mod feed_server;
-pub(crate) mod heartbeats;
+pub mod gossip;
 pub mod join;
 pub mod paths;
 pub mod peers;
 pub mod ping;
+pub(crate) mod range_conflicts;
 pub(crate) mod reachability;
 pub mod removal;
 pub(crate) mod settings;

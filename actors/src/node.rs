@@ -5,11 +5,10 @@ pub mod rpc;
 mod wake;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use net_cluster::Protocol;
-use net_cluster::gossip::{Gossip, GossipConfig};
+use net_cluster::legacy_gossip::LegacyGossip;
 use net_cluster::pipe::{PipeListener, PipeServer};
 use parking_lot::Mutex;
 use supervisor::{ActorSystem, Handle, Observation};
@@ -26,19 +25,14 @@ use crate::config::Config;
 use crate::context::Context;
 use crate::context::threads::urgent;
 use crate::membership::join::Admission;
-use crate::membership::{drain, failure_detector, heartbeats};
+use crate::membership::{drain, failure_detector};
 use crate::monitoring::{history, metrics};
 use crate::node::rpc::Rpc;
 use crate::{api, controllers, kubelet};
 
-/// Interval between gossip rounds. At three rounds per second, gossip dominated an idle node's CPU time. Failures are
-/// detected faster by other means.
-const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
-
 /// A running node. Dropping it aborts its tasks; [`Node::stop`] shuts it down gracefully.
 pub struct Node {
     context: Arc<Context>,
-    gossip: Gossip,
     origin: Origin,
     actors: Vec<Handle<()>>,
     controllers: controllers::Queues,
@@ -58,32 +52,26 @@ impl Node {
     ///
     /// # Errors
     /// Returns a [`StartError`] that tells the operator what to do.
-    pub fn start(system: &ActorSystem, config: Config, mode: StartMode) -> BoxFuture<'_, Result<Self, StartError>> {
+    pub fn start(system: &ActorSystem, mut config: Config, mode: StartMode) -> BoxFuture<'_, Result<Self, StartError>> {
         // Boxed, so that it is compiled in this crate (ADR 112).
         Box::pin(async move {
             config.check()?;
+            let members = if let StartMode::Join { addresses, .. } = &mode { addresses.as_slice() } else { &[] };
+            boot::ip_family::adapt(&mut config, members);
+
+            crate::membership::clocks::resume(&config);
             kubelet::check(&config).await?;
             let port = Arc::new(ApiPort::open(&config).await?);
             let Booted { context, origin } = boot::boot(config, mode).await?;
             let context = Arc::new(context);
-            let gossip = {
-                let _guard = urgent().enter();
-                start_gossip(&context)?
-            };
-            let voter_reports = Arc::new(heartbeats::VoterReports::default());
             let controllers = controllers::Queues::start(system, &context);
             let (actors, tasks) = (Vec::new(), Mutex::default());
-            let mut node = Self { context, gossip, origin, actors, controllers, kubelet: None, port, tasks };
-            node.tasks.get_mut().spawn_on(heartbeats::send(node.context.clone(), voter_reports.clone()), &urgent());
-            let follow = failure_detector::follow(
-                node.context.clone(),
-                node.gossip.live(),
-                node.gossip.last_contact(),
-                voter_reports,
-            );
-            node.tasks.get_mut().spawn(follow);
+            let mut node = Self { context, origin, actors, controllers, kubelet: None, port, tasks };
+            node.tasks.get_mut().spawn(failure_detector::follow(node.context.clone()));
             node.tasks.get_mut().spawn(crate::membership::addresses::run(node.context.clone()));
             node.tasks.get_mut().spawn(crate::membership::reachability::run(node.context.clone()));
+            start_gossip(&node.context, node.tasks.get_mut())?;
+            node.tasks.get_mut().spawn(crate::membership::range_conflicts::run(node.context.clone()));
             node.start_actors(system);
             node.serve();
             Ok(node)
@@ -137,6 +125,8 @@ impl Node {
         for scope in crate::context::feed::feed_scopes() {
             tasks.spawn(refresh_on_state(context.clone(), scope, self.actors.clone()));
         }
+        tasks.spawn(crate::membership::clocks::run(context.clone()));
+        tasks.spawn(refresh_on(clock::steps(), self.actors.clone()));
         tasks.spawn(refresh_on(context.raft.leadership(), self.actors.clone()));
         tasks.spawn(refresh_on(context.cluster_key.subscribe(), self.actors.clone()));
         for (handle, triggers) in started {
@@ -153,6 +143,8 @@ impl Node {
                 };
             }
         }
+        self.actors.extend(actors::start_health(&parts, self.kubelet.as_ref()));
+        tasks.spawn(crate::health::monitor::expect_members(context.clone()));
         tasks.spawn(history::record_events(context.clone()));
         tasks.spawn(metrics::count(context.clone(), context.liveness.live()));
         if let Some(hooks) = self.context.config.chaos_hooks.clone() {
@@ -166,15 +158,16 @@ impl Node {
         let local = move || serving.api.borrow().as_ref().map(|serving| serving.server.client());
         let name_of = move |id| members.load().get(id).map(|peer| peer.name.clone());
         let api_server = api_client::Server::new(Arc::new(local), Arc::new(name_of));
-        let (context, last_contact) = (self.context.clone(), self.gossip.last_contact());
+        let context = self.context.clone();
         let membership_feed = crate::membership::feed_server::MembershipFeed::default();
         self.tasks.lock().spawn(membership_feed.clone().follow(context.clone()));
-        let rpc = Rpc { context, last_contact, membership_feed, api: api_server, raft: raft.rpc_service() };
+        let rpc = Rpc { context, membership_feed, api: api_server, raft: raft.rpc_service() };
         endpoint.serve(Protocol::Raft, raft.raft_service());
         endpoint.serve(Protocol::Rpc, Arc::new(rpc));
-        endpoint.serve(Protocol::Gossip, self.gossip.handler());
         endpoint.serve(Protocol::Pipe, PipeServer::new(Arc::new(api::PipeAcceptor(self.context.clone()))));
-        let pipe = PipeListener::new(Arc::new(endpoint.clone()), peers.clone(), self.context.liveness.live());
+
+        let forwarding = self.context.clone();
+        let pipe = PipeListener::new(Arc::new(endpoint.clone()), move || forwarding.nearest_voters());
         self.port.serve(&self.context, pipe);
     }
 
@@ -279,16 +272,12 @@ impl Node {
     }
 }
 
-fn start_gossip(context: &Context) -> Result<Gossip, StartError> {
+fn start_gossip(context: &Arc<Context>, tasks: &mut JoinSet<()>) -> Result<(), StartError> {
+    tasks.spawn(crate::membership::gossip::run(context.clone()));
+
     let known = context.data_dir.membership()?.ok_or(StartError::NoCluster)?;
-    let config = GossipConfig {
-        id: context.id(),
-        // The incarnation is left out, so members that survive a recovery keep gossiping with the others. All
-        // connections are between members anyway.
-        cluster: format!("{}.0", known.cluster),
-        generation: u64::try_from(clock::unix_millis()).unwrap_or_default(),
-        interval: GOSSIP_INTERVAL,
-        voters_only: heartbeats::enabled(context),
-    };
-    Ok(Gossip::start(config, Arc::new(context.endpoint.clone()), context.peers.clone()))
+    let (handler, responder) = LegacyGossip::new(&known.cluster, context.endpoint.clone(), context.peers.clone());
+    context.endpoint.serve(Protocol::Gossip, Arc::new(handler));
+    tasks.spawn_on(responder, &urgent());
+    Ok(())
 }

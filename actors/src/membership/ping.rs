@@ -1,5 +1,5 @@
-//! A ping over the control endpoint that measures a member's round-trip time and clock offset. It is for diagnostics
-//! only: Raft and failure detection use their own messages.
+//! A ping over the control endpoint that measures a member's round-trip time and clock offset. Raft
+//! and failure detection use their own messages.
 
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,9 @@ struct Echo {
     /// The responder's last applied log index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     applied: Option<u64>,
+    /// Whether the responder reports a problem with its own clock.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    doubts_clock: bool,
 }
 
 /// The result of a ping.
@@ -35,12 +38,15 @@ pub struct PingResult {
     pub ahead_millis: i64,
     /// The peer's last applied log index, if it reports one.
     pub applied: Option<u64>,
+    /// Whether the peer reports a problem with its own clock.
+    pub doubts_clock: bool,
 }
 
 /// Encodes this node's response.
 pub(crate) fn encode_response(context: &Context) -> Result<Vec<u8>, Error> {
     let applied = Some(context.raft.status().last_applied);
-    Ok(serde_json::to_vec(&Echo { unix_millis: clock::unix_millis(), applied })?)
+    let doubts_clock = clock::timeline().is_in_doubt();
+    Ok(serde_json::to_vec(&Echo { unix_millis: clock::unix_millis(), applied, doubts_clock })?)
 }
 
 /// Pings a member.
@@ -59,7 +65,7 @@ pub async fn ping(context: &Context, to: NodeId, limit: Duration) -> Result<Ping
     let round_trip = started.elapsed();
     let half = i64::try_from(round_trip.as_millis() / 2).unwrap_or(i64::MAX);
     let ahead_millis = echo.unix_millis.saturating_sub(started_unix_millis.saturating_add(half));
-    Ok(PingResult { round_trip, ahead_millis, applied: echo.applied })
+    Ok(PingResult { round_trip, ahead_millis, applied: echo.applied, doubts_clock: echo.doubts_clock })
 }
 
 #[cfg(test)]
@@ -68,7 +74,7 @@ mod tests {
 
     #[test]
     fn parses_stored_responses_and_ignores_new_fields() {
-        let mut echo = Echo { unix_millis: 1_790_000_000_000, applied: Some(7) };
+        let mut echo = Echo { unix_millis: 1_790_000_000_000, applied: Some(7), doubts_clock: false };
         assert_eq!(serde_json::to_string(&echo).unwrap(), r#"{"unixMillis":1790000000000,"applied":7}"#);
         echo.applied = None;
         assert_eq!(serde_json::from_str::<Echo>(r#"{"unixMillis":1790000000000}"#).unwrap(), echo);

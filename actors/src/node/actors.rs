@@ -13,9 +13,10 @@ use supervisor::{ActorSystem, Handle, Rules, Work};
 
 use crate::context::Context;
 use crate::controllers::{self, Queues, acme, autoscaler, csr_signer, event_ttl};
+use crate::health::{cluster, monitor, webhook};
 use crate::images::{records, replication};
 use crate::membership::{peers, voters};
-use crate::pki::token_secrets;
+use crate::pki::{dates, token_secrets};
 use crate::proxy::routes;
 use crate::store::consistency_check;
 use crate::{api, component_metrics, dataplane, kubelet, manifests, scheduler, volumes};
@@ -57,6 +58,7 @@ pub(super) const ACTORS: &[Actor] = &[
     },
     Actor { start: |node| node.host(event_ttl::rules(), event_ttl::EventExpiry::new), wakes_on: &[] },
     Actor { start: |node| node.host(manifests::rules(), manifests::Manifests::new), wakes_on: &[] },
+    Actor { start: |node| node.host(dates::rules(), dates::Dates), wakes_on: &[] },
     Actor { start: |node| node.host(token_secrets::RULES, token_secrets::SecretTokens::new), wakes_on: &[] },
     Actor {
         start: |node| node.host(csr_signer::rules(), csr_signer::CertificateRequests),
@@ -107,6 +109,16 @@ pub(super) const ACTORS: &[Actor] = &[
 pub(super) fn start_feeder(node: &Parts<'_>, running: &::kubelet::Running) -> Handle<()> {
     let (api, kubelet) = (kubelet::api(node.context), running.context.clone());
     node.host(dataplane::feeder::rules(), move |context| dataplane::Feeder::new(context, &api, kubelet.clone()))
+}
+
+/// Starts the actors that find and report problems. They are not in the table because only their timers wake them.
+pub(super) fn start_health(node: &Parts<'_>, running: Option<&::kubelet::Running>) -> [Handle<()>; 3] {
+    let kubelet = running.map(|running| running.context.clone());
+    [
+        node.host(monitor::rules(), move |context| monitor::Monitor::new(context, kubelet.clone())),
+        node.host(cluster::rules(), cluster::Scanner::new),
+        node.host(webhook::rules(), webhook::Notifier::new),
+    ]
 }
 
 /// The parts of a node that actors are built from.

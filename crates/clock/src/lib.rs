@@ -2,9 +2,13 @@
 //!
 //! The clock is the host's plus an offset that `mesh chaos clock` can set ([`set_offset_millis`]). A new process starts
 //! with no offset. Raft, failure detection, timeouts and [`tick()`] use the monotonic `Instant`, which cannot be set.
+//!
+//! The wall clock can step at any time. Code that computes an age from a stored time uses a [`Timeline`].
 
 pub mod duration;
+mod steps;
 mod tick;
+mod timeline;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -13,7 +17,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use jiff::{SignedDuration, Timestamp};
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
+pub use steps::{resume, safe_age, set_in_doubt, steps, timeline};
 pub use tick::{enable_grid, on_grid, tick, tick_after, until_tick};
+pub use timeline::{EARLIEST, TOLERANCE, Timeline};
 
 /// The offset of this process's clock from the host's, in milliseconds.
 static OFFSET_MILLIS: AtomicI64 = AtomicI64::new(0);

@@ -19,7 +19,7 @@ use crate::volumes::inventory::Inventory;
 use crate::volumes::records::{self, Writer};
 
 /// The first backup of the state waits this many seconds after a start, which is a busy time.
-const START_DELAY: i64 = 300;
+const START_DELAY: u64 = 300;
 
 /// Seconds between writes of the uptime. A change of leader loses up to this much, which only delays expiry.
 const UPTIME_PERIOD: i64 = 600;
@@ -227,6 +227,8 @@ fn is_state_due(inventory: &Inventory<'_>) -> bool {
 
     let namespace = inventory.get(&NAMESPACE, "", "kube-system");
     let created = namespace.and_then(|namespace| meta::parse_time(meta::creation_timestamp(&namespace)));
-    let is_old = created.is_some_and(|created| cluster.now >= created.as_second() + cluster.settings.cluster.interval);
-    is_old && cluster.now >= inventory.context.started_at.as_second() + START_DELAY
+    // A cluster that was created with its clock ahead must not wait for that date.
+    let is_old =
+        created.is_some_and(|created| (cluster.now - created.as_second()).abs() >= cluster.settings.cluster.interval);
+    is_old && inventory.context.started_at.elapsed().as_secs() >= START_DELAY
 }
