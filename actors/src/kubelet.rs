@@ -20,7 +20,6 @@ use kubelet::node_status::{CloudSettings, Registration};
 pub use kubelet::volumes::cleanup::remove_all_pods;
 pub use kubelet::volumes::mounts::unshare;
 use kubelet::{Membership, Running, Setup};
-use net_cluster::NodeId;
 use net_pod::pod::{is_family_supported, overlay_address};
 use supervisor::ActorSystem;
 use tokio::sync::watch;
@@ -77,11 +76,7 @@ fn cause(error: &dyn std::error::Error) -> String {
 pub fn api(context: &Arc<Context>) -> Api {
     let (serving, peers) = (context.clone(), context.clone());
     let local = move || serving.api.borrow().as_ref().map(|serving| serving.server.client());
-    let voters = move || -> Vec<NodeId> {
-        let members = peers.peers.load();
-        let voters = members.voters().filter(|peer| peer.id != peers.id());
-        voters.map(|peer| peer.id).collect()
-    };
+    let voters = move || peers.nearest_voters();
     let dial = Arc::new(context.endpoint.clone());
     let backend = ClusterBackend::new(context.name.clone(), Arc::new(local), dial, Arc::new(voters));
     Api::new(Arc::new(Monitored { context: context.clone(), backend }))

@@ -262,7 +262,7 @@ fn classify(context: &Context, client: SocketAddr) -> Remote {
 /// Relays a client to a voter. A client that sends nothing costs the voter nothing.
 async fn relay(pipe: Arc<PipeListener>, stream: TcpStream, permit: Permit) {
     let relaying = pin!(async {
-        if timeout(FIRST_BYTE_TIMEOUT, stream.readable()).await.is_ok() {
+        if matches!(timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut [0])).await, Ok(Ok(1))) {
             permit.relay_to_api(PIPE_BUFFERS, Box::pin(pipe.pipe(stream))).await;
         }
     });
@@ -276,11 +276,11 @@ fn reopen(inherited: OwnedFd, expected: SocketAddr) -> Option<TcpListener> {
     fits.then(|| TcpListener::from_std(socket).ok()).flatten()
 }
 
-/// Returns the API addresses of the other reachable voters, or of all other voters if none is reachable.
+/// Returns the API addresses of the other reachable voters, or of all other voters if none is reachable. The
+/// nearest comes first.
 fn voters(context: &Context, live: &BTreeSet<NodeId>) -> Vec<SocketAddr> {
-    let (feed, peers) = (context.feed.borrow().clone(), context.peers.load());
-    let voters = peers.voters().filter(|peer| peer.id != context.id());
-    let voters = voters.filter_map(|peer| feed.as_ref()?.member(peer.id));
+    let feed = context.feed.borrow().clone();
+    let voters = context.nearest_voters().into_iter().filter_map(|id| feed.as_ref()?.member(id));
     let (reachable, unreachable): (Vec<_>, Vec<_>) = voters.partition(|voter| live.contains(&voter.id));
     let voters = if reachable.is_empty() { unreachable } else { reachable };
     let layout = feed.as_ref().map_or(Layout::Flat, |feed| feed.layout());

@@ -41,7 +41,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 struct ControlState {
     /// The API's listening socket.
     socket: Option<Arc<std::net::TcpListener>>,
-    /// API addresses of the other voters.
+    /// API addresses of the other voters, the nearest first.
     voters: Arc<[SocketAddr]>,
     /// The connected control process.
     control: Option<Arc<Handover>>,

@@ -7,10 +7,10 @@
 use std::collections::HashSet;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use connection_budget::{Charge, Cost, Permit, Source};
+use net_cluster::failover::Failover;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -45,7 +45,7 @@ pub(super) const RELAYED: Cost = Cost { bytes: 2 * BUFFER, files: 1 };
 pub(super) struct Relay {
     /// ClientHellos that are waiting for a response.
     pending_hellos: Mutex<HashSet<Vec<u8>>>,
-    turn: AtomicUsize,
+    failover: Failover<SocketAddr>,
 }
 
 /// Removes a pending ClientHello on drop.
@@ -58,7 +58,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Relay {
-    /// Finds a voter that responds to this client. The last voter gets `last_timeout`, because it may be restarting.
+    /// Finds the first of `voters` that responds. The last one gets `last_timeout`, because it may be restarting.
     ///
     /// # Errors
     /// Fails if the client does not speak TLS or no voter responds.
@@ -77,15 +77,14 @@ impl Relay {
         let _waiting = Waiting(self, &hello);
         let _connecting = permit.busy(RELAYED);
 
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        for at in 0..voters.len() {
-            let voter = voters[(at + turn) % voters.len()];
+        for (at, voter) in self.failover.order(voters.to_vec()).into_iter().enumerate() {
             let limit = if at + 1 == voters.len() { last_timeout } else { RESPONSE_TIMEOUT };
             match timeout(limit, send_client_hello(voter, source, &hello)).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => debug!(%voter, %error, "skipping a voter"),
                 Err(_) => debug!(%voter, "skipping a voter: no response within {limit:?}"),
             }
+            self.failover.on_failure(voter);
         }
         Err(io::Error::other("no voter responds"))
     }

@@ -1,7 +1,6 @@
 //! Routes a node's API calls to the local API server or to a voter.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::kinds::Kind;
@@ -13,6 +12,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, StreamExt};
 use net_cluster::calls::{API_CALL, API_WATCH};
+use net_cluster::failover::Failover;
 use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
 use supervisor::Error;
 use tokio::time::timeout;
@@ -51,7 +51,7 @@ pub trait Backend: Send + Sync + 'static {
     fn watch(&self, call: Call) -> BoxFuture<'_, Result<EventStream, ApiError>>;
 }
 
-/// Returns the voters other than this node.
+/// Returns the voters other than this node, in order of preference.
 pub type Voters = Arc<dyn Fn() -> Vec<NodeId> + Send + Sync>;
 
 /// A [`Backend`] that uses the local API server if there is one, and otherwise a voter.
@@ -64,16 +64,13 @@ pub struct ClusterBackend {
     pub dial: Arc<dyn Dial>,
     /// The voters to call.
     pub voters: Voters,
-    /// Index of the voter to try first: the one that last responded. The initial value derives from the node name, to
-    /// spread nodes across voters.
-    first: AtomicUsize,
+    failover: Failover<NodeId>,
 }
 
 impl ClusterBackend {
     /// Creates a backend for the node `name`.
     pub fn new(name: String, local: Local, dial: Arc<dyn Dial>, voters: Voters) -> Self {
-        let first = AtomicUsize::new(name.bytes().map(usize::from).sum());
-        Self { name, local, dial, voters, first }
+        Self { name, local, dial, voters, failover: Failover::default() }
     }
 
     fn client(&self, identity: ApiIdentity) -> Option<Box<dyn LocalClient>> {
@@ -88,26 +85,23 @@ impl ClusterBackend {
         read: impl AsyncFn(Channel) -> Result<Option<T>, Error>,
     ) -> Result<T, ApiError> {
         let request = serde_json::to_vec(&Request::from(call)).map_err(ApiError::internal)?;
-        let voters = (self.voters)();
-        let first = self.first.load(Ordering::Relaxed);
+
         let mut why = String::from("no voter is known");
-        for turn in 0..voters.len() {
-            let at = (first + turn) % voters.len();
+        for voter in self.failover.order((self.voters)()) {
             let attempt = async {
-                let mut channel = self.dial.open(voters[at], Protocol::Rpc, method).await?;
+                let mut channel = self.dial.open(voter, Protocol::Rpc, method).await?;
                 channel.send(&request).await?;
                 read(channel).await
             };
             match timeout(CALL_TIMEOUT, attempt).await {
-                Ok(Ok(Some(response))) => {
-                    self.first.store(at, Ordering::Relaxed);
-                    return Ok(response);
-                }
-                Ok(Ok(None)) => why = format!("{} is not serving the API", voters[at]),
+                Ok(Ok(Some(response))) => return Ok(response),
+                Ok(Ok(None)) => why = format!("{voter} is not serving the API"),
                 Ok(Err(error)) => why = error.to_string(),
-                Err(_) => why = format!("{} did not respond within {CALL_TIMEOUT:?}", voters[at]),
+                Err(_) => why = format!("{voter} did not respond within {CALL_TIMEOUT:?}"),
             }
-            debug!(voter = %voters[at], why, "voter did not respond");
+
+            debug!(%voter, why, "voter did not respond");
+            self.failover.on_failure(voter);
         }
         Err(ApiError::unavailable(format!("no voter responded: {why}")))
     }

@@ -105,7 +105,7 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
             "ports": [{ "name": "https", "port": API_PORT, "protocol": "TCP", "targetPort": port }] },
     });
     let ports = json!([{ "name": "https", "port": port, "protocol": "TCP" }]);
-    let endpoint = |ip: &IpAddr| json!({ "addresses": [ip.to_string()], "conditions": { "ready": true } });
+    let endpoint = |ip: &IpAddr| api_endpoint(view.cluster(), ip);
     let slice = json!({
         "metadata": { "name": API.1, "labels": { SERVICE_NAME: API.1 } },
         "addressType": if range.is_ipv4() { "IPv4" } else { "IPv6" },
@@ -120,6 +120,16 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
     actions.extend(upsert(view, &ENDPOINT_SLICE, slice, &["endpoints", "ports"]));
     actions.extend(upsert(view, &ENDPOINTS, endpoints, &["subsets"]));
     actions
+}
+
+/// The hint keeps a pod's connection at its own site, whose members forward it to the nearest voter.
+fn api_endpoint(cluster: &Cluster, ip: &IpAddr) -> Value {
+    let mut endpoint = json!({ "addresses": [ip.to_string()], "conditions": { "ready": true } });
+    if let Some(site) = cluster.api_sites.get(ip) {
+        endpoint["hints"] = json!({ "forZones": [{ "name": site }] });
+    }
+
+    endpoint
 }
 
 /// Returns the API addresses of the reachable members by port, or those of all members if none is reachable.
@@ -232,6 +242,13 @@ mod tests {
             world.planned(&CONTROLLER, &Key::new(API.0, API.1)),
             ["update endpointslices default/kubernetes", "update endpoints default/kubernetes"]
         );
+    }
+
+    #[test]
+    fn api_endpoint_is_hinted_for_its_site() {
+        let ip = IpAddr::from([10, 42, 1, 1]);
+        let cluster = Cluster { api_sites: BTreeMap::from([(ip, "home".into())]), ..Cluster::default() };
+        assert_eq!(api_endpoint(&cluster, &ip)["hints"], json!({ "forZones": [{ "name": "home" }] }));
     }
 
     #[test]

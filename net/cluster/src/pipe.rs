@@ -3,10 +3,8 @@
 //! TLS terminates at the voter, so the forwarding node sees no tokens and cannot impersonate a user. The voter
 //! acknowledges a new stream with one byte before any data flows. Failover to another voter happens only before that.
 
-use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fmt, io};
@@ -17,12 +15,13 @@ use tokio::io::{
     AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Join, ReadBuf, copy_bidirectional_with_sizes, join,
 };
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use crate::{Caller, Channel, Dial, Method, NodeId, PeerTable, Protocol, Serve};
+use crate::failover::Failover;
+use crate::{Caller, Channel, Dial, Method, NodeId, Protocol, Serve};
 
 /// The only method of [`Protocol::Pipe`].
 const PIPE: Method = Method(0);
@@ -48,9 +47,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Accepts API connections and forwards them to a voter.
 pub struct PipeListener {
     dial: Arc<dyn Dial>,
-    peers: Arc<PeerTable>,
-    live: watch::Receiver<BTreeSet<NodeId>>,
-    next: AtomicUsize,
+    voters: Box<dyn Fn() -> Vec<NodeId> + Send + Sync>,
+    failover: Failover<NodeId>,
 }
 
 impl fmt::Debug for PipeListener {
@@ -60,9 +58,9 @@ impl fmt::Debug for PipeListener {
 }
 
 impl PipeListener {
-    /// Forwards to the voters in `peers`, preferring those that are `live`.
-    pub fn new(dial: Arc<dyn Dial>, peers: Arc<PeerTable>, live: watch::Receiver<BTreeSet<NodeId>>) -> Arc<Self> {
-        Arc::new(Self { dial, peers, live, next: AtomicUsize::new(0) })
+    /// Forwards to the voters that `voters` returns, in order of preference.
+    pub fn new(dial: Arc<dyn Dial>, voters: impl Fn() -> Vec<NodeId> + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self { dial, voters: Box::new(voters), failover: Failover::default() })
     }
 
     /// Accepts and forwards connections. Dropping the future closes them all.
@@ -101,12 +99,13 @@ impl PipeListener {
 
     /// Connects to the first voter that is ready.
     async fn connect(&self) -> Option<PipeStream> {
-        for voter in self.voters() {
+        for voter in self.failover.order((self.voters)()) {
             match timeout(READY_TIMEOUT, self.connect_to(voter)).await {
                 Ok(Ok(stream)) => return Some(stream),
                 Ok(Err(error)) => debug!(%voter, %error, "skipping voter"),
                 Err(_) => debug!(%voter, "skipping voter: no response within {READY_TIMEOUT:?}"),
             }
+            self.failover.on_failure(voter);
         }
         None
     }
@@ -118,21 +117,6 @@ impl PipeListener {
             READY => Ok(stream),
             other => Err(io::Error::other(format!("received {other}, expected {READY}"))),
         }
-    }
-
-    /// Returns live voters first, then the others. Each group is rotated round-robin.
-    fn voters(&self) -> Vec<NodeId> {
-        let live = self.live.borrow().clone();
-        let peers = self.peers.load();
-        let voters = peers.voters().map(|peer| peer.id);
-        let (mut first, mut last): (Vec<_>, Vec<_>) = voters.partition(|voter| live.contains(voter));
-        let turn = self.next.fetch_add(1, Ordering::Relaxed);
-        for group in [&mut first, &mut last] {
-            let middle = turn % group.len().max(1);
-            group.rotate_left(middle);
-        }
-        first.append(&mut last);
-        first
     }
 }
 

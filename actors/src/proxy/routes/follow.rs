@@ -18,11 +18,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Follows each voter in turn until its stream fails. The last received routes stay in effect.
 pub(super) async fn run(context: &Context) -> Result<(), Error> {
-    let voters: Vec<NodeId> = {
-        let members = context.peers.load();
-        members.voters().filter(|peer| peer.id != context.id()).map(|peer| peer.id).collect()
-    };
-    for voter in voters {
+    for voter in context.nearest_voters() {
         if let Err(error) = follow_voter(context, voter).await {
             debug!(%voter, %error, "the route stream ended");
         }

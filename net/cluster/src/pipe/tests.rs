@@ -48,8 +48,8 @@ async fn lab(serving: &[(usize, &'static str)]) -> Lab {
     for (index, name) in serving {
         voters[*index].endpoint.serve(Protocol::Pipe, PipeServer::new(Arc::new(Repeat(name))));
     }
-    let live = watch::Sender::new(BTreeSet::new()).subscribe();
-    let pipes = PipeListener::new(Arc::new(worker.endpoint.clone()), worker.peers.clone(), live);
+    let order: Vec<NodeId> = voters.iter().map(Node::id).collect();
+    let pipes = PipeListener::new(Arc::new(worker.endpoint.clone()), move || order.clone());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let task = tokio::spawn(pipes.run(listener));
@@ -82,11 +82,10 @@ async fn forwards_bytes_and_half_close() {
 }
 
 #[tokio::test]
-async fn connections_spread_over_the_voters() {
+async fn connections_go_to_the_preferred_voter() {
     let lab = lab(&[(0, "a"), (1, "b")]).await;
-    let mut responses = vec![round_trip(&lab, b"").await, round_trip(&lab, b"").await];
-    responses.sort();
-    assert_eq!(responses, [b"abye", b"bbye"]);
+    let responses = [round_trip(&lab, b"").await, round_trip(&lab, b"").await];
+    assert_eq!(responses, [b"abye", b"abye"]);
 }
 
 #[tokio::test]
