@@ -2,6 +2,9 @@
 //!
 //! Each member decides its own site, and compares itself only with older members, so the decisions cannot oscillate.
 //! A new site takes the name of its oldest member.
+//!
+//! Age counts from a member's arrival on its current network. A member that moves becomes the youngest, so it adapts to
+//! the members that stayed, and a site's name stays with the place (ADR 139).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +15,7 @@ use crate::{Member, NodeId};
 pub const DEFAULT: &str = "default";
 
 /// A member joins a site that is at most this far away.
-const JOIN_WITHIN: Duration = Duration::from_millis(5);
+pub const JOIN_WITHIN: Duration = Duration::from_millis(5);
 
 /// A member stays in its site up to this distance, so that jitter does not move it.
 const STAY_WITHIN: Duration = Duration::from_millis(10);
@@ -44,7 +47,20 @@ impl Member {
 
     /// Pod ranges are allocated in order, so they approximate the order of joining.
     fn age_rank(&self) -> impl Ord + use<> {
-        (self.pod_ranges.first().copied(), self.id)
+        (self.reachability.arrival, self.pod_ranges.first().copied(), self.id)
+    }
+}
+
+/// Returns the arrival number that makes a member younger than all of `members`.
+pub fn next_arrival<'a>(members: impl IntoIterator<Item = &'a Member>) -> u32 {
+    let latest = members.into_iter().map(|member| member.reachability.arrival).max();
+    latest.unwrap_or(0).saturating_add(1)
+}
+
+/// Makes a joining member the youngest, even if it has the pod range of a former member.
+pub(crate) fn rank_last(joining: &mut Member, members: &[Member]) {
+    if members.iter().any(|member| member.age_rank() > joining.age_rank()) {
+        joining.reachability.arrival = next_arrival(members);
     }
 }
 
@@ -76,8 +92,10 @@ impl SiteChooser {
         distances: &BTreeMap<NodeId, Distance>,
         now: Duration,
     ) -> Option<String> {
-        let (older, current) = (older(own, members), &own.reachability.site);
+        let older = older(own, members);
+        let current = &own.reachability.site;
         let far_since = self.far_since.take().unwrap_or(now);
+
         let is_near = |anchor: &&&Member| {
             let limit = if anchor.reachability.site == *current { STAY_WITHIN } else { JOIN_WITHIN };
             matches!(distances.get(&anchor.id), Some(Distance::Measured(round_trip)) if *round_trip <= limit)
@@ -85,13 +103,14 @@ impl SiteChooser {
         if let Some(anchor) = older.iter().find(is_near) {
             return Some(anchor.reachability.site.clone());
         }
+
         let mut in_own_site = older.iter().filter(|member| member.reachability.site == *current);
         match in_own_site.find_map(|member| distances.get(&member.id)) {
             None => Some(current.clone()),
-            Some(Distance::Remote) => Some(name_for(own)),
+            Some(Distance::Remote) => Some(name_for(own, members)),
             Some(Distance::Measured(_)) => {
                 self.far_since = Some(far_since);
-                (now >= far_since + LEAVE_AFTER).then(|| name_for(own))
+                (now >= far_since + LEAVE_AFTER).then(|| name_for(own, members))
             }
         }
     }
@@ -99,17 +118,22 @@ impl SiteChooser {
 
 /// Returns the members without a zone that are older than `own`, oldest first. A member with a zone has none.
 fn older<'a>(own: &Member, members: &[&'a Member]) -> Vec<&'a Member> {
-    let is_older =
-        |member: &&Member| own.zone.is_empty() && member.zone.is_empty() && member.age_rank() < own.age_rank();
+    let is_measured = |member: &Member| own.zone.is_empty() && member.zone.is_empty();
+    // After a move, `members` still has the older record of `own`.
+    let is_older = |member: &&Member| member.id != own.id && is_measured(member) && member.age_rank() < own.age_rank();
+
     let mut older: Vec<&Member> = members.iter().copied().filter(is_older).collect();
     older.sort_by_key(|member| member.age_rank());
     older
 }
 
-/// Returns a label value that differs from the member's current site.
-fn name_for(member: &Member) -> String {
-    let is_usable = member.name.len() <= NAME_MAX && member.name != member.site() && member.name != DEFAULT;
-    if is_usable { member.name.clone() } else { member.id.to_string() }
+/// Returns a label value that no site has. The member's name may belong to a site that it has left.
+fn name_for(own: &Member, members: &[&Member]) -> String {
+    let is_free =
+        |name: &String| name.len() <= NAME_MAX && name != DEFAULT && members.iter().all(|member| member.site() != name);
+
+    let preferred = [own.name.clone(), own.id.to_string()].into_iter().find(is_free);
+    preferred.unwrap_or_else(|| format!("{}-{}", own.id, own.reachability.arrival))
 }
 
 #[cfg(test)]
@@ -171,6 +195,41 @@ mod tests {
                 assert_eq!(site.as_deref(), *expected, "at {seconds} s of {case:?}");
             }
         }
+    }
+
+    #[test]
+    fn name_stays_with_the_place_when_its_oldest_member_travels() {
+        let mut members = members(4);
+        assert_eq!(settle(&mut members, &[0, 40, 40, 80], &[]), ["default", "n1", "n1", "n3"]);
+
+        let elsewhere = members[1].id.to_string();
+        for (position, expected) in [(80, "n3"), (120, &elsewhere), (40, "n1"), (120, &elsewhere), (0, "default")] {
+            members[1].reachability.arrival = next_arrival(&members);
+            assert_eq!(settle(&mut members, &[0, position, 40, 80], &[]), ["default", expected, "n1", "n3"]);
+        }
+    }
+
+    #[test]
+    fn new_router_renames_nothing() {
+        let mut members = members(3);
+        let before = settle(&mut members, &[0, 40, 40], &[]);
+
+        for index in [2, 1, 0] {
+            members[index].reachability.arrival = next_arrival(&members);
+            assert_eq!(settle(&mut members, &[0, 40, 40], &[]), before);
+        }
+    }
+
+    #[test]
+    fn replacement_of_an_old_member_renames_nothing() {
+        let mut members = members(3);
+        assert_eq!(settle(&mut members, &[0, 0, 40], &[]), ["default", "default", "n2"]);
+
+        let mut joining = members.remove(1);
+        rank_last(&mut joining, &members);
+        members.insert(1, joining);
+
+        assert_eq!(settle(&mut members, &[0, 40, 40], &[]), ["default", "n2", "n2"]);
     }
 
     #[test]

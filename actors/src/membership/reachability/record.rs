@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use membership::addresses::AddressPolicy;
 use membership::reachability::{Reachability, is_private};
-use membership::{Member, NodeId, Role, features, keys, member};
+use membership::{Member, NodeId, Role, features, keys, member, sites};
 use net_cluster::calls::SET_REACHABILITY;
 use net_cluster::{Dial, Protocol};
 use store::{Command, Freshness, Guard, Storage};
@@ -25,8 +25,11 @@ pub(crate) type Response = Result<(), String>;
 
 /// Tries the voters in turn, because only some of them may be able to dial this node's public address.
 pub(super) async fn request(context: &Context, reachability: &Reachability) -> Result<(), Error> {
-    let mut voters: Vec<NodeId> = context.peers.load().voters().map(|peer| peer.id).collect();
-    voters.sort_by_cached_key(|id| (*id != context.id(), context.liveness.unreachable_for(*id).is_some()));
+    let mut voters = context.nearest_voters();
+    if context.peers.load().voters().any(|voter| voter.id == context.id()) {
+        voters.insert(0, context.id());
+    }
+
     let mut last = Error::from("no voter responds, or they run an older release");
     for voter in voters {
         match timeout(REQUEST_TIMEOUT, request_from(context, voter, reachability)).await {
@@ -68,7 +71,12 @@ pub(crate) async fn set(context: &Context, id: NodeId, requested: Reachability) 
     if features::level(&view) < features::RELAYS && !lacking.is_empty() {
         return Ok(Err(format!("relays and sites need this release on every member: upgrade {}", lacking.join(", "))));
     }
-    let after = Member { reachability: requested, ..before.clone() };
+
+    // The member only says that it has moved. It may not know the others' latest arrivals, and cannot make itself older.
+    let has_moved = requested.arrival > before.reachability.arrival;
+    let arrival = if has_moved { sites::next_arrival(&member::members(&view)) } else { before.reachability.arrival };
+
+    let after = Member { reachability: Reachability { arrival, ..requested }, ..before.clone() };
     if let Err(reason) = context.endpoint.verify_addresses(id, &needing_proof(&before, &after)).await {
         return Ok(Err(format!("voter {} cannot reach this node at its public address: {reason}", context.name)));
     }

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use membership::Member;
-use membership::reachability::{Layout, is_private};
+use membership::reachability::{Layout, Reachability, is_private};
 use membership::sites::{self, Distance, SiteChooser};
+use net_cluster::calls::SITE;
 use net_cluster::router::{Via, is_on_link};
-use tokio::time::Instant;
+use net_cluster::{Dial, Protocol};
+use tokio::time::{Instant, timeout};
 
 use super::Measured;
+use super::location::Location;
 use crate::context::Context;
 use crate::context::feed::Feed;
 use crate::membership::ping::ping;
@@ -18,7 +21,13 @@ use crate::membership::ping::ping;
 /// The least of this many round trips counts, because a busy machine only ever adds to them.
 const SAMPLES: usize = 8;
 
+/// A member of another site that is this far away needs no more samples.
+const CLEARLY_FAR: Duration = Duration::from_millis(20);
+
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Largest response to [`SITE`], in bytes.
+const RESPONSE_MAX: usize = 4 << 10;
 
 /// Returns the members to measure. While the cluster starts, all count as live.
 pub(super) fn anchors<'a>(context: &Context, feed: &'a Feed, own: &Member) -> Vec<&'a Member> {
@@ -40,36 +49,115 @@ impl SiteDetector {
         Self { chooser: SiteChooser::default(), started: Instant::now() }
     }
 
-    pub(super) async fn measure(&mut self, context: &Context, feed: &Feed, own: &Member) -> Measured<String> {
-        let (anchors, layout) = (anchors(context, feed, own), feed.layout());
-        let measure = async |anchor: &&Member| Some((anchor.id, distance(context, anchor, layout).await?));
+    pub(super) async fn measure(
+        &mut self,
+        context: &Context,
+        feed: &Feed,
+        own: &Member,
+        has_moved: bool,
+    ) -> Measured<String> {
+        let anchors = anchors(context, feed, own);
+        let layout = feed.layout();
+        let measure = async |anchor: &&Member| Some((anchor.id, distance(context, own, anchor, layout).await?));
         let distances: BTreeMap<_, _> = join_all(anchors.iter().map(measure)).await.into_iter().flatten().collect();
+
+        let undecided = Measured { value: own.reachability.site.clone(), is_complete: false };
         let members: Vec<&Member> = feed.members.iter().map(AsRef::as_ref).collect();
-        match self.chooser.choose(own, &members, &distances, self.started.elapsed()) {
-            Some(value) => Measured { value, is_complete: distances.len() == anchors.len() },
-            None => Measured { value: own.reachability.site.clone(), is_complete: false },
+        let Some(site) = self.chooser.choose(own, &members, &distances, self.started.elapsed()) else {
+            return undecided;
+        };
+
+        // This node has stayed, so the change may come from an anchor that has moved and not yet recorded it.
+        if site != own.reachability.site && !has_moved {
+            let is_cause = |anchor: &&&Member| {
+                distances.contains_key(&anchor.id)
+                    && [&site, &own.reachability.site].contains(&&anchor.reachability.site)
+            };
+            let confirmations = anchors.iter().filter(is_cause).map(|anchor| confirms_record(context, anchor));
+            if join_all(confirmations).await.contains(&false) {
+                return undecided;
+            }
         }
+
+        Measured { value: site, is_complete: distances.len() == anchors.len() }
     }
 }
 
-async fn distance(context: &Context, anchor: &Member, layout: Layout) -> Option<Distance> {
+/// Handles [`SITE`]: returns this node's record, unless the machine has moved since it was written.
+pub(crate) fn current_record(context: &Context) -> Option<Reachability> {
+    let feed = context.feed.borrow().clone()?;
+    let own = feed.member(context.id())?;
+
+    let has_moved = Location::current(context, &feed).is_new(&context.data_dir);
+    (!has_moved).then(|| own.reachability.clone())
+}
+
+/// Returns whether a member is still where this node's copy of its record says.
+async fn confirms_record(context: &Context, anchor: &Member) -> bool {
+    let call = async {
+        let mut channel = context.endpoint.open(anchor.id, Protocol::Rpc, SITE).await.ok()?;
+        let response = async {
+            channel.finish().await.ok()?;
+            channel.receive_within(RESPONSE_MAX).await.ok()?
+        };
+
+        match response.await {
+            Some(json) => serde_json::from_slice::<Option<Reachability>>(&json).ok()?,
+            // A release without this call closes the stream.
+            None => Some(anchor.reachability.clone()),
+        }
+    };
+
+    timeout(PING_TIMEOUT, call).await.ok().flatten().as_ref() == Some(&anchor.reachability)
+}
+
+/// Returns whether an anchor of another site is on this node's LAN. After a move, the path to it is relayed at first.
+pub(super) fn has_foreign_neighbor(context: &Context, feed: &Feed) -> bool {
+    let Some(own) = feed.member(context.id()) else { return false };
+    let router = context.endpoint.router();
+    let paths = router.paths();
+
+    let mut foreign = anchors(context, feed, own).into_iter().filter(|anchor| anchor.site() != own.site());
+    foreign.any(|anchor| {
+        let path = paths.get(&anchor.id).filter(|path| path.round_trip.is_some() && router.separates(anchor.id));
+        path.is_some_and(|path| is_on_lan(context, anchor, path.via))
+    })
+}
+
+/// Returns whether a path leads straight to a member's own address in this node's subnet.
+fn is_on_lan(context: &Context, member: &Member, via: Via) -> bool {
+    let Via::Direct(address) = via else { return false };
+    member.addresses.contains(&address) && is_on_link(address, &context.endpoint.router().local_networks())
+}
+
+async fn distance(context: &Context, own: &Member, anchor: &Member, layout: Layout) -> Option<Distance> {
     let router = context.endpoint.router();
     let is_neighbor = anchor.addresses.iter().any(|address| is_on_link(*address, &router.local_networks()));
     if layout == Layout::Flat && is_neighbor {
         return Some(Distance::Measured(Duration::ZERO));
     }
-    let mut least = Duration::MAX;
-    for _ in 0..SAMPLES {
+
+    // The first ping also makes the router find a path.
+    let mut least = ping(context, anchor.id, PING_TIMEOUT).await.ok()?.round_trip;
+
+    // Between two members without a NAT, a link exists only to relay for a third.
+    if router.separates(anchor.id) {
+        match router.paths().get(&anchor.id).map(|path| path.via) {
+            // The plain connection works, so both are in one subnet.
+            None => return Some(Distance::Measured(Duration::ZERO)),
+            Some(via) if is_on_lan(context, anchor, via) => return Some(Distance::Measured(Duration::ZERO)),
+            Some(Via::Direct(address)) if anchor.addresses.contains(&address) && is_private(address.ip()) => {}
+            Some(_) => return Some(Distance::Remote),
+        }
+    }
+
+    for sample in 1..SAMPLES {
+        // The first sample may include a handshake.
+        let stays_far = sample > 1 && least > CLEARLY_FAR && anchor.site() != own.site();
+        if least <= sites::JOIN_WITHIN || stays_far {
+            break;
+        }
         least = least.min(ping(context, anchor.id, PING_TIMEOUT).await.ok()?.round_trip);
     }
-    Some(match router.paths().get(&anchor.id).map(|path| path.via) {
-        // Between two members without a NAT, a link exists only to relay for a third.
-        _ if !router.separates(anchor.id) => Distance::Measured(least),
-        // The plain connection works, so both are in one subnet.
-        None => Distance::Measured(Duration::ZERO),
-        Some(Via::Direct(address)) if anchor.addresses.contains(&address) && is_private(address.ip()) => {
-            Distance::Measured(if is_neighbor { Duration::ZERO } else { least })
-        }
-        Some(_) => Distance::Remote,
-    })
+    Some(Distance::Measured(least))
 }

@@ -125,7 +125,12 @@ fn create_site(sandbox: &Sandbox, site: &Site) -> Result<()> {
         connect(&edge, "customer", &router, CARRIER_LINK)?;
     }
     let gateway = site.gateway();
-    ip_in(&router, &format!("link add br0 type bridge\naddress add {gateway}/24 dev br0\nlink set br0 up\n"))?;
+    // Without its own Ethernet address, a bridge takes that of a port. A real router's does not change when a node leaves.
+    let mac = format!("02:00:00:00:01:{:02x}", site.number);
+    ip_in(
+        &router,
+        &format!("link add br0 address {mac} type bridge\naddress add {gateway}/24 dev br0\nlink set br0 up\n"),
+    )?;
     // The subnet of a public site's addresses spans all sites, so the router has a route for each node instead.
     if site.kind == SiteKind::Public {
         ip_in(&router, &format!("route delete 198.18.{}.0/24 dev br0\n", sandbox.subnet))?;
