@@ -6,9 +6,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use net_cluster::NodeId;
+use net_cluster::router::Via;
 use net_pod::announce::{Assignments, Candidate, Link, Responder, ServiceAddress, assignments};
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::overlay::PathState;
@@ -94,14 +96,58 @@ impl Announcer {
         paths.iter().filter(|(_, state)| **state == PathState::Dead).map(|(id, _)| *id).collect()
     }
 
+    /// Returns the other nodes that may announce on one of this node's links.
     fn others(&self, excluded: &BTreeSet<String>) -> Vec<Candidate> {
-        let away = self.state.withdrawn.borrow().clone();
-        let peers = self.state.peers().into_iter();
-        let peers = peers.filter(|peer| !away.contains(&peer.id) && !excluded.contains(&peer.name));
-        let rival = |peer: net_pod::dataplane::DataplanePeer| {
-            let addresses = peer.addresses.iter().map(|address| address.ip().to_canonical()).collect();
-            Candidate { name: peer.name, addresses }
-        };
-        peers.map(rival).collect()
+        let withdrawn = self.state.withdrawn.borrow().clone();
+        let remote = self.state.network().remote;
+        let router = self.state.router.lock().upgrade();
+        let paths = router.as_ref().map(|router| router.paths()).unwrap_or_default();
+
+        let mut candidates = Vec::new();
+        for peer in self.state.peers() {
+            if withdrawn.contains(&peer.id) || excluded.contains(&peer.name) {
+                continue;
+            }
+
+            let is_separated = router.as_ref().is_some_and(|router| router.separates(peer.id));
+            let via = paths.get(&peer.id).filter(|_| is_separated).map(|path| path.via);
+            let addresses = link_addresses(&peer.addresses, via, remote.contains(&peer.id));
+            candidates.push(Candidate { name: peer.name, addresses });
+        }
+        candidates
+    }
+}
+
+/// Returns the addresses that show whether a peer shares a link with this node.
+///
+/// Two homes often use the same subnet, so across NATs only the path in use is evidence. Sites are the fallback, because
+/// a zone can span several homes.
+fn link_addresses(recorded: &[SocketAddr], via: Option<Via>, is_remote: bool) -> Vec<IpAddr> {
+    match via {
+        Some(Via::Direct(address)) => vec![address.ip().to_canonical()],
+        None if !is_remote => recorded.iter().map(|address| address.ip().to_canonical()).collect(),
+        _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_in_another_home_with_the_same_subnet_is_not_on_the_link() {
+        let lan: SocketAddr = "192.168.1.2:7444".parse().unwrap();
+        let public = "203.0.113.2:7444".parse().unwrap();
+        let cases = [
+            ("one LAN", None, false, true),
+            ("two zones on one LAN", Some(Via::Direct(lan)), true, true),
+            ("no path yet", None, true, false),
+            ("one zone, punched", Some(Via::Direct(public)), false, false),
+            ("one zone, relayed", Some(Via::Relay(NodeId(1))), false, false),
+        ];
+
+        for (case, via, is_remote, expected) in cases {
+            assert_eq!(link_addresses(&[lan], via, is_remote).contains(&lan.ip()), expected, "{case}");
+        }
     }
 }
