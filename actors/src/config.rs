@@ -49,9 +49,9 @@ pub struct Config {
     pub provider_id: String,
     /// Labels for this node's Node object.
     pub labels: BTreeMap<String, String>,
-    /// Bootstrap only: CIDRs from which nodes' pod ranges are allocated, one per IP family.
+    /// Bootstrap only: CIDRs from which nodes' pod ranges are allocated, one per IP family. Defaults to a free one.
     pub pod_ranges: Vec<IpNet>,
-    /// Bootstrap only: Service CIDRs, one per IP family.
+    /// Bootstrap only: Service CIDRs, one per IP family. Defaults to a free one.
     pub service_ranges: Vec<IpNet>,
     /// Bootstrap only: prefix length of each node's IPv4 pod range.
     pub node_prefix: u8,
@@ -63,6 +63,8 @@ pub struct Config {
     pub voter_placement: Placement,
     /// Relaying for members that others cannot dial.
     pub relay: Relay,
+    /// Whether this node's line is billed by volume. It then has less idle traffic, and its failure is detected later.
+    pub metered: bool,
     /// A voter that is unreachable for this many seconds is replaced by another member, if there is still a quorum. The
     /// leader's value applies.
     #[serde(rename = "voterFailureTimeout", with = "clock::duration::seconds")]
@@ -93,6 +95,9 @@ pub struct Config {
     pub containerd: Containerd,
     /// File through which `mesh chaos` injects faults. Set it only on test nodes.
     pub chaos_hooks: Option<PathBuf>,
+    /// The address to advertise by default, if the node uses IPv6 for its own traffic. Not a user setting.
+    #[serde(skip)]
+    pub default_ipv6: Option<IpAddr>,
     /// A simulated machine, for running many nodes in one process. Not a user setting.
     #[serde(skip)]
     pub machine: Option<Machine>,
@@ -119,13 +124,14 @@ impl Default for Config {
             cloud_provider: String::new(),
             provider_id: String::new(),
             labels: BTreeMap::new(),
-            pod_ranges: vec![IpNet::new_assert(Ipv4Addr::new(10, 42, 0, 0).into(), 16)],
-            service_ranges: vec![IpNet::new_assert(Ipv4Addr::new(10, 43, 0, 0).into(), 16)],
+            pod_ranges: Vec::new(),
+            service_ranges: Vec::new(),
             node_prefix: 24,
             domain: "cluster.local".into(),
             max_voters: membership::voters::MAX_VOTERS,
             voter_placement: Placement::default(),
             relay: Relay::default(),
+            metered: false,
             voter_dead_seconds: 30,
             pods: true,
             state_dir: PathBuf::from("/run/mesh"),
@@ -139,6 +145,7 @@ impl Default for Config {
             cni: kubelet::cni::CniSettings::default(),
             containerd: Containerd::default(),
             chaos_hooks: None,
+            default_ipv6: None,
             machine: None,
             disabled_controllers: Vec::new(),
             api: apiserver::Config::default(),
@@ -219,7 +226,7 @@ impl Config {
     /// # Errors
     /// Returns the first invalid setting.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let errors: [(bool, &'static str, String, &'static str); 10] = [
+        let errors: [(bool, &'static str, String, &'static str); 9] = [
             (
                 self.relay.max_megabits_per_member == 0,
                 "relay.maxMegabitsPerMember",
@@ -258,12 +265,11 @@ impl Config {
             ),
             (!NODE_PREFIXES.contains(&self.node_prefix), "nodePrefix", self.node_prefix.to_string(), "give 17 to 30"),
             (
-                self.pod_ranges.is_empty() || self.pod_ranges.iter().any(|range| !self.fits(range)),
+                self.pod_ranges.iter().any(|range| !self.fits(range)),
                 "podRanges",
                 format!("{:?}", self.pod_ranges),
                 "specify one range per IP family, larger than a node's share of it (nodePrefix, or /64 for IPv6)",
             ),
-            (self.service_ranges.is_empty(), "serviceRanges", "[]".into(), "specify one range per IP family"),
             (
                 self.listen.port() == 0 || self.api_listen.port() == 0,
                 "listen",
@@ -304,7 +310,8 @@ impl Config {
             let all = self.advertise.iter().filter(|ip| !any || is_served(ip));
             return all.map(|ip| SocketAddr::new(*ip, listen.port())).collect();
         }
-        let route = || default_route_address(true).unwrap_or(Ipv4Addr::LOCALHOST.into());
+
+        let route = || self.default_ipv6.or_else(|| default_route_address(true)).unwrap_or(Ipv4Addr::LOCALHOST.into());
         let ip = if listen.ip().is_unspecified() { route() } else { listen.ip() };
         vec![SocketAddr::new(ip, listen.port())]
     }
@@ -341,7 +348,7 @@ impl Config {
 /// Returns the source address of the default route of one IP family, if there is such a route. Sends nothing, because
 /// connecting a UDP socket only looks up the route. 192.0.2.1 and 2001:db8::1 are documentation addresses (RFC 5737,
 /// RFC 3849).
-fn default_route_address(is_ipv4: bool) -> Option<IpAddr> {
+pub(crate) fn default_route_address(is_ipv4: bool) -> Option<IpAddr> {
     let (own, outside): (IpAddr, IpAddr) = match is_ipv4 {
         true => (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into()),
         false => (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()),
@@ -371,7 +378,6 @@ mod tests {
         check(|config| config.cloud_provider = "aws".into(), Some("cloudProvider"));
         check(|config| config.node_prefix = 8, Some("nodePrefix"));
         check(|config| config.pod_ranges = vec!["10.0.0.0/25".parse().unwrap()], Some("podRanges"));
-        check(|config| config.service_ranges.clear(), Some("serviceRanges"));
         check(|config| config.listen.set_port(0), Some("listen"));
     }
 

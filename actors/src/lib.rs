@@ -16,6 +16,8 @@ pub mod data_dir;
 pub mod dataplane;
 mod dns;
 mod errors;
+pub mod health;
+mod host_networks;
 mod images;
 pub mod kubelet;
 pub mod lint;

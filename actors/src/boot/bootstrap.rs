@@ -9,7 +9,9 @@ use net_cluster::ca::Profile;
 use net_cluster::seal::SealKey;
 use net_cluster::{Identity, PeerTable, Token};
 use tokio::time::timeout;
+use tracing::info;
 
+use super::ranges::{self, Ranges};
 use super::{Booted, Origin, StartError, assemble, empty_dir, node_name, token_record};
 use crate::config::Config;
 use crate::context::{Context, request_id, unix_now};
@@ -31,8 +33,11 @@ pub(super) async fn bootstrap(
 ) -> Result<Booted, StartError> {
     let name = node_name(&config)?;
     config.check_bootstrap()?;
+    let ranges = ranges::for_new_cluster(&config)?;
+    info!(pods = ?ranges.pods, services = ?ranges.services, "creating a cluster with these ranges");
+
     empty_dir::begin(&data_dir)?;
-    let cluster = cluster(&config);
+    let cluster = cluster(&config, ranges);
     let secrets = Secrets::create(&cluster.id, clock::system())?;
     let key = SealKey::random(&mut rand::rng());
     data_dir.save_key(CLUSTER_KEY, &key.to_bytes())?;
@@ -64,12 +69,12 @@ pub(super) async fn bootstrap(
     Ok(Booted { context, origin: Origin::Bootstrapped(token) })
 }
 
-fn cluster(config: &Config) -> Cluster {
+fn cluster(config: &Config, ranges: Ranges) -> Cluster {
     Cluster {
         id: format!("{:016x}", rand::random::<u64>()),
         incarnation: 0,
-        pod_ranges: config.pod_ranges.clone(),
-        service_ranges: config.service_ranges.clone(),
+        pod_ranges: ranges.pods,
+        service_ranges: ranges.services,
         node_prefix: config.node_prefix,
         domain: config.domain.clone(),
     }

@@ -15,6 +15,9 @@ pub enum StartError {
     /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    /// The pod or Service ranges do not suit this machine.
+    #[error(transparent)]
+    Ranges(#[from] super::ranges::RangesError),
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),

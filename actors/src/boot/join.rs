@@ -8,6 +8,7 @@ use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse};
 use net_cluster::{Identity, JoinError, Joined, Peer, Token};
 use tracing::info;
 
+use super::ranges::RangesError;
 use super::{StartError, check_feature_level, node_name};
 use crate::config::Config;
 use crate::context::network::JoinedNetwork;
@@ -30,8 +31,12 @@ pub(super) async fn join(
 ) -> Result<Membership, StartError> {
     let name = node_name(config)?;
     let request = JoinRequest { replace, ..request(config, token, &name) };
+    // A node without pods installs no routes, so only its advertised addresses matter.
+    let networks = if config.pods { crate::host_networks::read().map_err(RangesError::from)? } else { Vec::new() };
+
     info!(?addresses, "joining");
-    let joined = net_cluster::join(identity, token, addresses, request, clock::system(), JOIN_TIMEOUT).await?;
+    let joined =
+        net_cluster::join(identity, token, addresses, request, &networks, clock::system(), JOIN_TIMEOUT).await?;
     let response = save_network(data_dir, joined)?;
     check_feature_level(response.feature_level)?;
     info!(cluster = %response.cluster, already = response.already, "joined");
@@ -47,9 +52,14 @@ pub(super) async fn rejoin(
     token: &Token,
     known: Membership,
 ) -> Result<Membership, StartError> {
+    // None of the given names could be resolved.
+    if addresses.is_empty() {
+        return Ok(known);
+    }
+
     let cluster = Some(known.cluster.clone());
     let request = JoinRequest { cluster, ..request(config, token, &known.name) };
-    match net_cluster::join(identity, token, addresses, request, clock::system(), REJOIN_TIMEOUT).await {
+    match net_cluster::join(identity, token, addresses, request, &[], clock::system(), REJOIN_TIMEOUT).await {
         Ok(joined) => Ok(membership(save_network(data_dir, joined)?, known.name)),
         Err(rejection @ JoinError::Refused(JoinRejection::Removed(_) | JoinRejection::OtherCluster { .. })) => {
             Err(rejection.into())

@@ -3,6 +3,7 @@
 
 mod arrival;
 mod audit;
+mod ranges;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::context::feed::Feed;
+use crate::context::feed::{Feed, dns_addresses};
 use crate::context::{Context, request_id, unix_now};
 use crate::pki::secrets::Secrets;
 
@@ -62,11 +63,7 @@ impl net_cluster::Admission for Admission {
 impl Admission {
     /// Carries a request to a voter, which the joining node may be unable to dial.
     async fn forward(&self, request: JoinRequest, arrival: &Arrival) -> Option<Decision> {
-        let peers = self.context.peers.load();
-        let mut voters: Vec<NodeId> =
-            peers.voters().map(|voter| voter.id).filter(|id| *id != self.context.id()).collect();
-        voters.sort_by_key(|id| self.context.liveness.unreachable_for(*id).is_some());
-        for voter in voters {
+        for voter in self.context.nearest_voters() {
             if let Some(decision) = admit::forward(&self.context.endpoint, voter, request.clone(), arrival).await {
                 return Some(decision);
             }
@@ -112,6 +109,10 @@ impl Admission {
                 }
                 membership::Admission::Admit { member, mut command, .. } => {
                     check_saved_labels(&view, &member)?;
+                    let feed = self.context.feed_of(&view).ok_or(BUSY)?;
+                    let networks = arrival.details.as_ref().map_or(&[][..], |details| &details.networks);
+                    ranges::check(&feed.reserved_ranges(), &dns_addresses(&cluster), &member.addresses, networks)?;
+
                     arrival::record(&view, &mut command, &member, arrival, lacking.is_empty().then_some(entry));
                     match self.context.raft.propose(command).await {
                         Ok(Outcome::Applied { .. }) => {

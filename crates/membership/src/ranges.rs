@@ -1,5 +1,7 @@
 //! The pools from which nodes' pod ranges are allocated: those set at bootstrap and those added later.
 
+pub mod host;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use futures::future::select_ok;
 use futures::{FutureExt, TryFutureExt};
 use membership::features;
+use membership::ranges::host::HostNetwork;
 use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -46,6 +47,9 @@ const UDP_RECHECK: Duration = Duration::from_millis(400);
 
 /// How long to wait for the close to be sent. If it is lost, the member drops the connection by itself.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The most networks that are sent. Each takes up to 110 bytes of [`wire::REQUEST_LIMIT`].
+const NETWORKS_MAX: usize = 256;
 
 /// The result of joining.
 #[derive(Clone, Debug)]
@@ -121,7 +125,7 @@ pub enum JoinError {
 /// Joins through the first of `addresses` that responds, or through the voters that it redirects to.
 ///
 /// Fills in the request's token, secret, node ID and CSR from `token` and `identity`. Retries while the cluster is busy
-/// or unreachable, for at most `time_limit`.
+/// or unreachable, for at most `time_limit`. `networks` are those of this machine, the most important first.
 ///
 /// # Errors
 /// See [`JoinError`].
@@ -130,6 +134,7 @@ pub async fn join(
     token: &Token,
     addresses: &[SocketAddr],
     mut request: JoinRequest,
+    networks: &[HostNetwork],
     now: SystemTime,
     time_limit: Duration,
 ) -> Result<Joined, JoinError> {
@@ -141,7 +146,7 @@ pub async fn join(
     let (deadline, mut has_warned) = (Instant::now() + time_limit, false);
     let (mut addresses, mut was_redirected) = (addresses.to_vec(), false);
     loop {
-        let attempt = send_request(&credentials, token, &addresses, request.clone()).await;
+        let attempt = send_request(&credentials, token, &addresses, request.clone(), networks).await;
         let error = match attempt.and_then(|reply| reply.map_err(JoinError::Refused)) {
             Ok(joined) => return verify_response(identity, token, &joined.response).map(|()| joined),
             Err(error) => error,
@@ -187,6 +192,7 @@ async fn send_request(
     token: &Token,
     addresses: &[SocketAddr],
     request: JoinRequest,
+    networks: &[HostNetwork],
 ) -> Result<Result<Joined, JoinRejection>, JoinError> {
     let found = Arc::new(Mutex::new(None));
     let expect = Expect::Authority(token.ca, found.clone());
@@ -195,7 +201,12 @@ async fn send_request(
     let over_udp = || {
         connect_any(&endpoint, &config, addresses).map_ok(|connection| {
             let dialed = canonical(connection.remote_address());
-            let details = JoinDetails { features: features::NEWEST, dialed, source: host::source_towards(dialed.ip()) };
+            let details = JoinDetails {
+                features: features::NEWEST,
+                dialed,
+                source: host::source_towards(dialed.ip()),
+                networks: Vec::new(),
+            };
             Entry { endpoint: endpoint.clone(), connection, details }
         })
     };
@@ -218,6 +229,8 @@ async fn send_request(
             _ => JoinError::Unreachable { addresses, reason },
         }
     })?;
+
+    let details = JoinDetails { networks: networks.iter().take(NETWORKS_MAX).cloned().collect(), ..details };
     let attempt = timeout(RESPONSE_TIMEOUT, async {
         let (mut writer, reader) = connection.open_bi().await.map_err(std::io::Error::from).map_err(broken)?;
         writer.write_all(&JOIN.0.to_le_bytes()).await.map_err(std::io::Error::from).map_err(broken)?;
@@ -260,8 +273,9 @@ pub(crate) async fn connect_over_tcp(
     config: &quinn::ClientConfig,
 ) -> std::io::Result<Entry> {
     let stream = JoinStream::connect(to, credentials.clone(), expect.clone()).await?;
-    let (address, details) =
-        (stream.address, JoinDetails { features: features::NEWEST, dialed: to, source: Some(stream.local.ip()) });
+    let address = stream.address;
+    let details =
+        JoinDetails { features: features::NEWEST, dialed: to, source: Some(stream.local.ip()), networks: Vec::new() };
     let (socket, runtime) = (Arc::new(Adapter(Arc::new(stream))), Arc::new(quinn::TokioRuntime));
     let endpoint = quinn::Endpoint::new_with_abstract_socket(quinn::EndpointConfig::default(), None, socket, runtime)?;
     let connection = connect(&endpoint, config, address).await.map_err(std::io::Error::other)?;

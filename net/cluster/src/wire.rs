@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use membership::ranges::host::HostNetwork;
 use membership::reachability::Reachability;
 use serde::{Deserialize, Serialize};
 
@@ -121,6 +122,9 @@ pub struct JoinDetails {
     pub dialed: SocketAddr,
     /// Its own address on that connection. If the member sees another, there is a NAT.
     pub source: Option<IpAddr>,
+    /// The networks that its machine uses, which the cluster's ranges must not hide.
+    #[serde(default)]
+    pub networks: Vec<HostNetwork>,
 }
 
 /// How each member is connected, except those on a plain network. A new node needs this to reach a voter.

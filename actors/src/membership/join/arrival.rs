@@ -59,7 +59,12 @@ mod tests {
         ];
         for (advertised, source, seen, over_tcp, expected) in rows {
             let at = |ip: &str| std::net::SocketAddr::new(ip.parse().unwrap(), 7443);
-            let details = Some(JoinDetails { features: 5, dialed: at("203.0.113.1"), source: Some(at(source).ip()) });
+            let details = Some(JoinDetails {
+                features: 5,
+                dialed: at("203.0.113.1"),
+                source: Some(at(source).ip()),
+                networks: Vec::new(),
+            });
             let arrival = Arrival { key: KeyFingerprint([2; 32]), from: at(seen), over_tcp, details };
             assert_eq!(
                 barrier(&JoinRequest::new(&token, "n", vec![at(advertised)]), &arrival),

@@ -2,7 +2,7 @@
 
 use actors::context::Context;
 use actors::context::feed::Feed;
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use api_json::{Value, json};
 use ipnet::IpNet;
 use membership::{member, ranges};
@@ -27,6 +27,10 @@ pub(super) async fn add(context: &Context, range: IpNet, node_prefix: Option<u8>
     let view = context.newest_view().await.map_err(|error| anyhow!(error))?;
     let services = Feed::of(&view).map(|feed| feed.more_service_ranges).unwrap_or_default();
     let (preconditions, ops) = ranges::add(&view, range, node_prefix, &services)?;
+    if let Some(conflict) = ranges::host::conflict_of_new(range, &net_pod::host_networks::all()?) {
+        bail!("{conflict}, which {} uses: choose another range", context.name);
+    }
+
     context.write(preconditions, ops).await.map_err(|error| anyhow!(error))?;
     Ok(Value::Null)
 }

@@ -10,6 +10,7 @@ mod programs;
 mod trial;
 
 use actors::Config;
+use actors::boot::ranges::{Ranges, RangesError};
 use anyhow::Result;
 use container_runtime::{HostPart, HostReport};
 
@@ -37,6 +38,8 @@ pub(super) struct Host {
     inotify: u64,
     /// Whether the policy of the FORWARD chain is to drop.
     forward_drops: bool,
+    /// The ranges that a cluster would get if it were created here.
+    ranges: Result<Ranges, RangesError>,
     /// The host firewall, if one is active.
     firewall: Option<Firewall>,
     /// The interface of the default route and its MTU.

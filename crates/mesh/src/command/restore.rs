@@ -20,7 +20,9 @@ use crate::text::Output;
 pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, args: &NodeArgs) -> Result<()> {
     // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let config = config::load(args)?;
+    let mut config = config::load(args)?;
+    actors::boot::ip_family::adapt(&mut config, &[]);
+
     let fetched =
         source.fetch(&config.data_dir).with_context(|| format!("cannot restore from {}", source.file.display()))?;
     let in_memory = fetched.as_ref().map(|file| format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)));

@@ -92,7 +92,7 @@ fn request(token: &Token) -> JoinRequest {
 impl Lab {
     async fn join_as(&self, request: JoinRequest) -> Result<JoinResponse, JoinError> {
         let timeout = self.timeout;
-        with_timeout(join(&self.joiner, &self.token, &[self.server.address], request, SystemTime::now(), timeout))
+        with_timeout(join(&self.joiner, &self.token, &[self.server.address], request, &[], SystemTime::now(), timeout))
             .await
             .map(|joined| joined.response)
     }
@@ -196,7 +196,7 @@ async fn secret_is_not_sent_to_impostor_with_copied_ca() {
     let token = Token::create(&real.fingerprint(), &mut rand::rng());
     let joiner = Identity::ephemeral(&mut rand::rng()).unwrap();
     let addresses = [impostor.address];
-    let attempts = join(&joiner, &token, &addresses, request(&token), SystemTime::now(), Duration::ZERO);
+    let attempts = join(&joiner, &token, &addresses, request(&token), &[], SystemTime::now(), Duration::ZERO);
     assert!(with_timeout(attempts).await.is_err());
 }
 
@@ -251,7 +251,7 @@ async fn reports_node_that_accepts_no_joins() {
     let token = Token::create(&ca.fingerprint(), &mut rand::rng());
     let joiner = Identity::ephemeral(&mut rand::rng()).unwrap();
     let addresses = [server.address];
-    let attempts = join(&joiner, &token, &addresses, request(&token), SystemTime::now(), Duration::ZERO);
+    let attempts = join(&joiner, &token, &addresses, request(&token), &[], SystemTime::now(), Duration::ZERO);
     let error = with_timeout(attempts).await.unwrap_err();
     assert!(matches!(error, JoinError::Broken(_) | JoinError::NoResponse), "{error}");
 }
@@ -263,7 +263,7 @@ async fn two_hundred_nodes_join_concurrently() {
         let joiner = Identity::ephemeral(&mut rand::rng()).unwrap();
         let timeout = Duration::from_secs(60);
         let request = request(&lab.token);
-        join(&joiner, &lab.token, &[lab.server.address], request, SystemTime::now(), timeout).await.map(drop)
+        join(&joiner, &lab.token, &[lab.server.address], request, &[], SystemTime::now(), timeout).await.map(drop)
     });
     let outcomes = tokio::time::timeout(Duration::from_secs(90), futures::future::join_all(joins)).await.unwrap();
     let failed: Vec<_> = outcomes.iter().filter(|outcome| outcome.is_err()).collect();
@@ -277,7 +277,8 @@ async fn joins_over_tcp_if_udp_gets_no_response() {
     // A port that forwards TCP to the member and swallows UDP.
     let blocked = crate::testing::TcpOnly::start(lab.server.address);
     let (request, addresses) = (request(&lab.token), [blocked.address]);
-    let joined =
-        with_timeout(join(&lab.joiner, &lab.token, &addresses, request, SystemTime::now(), lab.timeout)).await.unwrap();
+    let joined = with_timeout(join(&lab.joiner, &lab.token, &addresses, request, &[], SystemTime::now(), lab.timeout))
+        .await
+        .unwrap();
     assert_eq!((joined.dialed, joined.entry), (blocked.address, Some(lab.server.identity.fingerprint())));
 }

@@ -5,10 +5,11 @@ use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
-use nix::sys::socket::{LinkAddr, SockaddrStorage};
+use nix::sys::socket::LinkAddr;
 
+use crate::host_networks::subnet;
 use crate::netlink::Mac;
 
 /// A network interface that supports broadcast and multicast.
@@ -61,16 +62,6 @@ impl Link {
     pub(super) fn contains_any(&self, addresses: &[IpAddr]) -> bool {
         addresses.iter().any(|address| self.subnets.iter().any(|subnet| subnet.contains(address)))
     }
-}
-
-fn subnet(found: &InterfaceAddress) -> Option<IpNet> {
-    let address = ip(found.address.as_ref()?)?;
-    IpNet::with_netmask(address, ip(found.netmask.as_ref()?)?).ok()
-}
-
-fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
-    let four = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-    four.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Preflight checks of ports, clock, disk, memory and open files.
+//! Preflight checks of ports, ranges, clock, disk, memory and open files.
 
 use super::{Check, Host};
 use crate::check::{CheckResult, State, bytes, fail, ok, resources, sync, warn};
@@ -17,6 +17,7 @@ const FILES_RECOMMENDED: u64 = 16_384;
 /// The checks, in output order.
 pub(super) const CHECKS: &[Check<Host>] = &[
     Check { name: "ports", evaluate: ports },
+    Check { name: "ranges", evaluate: ranges },
     Check { name: "clock", evaluate: clock },
     Check { name: "disk latency", evaluate: latency },
     Check { name: "disk space", evaluate: space },
@@ -36,6 +37,15 @@ fn ports(host: &Host) -> Option<CheckResult> {
         "a node may already be running here (see `mesh status`); find the listener with `ss -lntup`, or \
          choose other ports with --listen, --api-listen and --pods-listen",
     )
+}
+
+fn ranges(host: &Host) -> Option<CheckResult> {
+    match &host.ranges {
+        Ok(ranges) => {
+            ok(format!("a new cluster would use {:?} for pods and {:?} for Services", ranges.pods, ranges.services))
+        }
+        Err(error) => fail(error.to_string(), "compare podRanges and serviceRanges with `ip route show table all`"),
+    }
 }
 
 fn clock(host: &Host) -> Option<CheckResult> {

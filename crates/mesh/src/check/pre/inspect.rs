@@ -2,7 +2,7 @@
 //! writing and removing a temporary file near the data directory.
 
 use std::fs;
-use std::net::{TcpListener, UdpSocket};
+use std::net::{IpAddr, TcpListener, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -20,6 +20,9 @@ impl Host {
     pub(super) fn inspect(config: &Config, trial: anyhow::Result<HostReport>) -> Self {
         let number = |path| fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());
         let own = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let ranges = actors::boot::ranges::for_new_cluster(config);
+        let usable = ranges.as_ref().cloned().unwrap_or_default();
+
         Self {
             runs_pods: config.pods,
             root: nix::unistd::geteuid().is_root(),
@@ -31,8 +34,10 @@ impl Host {
             inotify: number("/proc/sys/fs/inotify/max_user_instances").unwrap_or(0),
             forward_drops: output_of("nft", &["list", "chain", "ip", "filter", "FORWARD"])
                 .is_ok_and(|text| text.contains("policy drop")),
-            firewall: Firewall::detect(config, &config.pod_ranges, &config.service_ranges),
-            device: device(&fs::read_to_string("/proc/net/route").unwrap_or_default()),
+            firewall: Firewall::detect(config, &usable.pods, &usable.services),
+            ranges,
+            device: device(&fs::read_to_string("/proc/net/route").unwrap_or_default())
+                .or_else(|| device_with(config.default_ipv6?)),
             programs: ["runc", "containerd"].map(|name| (name, first_line(name))).to_vec(),
             containerd: UnixStream::connect(&config.containerd.socket)
                 .map(drop)
@@ -67,7 +72,16 @@ fn device(routes: &str) -> Option<(String, u32)> {
         let mut fields = line.split_whitespace();
         Some((fields.next()?, fields.next()?)).filter(|(_, destination)| *destination == "00000000")
     });
-    let (name, _) = found?;
+    with_mtu(found?.0)
+}
+
+/// Returns the interface that has this address, and its MTU.
+fn device_with(address: IpAddr) -> Option<(String, u32)> {
+    let lans = net_pod::host_networks::lans().ok()?;
+    with_mtu(&lans.iter().find(|lan| lan.network == address.into())?.interface)
+}
+
+fn with_mtu(name: &str) -> Option<(String, u32)> {
     let mtu = fs::read_to_string(format!("/sys/class/net/{name}/mtu")).ok()?;
     Some((name.to_owned(), mtu.trim().parse().ok()?))
 }

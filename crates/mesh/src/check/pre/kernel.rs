@@ -93,14 +93,17 @@ fn inotify(host: &Host) -> Option<CheckResult> {
 }
 
 fn forwarding(host: &Host) -> Option<CheckResult> {
+    let pods = host.ranges.as_ref().ok()?.pods.iter().find(|range| range.addr().is_ipv4())?;
     match host.forward_drops {
         _ if !host.runs_pods || host.firewall.is_some() => None,
         false => ok("forwarded packets are allowed"),
         true => warn(
             "the FORWARD chain drops packets by default (dockerd sets this policy)",
-            "with Docker, mesh allows pod traffic in the DOCKER-USER chain; with another firewall, run `nft \
-             insert rule ip filter FORWARD ip saddr 10.42.0.0/16 accept` and `nft insert rule ip filter FORWARD ip \
-             daddr 10.42.0.0/16 ct state established,related accept`",
+            format!(
+                "with Docker, mesh allows pod traffic in the DOCKER-USER chain; with another firewall, run `nft \
+             insert rule ip filter FORWARD ip saddr {pods} accept` and `nft insert rule ip filter FORWARD ip \
+             daddr {pods} ct state established,related accept`"
+            ),
         ),
     }
 }

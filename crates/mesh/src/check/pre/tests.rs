@@ -16,6 +16,10 @@ fn healthy() -> Host {
         sys_resource: true,
         inotify: 8192,
         forward_drops: false,
+        ranges: Ok(Ranges {
+            pods: vec!["10.42.0.0/16".parse().unwrap()],
+            services: vec!["10.43.0.0/16".parse().unwrap()],
+        }),
         firewall: None,
         device: Some(("eth0".into(), 1500)),
         programs: vec![
