@@ -61,6 +61,11 @@ impl Dns {
         let Some(node) = self.state.node().filter(|_| *self.state.synced.borrow()) else {
             return Ok(Next::Done);
         };
+        if self.state.is_suspended() {
+            Self::remove(&node).await;
+            return Ok(Next::Done);
+        }
+
         let result = self.serve(&node).await;
         self.state.set_error("dns", result.as_ref().err().map(|error| crate::errors::error_chain(error.as_ref())));
         result?;
@@ -106,6 +111,11 @@ impl Dns {
         metrics_port.sync(&self.state, &server);
         *serving = Some(Serving { addresses: node.dns.clone(), domain: node.domain.clone(), server, metrics_port });
         Ok(())
+    }
+
+    /// Returns the upstream servers that clients' queries fail on.
+    pub(crate) async fn failing_upstreams(&self) -> Vec<SocketAddr> {
+        self.serving.lock().await.as_ref().map(|serving| serving.server.failing_upstreams()).unwrap_or_default()
     }
 
     /// Applies pending changes to the zone.

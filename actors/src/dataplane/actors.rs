@@ -12,6 +12,7 @@ use crate::proxy::overlay::{self, Tunnels};
 use crate::proxy::policies::{self, Policies};
 use crate::proxy::services::{self, Services};
 use crate::proxy::state::DataPlaneState;
+use crate::proxy::suspension::{self, Suspension};
 
 /// The parts of the process that actors are built from. They outlive the restart of an actor.
 #[derive(Clone)]
@@ -28,6 +29,7 @@ pub(super) const ACTORS: &[fn(&ActorSystem, Parts) -> Handle<()>] = &[
     |system, parts| system.host(policies::rules(), move || Policies::new(parts.state.clone())),
     |system, parts| system.host(services::rules(), move || Services::new(parts.state.clone())),
     |system, parts| system.host(overlay::rules(), move || parts.tunnels.clone()),
+    |system, parts| system.host(suspension::rules(), move || Suspension::new(parts.state.clone())),
     |system, parts| system.host(dns::rules(), move || parts.dns.clone()),
     |system, parts| {
         system.host(persist::rules(), move || StateWriter::new(parts.state.clone(), parts.data_dir.clone()))

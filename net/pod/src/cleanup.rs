@@ -1,5 +1,5 @@
-//! Removes a node's networking state from the kernel while mesh is not running, when the machine leaves the cluster. A
-//! running data plane removes its own state. Anything that is already gone is ignored.
+//! Removes a node's networking state from the kernel, when it is shut down or the machine leaves the cluster. Anything
+//! that is already gone is ignored.
 
 use std::io;
 use std::path::Path;
@@ -31,9 +31,42 @@ pub async fn remove(node: Option<DataplaneNode>, ranges: Vec<IpNet>, state_dir: 
     if let Some(node) = node {
         results.push(nft.leave_docker(&node.all_pod_ranges).await.map_err(io::Error::other));
         results.push(crate::netns::run_on_new_thread(|| delete_addresses(&node)));
+        results.push(remove_rejecting_routes(&node.all_pod_ranges));
     }
     results.push(dismantle(ranges, state_dir).await);
     results.into_iter().collect()
+}
+
+/// Removes the rules, routes and addresses of a data plane that has exited without removing them. Pods stay attached.
+/// Does nothing while any data plane runs in this network namespace.
+///
+/// # Errors
+/// Attempts every step and returns the first error.
+pub async fn remove_abandoned(node: &DataplaneNode) -> io::Result<()> {
+    if Netlink::open()?.link(OVERLAY_LINK)?.is_some() {
+        return Ok(());
+    }
+
+    let nft = Nft::default();
+    let results = [
+        nft.remove().await.map_err(io::Error::other),
+        Enforcer::remove(&nft).await.map_err(io::Error::other),
+        delete_addresses(node),
+        remove_rejecting_routes(&node.all_pod_ranges),
+    ];
+    results.into_iter().collect()
+}
+
+/// Removes Mesh's unreachable and blackhole routes within `ranges`, which would hide a LAN with the same addresses.
+///
+/// # Errors
+/// Fails on a netlink error.
+pub fn remove_rejecting_routes(ranges: &[IpNet]) -> io::Result<()> {
+    let mut netlink = Netlink::open()?;
+    let mut routes = netlink.rejecting_routes()?;
+    routes.retain(|route| ranges.iter().any(|range| range.contains(&route.to)));
+
+    routes.iter().try_for_each(|route| netlink.delete_route(route))
 }
 
 async fn dismantle(ranges: Vec<IpNet>, state_dir: &Path) -> io::Result<()> {

@@ -10,12 +10,14 @@ pub mod dataplane;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod host_check;
+pub mod host_networks;
 mod netlink;
 mod netns;
 pub mod overlay;
 pub mod pod;
 pub mod policies;
 pub mod services;
+pub mod suspend;
 #[cfg(test)]
 mod testing;
 

@@ -3,17 +3,18 @@
 //! Requests are synchronous and run one at a time on the calling thread. The kernel responds within the call, so there
 //! is nothing to await. A socket stays bound to the network namespace that it was opened in.
 
+mod listing;
 mod message;
 mod monitor;
 
 use std::io;
 use std::net::IpAddr;
 
-use ipnet::IpNet;
 pub(crate) use message::{Route, Target, Veth};
 pub(crate) use monitor::RouteMonitor;
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage,
+    NetlinkPayload,
 };
 use netlink_packet_route::RouteNetlinkMessage as Message;
 use netlink_packet_route::address::AddressAttribute;
@@ -121,17 +122,18 @@ impl Netlink {
         self.call(Message::NewRoute(route.message()), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
     }
 
-    /// Adds a route to the main table, unless it has one with the same destination and metric.
-    pub(crate) fn restore_route(&mut self, route: &Route) -> io::Result<()> {
-        match self.call(Message::NewRoute(route.message()), NLM_F_CREATE | NLM_F_EXCL) {
+    /// Adds a route to the main table, unless it exists. Another program's route to the same destination is kept, so it
+    /// works again once this one is deleted.
+    pub(crate) fn add_route(&mut self, route: &Route) -> io::Result<()> {
+        match self.call(Message::NewRoute(route.message()), NLM_F_CREATE) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             outcome => outcome.map(drop),
         }
     }
 
-    /// Deletes a route from the main table. Succeeds if it does not exist.
-    pub(crate) fn delete_route(&mut self, to: IpNet) -> io::Result<()> {
-        ignore_not_found(self.call(Message::DelRoute(message::route_to(to)), 0).map(drop))
+    /// Deletes the route with this destination and target from the main table. Succeeds if it does not exist.
+    pub(crate) fn delete_route(&mut self, route: &Route) -> io::Result<()> {
+        ignore_not_found(self.call(Message::DelRoute(route.deletion()), 0).map(drop))
     }
 
     /// Adds a permanent neighbour entry, so that the address needs no resolution.
@@ -142,6 +144,13 @@ impl Netlink {
 
     /// Sends a request and returns all its responses.
     fn call(&mut self, request: Message, flags: u16) -> io::Result<Vec<Message>> {
+        let mut responses = Vec::new();
+        self.call_with(request, flags, &mut |response| responses.push(response))?;
+        Ok(responses)
+    }
+
+    /// Sends a request and passes each response to `visit`.
+    fn call_with(&mut self, request: Message, flags: u16, visit: &mut dyn FnMut(Message)) -> io::Result<()> {
         self.sequence = self.sequence.wrapping_add(1);
         let mut packet = NetlinkMessage::from(request);
         packet.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
@@ -150,27 +159,34 @@ impl Netlink {
         let mut bytes = vec![0; packet.buffer_len()];
         packet.serialize(&mut bytes);
         self.socket.send(&bytes, 0)?;
-        let mut responses = Vec::new();
+
         for _ in 0..MAX_DATAGRAMS {
             let (datagram, _) = self.socket.recv_from_full()?;
-            if self.read(&datagram, &mut responses)? {
-                return Ok(responses);
+            if self.read(&datagram, visit)? {
+                return Ok(());
             }
         }
         Err(io::Error::other("the netlink response is too long"))
     }
 
     /// Parses one datagram of the current response. Returns whether it was the last.
-    fn read(&self, mut datagram: &[u8], responses: &mut Vec<Message>) -> io::Result<bool> {
+    fn read(&self, mut datagram: &[u8], visit: &mut dyn FnMut(Message)) -> io::Result<bool> {
         while !datagram.is_empty() {
-            let packet = NetlinkMessage::<Message>::deserialize(datagram).map_err(io::Error::other)?;
-            let length = (packet.header.length as usize).next_multiple_of(4).clamp(1, datagram.len());
+            let header = NetlinkBuffer::new_checked(datagram).map_err(io::Error::other)?;
+            let parsed = NetlinkMessage::<Message>::deserialize(datagram);
+            let length = (header.length() as usize).next_multiple_of(4).clamp(1, datagram.len());
             datagram = &datagram[length..];
+
+            let packet = match parsed {
+                // Other programs' routes may have attributes that cannot be parsed.
+                Err(_) if header.message_type() == nix::libc::RTM_NEWROUTE => continue,
+                parsed => parsed.map_err(io::Error::other)?,
+            };
             if packet.header.sequence_number != self.sequence {
                 continue;
             }
             match packet.payload {
-                NetlinkPayload::InnerMessage(response) => responses.push(response),
+                NetlinkPayload::InnerMessage(response) => visit(response),
                 NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
                 NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(true),
                 _ => {}
@@ -181,7 +197,7 @@ impl Netlink {
 }
 
 /// Treats `ENODEV` and `ESRCH` (no such link or route) as success.
-fn ignore_not_found(outcome: io::Result<()>) -> io::Result<()> {
+pub(crate) fn ignore_not_found(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
         Err(error) if is_no_device(&error) || error.raw_os_error() == Some(nix::errno::Errno::ESRCH as i32) => Ok(()),
         outcome => outcome,

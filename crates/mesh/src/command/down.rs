@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use actors::dataplane::{build, launch};
-use anyhow::{Result, bail};
+use actors::dataplane::{build, launch, persist};
+use anyhow::{Context, Result, bail};
 use api_json::json;
+use net_pod::cleanup;
 use net_pod::dataplane::{LinkError, connect};
 use tokio::time::{Instant, sleep};
 
@@ -36,7 +37,10 @@ pub(crate) async fn run(output: Output, here: DirArgs) -> Result<()> {
     let dataplane = runs_pods && stop_dataplane(&state_dir).await?;
     if dataplane {
         message += "\nits data plane is down";
+    } else if runs_pods && let Some(node) = persist::node(&here.data_dir) {
+        cleanup::remove_abandoned(&node).await.context("failed to remove the data plane's routes and rules")?;
     }
+
     output.print(&json!({ "name": name, "dataplane": dataplane }), message)
 }
 

@@ -13,7 +13,11 @@ use netlink_packet_route::route::{
     RouteType,
 };
 
-use super::Mac;
+use super::{LOOPBACK, Mac};
+
+/// Metric of the blackhole routes that stop pod traffic from leaving unencrypted via the default route while the overlay
+/// device is gone.
+pub(super) const BLACKHOLE_METRIC: u32 = 8_192;
 
 /// A veth pair with one end in another network namespace.
 pub(crate) struct Veth<'a> {
@@ -135,6 +139,23 @@ impl Route {
         Self { to, target: Target::Unreachable, source: None, metric: 0, congestion: None }
     }
 
+    /// Creates the route that takes over if the overlay's route to `to` disappears.
+    pub(crate) fn blackhole(to: IpNet) -> Self {
+        Self { target: Target::Discard, metric: BLACKHOLE_METRIC, ..Self::new(to) }
+    }
+
+    /// Builds a message that matches this route, and no route to the same destination over another link.
+    pub(super) fn deletion(&self) -> RouteMessage {
+        let mut message = self.message();
+        message.header.protocol = RouteProtocol::Unspec;
+
+        // IPv6 ignores the type when it deletes, but puts the routes that reject packets on `lo`.
+        if self.to.addr().is_ipv6() && matches!(self.target, Target::Unreachable | Target::Discard) {
+            message.attributes.push(RouteAttribute::Oif(LOOPBACK));
+        }
+        message
+    }
+
     pub(super) fn message(&self) -> RouteMessage {
         let mut message = route_to(self.to);
         // systemd-networkd deletes all routes without a link that it did not add, except for the kernel's.
@@ -166,7 +187,7 @@ impl Route {
 }
 
 /// Builds a message that matches any main-table route to this destination.
-pub(super) fn route_to(to: IpNet) -> RouteMessage {
+fn route_to(to: IpNet) -> RouteMessage {
     let mut message = RouteMessage::default();
     message.header.address_family = family(to.addr());
     message.header.destination_prefix_length = to.prefix_len();

@@ -25,10 +25,6 @@ use crate::pod::enable_ipv6;
 /// The device name. There is one per network namespace, owned by the node.
 pub const OVERLAY_LINK: &str = "mesh0";
 
-/// Metric of the blackhole routes that stop pod traffic from leaving unencrypted via the default route while the device
-/// is gone.
-const BLACKHOLE_METRIC: u32 = 8_192;
-
 /// Bounds on the number of device queues, each with its own thread. There is one per core, but small machines also get
 /// several so that light flows do not wait behind heavy ones.
 const QUEUES_MIN: usize = 4;
@@ -125,15 +121,20 @@ pub(super) fn set_routes(present: &BTreeSet<IpNet>, desired: &BTreeSet<IpNet>, a
     for gone in present.difference(desired) {
         remove_routes(&mut netlink, *gone)?;
     }
-    let mut added = desired.difference(present).flat_map(|range| routes(*range, link, addresses));
-    added.try_for_each(|route| netlink.set_route(&route))
+
+    for range in desired.difference(present) {
+        // The range may have belonged to an earlier node on this machine.
+        netlink.delete_route(&Route::new(*range))?;
+        routes(*range, link, addresses).iter().try_for_each(|route| netlink.add_route(route))?;
+    }
+    Ok(())
 }
 
 /// Adds those routes to `ranges` that are missing.
 pub(super) fn restore_routes<'a>(ranges: impl Iterator<Item = &'a IpNet>, addresses: &[IpAddr]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     let link = link(&mut netlink)?;
-    ranges.flat_map(|range| routes(*range, link, addresses)).try_for_each(|route| netlink.restore_route(&route))
+    ranges.flat_map(|range| routes(*range, link, addresses)).try_for_each(|route| netlink.add_route(&route))
 }
 
 /// Returns the blackhole route and the route over the device for a peer's pod CIDR.
@@ -143,10 +144,7 @@ fn routes(range: IpNet, link: u32, addresses: &[IpAddr]) -> Vec<Route> {
     if source.is_none() {
         return Vec::new();
     }
-    vec![
-        Route { target: Target::Discard, metric: BLACKHOLE_METRIC, ..Route::new(range) },
-        Route { target: Target::Link(link), source, ..Route::new(range) },
-    ]
+    vec![Route::blackhole(range), Route { target: Target::Link(link), source, ..Route::new(range) }]
 }
 
 /// Removes these routes and their blackhole routes.
@@ -155,8 +153,9 @@ pub(super) fn clear_routes(present: &BTreeSet<IpNet>) -> io::Result<()> {
     present.iter().try_for_each(|range| remove_routes(&mut netlink, *range))
 }
 
-/// Each deletion removes the route with the lowest metric, so two are needed.
 fn remove_routes(netlink: &mut Netlink, range: IpNet) -> io::Result<()> {
-    netlink.delete_route(range)?;
-    netlink.delete_route(range)
+    if let Some(link) = netlink.link(OVERLAY_LINK)? {
+        netlink.delete_route(&Route { target: Target::Link(link), ..Route::new(range) })?;
+    }
+    netlink.delete_route(&Route::blackhole(range))
 }

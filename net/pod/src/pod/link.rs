@@ -8,6 +8,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use membership::ranges::host::conflict;
 use net_cluster::key::sha256;
 use socket2::{Domain, Socket, Type};
 use tracing::debug;
@@ -178,7 +179,6 @@ pub(super) fn addresses(pod: &Namespace) -> io::Result<Vec<IpAddr>> {
 
 /// Enables forwarding in the calling thread's namespace, and adds unreachable routes for unallocated pod addresses.
 pub(super) fn prepare_node(ranges: &[IpNet]) -> io::Result<()> {
-    let mut netlink = Netlink::open()?;
     if ranges.iter().any(|range| matches!(range, IpNet::V4(_))) {
         set("ipv4/ip_forward", "1")?;
     }
@@ -186,21 +186,29 @@ pub(super) fn prepare_node(ranges: &[IpNet]) -> io::Result<()> {
         keep_router_advertisements()?;
         set("ipv6/conf/all/forwarding", "1")?;
     }
-    ranges.iter().try_for_each(|range| netlink.set_route(&Route::new(*range)))
+    reject_unallocated(ranges)
 }
 
 /// Adds those routes of [`prepare_node`] that are missing.
 pub(super) fn restore_node(ranges: &[IpNet], node: &Namespace) -> io::Result<()> {
     node.enter()?;
+    reject_unallocated(ranges)
+}
+
+/// Skips a range that the machine's LAN uses, because the route would cut the machine off.
+fn reject_unallocated(ranges: &[IpNet]) -> io::Result<()> {
+    let lans = crate::host_networks::lans()?;
     let mut netlink = Netlink::open()?;
-    ranges.iter().try_for_each(|range| netlink.restore_route(&Route::new(*range)))
+
+    let mut free = ranges.iter().filter(|range| conflict(&[**range], &lans).is_none());
+    free.try_for_each(|range| netlink.add_route(&Route::new(*range)))
 }
 
 /// Removes the routes of [`prepare_node`]. Forwarding stays enabled because other software may now rely on it.
 pub(super) fn release_node(ranges: &[IpNet], node: &Namespace) -> io::Result<()> {
     node.enter()?;
     let mut netlink = Netlink::open()?;
-    ranges.iter().try_for_each(|range| netlink.delete_route(*range))
+    ranges.iter().try_for_each(|range| netlink.delete_route(&Route::new(*range)))
 }
 
 /// Changes `accept_ra` from 1 to 2. With 1, a host that forwards ignores router advertisements and loses its default

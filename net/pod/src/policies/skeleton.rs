@@ -114,6 +114,7 @@ impl Hooks {
             self.received.push(format!("{ip} daddr {dns} accept"));
         }
 
-        self.received.push(check_egress);
+        // The machine may be moved to a LAN that uses the same addresses as its pods.
+        self.received.push(format!(r#"iifname "{HOST_LINK_PREFIX}*" {check_egress}"#));
     }
 }

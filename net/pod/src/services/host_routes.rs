@@ -22,7 +22,7 @@ pub fn route_services(ranges: &[IpNet], overlay: &[IpAddr]) -> io::Result<()> {
     for range in ranges {
         let source = overlay.iter().copied().find(|address| Family::of(address) == Family::of(&range.addr()));
         if source.is_some() {
-            netlink.set_route(&Route { target: Target::Link(link), source, ..Route::new(*range) })?;
+            netlink.add_route(&Route { target: Target::Link(link), source, ..Route::new(*range) })?;
         }
     }
     Ok(())
@@ -44,7 +44,10 @@ pub fn add_ingress_addresses(ranges: &[IpNet]) -> io::Result<()> {
 /// Fails on a netlink error.
 pub fn remove_service_routes(ranges: &[IpNet]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
-    ranges.iter().try_for_each(|range| netlink.delete_route(*range))
+    let Some(link) = netlink.link(OVERLAY_LINK)? else { return Ok(()) };
+    ranges
+        .iter()
+        .try_for_each(|range| netlink.delete_route(&Route { target: Target::Link(link), ..Route::new(*range) }))
 }
 
 /// Adds addresses to `lo`, so that this machine can serve them.

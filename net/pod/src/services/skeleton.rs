@@ -15,7 +15,7 @@ use super::frontend::Family;
 use super::pools::Pools;
 
 /// The table, in the node's own network namespace.
-pub(super) const TABLE: &str = "inet mesh";
+pub(crate) const TABLE: &str = "inet mesh";
 
 /// Maximum session affinity entries per IP family. Each takes about 200 bytes.
 const STICKY_CLIENTS_LIMIT: usize = 1 << 17;

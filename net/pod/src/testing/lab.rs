@@ -123,7 +123,7 @@ impl Machine {
             String::from_utf8(output.unwrap().stdout).unwrap()
         };
         let (before, started) = (ip("show"), std::time::Instant::now());
-        self.run(|| before.lines().for_each(|_| Netlink::open().unwrap().delete_route(to).unwrap()));
+        before.lines().for_each(|_| drop(ip("delete")));
         while ip("show") != before {
             assert!(started.elapsed() < Duration::from_secs(20), "these routes did not come back: {before}");
             // awaited: the routes, which the test reads through another program
