@@ -6,12 +6,14 @@
 //! it updates ([`feeder`]).
 
 mod actors;
+pub(crate) mod address_survey;
 mod aliases;
 mod api_socket;
 pub mod feeder;
 mod host_ports;
 pub mod inspect;
 pub mod launch;
+mod local_pods;
 pub mod persist;
 pub(crate) mod policy_source;
 pub mod process;

@@ -5,9 +5,12 @@
 pub(crate) mod announcer;
 pub(crate) mod health_check;
 pub(crate) mod ingress;
+mod local_readiness;
 pub(crate) mod overlay;
 pub(crate) mod plain_http;
 pub(crate) mod policies;
+pub(crate) mod references;
 pub mod routes;
 pub(crate) mod services;
 pub(crate) mod state;
+pub(crate) mod suspension;

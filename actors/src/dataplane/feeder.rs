@@ -13,7 +13,6 @@ use api_json::Value;
 use controllers::load_balancer::EXCLUDED;
 use futures::future::BoxFuture;
 use kubelet::KubeletContext;
-use kubelet::events::Recorder;
 use membership::{Member, NodeId};
 use net_pod::dataplane::socket::{CommandSender, ReportReceiver};
 use net_pod::dataplane::wire::ObjectRef;
@@ -29,7 +28,7 @@ use super::aliases::Aliases;
 use super::host_ports::host_ports;
 use super::launch::LaunchError;
 use super::policy_source::PolicySource;
-use super::{Settings, launch};
+use super::{Settings, address_survey, launch, local_pods};
 use crate::context::feed::{Feed, dns_addresses};
 use crate::context::{Context, Published};
 use crate::proxy::routes::changes;
@@ -60,8 +59,7 @@ pub struct Feeder {
     context: Arc<Context>,
     collections: [(ObjectKind, Informer); 4],
     policies: PolicySource,
-    /// Records Events on this Node.
-    events: Recorder,
+    kubelet: Arc<KubeletContext>,
     /// MTU of pod interfaces.
     mtu: u16,
     /// The aliases in the Services that were sent.
@@ -81,15 +79,14 @@ impl Feeder {
             (ObjectKind::Pod, kubelet.pods.bound().clone()),
             (ObjectKind::Excluded, some(&kinds::node::NODE, &[("labelSelector", EXCLUDED)])),
         ];
-        let (events, policies) =
-            (kubelet.recorder.clone(), PolicySource::new(api, kubelet, context.routes.subscribe()));
+        let policies = PolicySource::new(api, kubelet.clone(), context.routes.subscribe());
         let addresses: Vec<_> = context.config.addresses().iter().map(|address| address.ip()).collect();
         Self {
             mtu: pod_mtu(&addresses),
             context,
             collections,
             policies,
-            events,
+            kubelet,
             aliases: Mutex::default(),
             last_error: Mutex::default(),
         }
@@ -112,6 +109,8 @@ impl Feeder {
         let ended = tokio::select! {
             result = self.receive_reports(reports) => result,
             sent = self.send_updates(&mut orders, members) => sent,
+            result = local_pods::run(&self.context, &self.kubelet) => result.map_err(Error::from),
+            Err(error) = address_survey::run(&self.context, &self.kubelet) => Err(error),
         };
         self.context.paths.send_replace(None);
         ended.map(|()| Next::After(Duration::ZERO))
@@ -148,7 +147,7 @@ impl Feeder {
     fn report_ports(&self, unavailable: &[(u16, String)]) {
         for (port, why) in unavailable {
             let message = format!("Ingresses and Gateways are not served at port {port} of this node: {why}");
-            self.events.node(&self.context.name, "Warning", "IngressPortUnavailable", &message);
+            self.kubelet.recorder.node(&self.context.name, "Warning", "IngressPortUnavailable", &message);
         }
     }
 

@@ -1,15 +1,19 @@
 //! Persists the data plane's state, so that it can start without a control process.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use ipnet::IpNet;
 use net_pod::dataplane::{DataplaneNode, PersistedStateFile};
+use net_pod::pod::{References, saved_fences};
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
+use tracing::warn;
 
 use crate::data_dir::{DISK_KEY, DataDir};
+use crate::proxy::references;
 use crate::proxy::state::DataPlaneState;
 
 /// Minimum interval between writes. A rollout changes EndpointSlices many times per second.
@@ -29,7 +33,7 @@ pub(super) struct StateWriter {
 }
 
 /// Returns the state file, once the node has a key to encrypt it with.
-pub(super) fn file(data_dir: &std::path::Path) -> Result<Option<PersistedStateFile>, Error> {
+pub(super) fn file(data_dir: &Path) -> Result<Option<PersistedStateFile>, Error> {
     if !data_dir.exists() {
         return Ok(None);
     }
@@ -38,8 +42,27 @@ pub(super) fn file(data_dir: &std::path::Path) -> Result<Option<PersistedStateFi
 
 /// Returns the node description last persisted in `data_dir`, whether or not a data plane is running.
 #[must_use]
-pub fn node(data_dir: &std::path::Path) -> Option<DataplaneNode> {
+pub fn node(data_dir: &Path) -> Option<DataplaneNode> {
     file(data_dir).ok()??.load().ok()??.node
+}
+
+/// Loads the fences, which the control process saves with the pods' addresses.
+pub(super) fn restore_fences(state: &DataPlaneState, data_dir: &Path) {
+    match saved_fences(data_dir) {
+        Ok(fences) => state.fences.set(fences),
+        Err(error) => warn!(%error, "cannot read which members are fenced from reused pod addresses"),
+    }
+}
+
+/// Returns the references to addresses in `ranges`, including those that a reboot would bring back. Blocking.
+pub(super) fn list_references(state: &DataPlaneState, data_dir: &Path, ranges: &[IpNet]) -> Result<References, Error> {
+    let mut found = References::new();
+    references::collect(&state.persisted(), ranges, &mut found);
+
+    if let Some(file) = file(data_dir)? {
+        references::collect(&file.load()?.unwrap_or_default(), ranges, &mut found);
+    }
+    Ok(found)
 }
 
 impl StateWriter {
@@ -50,7 +73,8 @@ impl StateWriter {
     async fn write(&self) -> Result<Next, Error> {
         let version = *self.state.version.borrow();
         // Do not persist a partial sync, which would be treated as complete after a restart.
-        if version == 0 || !*self.state.synced.borrow() {
+        let knows_policies = *self.state.policies_synced.borrow() || *self.state.policies_enforced.borrow();
+        if version == 0 || !*self.state.synced.borrow() || !knows_policies {
             return Ok(Next::Done);
         }
         if let Some((at, written)) = *self.written.lock() {

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ::api::kinds::namespace::NAMESPACE;
 use ::api::kinds::network_policy::NETWORK_POLICY;
@@ -21,16 +20,12 @@ use network_policy::proxy::StandIns;
 use network_policy::{Change, ChangeKind, Compiler, Pod};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
 
 use super::feeder;
 use super::pseudo_pods::{cluster_dns, ingress_proxies, node_services};
 use crate::context::Published;
 use crate::context::feed::Feed;
 use crate::proxy::routes::stand_ins;
-
-/// How long to wait for cluster-wide policies. A voter of an earlier release never sends any.
-const CLUSTER_POLICY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The informers from which network policies are compiled.
 pub(super) struct PolicySource {
@@ -64,8 +59,6 @@ pub(super) struct PolicySession<'a> {
     /// Policies that may have changed.
     pending: BTreeSet<Key>,
     published: watch::Receiver<Option<Arc<Published>>>,
-    /// Deadline for receiving the cluster-wide policies.
-    deadline: Instant,
     /// The cluster-wide policies that the compiler has.
     cluster: BTreeMap<String, Arc<[u8]>>,
     following: Option<Subscriptions>,
@@ -115,7 +108,6 @@ impl PolicySource {
             policies: self.policies.changes(),
             pending: BTreeSet::new(),
             published: self.published.clone(),
-            deadline: Instant::now() + CLUSTER_POLICY_TIMEOUT,
             cluster: BTreeMap::new(),
             following: None,
             sent_full_sync: false,
@@ -149,7 +141,7 @@ impl PolicySession<'_> {
     pub(super) async fn next(&mut self) -> Vec<DataplaneCommand> {
         self.source.policies.wait_synced().await;
         // Without the cluster-wide policies, the rules would briefly allow too much.
-        drop(timeout_at(self.deadline, self.published.wait_for(Option::is_some)).await);
+        drop(self.published.wait_for(Option::is_some).await);
         loop {
             self.pending.extend(self.policies.take());
             let policies = &self.source.policies;

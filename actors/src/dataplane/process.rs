@@ -59,6 +59,10 @@ impl Process {
         carriage: TransportMode,
     ) -> Result<Self, ProcessError> {
         let state = Arc::new(DataPlaneState::new(load_persisted(&settings)));
+        persist::restore_fences(&state, &settings.data_dir);
+        // The actors must know the LANs before they add a route. `follow_lans` reports a failure.
+        state.lans.send_replace(net_pod::host_networks::lans().unwrap_or_default());
+
         let dns = Arc::new(Dns::new(state.clone()));
         let ingress = Arc::new(Ingress::new(state.clone()));
         let lock = takeover::lock(&settings, &dns, &ingress).await?;
@@ -67,9 +71,15 @@ impl Process {
         let tunnels = Arc::new(Tunnels::new(state.clone(), settings.data_dir.clone(), carriage));
         let parts = actors::Parts { state: state.clone(), data_dir: settings.data_dir.clone(), tunnels, dns, ingress };
         let actors: Vec<_> = actors::ACTORS.iter().map(|start| start(system, parts.clone())).collect();
-        let actors::Parts { tunnels, ingress, .. } = parts;
+        let actors::Parts { tunnels, dns, ingress, .. } = parts;
         let (end, ended) = watch::channel(None);
-        let server = Arc::new(Server { state: state.clone(), end });
+        let server = Arc::new(Server {
+            state: state.clone(),
+            dns,
+            requests: ingress.observer(),
+            data_dir: settings.data_dir.clone(),
+            end,
+        });
         let (api, handover) = (Arc::new(ApiSocket::default()), HandoverListener::open(&settings.state_dir)?);
         let listener = DataplaneListener::open(&settings.state_dir)?;
         let mut tasks = JoinSet::new();
@@ -84,9 +94,12 @@ impl Process {
             let error = server.run(listener).await;
             warn!(%error, "the data plane's control socket failed");
         });
+        tasks.spawn(crate::proxy::suspension::follow_lans(state.clone()));
+        tasks.spawn(refresh_on(state.lans.subscribe(), actors.clone()));
         tasks.spawn(refresh_on(state.version.subscribe(), actors.clone()));
         tasks.spawn(refresh_on(state.synced.subscribe(), actors.clone()));
         tasks.spawn(refresh_on(state.policies_synced.subscribe(), actors.clone()));
+        tasks.spawn(refresh_on(state.readiness_changed.subscribe(), actors.clone()));
         tasks.spawn(refresh_on(state.withdrawn.subscribe(), actors.clone()));
         tasks.spawn(refresh_on(state.dns_port.subscribe(), actors.clone()));
         tasks.spawn(refresh_on(state.paths.subscribe(), actors.clone()));
@@ -124,6 +137,9 @@ impl Process {
             }
             if let Some(node) = self.state.node() {
                 Dns::remove(&node).await;
+                if let Err(error) = net_pod::cleanup::remove_rejecting_routes(&node.all_pod_ranges) {
+                    warn!(%error, "failed to remove the routes of the pod ranges");
+                }
             }
         }
         self.tasks.shutdown().await;

@@ -1,18 +1,23 @@
 //! Serves the data plane's control socket: updates from the control process and requests from CLI commands.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use ipnet::IpNet;
+use ingress_proxy::Observer;
 use net_cluster::NodeId;
 use net_pod::dataplane::socket::{CommandReceiver, ReportSender, Server as Connection};
-use net_pod::dataplane::wire::ObjectRef;
+use net_pod::dataplane::wire::{ObjectRef, TrafficFailures};
 use net_pod::dataplane::{DataplaneCommand, DataplaneListener, LinkError, ObjectKind, Report};
 use net_pod::overlay::PathState;
+use net_pod::pod::References;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
-use super::build;
+use super::{build, persist};
+use crate::dns::Dns;
 use crate::proxy::state::DataPlaneState;
 
 /// Maximum concurrent connections: one control process plus CLI commands.
@@ -33,6 +38,9 @@ pub(super) enum StopMode {
 /// The control socket server.
 pub(super) struct Server {
     pub(super) state: Arc<DataPlaneState>,
+    pub(super) data_dir: PathBuf,
+    pub(super) dns: Arc<Dns>,
+    pub(super) requests: Arc<Observer>,
     pub(super) end: watch::Sender<Option<StopMode>>,
 }
 
@@ -110,6 +118,28 @@ impl Server {
                     let paths = state.router.lock().upgrade().map(|router| router.paths()).unwrap_or_default();
                     drop(responses.send(Report::Routes(paths.into_iter().collect())).await);
                 }
+                DataplaneCommand::AwaitPolicies => {
+                    let mut enforced = state.policies_enforced.subscribe();
+                    tokio::select! {
+                        _ = enforced.wait_for(|enforced| *enforced) => {}
+                        // The client sends nothing while it waits, so it has disconnected.
+                        _ = orders.next() => return Ok(()),
+                    }
+                    drop(responses.send(Report::Done).await);
+                }
+                DataplaneCommand::LocalPods(pods) => state.set_local_pods(pods),
+                DataplaneCommand::ListReferences(ranges) => {
+                    drop(responses.send(Report::References(self.references(ranges).await)).await);
+                }
+                DataplaneCommand::Fences(fences) => {
+                    state.fences.set(fences);
+                    drop(responses.send(Report::Done).await);
+                }
+                DataplaneCommand::ObserveTraffic => {
+                    let dns_upstreams = self.dns.failing_upstreams().await;
+                    let failures = TrafficFailures { dns_upstreams, routes: self.requests.failing_objects() };
+                    drop(responses.send(Report::Traffic(failures)).await);
+                }
                 DataplaneCommand::Stop { remove } => {
                     info!(remove, "stop requested");
                     drop(responses.send(Report::Stopping).await);
@@ -118,6 +148,18 @@ impl Server {
             }
         }
         Ok(())
+    }
+
+    async fn references(&self, ranges: Vec<IpNet>) -> Option<References> {
+        if !self.state.is_applied() {
+            return None;
+        }
+
+        let state = self.state.clone();
+        let data_dir = self.data_dir.clone();
+        let listed = tokio::task::spawn_blocking(move || persist::list_references(&state, &data_dir, &ranges)).await;
+
+        listed.ok()?.inspect_err(|error| warn!(%error, "cannot read the saved state")).ok()
     }
 }
 

@@ -33,7 +33,14 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let state = Arc::new(DataPlaneState::new(None));
         let (ended, end) = watch::channel(None);
-        let server = Arc::new(Server { state: state.clone(), end: ended });
+        let dns = Arc::new(crate::dns::Dns::new(state.clone()));
+        let server = Arc::new(Server {
+            state: state.clone(),
+            dns,
+            requests: Arc::default(),
+            data_dir: dir.path().to_owned(),
+            end: ended,
+        });
         let listener = DataplaneListener::open(dir.path()).unwrap();
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(async move { drop(server.run(listener).await) });
@@ -150,6 +157,10 @@ async fn persists_only_completed_sync() {
     assert_eq!(file.load().unwrap(), None, "a partial sync must not be persisted");
     send_all(&mut link, [DataplaneCommand::Synced]).await;
     fixture.settled(&mut link).await;
+    memory.run(()).await.unwrap();
+    assert_eq!(file.load().unwrap(), None, "unknown policies must not be persisted as none");
+    send_all(&mut link, [DataplaneCommand::BeginOf(ObjectKind::POLICIES.to_vec()), DataplaneCommand::Synced]).await;
+    fixture.settled(&mut link).await;
     assert_eq!(memory.run(()).await.unwrap(), Next::Done);
     assert_eq!(file.load().unwrap(), Some(fixture.state.persisted()));
     send_all(&mut link, [service("b", Some("1"))]).await;
@@ -189,4 +200,26 @@ async fn applies_incremental_peer_updates() {
     link.send(DataplaneCommand::SomePeers(vec![peer(2, "comes"), peer(3, "new")])).await.unwrap();
     fixture.settled(&mut link).await;
     assert_eq!(fixture.state.peers(), [peer(1, "stays"), peer(2, "comes"), peer(3, "new")]);
+
+    // A partitioned node withdraws no peer, but must still avoid the dead ones.
+    fixture.state.paths.send_replace(BTreeMap::from([(NodeId(1), PathState::Alive), (NodeId(3), PathState::Dead)]));
+    assert_eq!(fixture.state.unreachable_nodes(), ["new".to_owned()].into());
+}
+
+#[tokio::test]
+async fn references_include_those_that_a_reboot_would_bring_back() {
+    let fixture = Fixture::start();
+    let mut link = fixture.link().await;
+    let list = DataplaneCommand::ListReferences(vec!["10.42.1.0/24".parse().unwrap()]);
+    assert_eq!(link.request(list.clone()).await.unwrap(), Report::References(None));
+
+    let mut saved = fixture.state.persisted();
+    let member = ObjectRef { kind: ObjectKind::PolicyMember, namespace: "n".into(), name: "deleted".into() };
+    saved.objects.insert(member, br#"{"addresses":["10.42.1.2"]}"#.to_vec());
+    DataDir::open(fixture.dir.path()).unwrap().save_key(DISK_KEY, &[7; 32]).unwrap();
+    persist::file(fixture.dir.path()).unwrap().unwrap().save(saved).unwrap();
+
+    send_all(&mut link, [DataplaneCommand::Begin, DataplaneCommand::Synced]).await;
+    let expected = [([10, 42, 1, 2].into(), ["pod/n/deleted".to_owned()].into())].into();
+    assert_eq!(link.request(list).await.unwrap(), Report::References(Some(expected)));
 }

@@ -133,7 +133,7 @@ impl Ingress {
         let Some(node) = self.state.node() else { return Default::default() };
         let withdrawn = self.state.withdrawn.borrow().clone();
         let dead: Vec<_> = self.state.peers().into_iter().filter(|peer| withdrawn.contains(&peer.id)).collect();
-        let names: BTreeSet<String> = dead.iter().map(|peer| peer.name.clone()).collect();
+        let names = self.state.unreachable_nodes();
         let ranges = dead.into_iter().flat_map(|peer| peer.pod_ranges).collect();
         let remote = self.state.network().remote;
         let peers = if remote.is_empty() { Vec::new() } else { self.state.peers() };

@@ -67,6 +67,8 @@ impl Policies {
         };
         self.state.set_error("policies", outcome.as_ref().err().map(|error| crate::errors::error_chain(error)));
         outcome?;
+
+        self.state.policies_enforced.send_replace(true);
         Ok(Next::Done)
     }
 

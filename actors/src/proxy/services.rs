@@ -75,6 +75,13 @@ impl Services {
             return Ok(Next::Done);
         };
         let mut serving = self.proxy.lock().await;
+        if self.state.is_suspended() {
+            *serving = None;
+            self.announcer.reconcile(&node, &[])?;
+            net_pod::suspend::isolate_pods().await?;
+            return Ok(Next::Done);
+        }
+
         let node_network = NodeNetwork {
             supports_socket_match: self.knows_listeners().await,
             pools: self.pools(),
@@ -197,11 +204,8 @@ impl Services {
                 warn!(%error, object = %object.name, namespace = %object.namespace, "failed to parse an object; keeping its previous version");
             }
         }
-        let withdrawn = self.state.withdrawn.borrow().clone();
-        let peers = self.state.peers();
-        let dead: BTreeSet<_> =
-            peers.into_iter().filter(|peer| withdrawn.contains(&peer.id)).map(|peer| peer.name).collect();
-        table.set_dead(dead);
+
+        table.set_dead(self.state.unreachable_nodes());
         table.set_dns_port(*self.state.dns_port.borrow());
     }
 

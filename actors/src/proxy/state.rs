@@ -6,12 +6,15 @@ use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use membership::ranges::host::HostNetwork;
 use net_cluster::{NodeId, Router};
-use net_pod::dataplane::wire::{DataplanePeer, Network, ObjectRef};
+use net_pod::dataplane::wire::{DataplanePeer, LocalPod, Network, ObjectRef};
 use net_pod::dataplane::{DataplaneNode, ObjectKind, PersistedState, Status};
-use net_pod::overlay::PathState;
+use net_pod::overlay::{PathState, SharedFences};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+
+use super::local_readiness::LocalReadiness;
 
 /// The parts that consume object changes, each at its own pace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,10 +50,11 @@ const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Objects that changed since each follower last read them.
 type ChangedObjects = [BTreeSet<ObjectRef>; 4];
 
-/// The shared state of the data plane. Locks are held only briefly.
+/// The shared state of the data plane. Locks are held only briefly, and taken in the order of the fields.
 #[derive(Debug)]
 pub(crate) struct DataPlaneState {
     persisted: Mutex<PersistedState>,
+    local: Mutex<LocalReadiness>,
     changed: Mutex<ChangedObjects>,
     /// Incremented with every change to the persisted state.
     pub(crate) version: watch::Sender<u64>,
@@ -58,12 +62,20 @@ pub(crate) struct DataPlaneState {
     pub(crate) synced: watch::Sender<bool>,
     /// Whether the policy objects are complete. Persisted ones are, if they include the marker that policies exist.
     pub(crate) policies_synced: watch::Sender<bool>,
+    /// Whether the kernel has had the policies since this process started, or there were none.
+    pub(crate) policies_enforced: watch::Sender<bool>,
+    /// Notified when the readiness of a local endpoint changes.
+    pub(crate) readiness_changed: watch::Sender<()>,
+    /// The local addresses that each peer must not exchange packets with.
+    pub(crate) fences: SharedFences,
     /// State of the overlay path to each peer.
     pub(crate) paths: watch::Sender<BTreeMap<NodeId, PathState>>,
     /// The router of the running overlay.
     pub(crate) router: Mutex<Weak<Router>>,
     /// Peers whose endpoints must not be used.
     pub(crate) withdrawn: watch::Sender<BTreeSet<NodeId>>,
+    /// The machine's own LANs, which take precedence over the cluster's ranges.
+    pub(crate) lans: watch::Sender<Vec<HostNetwork>>,
     /// The DNS server's port, if port 53 is in use.
     pub(crate) dns_port: watch::Sender<Option<u16>>,
     /// Whether this process received a full sync, rather than only loading state from disk.
@@ -84,15 +96,22 @@ impl DataPlaneState {
         let synced = persisted.is_some();
         let persisted = persisted.unwrap_or_default();
         let of = |follower: Follower| persisted.objects.keys().filter(move |object| follower.follows(object)).cloned();
+        let has_policies = of(Follower::Policies).next().is_some();
+
         Self {
             changed: Mutex::new(Follower::ALL.map(|follower| of(follower).collect())),
-            policies_synced: watch::Sender::new(of(Follower::Policies).next().is_some()),
+            policies_synced: watch::Sender::new(has_policies),
+            policies_enforced: watch::Sender::new(synced && !has_policies),
+            readiness_changed: watch::Sender::default(),
+            fences: SharedFences::default(),
+            local: Mutex::default(),
             persisted: Mutex::new(persisted),
             version: watch::Sender::new(0),
             synced: watch::Sender::new(synced),
             paths: watch::Sender::default(),
             router: Mutex::default(),
             withdrawn: watch::Sender::default(),
+            lans: watch::Sender::default(),
             dns_port: watch::Sender::default(),
             received_full_sync: AtomicBool::new(false),
             feeders: AtomicUsize::new(0),
@@ -155,12 +174,44 @@ impl DataPlaneState {
                 },
             };
             drop(before);
-            let mut changed = self.changed.lock();
-            for follower in Follower::ALL.into_iter().filter(|follower| follower.follows(&object)) {
-                changed[follower as usize].insert(object.clone());
-            }
+            self.mark_changed(&object);
             true
         });
+    }
+
+    fn mark_changed(&self, object: &ObjectRef) {
+        let mut changed = self.changed.lock();
+        for follower in Follower::ALL.into_iter().filter(|follower| follower.follows(object)) {
+            changed[follower as usize].insert(object.clone());
+        }
+    }
+
+    /// Replaces the pods whose readiness overrides that in the EndpointSlices.
+    pub(crate) fn set_local_pods(&self, pods: BTreeSet<LocalPod>) {
+        let persisted = self.persisted.lock();
+        let affected = self.local.lock().replace(pods, &persisted.objects);
+        affected.iter().for_each(|slice| self.mark_changed(slice));
+        drop(persisted);
+
+        if !affected.is_empty() {
+            self.readiness_changed.send_replace(());
+        }
+    }
+
+    /// Returns the names of the nodes whose endpoints are a last resort. A partitioned node withdraws no peers, but
+    /// still prefers the endpoints that it can reach.
+    pub(crate) fn unreachable_nodes(&self) -> BTreeSet<String> {
+        let mut unreachable = self.withdrawn.borrow().clone();
+        unreachable.extend(self.paths.borrow().iter().filter(|(_, path)| **path == PathState::Dead).map(|(id, _)| id));
+
+        let peers = &self.persisted.lock().peers;
+        peers.iter().filter(|peer| unreachable.contains(&peer.id)).map(|peer| peer.name.clone()).collect()
+    }
+
+    /// Returns whether the kernel's rules follow this state.
+    pub(crate) fn is_applied(&self) -> bool {
+        let has_failed = ["services", "policies"].iter().any(|part| self.errors.lock().contains_key(part));
+        *self.synced.borrow() && !has_failed
     }
 
     /// Returns whether an object exists.
@@ -172,9 +223,11 @@ impl DataPlaneState {
     pub(crate) fn objects(&self, kind: ObjectKind, namespace: &str) -> Vec<(ObjectRef, Vec<u8>)> {
         let first = ObjectRef { kind, namespace: namespace.to_owned(), name: String::new() };
         let persisted = self.persisted.lock();
-        let all =
-            persisted.objects.range(first..).take_while(|(one, _)| one.kind == kind && one.namespace == namespace);
-        all.map(|(one, json)| (one.clone(), json.clone())).collect()
+        let local = self.local.lock();
+
+        let following = persisted.objects.range(first..).map(|(object, _)| object);
+        let matching = following.take_while(|object| object.kind == kind && object.namespace == namespace);
+        matching.filter_map(|object| Some((object.clone(), local.read(object, &persisted.objects)?))).collect()
     }
 
     /// Completes a full sync of `kinds`: deletes their objects that are not in `named`, and marks the kinds as synced.
@@ -207,10 +260,11 @@ impl DataPlaneState {
 
     /// Returns the current value of each object that changed since the follower's last call.
     pub(crate) fn take_changed(&self, follower: Follower) -> Vec<(ObjectRef, Option<Vec<u8>>)> {
-        // Take the locks in the same order as `change`.
         let persisted = self.persisted.lock();
+        let local = self.local.lock();
+
         let changed = std::mem::take(&mut self.changed.lock()[follower as usize]);
-        changed.into_iter().map(|object| (object.clone(), persisted.objects.get(&object).cloned())).collect()
+        changed.into_iter().map(|object| (object.clone(), local.read(&object, &persisted.objects))).collect()
     }
 
     /// Marks all objects as changed for a follower that restarts.
@@ -300,5 +354,19 @@ mod tests {
         let knowledge = DataPlaneState::new(Some(PersistedState { objects, ..PersistedState::default() }));
         assert!(*knowledge.synced.borrow());
         assert_eq!(knowledge.take_changed(Follower::Dns).len(), 1);
+    }
+
+    #[test]
+    fn pods_wait_unless_saved_state_has_no_policies() {
+        let saved = |kind| {
+            let objects = BTreeMap::from([(ObjectRef { kind, ..object("") }, Vec::new())]);
+            Some(PersistedState { objects, ..PersistedState::default() })
+        };
+
+        for (saved, may_start) in
+            [(None, false), (saved(ObjectKind::PodRules), false), (saved(ObjectKind::Service), true)]
+        {
+            assert_eq!(*DataPlaneState::new(saved).policies_enforced.borrow(), may_start);
+        }
     }
 }

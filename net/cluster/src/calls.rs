@@ -44,7 +44,8 @@ calls! {
     Rpc 0x011 LEAVE: "a request to remove the caller" => "empty, once committed";
     Rpc 0x012 ANNOUNCE: "the address of the caller's overlay endpoint" => "empty, once committed";
     Rpc 0x013 MEMBERS_SINCE: "the last revision seen" => "the membership feed's changes since then, when there are any or after a timeout";
-    Rpc 0x014 HEARTBEAT: "periodic empty frames while the caller runs" => "one per frame: the unreachable members, or empty if unchanged";
+    Rpc 0x014 UNREACHABLE_MEMBERS: "a subscription, or an empty frame for each poll" => "the unreachable members whenever they change, or once per poll";
+    Rpc 0x015 GOSSIP: "a summary of the caller's gossip records" => "an acknowledgement, then chitchat messages in both directions";
     Rpc 0x018 HINTS: "the caller's addresses, and the members that it cannot reach" => "addresses to try for those members";
     Rpc 0x019 SET_ADDRESSES: "the addresses of the caller's endpoints" => "whether they were recorded, or why not";
     Rpc 0x01a API_UNREACHABLE: "a member's ID, repeated while that member cannot use the API" => "nothing";
@@ -71,7 +72,9 @@ calls! {
     Rpc 0x038 BACKUP_STORE: "a repository that the leader granted the caller, and one access to it" => "its result";
     Rpc 0x039 RECEIVE_VOLUME: "a volume that the leader granted the caller to send, then one pass" => "block hashes, then the result";
     Rpc 0x03a EVACUATE: "whether to move the caller's volumes to other nodes" => "the data that only the caller has";
+    Rpc 0x03f SITE: "nothing" => "how the callee is connected according to its record, or null if it has moved since";
     Rpc 0x040 ROUTES: "nothing" => "the state that ingress proxies need, then updates until either side closes the stream";
+    Rpc 0x050 POD_REFERENCES: "nothing" => "what the callee takes each address in the caller's pod ranges for";
 
     // Between voters.
     Rpc 0x100 PROPOSE: "a command, sent to the leader" => "its outcome";

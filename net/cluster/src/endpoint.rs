@@ -289,6 +289,14 @@ impl Endpoint {
         self.shared.stop();
         let _ = timeout(CLOSE_TIMEOUT, self.shared.endpoint.wait_idle()).await;
     }
+
+    /// Makes a rare call on a connection of its own. A pooled connection would stay open and cost heartbeats.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable.
+    pub async fn open_unpooled(&self, to: NodeId, method: Method) -> Result<Channel, DialError> {
+        self.shared.pool.open_unpooled(to, method).await
+    }
 }
 
 impl Dial for Endpoint {

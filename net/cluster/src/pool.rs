@@ -111,8 +111,17 @@ impl Pool {
 
     /// Opens a stream and sends the method.
     pub(crate) async fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> Result<Channel, DialError> {
+        Self::open_on(self.connection(to, protocol).await?, to, method).await
+    }
+
+    /// Like [`Self::open`], on an RPC connection that closes with the stream.
+    pub(crate) async fn open_unpooled(&self, to: NodeId, method: Method) -> Result<Channel, DialError> {
+        let unreachable = || DialError::Unreachable { node: to, reason: "cannot connect".to_owned() };
+        Self::open_on(self.connect_unpooled(to).await.ok_or_else(unreachable)?, to, method).await
+    }
+
+    async fn open_on(connection: Connection, to: NodeId, method: Method) -> Result<Channel, DialError> {
         let unreachable = |reason: String| DialError::Unreachable { node: to, reason };
-        let connection = self.connection(to, protocol).await?;
         let opened = timeout(OPEN_TIMEOUT, async {
             let (mut writer, reader) = connection.open_bi().await.map_err(|error| error.to_string())?;
             writer.write_all(&method.0.to_le_bytes()).await.map_err(|error| error.to_string())?;

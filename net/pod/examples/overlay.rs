@@ -45,6 +45,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         addresses,
         mtu,
         mode: TransportMode::default(),
+        fences: Default::default(),
     };
     let (_peers, following) = watch::channel(vec![peer]);
     let mut overlay = Overlay::start(config, following)?;

@@ -11,6 +11,7 @@
 mod connect;
 mod device;
 mod engine;
+mod fences;
 pub(crate) mod fuzz;
 mod gro;
 mod liveness;
@@ -45,6 +46,7 @@ use std::{io, thread};
 
 pub use device::OVERLAY_LINK;
 use engine::Engine;
+pub use fences::SharedFences;
 use ipnet::IpNet;
 use net_cluster::tls::TlsError;
 use net_cluster::{BindError, Identity, KeyFingerprint, NodeId, Router};
@@ -71,6 +73,8 @@ pub struct OverlayConfig {
     pub mtu: u16,
     /// The transport mode.
     pub mode: TransportMode,
+    /// The local addresses that each peer must not exchange packets with.
+    pub fences: SharedFences,
 }
 
 /// How packets are sent to peers that support all modes.
@@ -103,9 +107,9 @@ pub struct OverlayPeer {
 pub enum PathState {
     /// The peer has neither responded nor timed out since this node started.
     Unknown,
-    /// A packet arrived from the peer within the last 2 s.
+    /// The peer's packets or heartbeats arrive on time.
     Alive,
-    /// No packet arrived from the peer within the last 2 s.
+    /// The peer does not respond to probes.
     Dead,
 }
 

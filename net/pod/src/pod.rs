@@ -6,8 +6,11 @@
 
 mod addresses;
 mod ipam;
+mod ledger;
+mod ledger_file;
 mod link;
 mod mtu;
+mod references;
 #[cfg(test)]
 mod tests;
 
@@ -20,13 +23,14 @@ use std::sync::Arc;
 use std::{fs, io, thread};
 
 pub use addresses::{ingress_address, overlay_address};
-pub use ipam::FILE as ADDRESSES;
-use ipam::Ipam;
+pub use ipam::{AddressHistory, Ipam, OLD_FILE as ADDRESSES, saved_fences};
 use ipnet::IpNet;
+pub use ledger::{Fences, PodAddresses};
 pub(crate) use link::enable_ipv6;
 pub use link::{Congestion, HOST_LINK_PREFIX, POD_LINK, enable_route_localnet, host_link, is_family_supported};
 pub use mtu::pod_mtu;
 use parking_lot::Mutex;
+pub use references::{References, Survey};
 use tokio::sync::{oneshot, watch};
 
 use crate::netlink::RouteMonitor;
@@ -43,7 +47,7 @@ const MAX_UID: usize = 128;
 pub struct PodNetworkConfig {
     /// This node's pod CIDRs, at most one per IP family. The first usable address of each belongs to the node.
     pub ranges: Vec<IpNet>,
-    /// A directory that does not survive a reboot. Holds `netns/<uid>` and `pod-network.json`.
+    /// A directory that does not survive a reboot. Holds `netns/<uid>`.
     pub state_dir: PathBuf,
     /// The pod MTU in bytes.
     pub mtu: u32,
@@ -68,6 +72,12 @@ pub enum PodNetworkError {
     )]
     Exhausted {
         /// The exhausted pod CIDR.
+        range: IpNet,
+    },
+    /// The remaining addresses wait for a [`Survey`]. Retry.
+    #[error("the free addresses of {range} are held back until no Service or policy refers to their former pods")]
+    Quarantined {
+        /// The pod CIDR.
         range: IpNet,
     },
     /// The UID is not usable as a file name.
@@ -107,7 +117,7 @@ struct Shared {
     directory: PathBuf,
     /// The node's network namespace.
     node: Namespace,
-    ipam: Mutex<Ipam>,
+    ipam: Arc<Ipam>,
     /// Incremented whenever a pod gains or loses its addresses.
     changes: watch::Sender<u64>,
     /// Serializes the operations on each pod and bounds the total concurrency. A pod's lock is chosen by the hash of
@@ -116,24 +126,43 @@ struct Shared {
 }
 
 impl PodNetwork {
+    /// Like [`PodNetwork::resume`], for a network whose addresses need not survive a reboot.
+    ///
+    /// # Errors
+    /// [`PodNetworkError::Io`], for example without root privileges.
+    pub fn open(config: PodNetworkConfig) -> Result<Self, PodNetworkError> {
+        let history = AddressHistory { dir: config.state_dir.clone(), reported: None };
+        Self::resume(config, history)
+    }
+
     /// Opens the pod network, with the calling thread's network namespace as the node's. Keeps attached pods, and
     /// cleans up partial attachments and leftovers from before a reboot. Blocks for a few milliseconds.
     ///
     /// # Errors
     /// [`PodNetworkError::Io`], for example without root privileges.
-    pub fn open(config: PodNetworkConfig) -> Result<Self, PodNetworkError> {
+    pub fn resume(config: PodNetworkConfig, history: AddressHistory) -> Result<Self, PodNetworkError> {
         let directory = config.state_dir.join("netns");
         let directory = netns::prepare_directory(&directory)
             .map_err(PodNetworkError::io(format!("prepare {} for network namespace mounts", directory.display())))?;
         let node = Namespace::current().map_err(PodNetworkError::io("open the node's network namespace"))?;
         link::prepare_node(&config.ranges).map_err(PodNetworkError::io("prepare the node's network namespace"))?;
-        let mut ipam = Ipam::load(&config.state_dir, &config.ranges);
+
         let found = found(&directory, &node).map_err(PodNetworkError::io("list the attached pods"))?;
-        ipam.set_pods(found);
-        let locks = std::array::from_fn(|_| Arc::default());
-        let changes = watch::Sender::default();
-        let (congestion, ipam) = (Mutex::default(), Mutex::new(ipam));
-        Ok(Self(Arc::new(Shared { congestion, mtu: config.mtu, directory, node, ipam, changes, locks })))
+
+        Ok(Self(Arc::new(Shared {
+            congestion: Mutex::default(),
+            mtu: config.mtu,
+            directory,
+            node,
+            ipam: Arc::new(Ipam::load(history, &config.ranges, found)),
+            changes: watch::Sender::default(),
+            locks: std::array::from_fn(|_| Arc::default()),
+        })))
+    }
+
+    /// Returns the address management.
+    pub fn ipam(&self) -> Arc<Ipam> {
+        self.0.ipam.clone()
     }
 
     /// Sets the TCP congestion control for pods that are attached from now on.
@@ -176,7 +205,7 @@ impl PodNetwork {
         self.run_locked(uid, create).await
     }
 
-    /// Detaches a pod and frees its addresses, which are reused as late as possible. Succeeds if the pod is not
+    /// Detaches a pod, which keeps its addresses until it has ended. Succeeds if the pod is not
     /// attached. Any remaining pod processes keep a namespace with only `lo`.
     ///
     /// # Errors
@@ -188,7 +217,7 @@ impl PodNetwork {
     /// Returns all attached pods by UID, including those attached by earlier processes.
     pub fn attached(&self) -> Vec<(String, Attachment)> {
         let attachment = |(uid, addresses): (&String, &Vec<IpAddr>)| (uid.clone(), self.0.attachment(uid, addresses));
-        self.0.ipam.lock().pods().iter().map(attachment).collect()
+        self.0.ipam.attached().iter().map(attachment).collect()
     }
 
     /// Signals whenever a pod gains or loses its addresses. This happens before any process runs in the pod.
@@ -219,7 +248,7 @@ impl PodNetwork {
         let monitor = self.run_locked("", open).await?;
         loop {
             self.run_locked("", |shared, _| shared.restore_routes()).await?;
-            let is_foreign = |range: IpNet| !self.0.ipam.lock().ranges().contains(&range);
+            let is_foreign = |range: IpNet| !self.0.ipam.ranges().contains(&range);
             while monitor.deleted().await.map_err(failed())?.is_some_and(is_foreign) {}
         }
     }
@@ -262,12 +291,7 @@ impl PodNetwork {
 impl Shared {
     fn attach(&self, uid: &str, namespace: Option<&Path>) -> Result<Attachment, PodNetworkError> {
         let path = self.path(uid)?;
-        let addresses = {
-            let mut ipam = self.ipam.lock();
-            let addresses = ipam.allocate(uid)?;
-            ipam.save().map_err(PodNetworkError::io("save a pod's addresses"))?;
-            addresses
-        };
+        let addresses = self.ipam.attach(uid)?;
         self.changes.send_modify(|count| *count += 1);
         let congestion = &self.congestion.lock().clone();
         let pod = link::Pod { uid, path: &path, namespace, addresses: &addresses, mtu: self.mtu, congestion };
@@ -280,33 +304,30 @@ impl Shared {
     fn detach(&self, uid: &str) -> Result<(), PodNetworkError> {
         let path = self.path(uid)?;
         link::detach(uid, &path, &self.node).map_err(PodNetworkError::io(format!("detach pod {uid}")))?;
-        let mut ipam = self.ipam.lock();
-        if !ipam.free(uid) {
-            return Ok(());
+
+        if self.ipam.detach(uid) {
+            self.changes.send_modify(|count| *count += 1);
         }
-        let saved = ipam.save().map_err(PodNetworkError::io("save the release of a pod's addresses"));
-        drop(ipam);
-        self.changes.send_modify(|count| *count += 1);
-        saved
+        Ok(())
     }
 
     fn add_ranges(&self, ranges: &[IpNet]) -> Result<(), PodNetworkError> {
         let prepared = self.node.enter().and_then(|()| link::prepare_node(ranges));
         prepared.map_err(PodNetworkError::io("prepare the node's network namespace for more ranges"))?;
-        self.ipam.lock().add_ranges(ranges);
+        self.ipam.add_ranges(ranges);
         Ok(())
     }
 
     fn restore_routes(&self) -> Result<(), PodNetworkError> {
         // A dismantled network has no directory, and its routes must stay deleted.
-        let ranges = if self.directory.exists() { self.ipam.lock().ranges() } else { Vec::new() };
+        let ranges = if self.directory.exists() { self.ipam.ranges() } else { Vec::new() };
         link::restore_node(&ranges, &self.node).map_err(PodNetworkError::io("restore the pod routes"))
     }
 
     fn dismantle(&self) -> Result<(), PodNetworkError> {
-        let ranges = self.ipam.lock().ranges();
+        let ranges = self.ipam.ranges();
         link::release_node(&ranges, &self.node).map_err(PodNetworkError::io("remove the pod routes"))?;
-        self.ipam.lock().remove().map_err(PodNetworkError::io("remove the address allocation file"))?;
+        self.ipam.remove_file().map_err(PodNetworkError::io("remove the address allocation file"))?;
         let doing = format!("remove {}", self.directory.display());
         netns::remove_directory(&self.directory).map_err(PodNetworkError::io(doing))
     }

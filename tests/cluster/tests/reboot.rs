@@ -22,7 +22,10 @@ const SAVED_AFTER: Duration = Duration::from_secs(4);
 #[test]
 fn node_serves_alone_after_a_power_cut() -> Result<()> {
     // Three voters and two standbys leave one worker.
-    let sandbox = Sandbox::start_as(mesh(), "reboot", "--nodes 6 --disks --dual-stack")?;
+    let config = tempfile::NamedTempFile::new()?;
+    fs::write(&config, "maxVoters: 3")?;
+    let flags = format!("--nodes 6 --disks --dual-stack --config {}", config.path().display());
+    let sandbox = Sandbox::start_as(mesh(), "reboot", &flags)?;
 
     for role in ["worker", "voter"] {
         let node = &eventually(role, LIMIT, || node_with_role(&sandbox, role))?;

@@ -1,6 +1,6 @@
 //! Decides which nodes' Service endpoints to withdraw, based on overlay path state. Does no I/O.
 //!
-//! Flapping paths are damped, and decisions are frozen while this node itself appears to be partitioned. The overlay
+//! Flapping paths are damped, and nothing more is withdrawn while this node itself appears to be partitioned. The overlay
 //! declares a path dead within 2 s of the last packet.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,10 +79,10 @@ impl PeerReachability {
         let dead = nearby.clone().filter(|(_, state)| **state == PathState::Dead).count();
         self.frozen = dead >= MIN_DEAD_TO_FREEZE && dead * 2 > nearby.count();
         self.peers.retain(|id, _| states.contains_key(id));
-        if self.frozen {
-            return None;
-        }
-        let delays = states.iter().filter_map(|(id, state)| self.peers.entry(*id).or_default().update(*state, now));
+
+        // A neighbour that comes back is all the more useful to a partitioned node.
+        let applicable = states.iter().filter(|(_, state)| !self.frozen || **state == PathState::Alive);
+        let delays = applicable.filter_map(|(id, state)| self.peers.entry(*id).or_default().update(*state, now));
         delays.min()
     }
 
@@ -92,7 +92,7 @@ impl PeerReachability {
     }
 
     /// Returns whether more than half of the peers are unreachable. This node then assumes that it is partitioned and
-    /// changes nothing.
+    /// withdraws no more of them.
     pub fn is_frozen(&self) -> bool {
         self.frozen
     }
@@ -146,6 +146,11 @@ mod tests {
         check(&[(0, "aaaa"), (10, "ddaa")], &[0, 1], None);
         check(&[(0, "aa"), (10, "dd")], &[], None);
         check(&[(0, "aa"), (10, "dd"), (20, "da")], &[0], None);
+    }
+
+    #[test]
+    fn neighbour_returns_while_most_peers_are_dead() {
+        check(&[(0, "duuu"), (1, "dddd"), (10, "addd"), (15, "addd")], &[], None);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! feed. A feed is `Node`, `Peers`, `Begin`, every `Object` and `Synced`, followed by updates while both processes run.
 //! `Synced` deletes the objects that were not sent since `Begin`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
@@ -18,6 +18,7 @@ use net_cluster::{KeyFingerprint, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::overlay::OverlayPeer;
+use crate::pod::{Fences, References};
 
 /// The protocol versions that this binary supports.
 pub const WIRE: WireRange = WireRange { oldest: 1, newest: 1 };
@@ -140,6 +141,19 @@ impl DataplanePeer {
     }
 }
 
+/// A pod on this node, as its kubelet sees it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LocalPod {
+    /// The pod's namespace.
+    pub namespace: String,
+    /// The labels, by which Services select it.
+    pub labels: BTreeMap<String, String>,
+    /// Its IP addresses, spelled as in its status and therefore in EndpointSlices.
+    pub addresses: Vec<String>,
+    /// Whether its `Ready` condition is true.
+    pub is_ready: bool,
+}
+
 /// A message to the data plane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataplaneCommand {
@@ -179,6 +193,16 @@ pub enum DataplaneCommand {
     SomePeers(Vec<DataplanePeer>),
     /// Requests the paths of the overlay's router.
     ObserveRoutes,
+    /// Requests [`Report::Done`] once the kernel enforces the network policies, or there are none.
+    AwaitPolicies,
+    /// All pods of this node.
+    LocalPods(BTreeSet<LocalPod>),
+    /// Requests the references to addresses in these CIDRs, both in memory and in the state file.
+    ListReferences(Vec<IpNet>),
+    /// Replaces the overlay's fences, and requests [`Report::Done`].
+    Fences(Fences),
+    /// Requests the failures in real traffic.
+    ObserveTraffic,
 }
 
 /// A message from the data plane.
@@ -204,6 +228,21 @@ pub enum Report {
     Ports(Vec<(u16, String)>),
     /// The response to [`DataplaneCommand::ObserveRoutes`].
     Routes(Vec<(NodeId, Path)>),
+    /// A command has taken effect.
+    Done,
+    /// The response to [`DataplaneCommand::ListReferences`], or `None` if the kernel or the disk may have others.
+    References(Option<References>),
+    /// The response to [`DataplaneCommand::ObserveTraffic`].
+    Traffic(TrafficFailures),
+}
+
+/// The lasting failures that the data plane's clients see.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrafficFailures {
+    /// The upstream DNS servers that give no usable response.
+    pub dns_upstreams: Vec<SocketAddr>,
+    /// The objects whose HTTP requests fail, as in `Ingress shop/web`.
+    pub routes: Vec<String>,
 }
 
 /// The data plane's status, for display.

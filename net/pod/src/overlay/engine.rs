@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::device::{self, Device};
+use super::fences::SharedFences;
 use super::gro::Piece;
 use super::path_mtu::PathMtus;
 use super::peers::{Directory, Slot};
@@ -46,6 +47,7 @@ pub(super) struct Engine {
     pub(super) path_mtus: PathMtus,
     pub(super) table: Arc<PeerTable>,
     pub(super) directory: Directory,
+    pub(super) fences: SharedFences,
     pub(super) port: Arc<Port>,
     pub(super) router: Arc<Router>,
     pub(super) openers: Openers,
@@ -93,6 +95,7 @@ impl Engine {
             router,
             directory: Directory::new(config.ranges.clone()),
             port,
+            fences: config.fences.clone(),
             openers: Openers::default(),
             device,
             route_monitor: RouteMonitor::open().map_err(OverlayError::Device)?,

@@ -30,6 +30,15 @@ pub(super) fn source_and_destination(packet: &[u8]) -> Option<(IpAddr, IpAddr)> 
     }
 }
 
+/// Returns the source of a packet from the kernel.
+pub(super) fn source(packet: &[u8]) -> Option<IpAddr> {
+    match packet.first()? >> 4 {
+        4 if packet.len() >= V4_HEADER => Some(Ipv4Addr::from(array::<4>(packet, 12)).into()),
+        6 if packet.len() >= V6_HEADER => Some(Ipv6Addr::from(array::<16>(packet, 8)).into()),
+        _ => None,
+    }
+}
+
 /// Returns the destination of a packet from the kernel.
 pub(super) fn destination(packet: &[u8]) -> Option<IpAddr> {
     match packet.first()? >> 4 {

@@ -194,7 +194,9 @@ impl Engine {
         }
         let is_good = addresses.is_some_and(|(source, to)| {
             let routes = self.directory.routes.load();
-            routes.find(source).is_some_and(|owner| Arc::ptr_eq(owner, slot)) && self.directory.is_own(to)
+            routes.find(source).is_some_and(|owner| Arc::ptr_eq(owner, slot))
+                && self.directory.is_own(to)
+                && self.fences.allow(slot.id, to)
         });
         if is_good {
             *admitted = addresses;

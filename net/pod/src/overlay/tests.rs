@@ -22,6 +22,7 @@ struct Node {
     pod: Machine,
     mtu: u16,
     mode: TransportMode,
+    fences: SharedFences,
     packets_per_key: u64,
     peers: watch::Sender<Vec<OverlayPeer>>,
     overlay: Option<Overlay>,
@@ -49,6 +50,7 @@ impl Node {
             pod,
             mtu,
             mode: carriage,
+            fences: SharedFences::default(),
             packets_per_key,
             peers,
             overlay: None,
@@ -83,6 +85,7 @@ impl Node {
             addresses: ranges(self.number).into_iter().filter_map(overlay_address).collect(),
             mtu: self.mtu,
             mode: self.mode,
+            fences: self.fences.clone(),
         };
         let (peers, packets_per_key) = (self.peers.subscribe(), self.packets_per_key);
         self.overlay = Some(self.machine.run(|| Overlay::start_with(config, peers, packets_per_key).unwrap()));
@@ -318,6 +321,7 @@ fn rejects_second_overlay_and_small_mtu() {
         addresses: vec![],
         mtu: 1280,
         mode: TransportMode::default(),
+        fences: SharedFences::default(),
     };
     let mut start = |mtu| {
         config.mtu = mtu;
@@ -326,4 +330,25 @@ fn rejects_second_overlay_and_small_mtu() {
     };
     assert!(start(1280).contains("no other node"));
     assert!(start(1279).contains("1280"));
+}
+
+#[test]
+fn fence_blocks_one_address_in_both_directions() {
+    let [a, b] = connected([1280; 2]);
+    let [fenced, open] = a.addresses();
+    let [near, far] = [&a, &b].map(|node| node.pod.run(|| std::net::UdpSocket::bind("[::]:9").unwrap()));
+    a.fences.set([(b.id(), [fenced].into())].into());
+
+    for (sender, receiver, [v4, v6]) in [(&far, &near, [fenced, open]), (&near, &far, b.addresses())] {
+        sender.send_to(b"fenced", (v4, 9)).unwrap();
+        sender.send_to(b"open", (v6, 9)).unwrap();
+
+        let mut buffer = [0; 8];
+        receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let length = receiver.recv(&mut buffer).unwrap();
+        assert_eq!(&buffer[..length], b"open");
+    }
+
+    a.fences.set(Default::default());
+    assert!(b.pod.stream(&a.pod, fenced, 10).is_ok());
 }

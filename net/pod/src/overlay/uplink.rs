@@ -2,7 +2,6 @@
 //! ([`Outbox`]).
 
 use std::io::{self, ErrorKind};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,7 +15,7 @@ use super::Counters;
 use super::engine::Engine;
 use super::offload::{self, Offload};
 use super::outbox::{Layout, Outbox, PACKET_MAX};
-use super::packet::destination;
+use super::packet::{destination, source};
 use super::port::is_too_long;
 use super::probe::ProbeRequest;
 use super::sealed::Sealer;
@@ -71,7 +70,7 @@ impl Engine {
 
     fn seal_in_place(&self, outbox: &mut Outbox, read: &[u8], layout: Layout) -> Option<()> {
         let (offload, head) = Offload::split(&read[..layout.start()])?;
-        let tunnel = self.tunnel_to(destination(head)?)?;
+        let tunnel = self.tunnel_for(head)?;
         let sealed = tunnel.sealer()?;
         let length = read.len() - offload::LENGTH;
         let segments = Segments::in_place(&offload, head, length, layout.step, sealed.limit())?;
@@ -84,7 +83,7 @@ impl Engine {
     /// Forwards a contiguous packet to the peer that owns its destination.
     async fn forward(&self, outbox: &mut Outbox, read: &[u8]) {
         let Some((offload, packet)) = Offload::split(read) else { return Counters::add(&self.counters.malformed, 1) };
-        let Some(tunnel) = destination(packet).and_then(|address| self.tunnel_to(address)) else {
+        let Some(tunnel) = self.tunnel_for(packet) else {
             return Counters::add(&self.counters.unrouted, 1);
         };
         let limit = tunnel.sealer().map_or_else(|| tunnel.limit(), Sealer::limit);
@@ -108,8 +107,15 @@ impl Engine {
         }
     }
 
-    fn tunnel_to(&self, address: IpAddr) -> Option<Arc<Tunnel>> {
-        self.directory.routes.load().find(address)?.tunnel.load_full()
+    fn tunnel_for(&self, packet: &[u8]) -> Option<Arc<Tunnel>> {
+        let routes = self.directory.routes.load();
+        let slot = routes.find(destination(packet)?)?;
+        if !self.fences.allow(slot.id, source(packet)?) {
+            return None;
+        }
+
+        slot.mark_sent();
+        slot.tunnel.load_full()
     }
 
     /// Sends an ICMP error for an oversized packet to its sender.

@@ -1,9 +1,5 @@
-//! Allocates addresses from one pod CIDR.
-//!
-//! Allocation is round-robin, so that a freed address is reused as late as possible. Peers, resolvers and conntrack may
-//! still associate it with its former pod.
+//! The addresses of one pod CIDR.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
@@ -24,52 +20,41 @@ pub fn ingress_address(range: IpNet) -> IpAddr {
     range.network()
 }
 
-/// The allocator for one CIDR.
-#[derive(Debug)]
-pub(super) struct Pool {
-    range: IpNet,
-    /// Offset of the next candidate.
-    next: u128,
-}
+/// A pool with more addresses never hands one out twice. An IPv6 `/64` is such a pool.
+const EXHAUSTIBLE_MAX: u128 = 1 << 20;
+
+/// The addresses of one CIDR that pods may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Pool(IpNet);
 
 impl Pool {
     pub(super) fn new(range: IpNet) -> Self {
-        Self { range: range.trunc(), next: OVERLAY + 1 }
+        Self(range.trunc())
     }
 
-    pub(super) fn range(&self) -> IpNet {
-        self.range
+    pub(super) fn range(self) -> IpNet {
+        self.0
     }
 
-    /// Continues allocation from this address, if it is in the CIDR.
-    pub(super) fn skip_to(&mut self, address: IpAddr) {
-        if self.range.contains(&address) {
-            self.next = self.wrapped(offset(self.range, address));
-        }
+    pub(super) fn contains(self, address: IpAddr) -> bool {
+        self.0.contains(&address) && (OVERLAY + 1..=last(self.0)).contains(&offset(self.0, address))
     }
 
-    /// Returns the next candidate.
-    pub(super) fn next(&self) -> IpAddr {
-        at(self.range, self.next)
+    pub(super) fn is_inexhaustible(self) -> bool {
+        last(self.0) > EXHAUSTIBLE_MAX
     }
 
-    /// Allocates the next unused address, or returns `None` if there is none.
-    pub(super) fn take(&mut self, used: &BTreeSet<IpAddr>) -> Option<IpAddr> {
-        let size = last(self.range).saturating_sub(OVERLAY);
-        // Trying one more address than are in use always finds a free one.
-        let tries = size.min(used.len() as u128 + 1);
-        for _ in 0..tries {
-            let address = at(self.range, self.next);
-            self.next = self.wrapped(self.next + 1);
-            if !used.contains(&address) {
-                return Some(address);
-            }
-        }
-        None
+    /// Lists every address once, beginning after `latest`.
+    pub(super) fn after(self, latest: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
+        let range = self.0;
+        let latest = latest.filter(|latest| self.contains(*latest)).map_or(OVERLAY, |latest| offset(range, latest));
+
+        (latest + 1..=last(range)).chain(OVERLAY + 1..=latest).map(move |offset| at(range, offset))
     }
 
-    fn wrapped(&self, offset: u128) -> u128 {
-        if offset > OVERLAY && offset <= last(self.range) { offset } else { OVERLAY + 1 }
+    /// Returns an address of an inexhaustible pool that is far from its beginning, and from those of other seeds.
+    pub(super) fn distant_address(self, seed: u32) -> IpAddr {
+        at(self.0, (u128::from(seed) + 1) * EXHAUSTIBLE_MAX % last(self.0))
     }
 }
 
@@ -105,42 +90,24 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// Allocates up to four addresses without freeing any, and compares them with `expect`.
-    fn check(text: &str, used: &[&str], expect: &[&str]) {
-        let mut used: BTreeSet<IpAddr> = used.iter().map(|address| address.parse().unwrap()).collect();
-        let mut pool = Pool::new(range(text));
-        let mut taken = Vec::new();
-        while let Some(address) = (taken.len() < 4).then(|| pool.take(&used)).flatten() {
-            used.insert(address);
-            taken.push(address.to_string());
-        }
-        assert_eq!(taken, expect, "{text}");
-    }
-
     #[test]
-    fn skips_network_broadcast_and_overlay_addresses() {
-        check("10.42.1.0/24", &[], &["10.42.1.2", "10.42.1.3", "10.42.1.4", "10.42.1.5"]);
-        check("10.42.1.0/29", &["10.42.1.3"], &["10.42.1.2", "10.42.1.4", "10.42.1.5", "10.42.1.6"]);
-        check("10.42.1.0/30", &[], &["10.42.1.2"]);
-        check("10.42.1.0/31", &[], &[]);
-        check("10.42.1.0/32", &[], &[]);
-        check("fd00::/64", &[], &["fd00::2", "fd00::3", "fd00::4", "fd00::5"]);
-        check("fd00::/126", &[], &["fd00::2", "fd00::3"]);
-        check("fd00::/128", &[], &[]);
-    }
+    fn lists_pod_addresses_round_robin() {
+        let rows = [
+            ("10.42.1.0/24", "", "10.42.1.2 10.42.1.3 10.42.1.4"),
+            ("10.42.1.0/29", "10.42.1.5", "10.42.1.6 10.42.1.2 10.42.1.3"),
+            ("10.42.1.0/30", "10.42.1.2", "10.42.1.2"),
+            ("10.42.1.0/30", "10.9.9.9", "10.42.1.2"),
+            ("10.42.1.0/31", "", ""),
+            ("10.42.1.0/32", "", ""),
+            ("fd00::/64", "", "fd00::2 fd00::3 fd00::4"),
+            ("fd00::/126", "", "fd00::2 fd00::3"),
+            ("fd00::/128", "", ""),
+        ];
 
-    #[test]
-    fn reuses_freed_address_last() {
-        let mut pool = Pool::new(range("10.0.0.0/29"));
-        let mut used = BTreeSet::new();
-        let mut taken = Vec::new();
-        for _ in 0..12 {
-            let address = pool.take(&used).unwrap();
-            taken.push(address.to_string().chars().last().unwrap());
-            // Only the newest is in use.
-            used = BTreeSet::from([address]);
+        for (cidr, latest, expected) in rows {
+            let addresses = Pool::new(range(cidr)).after(latest.parse().ok()).take(3);
+            assert_eq!(addresses.map(|address| address.to_string()).collect::<Vec<_>>().join(" "), expected);
         }
-        assert_eq!(taken.iter().collect::<String>(), "234562345623");
     }
 
     #[test]
@@ -149,17 +116,6 @@ mod tests {
             [("10.42.1.0/24", Some("10.42.1.1")), ("fd00:1::/64", Some("fd00:1::1")), ("10.0.0.0/31", None)]
         {
             assert_eq!(overlay_address(range(text)), expect.map(|address| address.parse().unwrap()), "{text}");
-        }
-    }
-
-    #[test]
-    fn next_candidate_stays_within_cidr() {
-        let mut pool = Pool::new(range("10.0.0.0/29"));
-        for (from, expect) in
-            [("10.0.0.5", "10.0.0.5"), ("10.0.0.7", "10.0.0.2"), ("10.9.9.9", "10.0.0.2"), ("10.0.0.1", "10.0.0.2")]
-        {
-            pool.skip_to(from.parse().unwrap());
-            assert_eq!(pool.next().to_string(), expect, "{from}");
         }
     }
 }

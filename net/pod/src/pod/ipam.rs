@@ -1,133 +1,217 @@
-//! IP address management for pods, persisted so that a restarted process continues where the last one stopped.
-//!
-//! The kernel is authoritative: after a start, only the pods that exist in the kernel are tracked. The file adds the
-//! next candidate address. It does not survive a reboot, so it is replaced atomically but not synced.
+//! IP address management for pods: shares the ledger between threads, and syncs a lease to disk before it is used.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tracing::warn;
 
-use super::PodNetworkError;
 use super::addresses::Pool;
+use super::ledger::{Fences, Ledger, PodAddresses};
+use super::references::Survey;
+use super::{PodNetworkError, ledger_file};
 
-/// Name of the file within the state directory.
-pub const FILE: &str = "pod-network.json";
+/// The file that release 0.2.0 keeps in the state directory. Only the uninstaller needs it.
+pub const OLD_FILE: &str = "pod-network.json";
 
-/// Maximum file size in bytes. 1,000 pods take 100 KiB.
-const FILE_LIMIT: u64 = 16 << 20;
-
-/// The file format version.
-const VERSION: u32 = 1;
-
-/// The contents of the file.
-#[derive(Debug, Serialize, Deserialize, PartialEq, Eq)]
-struct IpamFile {
-    version: u32,
-    /// The next candidate address in each CIDR.
-    next: Vec<IpAddr>,
-    /// Addresses by pod.
-    pods: BTreeMap<String, Vec<IpAddr>>,
+/// What a node knows about its pods' addresses from before this process.
+#[derive(Clone, Debug)]
+pub struct AddressHistory {
+    /// The directory of the ledger.
+    pub dir: PathBuf,
+    /// The addresses in the last known pod statuses, or `None` if the node is new.
+    pub reported: Option<PodAddresses>,
 }
 
-/// The address allocations of this node's pods.
+/// The addresses of this node's pods.
 #[derive(Debug)]
-pub(super) struct Ipam {
-    path: PathBuf,
+pub struct Ipam {
+    dir: PathBuf,
+    state: Mutex<State>,
+    /// The ledger on disk. Its lock orders the writes, so that pods that start together share one.
+    saved: Mutex<Option<Ledger>>,
+    running_low: Notify,
+}
+
+#[derive(Debug)]
+struct State {
     pools: Vec<Pool>,
-    pods: BTreeMap<String, Vec<IpAddr>>,
+    ledger: Ledger,
+    attached: PodAddresses,
+    /// The pods that would start after a reboot, once they are known.
+    active: Option<BTreeSet<String>>,
+    /// The pods whose lease is not yet on disk.
+    unsaved: BTreeSet<String>,
+}
+
+/// Returns the fences in the ledger in `dir`, for a data plane that starts before the control process.
+///
+/// # Errors
+/// Fails if the file is damaged or unreadable.
+pub fn saved_fences(dir: &Path) -> io::Result<Fences> {
+    Ok(ledger_file::read(dir)?.unwrap_or_default().fences)
 }
 
 impl Ipam {
-    /// Loads the file. If it is missing or unreadable, allocation starts at the beginning of each CIDR.
-    pub(super) fn load(directory: &Path, ranges: &[IpNet]) -> Self {
-        let path = directory.join(FILE);
-        let mut pools: Vec<Pool> = ranges.iter().copied().map(Pool::new).collect();
-        match read(&path) {
-            Ok(Some(contents)) => {
-                contents.next.iter().for_each(|next| pools.iter_mut().for_each(|pool| pool.skip_to(*next)));
-            }
-            Ok(None) => {}
-            Err(error) => {
-                warn!(%error, path = %path.display(), "cannot read the pod address file; using only the kernel's state")
-            }
+    /// Loads the ledger, or rebuilds it. `attached` are the pods that the kernel has. Blocking.
+    pub(super) fn load(history: AddressHistory, ranges: &[IpNet], attached: PodAddresses) -> Self {
+        let pools: Vec<Pool> = ranges.iter().copied().map(Pool::new).collect();
+
+        let stored = ledger_file::read(&history.dir);
+        let is_new_node = matches!(stored, Ok(None)) && history.reported.is_none() && attached.is_empty();
+        let stored = stored.unwrap_or_else(|error| {
+            warn!(%error, file = ledger_file::FILE, "cannot read the pods' addresses; taking them from their statuses");
+            None
+        });
+
+        let ledger = if is_new_node {
+            Ledger::default()
+        } else {
+            Ledger::recover(stored.clone(), &pools, &attached, &history.reported.unwrap_or_default(), rand::random())
+        };
+
+        let state = State { pools, ledger, attached, active: None, unsaved: BTreeSet::new() };
+        let ipam = Self { dir: history.dir, state: state.into(), saved: stored.into(), running_low: Notify::new() };
+
+        // A full disk must not stop the existing pods. Their leases would be rebuilt in the same way.
+        if let Err(error) = ipam.save() {
+            warn!(%error, "cannot save the pods' addresses");
         }
-        Self { path, pools, pods: BTreeMap::new() }
+        ipam
     }
 
     /// Adds the CIDRs that are not yet known.
-    pub(super) fn add_ranges(&mut self, ranges: &[IpNet]) {
-        for range in ranges {
-            if self.pools.iter().all(|pool| pool.range() != range.trunc()) {
-                self.pools.push(Pool::new(*range));
+    pub(super) fn add_ranges(&self, ranges: &[IpNet]) {
+        let pools = &mut self.state.lock().pools;
+        for pool in ranges.iter().copied().map(Pool::new) {
+            if !pools.contains(&pool) {
+                pools.push(pool);
             }
         }
     }
 
-    pub(super) fn ranges(&self) -> Vec<IpNet> {
-        self.pools.iter().map(Pool::range).collect()
+    /// Returns this node's pod CIDRs.
+    pub fn ranges(&self) -> Vec<IpNet> {
+        self.state.lock().pools.iter().map(|pool| pool.range()).collect()
     }
 
-    /// Returns the addresses by pod UID.
-    pub(super) fn pods(&self) -> &BTreeMap<String, Vec<IpAddr>> {
-        &self.pods
+    /// Returns the pods that have a network.
+    pub fn attached(&self) -> PodAddresses {
+        self.state.lock().attached.clone()
     }
 
-    /// Replaces the allocations.
-    pub(super) fn set_pods(&mut self, pods: BTreeMap<String, Vec<IpAddr>>) {
-        self.pods = pods;
-    }
+    /// Marks a pod as attached, and returns its addresses once they are on disk. Blocking.
+    pub(super) fn attach(&self, uid: &str) -> Result<Vec<IpAddr>, PodNetworkError> {
+        let addresses = self.change(|state| state.attach(uid))?;
 
-    /// Returns a pod's existing addresses, or allocates one from each CIDR.
-    pub(super) fn allocate(&mut self, uid: &str) -> Result<Vec<IpAddr>, PodNetworkError> {
-        if let Some(addresses) = self.pods.get(uid) {
-            return Ok(addresses.clone());
+        if self.state.lock().unsaved.contains(uid) {
+            let saved = self.save().inspect_err(|_| drop(self.state.lock().attached.remove(uid)));
+            saved.map_err(PodNetworkError::io("save a pod's addresses"))?;
+            self.state.lock().unsaved.remove(uid);
         }
-        let used: BTreeSet<IpAddr> = self.pods.values().flatten().copied().collect();
-        let take = |pool: &mut Pool| pool.take(&used).ok_or(PodNetworkError::Exhausted { range: pool.range() });
-        let addresses: Vec<IpAddr> = self.pools.iter_mut().map(take).collect::<Result<_, _>>()?;
-        self.pods.insert(uid.into(), addresses.clone());
+
         Ok(addresses)
     }
 
-    /// Frees a pod's addresses. Returns whether it had any.
-    pub(super) fn free(&mut self, uid: &str) -> bool {
-        self.pods.remove(uid).is_some()
+    /// Marks a pod as detached. Returns whether it was attached.
+    pub(super) fn detach(&self, uid: &str) -> bool {
+        self.change(|state| {
+            let was_attached = state.attached.remove(uid).is_some();
+            state.release_ended();
+            was_attached
+        })
     }
 
-    /// Replaces the file.
-    pub(super) fn save(&self) -> io::Result<()> {
-        let next = self.pools.iter().map(Pool::next).collect();
-        let contents = IpamFile { version: VERSION, next, pods: self.pods.clone() };
-        let temp_path = self.path.with_extension("json.new");
-        fs::write(&temp_path, serde_json::to_vec(&contents)?)?;
-        fs::rename(&temp_path, &self.path)
+    /// Sets the pods that would start after a reboot. The leases of all others end once they are detached.
+    pub fn set_active_pods(&self, uids: BTreeSet<String>) {
+        self.change(|state| {
+            state.active = Some(uids);
+            state.release_ended();
+        });
     }
 
-    /// Removes the file.
-    pub(super) fn remove(&self) -> io::Result<()> {
-        match fs::remove_file(&self.path) {
+    /// Returns the quarantined addresses if the node needs them back, and otherwise none.
+    pub fn due_for_survey(&self) -> BTreeSet<IpAddr> {
+        let State { ledger, pools, .. } = &*self.state.lock();
+
+        if ledger.is_running_low(pools) { ledger.quarantined.clone() } else { BTreeSet::new() }
+    }
+
+    /// Waits until pods have changed while addresses are due for a survey.
+    pub async fn running_low(&self) {
+        self.running_low.notified().await;
+    }
+
+    /// Returns the current fences.
+    pub fn fences(&self) -> Fences {
+        self.state.lock().ledger.fences.clone()
+    }
+
+    /// Applies a survey whose fences the data plane already enforces.
+    pub fn conclude(&self, survey: Survey<'_>) {
+        survey.apply(&mut self.state.lock().ledger);
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let outcome = change(&mut state);
+
+        if state.ledger.is_running_low(&state.pools) {
+            self.running_low.notify_one();
+        }
+        outcome
+    }
+
+    /// Writes the ledger if it has changed. Blocking.
+    ///
+    /// # Errors
+    /// Returns the I/O error.
+    pub fn save(&self) -> io::Result<()> {
+        let mut saved = self.saved.lock();
+        let ledger = self.state.lock().ledger.clone();
+
+        if saved.as_ref() != Some(&ledger) {
+            ledger_file::write(&self.dir, ledger.clone())?;
+            *saved = Some(ledger);
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_file(&self) -> io::Result<()> {
+        match fs::remove_file(self.dir.join(ledger_file::FILE)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
     }
 }
 
-fn read(path: &Path) -> io::Result<Option<IpamFile>> {
-    match fs::metadata(path) {
-        Ok(file) if file.len() > FILE_LIMIT => return Err(io::Error::other("too long")),
-        Ok(_) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
+impl State {
+    fn attach(&mut self, uid: &str) -> Result<Vec<IpAddr>, PodNetworkError> {
+        if let Some(addresses) = self.attached.get(uid) {
+            return Ok(addresses.clone());
+        }
+
+        let leased_before = self.ledger.lease_of(uid).len();
+        let addresses = self.ledger.lease(&self.pools, uid)?;
+        if self.ledger.lease_of(uid).len() > leased_before {
+            self.unsaved.insert(uid.to_owned());
+        }
+
+        self.attached.insert(uid.to_owned(), addresses.clone());
+        Ok(addresses)
     }
-    let contents: IpamFile = serde_json::from_slice(&fs::read(path)?)?;
-    match contents.version {
-        VERSION => Ok(Some(contents)),
-        version => Err(io::Error::other(format!("unsupported version {version}, expected {VERSION}"))),
+
+    /// A release need not be saved: if it is lost, it is repeated.
+    fn release_ended(&mut self) {
+        let Some(active) = &self.active else { return };
+        let has_ended = |uid: &str| !active.contains(uid) && !self.attached.contains_key(uid);
+
+        self.ledger.release(&self.pools, has_ended);
+        self.unsaved.retain(|uid| !has_ended(uid));
     }
 }
 
@@ -135,65 +219,50 @@ fn read(path: &Path) -> io::Result<Option<IpamFile>> {
 mod tests {
     use super::*;
 
-    fn ranges() -> Vec<IpNet> {
-        ["10.42.1.0/29", "fd00::/64"].map(|range| range.parse().unwrap()).to_vec()
-    }
-
-    fn texts(addresses: Vec<IpAddr>) -> Vec<String> {
-        addresses.iter().map(ToString::to_string).collect()
+    fn boot(dir: &Path, reported: Option<PodAddresses>) -> Ipam {
+        let history = AddressHistory { dir: dir.to_owned(), reported };
+        Ipam::load(history, &["10.42.1.0/29".parse().unwrap()], PodAddresses::new())
     }
 
     #[test]
-    fn allocation_is_stable_and_resumes_after_restart() {
+    fn lease_ends_only_when_its_pod_is_inactive_and_detached() {
         let dir = tempfile::tempdir().unwrap();
-        let mut ipam = Ipam::load(dir.path(), &ranges());
-        assert_eq!(texts(ipam.allocate("a").unwrap()), ["10.42.1.2", "fd00::2"]);
-        assert_eq!(texts(ipam.allocate("b").unwrap()), ["10.42.1.3", "fd00::3"]);
-        assert_eq!(texts(ipam.allocate("a").unwrap()), ["10.42.1.2", "fd00::2"]);
-        assert!(ipam.free("b") && !ipam.free("b"));
-        ipam.save().unwrap();
-        let mut ipam = Ipam::load(dir.path(), &ranges());
-        assert_eq!(texts(ipam.allocate("c").unwrap()), ["10.42.1.4", "fd00::4"]);
+        let ipam = boot(dir.path(), None);
+        let addresses = ipam.attach("a").unwrap();
+
+        ipam.set_active_pods(BTreeSet::new());
+        ipam.set_active_pods(BTreeSet::from(["a".to_owned()]));
+        ipam.detach("a");
+        assert_eq!(ipam.attach("a").unwrap(), addresses);
+
+        ipam.set_active_pods(BTreeSet::new());
+        ipam.detach("a");
+        assert!(ipam.state.lock().ledger.quarantined.contains(&addresses[0]));
     }
 
     #[test]
-    fn new_pods_get_addresses_from_added_cidr() {
+    fn damaged_file_restores_reported_pods_and_holds_back_others() {
         let dir = tempfile::tempdir().unwrap();
-        let mut ipam = Ipam::load(dir.path(), &ranges()[..1]);
-        assert_eq!(texts(ipam.allocate("a").unwrap()), ["10.42.1.2"]);
-        ipam.add_ranges(&ranges());
-        assert_eq!(ipam.ranges(), ranges());
-        assert_eq!(texts(ipam.allocate("a").unwrap()), ["10.42.1.2"]);
-        assert_eq!(texts(ipam.allocate("b").unwrap()), ["10.42.1.3", "fd00::2"]);
+        fs::write(dir.path().join(ledger_file::FILE), "").unwrap();
+        let addresses = vec![IpAddr::from([10, 42, 1, 5])];
+
+        let ipam = boot(dir.path(), Some(PodAddresses::from([("old".to_owned(), addresses.clone())])));
+
+        assert!(matches!(ipam.attach("new"), Err(PodNetworkError::Quarantined { .. })));
+        assert_eq!(ipam.attach("old").unwrap(), addresses);
+        assert_eq!(ipam.due_for_survey().len(), 4);
     }
 
     #[test]
-    fn error_names_exhausted_cidr() {
+    fn unwritable_disk_stops_only_new_pods() {
         let dir = tempfile::tempdir().unwrap();
-        let mut ipam = Ipam::load(dir.path(), &ranges());
-        for uid in ["a", "b", "c", "d", "e"] {
-            ipam.allocate(uid).unwrap();
+        let addresses = boot(dir.path(), None).attach("old").unwrap();
+        fs::create_dir(dir.path().join("pod-addresses.new")).unwrap();
+
+        let ipam = boot(dir.path(), None);
+        for _ in 0..2 {
+            assert!(matches!(ipam.attach("new"), Err(PodNetworkError::Io { .. })));
         }
-        let error = ipam.allocate("f").unwrap_err();
-        assert!(error.to_string().contains("10.42.1.0/29"), "{error}");
-        ipam.free("c");
-        assert_eq!(texts(ipam.allocate("f").unwrap())[0], "10.42.1.4");
-    }
-
-    #[test]
-    fn file_format_is_stable() {
-        let sample = r#"{"version":1,"next":["10.42.1.4","fd00::4"],"pods":{"a":["10.42.1.2","fd00::2"]}}"#;
-        let contents: IpamFile = serde_json::from_str(sample).unwrap();
-        assert_eq!(contents.pods["a"].len(), 2);
-        assert_eq!(serde_json::to_string(&contents).unwrap(), sample);
-    }
-
-    #[test]
-    fn tolerates_unreadable_file() {
-        let dir = tempfile::tempdir().unwrap();
-        for text in ["", "{", r#"{"version":9,"next":[],"pods":{}}"#] {
-            fs::write(dir.path().join(FILE), text).unwrap();
-            assert_eq!(texts(Ipam::load(dir.path(), &ranges()).allocate("a").unwrap())[0], "10.42.1.2", "{text}");
-        }
+        assert_eq!(ipam.attach("old").unwrap(), addresses);
     }
 }

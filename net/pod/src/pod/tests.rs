@@ -125,20 +125,20 @@ fn attach_and_detach_are_idempotent() {
     node.detach("a");
     node.detach("never-there");
     assert!(node.uids().is_empty() && !first.netns.exists());
-    assert_eq!(node.attach("a").addresses, [parse("10.42.1.3")], "a freed address is reused last");
+    assert_eq!(node.attach("a"), first, "a recreated sandbox keeps its address");
 }
 
 #[test]
 fn a_restarted_process_finds_all_pods() {
     let mut node = Node::start(&["10.42.1.0/24", "fd42:1::/64"]);
-    let (a, b) = (node.attach("a"), node.attach("b"));
+    let a = node.attach("a");
+    node.attach("b");
     node.detach("b");
     node.reopen();
     assert_eq!(node.network.attached(), [("a".to_owned(), a.clone())]);
-    fs::remove_file(node.config.state_dir.join("pod-network.json")).unwrap();
+    fs::remove_file(node.config.state_dir.join(ledger_file::FILE)).unwrap();
     node.reopen();
     assert_eq!(node.network.attached(), [("a".to_owned(), a)], "the kernel's state is enough");
-    assert_eq!(node.attach("c").addresses, b.addresses);
 }
 
 #[test]
@@ -149,8 +149,9 @@ fn cleans_up_after_reboot() {
     nix::mount::umount(&gone.netns).unwrap();
     node.reopen();
     assert!(node.uids().is_empty() && !gone.netns.exists());
+    assert_ne!(node.attach("faster").addresses, gone.addresses);
     let (pod, addresses) = node.pod("gone");
-    assert_eq!(addresses, [parse("10.42.1.3")]);
+    assert_eq!(addresses, gone.addresses);
     node.machine.add_address("lo", parse("192.0.2.1"));
     assert!(pod.stream(&node.machine, parse("192.0.2.1"), 10).is_ok());
 }

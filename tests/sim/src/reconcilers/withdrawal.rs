@@ -170,7 +170,7 @@ impl Observer {
         let withdrawn = self.reach.withdrawn();
         if self.reach.is_frozen() {
             self.healthy_since.clear();
-            return if withdrawn == *before { Ok(()) } else { Err("changed its withdrawals while isolated".into()) };
+            return if withdrawn.is_subset(before) { Ok(()) } else { Err("withdrew more while isolated".into()) };
         }
         let dead: Vec<&NodeId> =
             states.iter().filter(|(_, state)| **state == PathState::Dead).map(|(id, _)| id).collect();
