@@ -39,6 +39,13 @@ pub async fn problems(context: &Arc<Context>) -> Arc<Vec<Problem>> {
     update_list(context)
 }
 
+/// Returns whether a pod path is dead at this moment, even if that has not lasted long enough to be listed.
+pub fn has_dead_path(context: &Context) -> bool {
+    let paths = context.paths.borrow().clone().unwrap_or_default();
+    let (_, problem) = paths::PathChecker::default().check(context.id(), &MemberHealth::of_all(context), &paths);
+    problem.is_some()
+}
+
 /// Computes the list, and stores it for the dashboard and the metric.
 fn update_list(context: &Context) -> Arc<Vec<Problem>> {
     let problems = Arc::new(list::combine(&MemberHealth::of_all(context)));

@@ -15,15 +15,18 @@ use crate::context::problems::Problem;
 
 pub(super) const CHECK: &str = "disk space";
 
-/// The kubelet evicts pods below this share of free space, in percent.
+/// Space is low below both this share, in percent, and this size. A small share of a large disk is plenty.
 const LOW_PERCENT: u64 = 10;
+const LOW_BYTES: u64 = 5 << 30;
 
-/// A disk counts as full below this share of free space or inodes, in percent.
+/// A disk counts as full below both this share and this size, or below this share of its inodes.
 const FULL_PERCENT: u64 = 3;
+const FULL_BYTES: u64 = 1 << 30;
 
 /// The state of one file system.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Usage {
+    pub(super) free_bytes: u64,
     pub(super) free_percent: u64,
     pub(super) free_inodes_percent: u64,
     pub(super) is_read_only: bool,
@@ -79,6 +82,7 @@ fn measure(node: &str, directories: &[PathBuf]) -> Vec<Problem> {
         // Btrfs reports no inodes at all.
         let percent = |free: u64, total: u64| free.saturating_mul(100).checked_div(total).unwrap_or(100);
         let usage = Usage {
+            free_bytes: disk.blocks_available().saturating_mul(disk.fragment_size()),
             free_percent: percent(disk.blocks_available(), disk.blocks()),
             free_inodes_percent: percent(disk.files_available(), disk.files()),
             is_read_only: disk.flags().contains(FsFlags::ST_RDONLY),
@@ -93,12 +97,12 @@ pub(super) fn evaluate(node: &str, directory: &Path, usage: Usage) -> Option<Pro
 
     let problem = if usage.is_read_only {
         Problem::fail(CHECK, format!("{disk} is read-only"), repair_fix(node))
-    } else if usage.free_percent < FULL_PERCENT {
+    } else if usage.free_percent < FULL_PERCENT && usage.free_bytes < FULL_BYTES {
         Problem::fail(CHECK, format!("{disk} is full: less than {FULL_PERCENT}% is free"), free_space_fix(node))
     } else if usage.free_inodes_percent < FULL_PERCENT {
         let fix = format!("delete files on {node}; `du --inodes -x` shows where they are");
         Problem::fail(CHECK, format!("{disk} has almost no free inodes"), fix)
-    } else if usage.free_percent < LOW_PERCENT {
+    } else if usage.free_percent < LOW_PERCENT && usage.free_bytes < LOW_BYTES {
         Problem::warn(CHECK, format!("{disk} has less than {LOW_PERCENT}% free space"), free_space_fix(node))
     } else {
         return None;

@@ -105,11 +105,18 @@ fn published(members: &[MemberHealth], has_quorum: bool) -> Vec<Problem> {
     let mut problems = Vec::new();
 
     for health in members.iter().filter(|health| health.contact == Contact::Reachable) {
-        for problem in health.summary.iter().flat_map(|summary| &summary.problems) {
+        let own = health.summary.as_ref().map(|summary| summary.problems.as_slice()).unwrap_or_default();
+        // With a wrong clock, a probe rejects every other member's certificate.
+        let has_wrong_clock = own.iter().any(|problem| problem.name == "clock");
+
+        for problem in own {
             // A member speaks only for itself, except that it may have probed another member's API address.
             let is_probe = problem.name == "api" && !problem.node.is_empty();
-            let node = if is_probe { &problem.node } else { &health.member.name };
-            problems.push(problem.clone().on(node));
+            if !is_probe {
+                problems.push(problem.clone().on(&health.member.name));
+            } else if !has_wrong_clock {
+                problems.push(problem.clone());
+            }
         }
 
         if health.is_voter() {

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::debounce::Debounce;
-use super::disks::DiskChecker;
+use super::disks::{self, DiskChecker};
 use super::list::MemberHealth;
 use super::paths::PathChecker;
 use super::summary::{self, OverlayState};
@@ -85,7 +85,13 @@ impl Monitor {
             host::check(kubelet),
             dataplane::check(context),
         );
-        found.extend(port.into_iter().chain(disks).chain(host).chain(dataplane.problems));
+
+        // Free space does not come and go with a restart or an election, so it needs no debounce.
+        let (space, hung): (Vec<_>, Vec<_>) = disks.into_iter().partition(|problem| problem.name == disks::CHECK);
+        if hung.is_empty() {
+            context.problems.set("disks", space);
+        }
+        found.extend(port.into_iter().chain(hung).chain(host).chain(dataplane.problems));
 
         // The data plane has already waited for these to last.
         context.problems.set("traffic", dataplane.traffic);

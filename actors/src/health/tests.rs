@@ -87,6 +87,10 @@ fn lists_what_a_member_may_report() {
         assert_eq!(names(&combine(&members)), expected);
     }
 
+    let mut members = cluster("vw");
+    members[1].summary.as_mut().unwrap().problems = vec![broken("api").on("n0"), broken("clock")];
+    assert_eq!(names(&combine(&members)), "n1 clock");
+
     let mut members = cluster("vvw");
     for (health, check) in members.iter_mut().zip(["routes", "routes", "backups"]) {
         health.cluster_problems.push(broken(check).on(CLUSTER));
@@ -161,14 +165,16 @@ fn dead_path_is_reported_where_its_cause_is() {
 
 #[test]
 fn grades_disks() {
-    for (free_percent, free_inodes_percent, is_read_only, expected) in [
-        (10, 100, false, None),
-        (9, 100, false, Some(Severity::Warn)),
-        (2, 100, false, Some(Severity::Fail)),
-        (50, 0, false, Some(Severity::Fail)),
-        (50, 100, true, Some(Severity::Fail)),
+    for (free_gib, free_percent, free_inodes_percent, is_read_only, expected) in [
+        (0, 10, 100, false, None),
+        (80, 2, 100, false, None),
+        (4, 9, 100, false, Some(Severity::Warn)),
+        (4, 2, 100, false, Some(Severity::Warn)),
+        (0, 2, 100, false, Some(Severity::Fail)),
+        (80, 50, 0, false, Some(Severity::Fail)),
+        (80, 50, 100, true, Some(Severity::Fail)),
     ] {
-        let usage = disks::Usage { free_percent, free_inodes_percent, is_read_only };
+        let usage = disks::Usage { free_bytes: free_gib << 30, free_percent, free_inodes_percent, is_read_only };
         assert_eq!(disks::evaluate("n0", Path::new("/data"), usage).map(|problem| problem.state), expected);
     }
 }

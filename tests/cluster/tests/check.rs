@@ -67,7 +67,9 @@ fn healthy(sandbox: &Sandbox, node: &str) -> Result<()> {
     eventually(&format!("{node} is healthy"), REPORT_LIMIT, || {
         let results = run_checks(sandbox, node)?;
         let failing: Vec<_> = results.lines.iter().filter(|(name, _)| !MACHINE.contains(&name.as_str())).collect();
-        let failing: Vec<_> = failing.into_iter().filter(|(_, (state, _))| state != "ok").collect();
+        let is_host_disk = |name: &str, json: &str| name == "problems" && json.contains("disk space");
+        let failing = failing.into_iter().filter(|(name, (state, json))| state != "ok" && !is_host_disk(name, json));
+        let failing: Vec<_> = failing.collect();
         ensure!(failing.is_empty(), "{failing:#?}");
         let required = [
             "quorum",

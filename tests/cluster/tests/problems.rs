@@ -65,7 +65,9 @@ impl MockWebhook {
 
 fn read_request(stream: &TcpStream) -> Result<Value> {
     let mut reader = BufReader::new(stream);
-    let head: Vec<String> = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let lines = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
+    let head: Vec<String> = lines.map(|line| line.to_lowercase()).collect();
+
     let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")).context("no length")?;
     Ok(serde_json::from_reader(reader.take(length.parse()?))?)
 }

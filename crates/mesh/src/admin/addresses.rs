@@ -40,6 +40,11 @@ impl<'a> AddressView<'a> {
         member.api_addresses.iter().copied().find(|address| self.reaches(member, *address))
     }
 
+    /// Returns whether either end of the path to a member is on a metered line.
+    pub(super) fn is_metered(&self, member: &Member) -> bool {
+        self.own.reachability.metered || member.reachability.metered
+    }
+
     /// Returns whether a member's API port must be open to this node. Between sites, only the two UDP ports must.
     pub(super) fn needs_api_port(&self, member: &Member) -> bool {
         // A member is in the default site until it has measured its own.

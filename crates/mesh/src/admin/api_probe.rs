@@ -95,7 +95,7 @@ pub(super) async fn repeat_failed(node: Arc<Node>) {
 /// Probes the members with the selected names, and adds the failures to the cluster's problems.
 ///
 /// Members that are unreachable anyway are reported by other checks, and would only use up the time. Members whose
-/// API address works only at another site are skipped too.
+/// API address works only at another site are skipped too, and so are those across a metered line.
 async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: Duration) -> ApiProbes {
     let context = node.context();
     let deadline = Instant::now() + limit;
@@ -110,7 +110,8 @@ async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: 
     for member in members.iter().filter(|member| is_selected(&member.name)) {
         let address = view.api_address(member);
         let is_at_other_site = address.is_none() && !member.api_addresses.is_empty();
-        let is_skipped = !live.contains(&member.id) || has_private_api(member) || is_at_other_site;
+        let is_skipped =
+            !live.contains(&member.id) || has_private_api(member) || is_at_other_site || view.is_metered(member);
 
         if member.id == context.id() || !is_skipped {
             let name = member.name.clone();

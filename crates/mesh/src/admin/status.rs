@@ -58,6 +58,9 @@ pub(crate) struct Status {
     /// The status of this node's data plane, or `None` if the node runs no pods.
     #[serde(default)]
     pub(crate) dataplane: Option<DataplaneStatus>,
+    /// Whether the pods of a running member are unreachable from this node.
+    #[serde(default)]
+    pub(crate) has_dead_path: bool,
     /// The error from contacting containerd. `None` if it responds or the node runs no pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) containerd_down: Option<String>,
@@ -223,6 +226,7 @@ async fn now(node: &Node) -> Result<Status> {
         applied: raft.last_applied,
         members: members.collect(),
         dataplane: dataplane(context).await,
+        has_dead_path: actors::health::has_dead_path(context),
         containerd_down: containerd_down(context).await,
         host: node.host_checks().and_then(|checks| checks.report()),
         backups: actors::volumes::requests::summary(context).await.unwrap_or_else(|error| {

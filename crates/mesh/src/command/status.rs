@@ -90,6 +90,7 @@ fn is_settled(status: &Status, api: Option<&ApiProbes>) -> bool {
     api.is_some_and(|probes| probes.failing.is_empty() && probes.unfinished == 0)
         && status.reachable_count() == status.members.len()
         && status.containerd_down.is_none()
+        && !status.has_dead_path
         && !has_dataplane_error
 }
 
