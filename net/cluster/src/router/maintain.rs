@@ -186,8 +186,15 @@ impl Router {
         if link.session.load().is_some() {
             state.paths.set_standing(standing);
         }
-        let (probes, in_use) = (state.paths.poll(now), state.is_used(now));
-        let (active, working) = (state.paths.active(), state.paths.working(now));
+
+        let probes = state.paths.poll(now);
+        let in_use = state.is_used(now);
+        let active = state.paths.for_traffic(now);
+        let working = state.paths.working(now);
+
+        if active.is_none() {
+            link.route.store(None);
+        }
         if let Some(route) = active.filter(|route| link.route.load().as_deref() != Some(route)) {
             link.route.store(Some(Arc::new(route)));
             info!(peer = %link.peer, via = ?self.shown(route.via), "the path to a member changed");

@@ -41,6 +41,9 @@ const TCP_MISSES: u32 = 12;
 /// How long a late response can still revive a learned path, as when a saturated uplink drains.
 const LINGER: Duration = Duration::from_secs(3);
 
+/// Traffic stops after no path has worked for this long, because the handshakes of the layer above would be wasted.
+const ABANDON_AFTER: Duration = Duration::from_secs(30);
+
 /// Traffic moves to a path of the same kind only if that saves this much.
 const BETTER_BY: Duration = Duration::from_millis(5);
 
@@ -350,6 +353,11 @@ impl Paths {
 
     pub(super) fn active(&self) -> Option<Route> {
         self.active
+    }
+
+    /// Returns the path in use, unless the peer has been unreachable for long.
+    pub(super) fn for_traffic(&self, now: Instant) -> Option<Route> {
+        self.active.filter(|_| self.down_since.is_none_or(|since| now < since + ABANDON_AFTER))
     }
 
     /// Returns the path in use if it works.

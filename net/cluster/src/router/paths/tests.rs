@@ -125,3 +125,12 @@ fn retried_pings_reveal_a_path_that_only_receives() {
 
     assert_eq!(world.paths.working(world.now), Some(FAR));
 }
+
+#[test]
+fn traffic_stops_during_a_long_outage_and_resumes_after_it() {
+    let mut world = settled(20);
+    for (millis, working, sends) in [(10_000, &[][..], true), (25_000, &[], false), (5000, &BOTH, true)] {
+        world.run(millis, working, 0);
+        assert_eq!(world.paths.for_traffic(world.now).is_some(), sends, "{millis}");
+    }
+}
