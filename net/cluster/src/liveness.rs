@@ -4,7 +4,7 @@
 //! heartbeat, and an end that has received nothing probes its connections. Pooled connections have no keep-alive and no
 //! idle timeout, so the [`Monitor`] also closes those that stop responding. It never dials.
 
-mod legacy;
+pub mod legacy;
 mod pace;
 mod pair;
 
@@ -162,7 +162,8 @@ impl Monitor {
         let mut responsive = BTreeSet::new();
 
         self.members.lock().retain(|member, state| {
-            let is_responsive = state.poll(self.intervals(&peers, *member), socket, now);
+            let intervals = self.intervals(&peers, *member, state.is_legacy());
+            let is_responsive = state.poll(intervals, socket, now);
             if is_responsive && state.is_serving {
                 responsive.insert(*member);
             }
@@ -172,12 +173,12 @@ impl Monitor {
         self.responsive.send_if_modified(|published| std::mem::replace(published, responsive) != *published);
     }
 
-    fn intervals(&self, peers: &Peers, member: NodeId) -> Intervals {
+    fn intervals(&self, peers: &Peers, member: NodeId, is_legacy: bool) -> Intervals {
         let is_voter = |id| peers.get(id).is_some_and(|peer| peer.role == Role::Voter);
         let outgoing = Direction { from_voter: is_voter(self.me), to_voter: is_voter(member) };
         let incoming = Direction { from_voter: outgoing.to_voter, to_voter: outgoing.from_voter };
 
-        let pace = self.router.pace(member);
+        let pace = if is_legacy { legacy::PACE } else { self.router.pace(member) };
         let is_large = peers.count() > SMALL_CLUSTER_MAX;
         Intervals { outgoing: outgoing.interval(pace, is_large), incoming: incoming.interval(pace, is_large) }
     }

@@ -40,13 +40,14 @@ const ALPN: &[(Protocol, &[u8])] = &[
     (Protocol::Link, b"mesh/link/1"),
 ];
 
-/// Version 2 has the calls of version 1, but the [`crate::liveness::Monitor`] replaces keep-alives and the idle timeout.
-/// Only pooled connections offer it.
+/// Version 2 has the calls of version 1, but one [`crate::liveness`] signal replaces keep-alives and the idle timeout.
+/// Only pooled connections and tunnels offer it.
 const MONITORED_ALPN: &[(Protocol, &[u8])] = &[
     (Protocol::Raft, b"mesh/raft/2"),
     (Protocol::Rpc, b"mesh/rpc/2"),
     (Protocol::Gossip, b"mesh/gossip/2"),
     (Protocol::Pipe, b"mesh/pipe/2"),
+    (Protocol::Pods, b"mesh/pods/2"),
 ];
 
 /// Returns all ALPN IDs of these protocols, in order of preference.
@@ -224,7 +225,11 @@ impl ClientCertVerifier for ClientCheck {
 }
 
 /// Builds the client configuration for one handshake.
-pub fn client(credentials: Arc<Credentials>, protocol: Protocol, expect: Expect) -> Result<QuicClientConfig, TlsError> {
+pub(crate) fn client(
+    credentials: Arc<Credentials>,
+    protocol: Protocol,
+    expect: Expect,
+) -> Result<QuicClientConfig, TlsError> {
     QuicClientConfig::try_from(client_over_tcp(credentials, protocol, expect)?).map_err(TlsError::new)
 }
 
@@ -252,8 +257,8 @@ pub(crate) fn client_over_tcp(
     Ok(config)
 }
 
-/// Like [`client`], for a pooled connection.
-pub(crate) fn monitored_client(
+/// Builds the client configuration for a pooled connection or a tunnel.
+pub fn monitored_client(
     credentials: Arc<Credentials>,
     protocol: Protocol,
     expect: Expect,

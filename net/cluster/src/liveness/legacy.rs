@@ -1,18 +1,21 @@
-//! What the monitor does differently on a connection that it dialed to a member of release 0.2.0. Such a member keeps
-//! its own connections alive, so those are not monitored.
+//! What a member of release 0.2.0 needs in order to see this node as alive. It keeps the control connections that it
+//! dialed alive itself, so those are not monitored.
 
 use std::time::Duration;
 
 use quinn::Connection;
 
 use super::pair::Progress;
-use crate::Protocol;
+use crate::{Pace, Protocol};
+
+/// The peer expects heartbeats at the pace of a LAN, wherever it is.
+pub const PACE: Pace = Pace::Local;
 
 /// The peer closes a connection after 6 s without a packet.
 const KEEP_ALIVE: Duration = Duration::from_millis(2500);
 
-/// Returns whether the peer closes this connection when it is idle, and sends no digests.
-pub(super) fn is_legacy(connection: &Connection) -> bool {
+/// Returns whether the other end of a pooled connection or a tunnel runs release 0.2.0.
+pub fn is_legacy(connection: &Connection) -> bool {
     !crate::tls::is_monitored(connection.handshake_data())
 }
 

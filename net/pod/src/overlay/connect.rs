@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use net_cluster::callers::may_connect;
 use net_cluster::hints::canonical;
+use net_cluster::liveness::legacy;
 use net_cluster::pool::connect_any;
 use net_cluster::router::is_virtual;
 use net_cluster::tls::{self, Expect};
@@ -200,7 +201,7 @@ impl Engine {
     async fn wait_for_close(&self, slot: &Slot, tunnel: &Tunnel) -> Duration {
         let reason = tokio::select! {
             reason = tunnel.closed() => reason,
-            () = self.heartbeat_until_dead(slot) => {
+            () = self.heartbeat_until_dead(slot, legacy::is_legacy(tunnel.connection())) => {
                 tunnel.close(code::HEARTBEAT_TIMEOUT, "heartbeat timeout");
                 ConnectionError::TimedOut
             }
@@ -276,7 +277,7 @@ impl Engine {
 
     async fn connect(&self, slot: &Arc<Slot>, use_min_mtu: bool) -> Result<(Origin, Arc<Tunnel>), String> {
         let peer = slot.peer.load_full();
-        let client = tls::client(self.credentials.clone(), Protocol::Pods, Expect::Key(peer.key));
+        let client = tls::monitored_client(self.credentials.clone(), Protocol::Pods, Expect::Key(peer.key));
         let mut config = quinn::ClientConfig::new(Arc::new(client.map_err(|error| error.to_string())?));
         let addresses = self.router.addresses(peer.id, &peer.addresses, &[]);
         config.transport_config(self.path_mtus.transport(&addresses, use_min_mtu));

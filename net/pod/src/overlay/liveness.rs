@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use net_cluster::Pace;
 use net_cluster::cipher::{Kind, OVERHEAD};
+use net_cluster::liveness::legacy;
 use tokio::time::{Instant, sleep};
 
 use super::engine::Engine;
@@ -38,12 +39,12 @@ const DEAD_AFTER: Duration = Duration::from_millis(1750);
 
 impl Engine {
     /// Sends heartbeats to a peer, and returns when the peer is dead.
-    pub(super) async fn heartbeat_until_dead(&self, slot: &Slot) {
+    pub(super) async fn heartbeat_until_dead(&self, slot: &Slot, is_legacy: bool) {
         let mut sent_at = Instant::now();
         loop {
             clock::tick(TICK).await;
             let Some(tunnel) = slot.open_tunnel() else { continue };
-            let pace = self.router.pace(slot.id);
+            let pace = if is_legacy { legacy::PACE } else { self.router.pace(slot.id) };
             let now = Instant::now();
 
             if slot.take_sent() {
