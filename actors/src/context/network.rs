@@ -72,18 +72,30 @@ impl JoinedNetwork {
         topology
     }
 
-    /// Returns the topology of the control endpoints.
-    pub(crate) fn control(&self, feed: &Feed, relay: &Relay) -> Topology {
-        if feed.layout() == Layout::Flat {
-            return Topology::default();
+    /// Returns the topology of the control endpoints, as the member `own` sees it.
+    pub(crate) fn control(&self, feed: &Feed, own: NodeId, relay: &Relay) -> Topology {
+        let mut topology = Topology::default();
+        if feed.layout() != Layout::Flat {
+            let members = feed.members.iter().map(|member| (member.id, &member.reachability, &member.addresses[..]));
+            topology = Topology { reserved: feed.reserved_ranges(), ..self.build(members, relay) };
         }
-        let members = feed.members.iter().map(|member| (member.id, &member.reachability, &member.addresses[..]));
-        Topology { reserved: feed.reserved_ranges(), ..self.build(members, relay) }
+
+        let own = feed.member(own);
+        for member in &feed.members {
+            if member.reachability.metered {
+                topology.metered.insert(member.id);
+            }
+            if own.is_some_and(|own| is_remote(own, member)) {
+                topology.distant.insert(member.id);
+            }
+        }
+
+        topology
     }
 
     /// Returns what the data plane of `own` needs, or `None` on a plain network without measured sites.
     pub(crate) fn overlay(&self, feed: &Feed, own: &Member, relay: &Relay) -> Option<Network> {
-        let mut topology = self.control(feed, relay);
+        let mut topology = self.control(feed, own.id, relay);
         // A member without a data plane cannot relay pod traffic. Port forwards are assumed to keep the port.
         topology.relays.retain(|id, _| feed.member(*id).is_some_and(|member| !member.pod_addresses.is_empty()));
         let overlay_port = |id: NodeId| Some(feed.member(id)?.pods_endpoints().first()?.port());
@@ -92,7 +104,7 @@ impl JoinedNetwork {
             Some((id, addresses.iter().map(|address| SocketAddr::new(address.ip(), port)).collect()))
         };
         topology.mapped = topology.mapped.into_iter().filter_map(with_port).collect::<BTreeMap<_, _>>();
-        let remote = feed.members.iter().filter(|member| is_remote(own, member)).map(|member| member.id).collect();
+        let remote = topology.distant.clone();
         Some(Network { topology, remote }).filter(|network| *network != Network::default())
     }
 }

@@ -72,7 +72,7 @@ pub(crate) async fn find_at_start(
 /// Searches for a duplicate before this node replaces the `recorded` control addresses.
 pub(crate) async fn find_before_move(context: &Context, recorded: &[SocketAddr]) -> Option<Duplicate> {
     let feed = context.feed.borrow().clone()?;
-    let topology = context.joined_network.control(&feed, &context.config.relay);
+    let topology = context.joined_network.control(&feed, context.id(), &context.config.relay);
 
     let search = Search { recorded, topology: &topology, is_announced: true, time_limit: SHORT_SEARCH };
     context.endpoint.find_duplicate(search).await

@@ -435,6 +435,9 @@ pub(crate) struct NodeArgs {
     /// default route]
     #[arg(long, value_name = "IP")]
     pub(crate) advertise: Vec<IpAddr>,
+    /// Minimize idle traffic on a line that is billed by volume. A failure takes about 30 s to detect
+    #[arg(long)]
+    pub(crate) metered: bool,
     /// The node's failure zone. Voters are spread across zones
     #[arg(long)]
     pub(crate) zone: Option<String>,

@@ -103,6 +103,7 @@ fn flags(args: &NodeArgs) -> Result<Value> {
         "containerd": args.containerd_socket.as_ref().map(|socket| json!({ "socket": socket })),
         "advertise": if args.advertise.is_empty() { Value::Null } else { json!(args.advertise) },
         "zone": args.zone,
+        "metered": args.metered.then_some(true),
         "voter": args.voter,
         "cloudProvider": args.cloud_provider,
         "providerId": args.provider_id,

@@ -165,6 +165,7 @@ fn flags(args: &NodeArgs) -> Vec<String> {
     let given = with_value.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?]));
     let mut flags: Vec<String> = given.flatten().collect();
     flags.extend(args.advertise.iter().flat_map(|address| ["--advertise".to_owned(), address.to_string()]));
+    flags.extend(args.metered.then(|| "--metered".to_owned()));
     flags.extend(args.no_pods.then(|| "--no-pods".to_owned()));
     flags
 }
