@@ -19,6 +19,7 @@ use connection_budget::{Budget, Cost, Permit, Share, Source};
 use membership::reachability::Layout;
 use net_cluster::NodeId;
 use net_cluster::pipe::PipeListener;
+use net_cluster::socket::tcp::limit_segment_size;
 use net_pod::dataplane::{Handover, HandoverMessage};
 use net_pod::pod::overlay_address;
 use parking_lot::Mutex;
@@ -91,6 +92,14 @@ impl ApiPort {
             }
             (None, None) => listen(config.api_listen)?,
         };
+
+        // On a LAN, pods and relays reach this port directly, without the overlay's path MTU discovery.
+        if !config.api_listen.ip().is_loopback()
+            && let Err(error) = limit_segment_size(&socket)
+        {
+            warn!(%error, "failed to limit the API port's TCP segment size");
+        }
+
         let (socket, handover) = (Mutex::new(Some(Arc::new(socket))), watch::Sender::new(handover));
         Ok(Self { socket, handover, ready: watch::Sender::default(), tasks: Mutex::default() })
     }

@@ -99,6 +99,7 @@ impl crate::router::Socket for Adapter {
 }
 
 pub(crate) mod demux;
+pub mod tcp;
 #[cfg(test)]
 mod tests;
 pub mod udp;

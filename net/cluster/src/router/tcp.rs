@@ -24,6 +24,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::paths::Via;
 use super::{Router, address};
+use crate::socket::tcp::limit_segment_size;
 use crate::tls::{self, Credentials, Expect};
 use crate::{KeyFingerprint, Protocol};
 
@@ -164,17 +165,6 @@ pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)
 }
 
-/// Connects with segments that fit any path, because TCP hangs if the path MTU shrinks without an ICMP error. The
-/// handshake announces the size, so it applies in both directions.
-async fn dial(to: SocketAddr) -> io::Result<TcpStream> {
-    /// The minimum IPv6 MTU, less the IPv6 and TCP headers.
-    const SEGMENT_SIZE: u32 = 1280 - 40 - 20;
-
-    let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    setsockopt(&socket, sockopt::TcpMaxSeg, &SEGMENT_SIZE)?;
-    socket.connect(to).await
-}
-
 /// Opens a TLS connection to a member's TCP port.
 pub(super) async fn connect(
     to: SocketAddr,
@@ -184,7 +174,10 @@ pub(super) async fn connect(
     let config = tls::client_over_tcp(credentials, Protocol::Link, expect).map_err(io::Error::other)?;
     let name = ServerName::try_from(tls::SERVER_NAME).map_err(io::Error::other)?;
     let connecting = async {
-        let stream = dial(to).await?;
+        let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        limit_segment_size(&socket)?;
+
+        let stream = socket.connect(to).await?;
         configure(&stream)?;
         TlsConnector::from(Arc::new(config)).connect(name, stream).await
     };

@@ -10,6 +10,7 @@ use super::chaos;
 use crate::outside::UPSTREAM;
 use crate::trial::Trial;
 
+const API_PORT: u16 = 6443;
 const CLUSTER_PORT: u16 = 7443;
 const POD_PORT: u16 = 7444;
 
@@ -48,7 +49,7 @@ pub(super) fn shrink_path_mtu(trial: &mut Trial<'_>) -> Result<()> {
     let sandbox = trial.sandbox;
     shrink_mtu(trial, |mtu| {
         for node in sandbox.names() {
-            for port in [CLUSTER_PORT, POD_PORT] {
+            for port in [API_PORT, CLUSTER_PORT, POD_PORT] {
                 drop_on_port(sandbox, &node, port, &format!("meta length > {mtu}"))?;
             }
         }
