@@ -49,7 +49,7 @@ impl Location {
         data_dir.write(FILE, &serde_json::to_vec(self).unwrap_or_default())
     }
 
-    fn load(data_dir: &DataDir) -> Option<Self> {
+    pub(super) fn load(data_dir: &DataDir) -> Option<Self> {
         serde_json::from_slice(&data_dir.read(FILE).ok()??).ok()
     }
 

@@ -58,7 +58,9 @@ impl SiteDetector {
     ) -> Measured<String> {
         let anchors = anchors(context, feed, own);
         let layout = feed.layout();
-        let measure = async |anchor: &&Member| Some((anchor.id, distance(context, own, anchor, layout).await?));
+        let has_stayed = !has_moved && Location::load(&context.data_dir).is_some();
+        let measure =
+            async |anchor: &&Member| Some((anchor.id, distance(context, own, anchor, layout, has_stayed).await?));
         let distances: BTreeMap<_, _> = join_all(anchors.iter().map(measure)).await.into_iter().flatten().collect();
 
         let undecided = Measured { value: own.reachability.site.clone(), is_complete: false };
@@ -130,7 +132,13 @@ fn is_on_lan(context: &Context, member: &Member, via: Via) -> bool {
     member.addresses.contains(&address) && is_on_link(address, &context.endpoint.router().local_networks())
 }
 
-async fn distance(context: &Context, own: &Member, anchor: &Member, layout: Layout) -> Option<Distance> {
+async fn distance(
+    context: &Context,
+    own: &Member,
+    anchor: &Member,
+    layout: Layout,
+    has_stayed: bool,
+) -> Option<Distance> {
     let router = context.endpoint.router();
     let is_neighbor = anchor.addresses.iter().any(|address| is_on_link(*address, &router.local_networks()));
     if layout == Layout::Flat && is_neighbor {
@@ -147,6 +155,8 @@ async fn distance(context: &Context, own: &Member, anchor: &Member, layout: Layo
             None => return Some(Distance::Measured(Duration::ZERO)),
             Some(via) if is_on_lan(context, anchor, via) => return Some(Distance::Measured(Duration::ZERO)),
             Some(Via::Direct(address)) if anchor.addresses.contains(&address) && is_private(address.ip()) => {}
+            // After a restart, the path to a neighbour may be relayed at first. Like a delay, this counts only if it lasts.
+            Some(_) if has_stayed && is_neighbor => return Some(Distance::Measured(Duration::MAX)),
             Some(_) => return Some(Distance::Remote),
         }
     }
