@@ -192,7 +192,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start..end, APPEND_BYTES)
+        let entries = self.read(start..end, APPEND_BYTES)?;
+
+        // A replication task can retry a range whose start has since been purged. openraft would send the rest as if
+        // there were no gap, whereas it sends an empty result as a heartbeat.
+        let has_gap = entries.first().is_some_and(|first| first.log_id.index != start);
+        Ok(if has_gap { Vec::new() } else { entries })
     }
 
     /// Streams entries to the applier, holding only a bounded part of a long range in memory.

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use openraft::StorageError;
+use openraft::storage::RaftLogStorageExt;
 use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{EntryPayload, StorageError};
 use store::State;
 use tempfile::TempDir;
 use wal::{Disk, FileDisk, Key, KeyId, KeyRing, MemoryDisk};
@@ -51,4 +52,18 @@ async fn passes_openraft_suite_on_disk() {
         (directory, disk)
     });
     Suite::<TypeConfig, _, _, _, _>::test_all(builder).await.expect("the suite passes");
+}
+
+#[tokio::test]
+async fn replication_never_reads_across_purged_entries() {
+    let builder = OnDisk(|| ((), Arc::new(MemoryDisk::new(1)) as Arc<dyn Disk>));
+    let ((), mut log, _) = builder.build().await.unwrap();
+    let id = |index| LogId::from(wire::LogId { term: 1, index });
+
+    let entries = (0..6).map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank });
+    log.blocking_append(entries).await.unwrap();
+    log.purge(id(2)).await.unwrap();
+
+    assert_eq!(log.limited_get_log_entries(2, 6).await.unwrap().len(), 0);
+    assert_eq!(log.limited_get_log_entries(3, 6).await.unwrap().len(), 3);
 }
