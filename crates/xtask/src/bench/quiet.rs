@@ -18,6 +18,7 @@ use crate::host::packages;
 
 /// The cluster of "Home and cloud" in the manual. The first node's only peers are across the home line.
 const HOME_AND_CLOUD: &str = "public:1,home:3";
+const HOME_AND_CLOUD_NODES: usize = 4;
 
 /// These become five voters and two standbys, so a node that joins later is a worker.
 const SEVEN_SITES: &str = "public,home,home,home,home,home,home";
@@ -50,18 +51,18 @@ pub(crate) fn home(lab: &mut Lab) -> Result<HomeResults> {
     }
 
     packages::install(disk::NEEDED)?;
-    let results = with_cluster(lab, &["--sites", HOME_AND_CLOUD, "--disks"], |sandbox| measure_home(lab, sandbox))?;
+    let results = with_cluster(lab, HOME_AND_CLOUD, HOME_AND_CLOUD_NODES, |sandbox| measure_home(lab, sandbox))?;
     Ok(lab.quiet_home.insert(results).clone())
 }
 
 /// Measures the line between the only voter and a standby at home.
 pub(crate) fn pair(lab: &mut Lab) -> Result<Measurement> {
-    with_cluster(lab, &["--sites", "public,home"], |sandbox| measure_node(lab, sandbox, 2, "standby"))
+    with_cluster(lab, "public,home", 0, |sandbox| measure_node(lab, sandbox, 2, "standby"))
 }
 
 /// Measures the line of a worker in a cluster of eight sites.
 pub(crate) fn worker(lab: &Lab, line: Line) -> Result<Measurement> {
-    with_cluster(lab, &["--sites", SEVEN_SITES], |sandbox| {
+    with_cluster(lab, SEVEN_SITES, 0, |sandbox| {
         // The other nodes are already running, so only the new one reads this file.
         let config = lab.programs.dir.join("worker.yaml");
         std::fs::write(&config, if line == Line::Metered { "metered: true" } else { "{}" })?;
@@ -71,8 +72,9 @@ pub(crate) fn worker(lab: &Lab, line: Line) -> Result<Measurement> {
     })
 }
 
-fn with_cluster<T>(lab: &Lab, flags: &[&str], measure: impl FnOnce(&Sandbox) -> Result<T>) -> Result<T> {
-    let sandbox = Sandbox::up_with(&lab.programs.mesh, &lab.programs.dir, "bench-quiet", flags)?;
+fn with_cluster<T>(lab: &Lab, sites: &str, disks: usize, measure: impl FnOnce(&Sandbox) -> Result<T>) -> Result<T> {
+    let sandbox =
+        Sandbox::up_on_disks(&lab.programs.mesh, &lab.programs.dir, "bench-quiet", &["--sites", sites], disks)?;
     let measured = measure(&sandbox);
     sandbox.down()?;
     measured

@@ -20,6 +20,9 @@ pub(crate) const IMAGE: &str = "mesh.test/busybox:1";
 const DEV_DIR: &str = "/var/lib/mesh-dev";
 const RUN: &str = "/run/mesh-dev";
 
+/// The size of a node's loop device, whose image is sparse.
+const DISK_SIZE: &str = "32G";
+
 /// A cluster with the nodes `node-1`, `node-2` and so on.
 #[derive(Debug)]
 pub(crate) struct Sandbox {
@@ -41,16 +44,50 @@ impl Sandbox {
 
     /// Like [`Sandbox::up`], with these flags of `mesh dev up`.
     pub(crate) fn up_with(mesh: &Path, dir: &Path, name: &'static str, flags: &[&str]) -> Result<Self> {
+        Self::up_on_disks(mesh, dir, name, flags, 0)
+    }
+
+    /// Like [`Sandbox::up_with`], but the first `disks` nodes each have a loop device. Unlike `mesh dev up --disks`, this
+    /// works with release 0.2.0.
+    pub(crate) fn up_on_disks(
+        mesh: &Path,
+        dir: &Path,
+        name: &'static str,
+        flags: &[&str],
+        disks: usize,
+    ) -> Result<Self> {
         ensure!(system::is_root(), "nodes with pods need network namespaces and containerd: run this as root");
         packages::install(PACKAGES)?;
         let sandbox = Self { mesh: mesh.into(), name, dir: dir.into(), archive: dir.join("busybox.tar") };
         sandbox.down()?;
+
+        for node in 1..=disks {
+            sandbox.mount_disk(node)?;
+        }
+
         sandbox.dev(&[&["up"], flags].concat()).or_else(|error| sandbox.down().and(Err(error)))?;
         Image::busybox(IMAGE)?.write(&sandbox.archive)?;
         for node in 1..=sandbox.nodes()? {
             sandbox.on(node, &["image", "import", &sandbox.archive.to_string_lossy()])?;
         }
         Ok(sandbox)
+    }
+
+    /// Mounts a new file system on a node's directory. `mesh dev down` removes both.
+    fn mount_disk(&self, node: usize) -> Result<()> {
+        let mount_point = Path::new(DEV_DIR).join(self.name).join(format!("node-{node}"));
+        let image = mount_point.with_extension("image");
+        std::fs::create_dir_all(&mount_point)?;
+
+        // `mesh dev down` of 0.2.0 leaves this marker, and the node would take the empty disk for a lost one.
+        let marker = format!("/var/lib/mesh-nodes/var-lib-mesh-dev-{}-node-{node}-data.node", self.name);
+        if Path::new(&marker).exists() {
+            std::fs::remove_file(marker)?;
+        }
+
+        // Without `noinit_itable`, the kernel fills the inode tables in the background, which would count as writes.
+        output_of(Command::new("mkfs.ext4").args(["-q", "-E", "lazy_journal_init"]).arg(&image).arg(DISK_SIZE))?;
+        output_of(Command::new("mount").args(["-o", "loop,noinit_itable"]).arg(image).arg(mount_point)).map(drop)
     }
 
     /// Runs a `mesh` command on a node.
