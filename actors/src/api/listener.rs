@@ -188,7 +188,9 @@ impl ApiPort {
             (self.ready.subscribe(), context.feed.subscribe(), context.liveness.live());
         let mut last_sent = None;
         loop {
-            let voters = voters(context, &live.borrow_and_update());
+            // Ordering the voters reads the liveness again. Holding the borrow would deadlock with an update.
+            let reachable = live.borrow_and_update().clone();
+            let voters = voters(context, &reachable);
             feed.mark_unchanged();
             let now = (voters, *ready.borrow_and_update());
             if last_sent.as_ref() != Some(&now) {
