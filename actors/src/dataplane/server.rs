@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ipnet::IpNet;
 use ingress_proxy::Observer;
+use ipnet::IpNet;
 use net_cluster::NodeId;
 use net_pod::dataplane::socket::{CommandReceiver, ReportSender, Server as Connection};
 use net_pod::dataplane::wire::{ObjectRef, TrafficFailures};
