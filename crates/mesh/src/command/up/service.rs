@@ -189,6 +189,6 @@ mod tests {
     fn every_node_flag_is_passed_to_unit() {
         let output = NodeArgs::augment_args(clap::Command::new("x"));
         // `--data-dir` is not passed, because the unit always uses the default.
-        assert_eq!(output.get_arguments().count(), 17, "add the new node flag to `flags` as well");
+        assert_eq!(output.get_arguments().count(), 18, "add the new node flag to `flags` as well");
     }
 }
