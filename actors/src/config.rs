@@ -249,7 +249,7 @@ impl Config {
                 !VOTER_DEAD_SECONDS.contains(&self.voter_dead_seconds),
                 "voterFailureTimeout",
                 format!("{}s", self.voter_dead_seconds),
-                "use 2s to 24h: gossip needs about two seconds to detect a failure",
+                "use 2s to 24h: detecting a failure takes at least two seconds",
             ),
             (
                 self.voter == Some(VoterPreference::Barred),

@@ -1,7 +1,7 @@
 //! Registers this node and maintains its Node object and Lease. The status is written when it changes, and
 //! periodically. Labels, taints and annotations that users set are preserved.
 //!
-//! [`NodeStatusManager`] is a singleton [`Work`]. Heartbeats cause no status writes, because gossip detects node
+//! [`NodeStatusManager`] is a singleton [`Work`]. Heartbeats cause no status writes, because voters detect node
 //! failures. The Lease is renewed only for external tools.
 //!
 //! See <https://kubernetes.io/docs/concepts/architecture/nodes/>.

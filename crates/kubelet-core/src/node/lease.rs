@@ -1,6 +1,6 @@
 //! Schedules a node's periodic writes: Lease renewals, and reports of an unchanged status (ADR 136).
 //!
-//! Mesh detects node failures through gossip, so both exist only for external tools. As upstream, the Lease is renewed
+//! Mesh detects node failures by heartbeats, so both exist only for external tools. As upstream, the Lease is renewed
 //! every quarter of its duration. Each write is a disk sync on every voter, so the duration grows with the cluster.
 //!
 //! See <https://kubernetes.io/docs/concepts/architecture/nodes/#node-heartbeats>.
