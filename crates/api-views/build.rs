@@ -11,10 +11,15 @@ use heck::{ToSnakeCase, ToUpperCamelCase};
 const TABLE: &str = "../api/src/type_info.txt";
 
 /// API groups and versions that nothing reads through views. Leaving them out shortens the build.
-const SKIPPED: &[&str] = &[".admissionregistration.", ".events.", ".flowcontrol.", ".apiregistration."];
+const SKIPPED: &[&str] = &[".events.", ".flowcontrol.", ".apiregistration."];
+
+/// The API groups whose views can also change fields.
+const WRITABLE: &[&str] = &[".core.v1.", ".meta.v1."];
 
 /// Types whose name belongs to another type. They get their group as a prefix.
 const PREFIXED: &[&str] = &[
+    "admissionregistration.v1.ServiceReference",
+    "admissionregistration.v1.WebhookClientConfig",
     "autoscaling.v1.CrossVersionObjectReference",
     "autoscaling.v1.HorizontalPodAutoscaler",
     "autoscaling.v1.HorizontalPodAutoscalerSpec",
@@ -29,20 +34,30 @@ const KEYWORDS: &[&str] = &["continue", "enum", "ref", "type"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={TABLE}");
-    let (table, mut code, mut markers) = (fs::read_to_string(TABLE)?, String::new(), BTreeSet::new());
+    let table = fs::read_to_string(TABLE)?;
     let lines: Vec<&str> = table.lines().filter(|line| !line.starts_with('#')).collect();
+
+    let mut code = String::new();
+    let mut markers = BTreeSet::new();
+
+    // A block is a type's name, followed by its indented fields.
     for block in lines.chunk_by(|_, next| next.starts_with(' ')) {
         let full = block[0].split(' ').next().unwrap_or_default();
         if SKIPPED.iter().any(|group| full.contains(group)) {
             continue;
         }
+
         let name = type_name(full);
         writeln!(code, "/// `{full}`.\npub type {name} = Typed<marker::{name}>;\nimpl {name} {{")?;
         for line in &block[1..] {
             let [field, _, shape, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
                 return Err(format!("{TABLE}: malformed field: {line}").into());
             };
-            accessors(&mut code, field, shape)?;
+
+            readers(&mut code, field, shape)?;
+            if WRITABLE.iter().any(|group| full.contains(group)) {
+                writers(&mut code, field, shape)?;
+            }
         }
         code.push_str("}\n");
         markers.insert(format!("pub enum {name} {{}}\n"));
@@ -58,8 +73,26 @@ fn type_name(full: &str) -> String {
     format!("{}{name}", group.unwrap_or_default().to_upper_camel_case())
 }
 
-fn accessors(code: &mut String, field: &str, shape: &str) -> std::fmt::Result {
-    let name = field.replace("IPs", "Ips").replace("CIDRs", "Cidrs").replace("URLs", "Urls").to_snake_case();
+fn method_name(field: &str) -> String {
+    field.replace("IPs", "Ips").replace("CIDRs", "Cidrs").replace("URLs", "Urls").to_snake_case()
+}
+
+fn writers(code: &mut String, field: &str, shape: &str) -> std::fmt::Result {
+    let name = method_name(field);
+    writeln!(code, "/// Sets `{field}`.")?;
+    writeln!(code, "pub fn set_{name}(&mut self, value: impl ToValue) {{ self.0[{field:?}] = value.to_value(); }}")?;
+
+    let (result, writer) = match shape {
+        _ if shape.starts_with('@') => (type_name(shape), "object"),
+        _ if shape.starts_with("[]@") => (format!("[{}]", type_name(shape)), "objects"),
+        _ => return Ok(()),
+    };
+    writeln!(code, "/// `{field}`, for changing it.\n#[inline]")?;
+    writeln!(code, "pub fn {name}_mut(&mut self) -> &mut {result} {{ write::{writer}(&mut self.0, {field:?}) }}")
+}
+
+fn readers(code: &mut String, field: &str, shape: &str) -> std::fmt::Result {
+    let name = method_name(field);
     let (result, reader, has_option) = match shape {
         "string" | "bytes" | "time" | "microtime" | "quantity" => ("&str".into(), "string", true),
         "int32" | "int64" => ("i64".into(), "integer", true),

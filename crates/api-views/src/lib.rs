@@ -2,11 +2,13 @@
 //!
 //! A view is the JSON value itself under another type, so making one copies and validates nothing, and unknown fields
 //! survive. As in Kubernetes, an absent field reads as zero or empty. The accessors that end in `_opt` return `None`
-//! instead. A view dereferences to its [`Value`] for changes and for code that handles any kind.
+//! instead. The core types also have `set_` and `_mut` accessors. [`Typed::as_value`] is for code that handles any kind.
 
 mod read;
 mod typed;
+mod write;
 
+use api_json::support::ToValue;
 use api_json::{Map, Value};
 pub use typed::Typed;
 
@@ -24,10 +26,24 @@ mod tests {
             "spec": { "hostPID": true, "priority": 0, "nodeSelector": { "a": "b" }, "containers": [{ "args": ["x"] }] },
             "status": { "podIPs": [{ "ip": "10.0.0.1" }], "conditions": [{ "type": "Ready" }] },
         }));
-        let (spec, status) = (pod.spec(), pod.status());
+        let spec = pod.spec();
+        let status = pod.status();
+
         assert_eq!((spec.host_pid(), spec.priority_opt(), spec.node_selector().len()), (true, Some(0), 1));
         assert_eq!(spec.containers()[0].args(), [json!("x")]);
         assert_eq!((status.pod_ips()[0].ip(), status.conditions()[0].type_()), ("10.0.0.1", "Ready"));
+    }
+
+    #[test]
+    fn changes_create_parents_and_keep_unknown_fields() {
+        let mut pod = Pod::from(json!({ "spec": { "containers": [{ "unknown": 1 }] } }));
+
+        pod.status_mut().set_phase("Running");
+        pod.spec_mut().containers_mut()[0].set_name("app");
+        assert!(pod.spec_mut().volumes_mut().is_empty());
+
+        let spec = json!({ "containers": [{ "name": "app", "unknown": 1 }] });
+        assert_eq!(pod.to_value(), json!({ "spec": spec, "status": { "phase": "Running" } }));
     }
 
     #[test]

@@ -31,6 +31,30 @@ impl<T> Typed<T> {
         Self::wrap_slice(values)
     }
 
+    /// Views a value as this type, for changing it.
+    #[must_use]
+    pub fn of_mut(value: &mut Value) -> &mut Self {
+        Self::wrap_mut(value)
+    }
+
+    /// Returns the value, for code that handles any kind.
+    #[must_use]
+    pub fn as_value(&self) -> &Value {
+        &self.0
+    }
+
+    /// Returns the value, for changes that have no accessor.
+    #[must_use]
+    pub fn as_value_mut(&mut self) -> &mut Value {
+        &mut self.0
+    }
+
+    /// Returns whether the field that this view was read from is absent or null.
+    #[must_use]
+    pub fn is_null(&self) -> bool {
+        self.0.is_null()
+    }
+
     /// Returns a copy without the type.
     #[must_use]
     pub fn to_value(&self) -> Value {
