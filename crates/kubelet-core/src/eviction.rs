@@ -29,6 +29,7 @@ pub(crate) const CRITICAL: i64 = 2 * USER_VALUE_MAX;
 const STORAGE: &str = "ephemeral-storage";
 
 pub mod pressure;
+pub mod thresholds;
 
 /// The parts of a pod whose disk usage must be measured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

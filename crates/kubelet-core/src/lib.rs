@@ -8,31 +8,27 @@
 //! The `kubelet` crate executes the steps.
 
 pub mod config;
-pub mod env;
+mod container;
 pub mod event;
 pub mod eviction;
-pub mod eviction_thresholds;
-pub mod image;
 pub mod model;
 pub mod node;
 pub mod observed;
 pub mod pod;
 pub mod pod_history;
-pub mod probe;
-pub mod resize;
 pub mod resources;
-pub mod root_dir;
-pub mod security;
-pub mod shutdown;
 pub mod stats;
 pub mod status;
 pub mod step;
 pub mod text;
-pub mod user_namespaces;
 pub mod volume;
 
 pub use config::Config;
+pub use container::{env, image, probe, security};
+pub use eviction::thresholds as eviction_thresholds;
+pub use node::{root_dir, shutdown, user_namespaces};
 pub use observed::Observed;
 pub use pod::{Input, Plan};
 pub use pod_history::PodHistory;
+pub use resources::resize;
 pub use step::{Outcome, SequenceKey, Step, StepResult, StepSequence};

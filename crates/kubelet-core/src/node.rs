@@ -14,8 +14,11 @@ pub mod lease;
 pub mod log_query;
 pub mod reserved;
 mod resources;
+pub mod root_dir;
+pub mod shutdown;
 mod static_pods;
 pub mod sysctls;
+pub mod user_namespaces;
 
 pub use admission::{REJECTED, admit, reason, shutdown_rejection};
 pub use conditions::{NodePlan, plan};

@@ -11,6 +11,7 @@ use container_types::Resources;
 
 use crate::model::{Container, Pod, Resources as ResourceRequirements};
 
+pub mod resize;
 pub(crate) mod total;
 
 /// The CFS period in microseconds. Upstream's default.
