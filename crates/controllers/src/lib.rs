@@ -13,61 +13,40 @@
 //! In return, reconcilers are level-triggered and stateless: any key can run at any time, any number of times.
 //! To add a controller, add one file and one entry in [`CONTROLLERS`].
 
-pub mod api_registration;
-pub mod attach_detach;
+mod access;
 pub mod change;
-pub mod cluster_role_aggregation;
-pub mod cluster_services;
-mod controller_revision;
-pub mod cron_job;
-pub mod custom_resource_definition;
-pub mod daemon_set;
-pub mod deployment;
-pub mod device_taint_eviction;
-pub mod disruption;
-pub mod endpoint_slice;
-pub mod endpoint_slice_mirroring;
-pub mod endpoints;
-pub mod ephemeral_volume;
-pub mod event_ttl;
-pub mod garbage_collector;
-pub mod gateway;
-pub mod horizontal_pod_autoscaler;
-pub mod ingress;
-pub mod job;
 pub mod k3s_compat;
 mod lister;
-pub mod load_balancer;
-pub mod metrics_services;
-pub mod namespace;
-mod node_addresses;
-mod node_labels;
-pub mod node_lifecycle;
-pub mod persistent_volume;
+mod machinery;
+mod node;
 pub mod plan;
-pub mod pod_gc;
-pub mod replica_set;
-pub mod resource_claim;
-pub mod resource_quota;
-pub mod root_ca;
-pub mod route_problems;
-pub mod service_account;
-pub mod service_account_token;
-pub mod service_cidr;
-mod service_pods;
-pub mod stateful_set;
-pub mod storage_protection;
-pub mod taint_eviction;
-pub mod ttl_after_finished;
+mod routing;
+mod service;
+mod storage;
 pub mod view;
 mod workload;
 #[cfg(test)]
 mod world;
 
+pub use access::{cluster_role_aggregation, root_ca, service_account, service_account_token};
 pub use change::{Change, Kinds, Watch};
 use jiff::Timestamp;
+pub use machinery::{
+    api_registration, custom_resource_definition, event_ttl, garbage_collector, namespace, resource_quota,
+};
+pub use node::{device_taint_eviction, node_lifecycle, pod_gc, resource_claim, taint_eviction};
 pub use plan::{Action, Event, Patch, Plan, Preconditions, Propagation, Target};
+pub use routing::{gateway, ingress, route_problems};
+pub use service::{
+    cluster_services, endpoint_slice, endpoint_slice_mirroring, endpoints, load_balancer, metrics_services,
+    service_cidr,
+};
+pub use storage::{attach_detach, ephemeral_volume, persistent_volume, storage_protection};
 pub use view::{Cluster, Object, View};
+pub use workload::{
+    cron_job, daemon_set, deployment, disruption, horizontal_pod_autoscaler, job, replica_set, stateful_set,
+    ttl_after_finished,
+};
 
 /// The field manager for controller writes. Matches upstream, because clients expect it.
 pub const MANAGER: &str = "kube-controller-manager";

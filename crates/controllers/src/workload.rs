@@ -15,6 +15,16 @@ use crate::view::Object;
 use crate::{Action, Event, Patch, Preconditions, Target, View};
 
 pub(crate) mod adoption;
+mod controller_revision;
+pub mod cron_job;
+pub mod daemon_set;
+pub mod deployment;
+pub mod disruption;
+pub mod horizontal_pod_autoscaler;
+pub mod job;
+pub mod replica_set;
+pub mod stateful_set;
+pub mod ttl_after_finished;
 
 /// The alphabet of generated names. It has no vowels, so they cannot spell words.
 const LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";

@@ -35,7 +35,7 @@ const EXEMPT: &[&str] = &[
     "crates/store/",
     "crates/mesh/",
     "crates/xtask/",
-    "crates/controllers/src/route_problems/gateways.rs",
+    "crates/controllers/src/routing/route_problems/gateways.rs",
     "crates/ingress-routes/src/gateway",
     "crates/ingress-routes/src/ingress/middlewares.rs",
 ];

@@ -11,7 +11,7 @@ use api::kinds::stateful_set::STATEFUL_SET;
 use api_json::json;
 
 use super::*;
-use crate::controller_revision::REVISION_LABEL;
+use crate::workload::controller_revision::REVISION_LABEL;
 use crate::world::World;
 use crate::{Controller, daemon_set, deployment, job, replica_set, stateful_set};
 

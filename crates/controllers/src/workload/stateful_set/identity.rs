@@ -7,7 +7,7 @@ use api_json::json;
 use api_views::{ControllerRevision, Pod, StatefulSet};
 
 use super::claims;
-use crate::controller_revision::{REVISION_LABEL, template_of};
+use crate::workload::controller_revision::{REVISION_LABEL, template_of};
 use crate::workload::pod_of;
 use crate::{Action, Patch, Preconditions, Target};
 

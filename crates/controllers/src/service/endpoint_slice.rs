@@ -15,7 +15,7 @@ use api_json::{Map, Value, json};
 use api_views::{EndpointSlice, Pod, Service, ServicePort};
 use jiff::Timestamp;
 
-use crate::service_pods::{self, HEADLESS};
+use crate::service::service_pods::{self, HEADLESS};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change};
 
 mod placement;
@@ -90,7 +90,7 @@ fn desired_endpoints(view: &dyn View, service: &Service, pods: &[Pod], family: &
 
 fn zone(view: &dyn View, node: &str) -> Option<String> {
     let node = view.nodes().get("", node)?;
-    crate::node_labels::zone(&node).map(str::to_owned)
+    crate::node::node_labels::zone(&node).map(str::to_owned)
 }
 
 fn endpoint(service: &Service, pod: &Pod, address: &str, node: &str, zone: Option<&str>) -> Value {

@@ -13,8 +13,8 @@ use api_json::Value;
 use api_views::{ControllerRevision, Pod, StatefulSet};
 use jiff::Timestamp;
 
-use crate::controller_revision::{CurrentRevision, History, collided, delete_revision};
 use crate::workload::adoption::{Adoption, Claimed, Ownership};
+use crate::workload::controller_revision::{CurrentRevision, History, collided, delete_revision};
 use crate::workload::write_status;
 use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
 

@@ -9,7 +9,8 @@ use api_json::{Map, Value, json};
 use api_views::{EndpointAddress, EndpointPort, EndpointSlice, EndpointSubset, Endpoints};
 use jiff::Timestamp;
 
-use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change, service_pods};
+use crate::service::service_pods;
+use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change};
 
 /// The EndpointSlice mirroring controller.
 pub const CONTROLLER: Controller = Controller {

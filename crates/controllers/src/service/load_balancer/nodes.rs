@@ -125,7 +125,7 @@ fn is_alive(node: &Node, cluster: &Cluster) -> bool {
 }
 
 fn addresses(node: &Node) -> Vec<IpAddr> {
-    let kind = if crate::node_labels::is_private(node) { "ExternalIP" } else { "InternalIP" };
+    let kind = if crate::node::node_labels::is_private(node) { "ExternalIP" } else { "InternalIP" };
     let listed = node.status().addresses().iter().filter(|one| one.type_() == kind);
     let ips = listed.filter_map(|one| one.address().parse().ok());
     // Loopback addresses are not reachable from other hosts.

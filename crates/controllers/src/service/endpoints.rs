@@ -14,7 +14,7 @@ use api_json::{Map, Value, json};
 use api_views::{Endpoints, Pod, Service, ServicePort};
 use jiff::Timestamp;
 
-use crate::service_pods::{self, HEADLESS};
+use crate::service::service_pods::{self, HEADLESS};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change};
 
 /// The Endpoints controller.

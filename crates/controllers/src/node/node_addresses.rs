@@ -7,7 +7,8 @@ use api_views::{Node, Service};
 use ingress_routes::{IngressAddress, Name};
 
 use crate::load_balancer::EXCLUDED;
-use crate::{Change, Key, View, node_labels};
+use crate::node::node_labels;
+use crate::{Change, Key, View};
 
 /// The maximum number of published addresses, which is enough for any resolver.
 const ADDRESSES_MAX: usize = 32;

@@ -14,7 +14,8 @@ use ingress_routes::{IngressAddress, Name, gateway, ingress_address};
 
 use super::allowlists::BlindAllowlists;
 use super::{Problem, address, read_settings, traefik};
-use crate::{Action, Patch, Preconditions, Target, View, node_addresses};
+use crate::node::node_addresses;
+use crate::{Action, Patch, Preconditions, Target, View};
 
 /// The status error for a port that a Service occupies.
 const TAKEN: &str = "mesh.dev/PortOfService";

@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::ScalingInput;
 use super::metrics::{Sample, Samples};
 use crate::lister::condition_of;
-use crate::service_pods::is_ready;
+use crate::service::service_pods::is_ready;
 
 /// The default relative deviation from the target that causes no scaling.
 const TOLERANCE: f64 = 0.1;

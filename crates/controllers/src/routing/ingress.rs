@@ -33,7 +33,8 @@ use jiff::Timestamp;
 use status::StatusInputs;
 pub use traefik::{TRAEFIK_LABEL, TRAEFIK_MISSING, is_traefik_service, shared_ports};
 
-use crate::{Action, Change, Controller, Event, Key, Kinds, Plan, View, Watch, change, load_balancer, node_addresses};
+use crate::node::node_addresses;
+use crate::{Action, Change, Controller, Event, Key, Kinds, Plan, View, Watch, change, load_balancer};
 
 /// The Ingress controller.
 pub const CONTROLLER: Controller = Controller {

@@ -22,7 +22,8 @@ use ingress_routes::Name;
 use ingress_routes::gateway::{DesiredStatus, GROUP, GatewayObjects};
 use jiff::Timestamp;
 
-use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change, node_addresses};
+use crate::node::node_addresses;
+use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 /// The Gateway API controller.
 pub const CONTROLLER: Controller = Controller {

@@ -14,8 +14,8 @@ use api_json::Value;
 use api_views::{ControllerRevision, DaemonSet, Node, Pod};
 use jiff::Timestamp;
 
-use crate::controller_revision::{CurrentRevision, History, REVISION_LABEL, collided, delete_revision};
 use crate::workload::adoption::{Adoption, Claimed, Ownership};
+use crate::workload::controller_revision::{CurrentRevision, History, REVISION_LABEL, collided, delete_revision};
 use crate::workload::write_status;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 

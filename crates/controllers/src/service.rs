@@ -1,0 +1,10 @@
+//! Controllers for Services: endpoints, load balancer addresses and the built-in Services.
+
+pub mod cluster_services;
+pub mod endpoint_slice;
+pub mod endpoint_slice_mirroring;
+pub mod endpoints;
+pub mod load_balancer;
+pub mod metrics_services;
+pub mod service_cidr;
+mod service_pods;
