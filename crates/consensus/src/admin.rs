@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use net_cluster::{NodeId, Protocol, calls};
 
-use crate::codec;
 use crate::membership::MembershipError;
+use crate::network::peers::{self, CallError};
 use crate::node::{Inner, Node};
-use crate::peers::{self, CallError};
 use crate::wire::MoveRequest;
+use crate::wire::codec;
 
 /// Timeout for the leader's response: one leadership transfer, with a margin.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);

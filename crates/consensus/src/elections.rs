@@ -3,10 +3,16 @@
 //! openraft's leader sends each follower ten acknowledged heartbeats per second, which was half of an idle voter's
 //! work. Here the leader sends unacknowledged heartbeat datagrams, plus one heartbeat RPC per second. The RPC responses
 //! say whether the datagrams arrive. If they do not, as with an older release, the leader sends RPCs at the full
-//! heartbeat rate. Between sites, [`crate::quiet`] skips some RPCs.
+//! heartbeat rate. Between sites, [`crate::heartbeat::quiet`] skips some RPCs.
 //!
 //! Followers that hear no leader for the lease time campaign in turn, so that they rarely collide. They wait somewhat
 //! longer if the cluster is idle.
+
+pub(crate) mod contact;
+pub(crate) mod leadership;
+pub(crate) mod lease;
+pub(crate) mod timers;
+pub(crate) mod votes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,10 +26,10 @@ use openraft::metrics::RaftServerMetrics;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
-use crate::heartbeat_sender::{Beat, HeartbeatSender};
-use crate::heartbeat_state::RPC_PERIOD;
+use crate::heartbeat::quiet::Rounds;
+use crate::heartbeat::sender::{Beat, HeartbeatSender};
+use crate::heartbeat::state::RPC_PERIOD;
 use crate::node::Inner;
-use crate::quiet::Rounds;
 use crate::runtime::ThreadRng;
 use crate::types::TypeConfig;
 use crate::wire;

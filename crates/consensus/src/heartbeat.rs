@@ -1,60 +1,7 @@
-//! Responds to a leader's heartbeats without waiting for the disk.
-//!
-//! openraft responds to an append request only once everything accepted earlier is durable, even if the request has no
-//! entries. With slow disks the leader would get no responses in time, although all nodes follow it.
+//! A leader's heartbeats: how often they are needed, and how they are sent and acknowledged.
 
-use std::pin::pin;
-
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use tokio::sync::oneshot;
-
-use crate::node::Raft;
-use crate::types::{LogId, TypeConfig, Vote};
-use crate::wire::AppendResponse;
-
-/// Handles an append request without entries. Responds immediately if the response claims nothing that is not yet
-/// durable.
-pub(crate) async fn respond(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Result<AppendResponse, String> {
-    let (vote, previous) = (request.vote, request.prev_log_id);
-    let mut stored = pin!(raft.append_entries(request));
-    // Polled second, so that openraft has processed the request and renewed the lease before it reports its vote.
-    let mut followed = pin!(async {
-        let (sender, receiver) = oneshot::channel();
-        // If the disk was faster, the receiver is already dropped.
-        let _ = raft.external_request(move |state| _ = sender.send(*state.vote_ref() == vote)).await;
-        receiver.await.unwrap_or(false)
-    });
-    tokio::select! {
-        biased;
-        response = &mut stored => return to_wire(response, previous),
-        followed = &mut followed => if followed && is_durable(raft, vote, previous) {
-            return Ok(AppendResponse::Stored(previous.map(Into::into)));
-        },
-    }
-    to_wire(stored.await, previous)
-}
-
-/// Returns whether this node has persisted its vote for that leader and the leader's log up to `previous`.
-fn is_durable(raft: &Raft, vote: Vote, previous: Option<LogId>) -> bool {
-    let promised = raft.watch_vote_progress().get().is_some_and(|known| known.leader_id == vote.leader_id);
-    // Entries written under this leader extend its log, so all earlier entries match too.
-    let written =
-        raft.watch_log_progress().get().filter(|known| known.vote == vote).and_then(|known| known.last_log_id);
-    promised && (previous.is_none() || previous <= written)
-}
-
-fn to_wire<E: ToString>(
-    response: Result<AppendEntriesResponse<TypeConfig>, E>,
-    previous: Option<LogId>,
-) -> Result<AppendResponse, String> {
-    Ok(match response.map_err(|error| error.to_string())? {
-        AppendEntriesResponse::Success => AppendResponse::Stored(previous.map(Into::into)),
-        AppendEntriesResponse::PartialSuccess(stored) => AppendResponse::Stored(stored.map(Into::into)),
-        AppendEntriesResponse::HigherVote(vote) => AppendResponse::HigherVote(vote.into()),
-        // A conflict requires a previous entry.
-        AppendEntriesResponse::Conflict => match previous {
-            Some(previous) => AppendResponse::Conflict(previous.into()),
-            None => AppendResponse::Stored(None),
-        },
-    })
-}
+pub(crate) mod activity;
+pub(crate) mod quiet;
+pub(crate) mod reply;
+pub(crate) mod sender;
+pub(crate) mod state;

@@ -3,6 +3,8 @@
 //! The policy for choosing voters is elsewhere. Every change is a log entry, and a voter change is one joint-consensus
 //! step (Raft §6), regardless of how many nodes change.
 
+pub(crate) mod removal;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
-use crate::lease::Written;
+use crate::elections::lease::Written;
 use crate::node::Inner;
 use crate::rollback::DiskState;
 

@@ -13,10 +13,10 @@ use store::{Command, Incarnation, Outcome, RECOVERY_JUMP, ReadError, Snapshot, S
 use wal::{Log, Record};
 
 use crate::config::{APPEND_BYTES, Config};
-use crate::media::Media;
+use crate::disk::media::Media;
+use crate::disk::snapshot::{self, Reassembly};
 use crate::node::Node;
-use crate::snapshot::Reassembly;
-use crate::{codec, snapshot, wire};
+use crate::wire::{self, codec};
 
 /// How far the term advances: beyond any election that nodes of the old history can have held.
 const TERM_JUMP: u64 = 1_000_000;

@@ -20,7 +20,7 @@ use net_cluster::NodeId;
 use parking_lot::Mutex;
 use tracing::warn;
 
-use crate::codec;
+use crate::wire::codec;
 use crate::wire::{DurablePosition, PositionReport};
 
 pub(crate) mod reporter;

@@ -1,5 +1,9 @@
 //! Implements [`store::Storage`] for a [`Node`].
 
+pub(crate) mod limits;
+pub(crate) mod propose;
+pub(crate) mod read;
+
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -43,7 +47,7 @@ impl Storage for Node {
         // A leader sends several heartbeats per lease, so a longer gap means that it may be gone. The leader itself
         // gets replies only as often as it sends RPCs.
         let between_calls =
-            if self.inner.raft.is_leader() { crate::heartbeat_state::RPC_PERIOD } else { Duration::ZERO };
+            if self.inner.raft.is_leader() { crate::heartbeat::state::RPC_PERIOD } else { Duration::ZERO };
         let round_trips = self.inner.timers.worst_round_trip() * 2;
         (age > self.inner.config.lease() * 2 + between_calls + round_trips).then_some(age)
     }

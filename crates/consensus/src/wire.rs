@@ -4,6 +4,9 @@
 //! These are separate from openraft's types, whose layout is not stable; `convert.rs` translates between them. Never
 //! reorder enum variants, and add new ones at the end.
 
+pub(crate) mod codec;
+pub(crate) mod convert;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,11 @@
 //! The control endpoint: one UDP socket on which this node dials and serves other members.
 
+pub(crate) mod accept;
+pub mod dial_back;
+pub(crate) mod driver;
+pub mod pool;
+pub mod transport;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -13,24 +19,22 @@ use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::accept::Acceptor;
-use crate::admit::Admission;
-use crate::driver::Driver;
+use self::accept::Acceptor;
+use self::driver::Driver;
+use self::pool::{Pool, Traffic};
+pub use crate::crypto::tls::TlsError;
+use crate::crypto::tls::{self, Credentials};
 use crate::duplicate::{Detector, Duplicate, Search};
+pub use crate::endpoint::transport::{BindError, bind};
 use crate::hints::discovery::Announcement;
 use crate::hints::{Hints, Source};
+use crate::join::admit::Admission;
 use crate::liveness::{Monitor, Pace};
-use crate::pool::{Pool, Traffic};
+use crate::os::socket::demux::DemuxSocket;
+use crate::os::socket::udp::Udp;
+use crate::os::socket::{Adapter, Datagrams};
 use crate::router::{self, Router};
-use crate::socket::demux::DemuxSocket;
-use crate::socket::udp::Udp;
-use crate::socket::{Adapter, Datagrams};
-pub use crate::tls::TlsError;
-use crate::tls::{self, Credentials};
-pub use crate::transport::{BindError, bind};
-use crate::{
-    Channel, Dial, DialError, Identity, KeyFingerprint, Method, NodeId, PeerTable, Protocol, Serve, transport,
-};
+use crate::{Channel, Dial, DialError, Identity, KeyFingerprint, Method, NodeId, PeerTable, Protocol, Serve};
 
 /// How long to wait for peers to receive the close. After that, they notice the missing heartbeats.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,6 +1,7 @@
 //! Exposes the private parsers of untrusted input to the fuzz targets in `tests/fuzz`. Not for other use.
 
-use crate::{admit, ca, key, wire};
+use crate::crypto::{ca, key};
+use crate::join::{admit, wire};
 
 /// Decodes a join request and runs the stateless checks. Returns whether it is valid.
 pub fn join_request(bytes: &[u8]) -> bool {

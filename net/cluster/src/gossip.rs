@@ -6,6 +6,7 @@
 //!
 //! A record proves only who wrote it. Membership, keys and roles come from the peer table.
 
+pub mod legacy_gossip;
 mod link;
 mod reconcile;
 mod record;

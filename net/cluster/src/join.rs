@@ -1,6 +1,11 @@
 //! The client side of joining. Verifies that the cluster matches the token's CA hash before it sends the token's
 //! secret.
 
+pub mod admit;
+pub(crate) mod base32;
+pub mod token;
+pub mod wire;
+
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -12,17 +17,18 @@ use membership::ranges::host::HostNetwork;
 use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::admit::{finish_with, receive_pair};
-use crate::ca::{self, CaError, is_signed_by};
+use self::admit::{finish_with, receive_pair};
+use self::token::CaHash;
+use self::wire::{Barriers, JoinDetails, JoinRejection, JoinRequest, JoinResponse};
+use crate::crypto::ca::{self, CaError, is_signed_by};
+use crate::crypto::key::{self, KeyError};
+use crate::crypto::tls::{self, Credentials, Expect, TlsError};
+use crate::endpoint::pool::{client_config, connect, connect_any};
 use crate::hints::canonical;
-use crate::key::{self, KeyError};
-use crate::pool::{client_config, connect, connect_any};
+use crate::os::host;
+use crate::os::socket::Adapter;
 use crate::router::tcp::JoinStream;
-use crate::socket::Adapter;
-use crate::tls::{Credentials, Expect, TlsError};
-use crate::token::CaHash;
-use crate::wire::{self, Barriers, JoinDetails, JoinRejection, JoinRequest, JoinResponse};
-use crate::{Channel, ChannelError, Identity, KeyFingerprint, Method, Protocol, Token, host, tls};
+use crate::{Channel, ChannelError, Identity, KeyFingerprint, Method, Protocol, Token};
 
 /// The only method of [`Protocol::Join`].
 const JOIN: Method = Method(0);

@@ -4,6 +4,7 @@
 //! heartbeat, and an end that has received nothing probes its connections. Pooled connections have no keep-alive and no
 //! idle timeout, so the [`Monitor`] also closes those that stop responding. It never dials.
 
+pub(crate) mod heartbeat;
 pub mod legacy;
 mod pace;
 mod pair;
@@ -19,9 +20,10 @@ use parking_lot::Mutex;
 use quinn::{AsyncUdpSocket, Connection, FrameStats};
 use tokio::sync::watch;
 
-use crate::accept::code;
-use crate::heartbeat::{OpenerGuard, Openers, Purpose, ReceivedHeartbeat, Sealer, connection_id};
-use crate::{KeyFingerprint, NodeId, PeerTable, Peers, Protocol, Role, Router, transport};
+use self::heartbeat::{OpenerGuard, Openers, Purpose, ReceivedHeartbeat, Sealer, connection_id};
+use crate::endpoint::accept::code;
+use crate::endpoint::transport;
+use crate::{KeyFingerprint, NodeId, PeerTable, Peers, Protocol, Role, Router};
 
 /// In a cluster with more members than this, a non-voter's idle cost must not depend on the cluster's size.
 pub const SMALL_CLUSTER_MAX: usize = 32;

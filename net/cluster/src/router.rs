@@ -51,10 +51,11 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 pub use topology::{Topology, is_on_link};
 
-use crate::driver::Driver;
+use crate::crypto::tls::{self, Credentials};
+use crate::endpoint::driver::Driver;
+use crate::endpoint::transport;
 use crate::hints::canonical;
-use crate::tls::{self, Credentials};
-use crate::{Identity, NodeId, Pace, PeerTable, Protocol, transport};
+use crate::{Identity, NodeId, Pace, PeerTable, Protocol};
 
 /// How long the machine's addresses are cached. Listing them is slow on a node with many pods.
 const NETWORKS_TTL: Duration = Duration::from_secs(1);
@@ -72,7 +73,7 @@ pub trait Socket: Debug + Send + Sync + 'static {
 
     /// Returns the machine's addresses with their prefix lengths.
     fn local_networks(&self) -> Vec<IpNet> {
-        crate::host::local_networks()
+        crate::os::host::local_networks()
     }
 }
 

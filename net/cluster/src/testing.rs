@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
-use crate::ca::{Ca, CaKind, Profile};
+use crate::crypto::ca::{Ca, CaKind, Profile};
 use crate::{
     Caller, Channel, ChannelError, Dial, Endpoint, EndpointConfig, Identity, Method, NodeId, Peer, PeerTable, Protocol,
     Removed, Role, Serve, bind,

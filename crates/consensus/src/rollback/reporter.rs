@@ -13,12 +13,12 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
 use super::{DiskState, save, verify, verify_lost_log};
-use crate::codec;
-use crate::log::LogStore;
+use crate::disk::log::LogStore;
+use crate::disk::snapshot::Snapshots;
+use crate::network::peers::{self, CallError};
 use crate::node::{Inner, elect_the_only_voter};
-use crate::peers::{self, CallError};
-use crate::snapshot::Snapshots;
 use crate::types::Membership;
+use crate::wire::codec;
 use crate::wire::{DurablePosition, PositionReport};
 
 /// Interval for reporting a changed position. Promises made within this time before a rollback point may go unnoticed.

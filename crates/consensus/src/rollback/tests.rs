@@ -4,7 +4,7 @@ use wal::{Key, KeyId, KeyRing, MemoryDisk};
 
 use super::*;
 use crate::config::Config;
-use crate::media::Media;
+use crate::disk::media::Media;
 use crate::timings::Timings;
 use crate::wire;
 
@@ -102,7 +102,11 @@ async fn received_snapshot_counts_before_log_advances() {
     let writer = media.snapshots().unwrap().begin(&codec::encode(&meta)).unwrap();
     writer.finish().unwrap();
     let (log, snapshots) = media
-        .open(&Config::default(), &Timings::default(), &Arc::new(crate::timers::Timers::new(&Config::default())))
+        .open(
+            &Config::default(),
+            &Timings::default(),
+            &Arc::new(crate::elections::timers::Timers::new(&Config::default())),
+        )
         .unwrap();
     assert_eq!(reporter::found(&log, &snapshots).await.unwrap(), at(0, 90));
 }

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use quinn::Connection;
 use ring::hmac;
 
-use crate::key::sha256;
+use crate::crypto::key::sha256;
 use crate::{Channel, Identity, Method};
 
 /// Maximum size of a challenge or a response, in bytes.

@@ -16,12 +16,13 @@ use tokio::time::timeout;
 
 use super::Detector;
 use super::challenge::{self, FRAME_MAX, Nonce, Responder};
-use crate::calls::{CHALLENGE, FORWARD_CHALLENGE};
+use crate::crypto::tls::Expect;
+use crate::endpoint::pool::{client_config, connect_any};
 use crate::join::{client_endpoint, connect_over_tcp};
-use crate::pool::{client_config, connect_any};
+use crate::os::host;
 use crate::router::Topology;
-use crate::tls::Expect;
-use crate::{KeyFingerprint, Peer, Protocol, Role, host};
+use crate::rpc::calls::{CHALLENGE, FORWARD_CHALLENGE};
+use crate::{KeyFingerprint, Peer, Protocol, Role};
 
 /// Maximum number of witnesses. One that responds is enough, and the rest stand in for those that are down.
 const WITNESSES_MAX: usize = 6;

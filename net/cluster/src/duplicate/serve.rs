@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::challenge::{self, Challenger, FRAME_MAX};
-use crate::calls::CHALLENGE;
-use crate::limit::PerKeyLimit;
-use crate::pool::Pool;
-use crate::tls::Credentials;
+use crate::crypto::tls::Credentials;
+use crate::endpoint::pool::Pool;
+use crate::rpc::calls::CHALLENGE;
+use crate::rpc::limit::PerKeyLimit;
 use crate::{Channel, Identity, KeyFingerprint, NodeId, PeerTable};
 
 /// Maximum challenges of one member that are forwarded at once. Several copies may start together.
@@ -59,7 +59,7 @@ impl Detector {
         }
     }
 
-    /// Handles [`crate::calls::FORWARD_CHALLENGE`]. The caller names no address, so it cannot aim this node at a
+    /// Handles [`crate::rpc::calls::FORWARD_CHALLENGE`]. The caller names no address, so it cannot aim this node at a
     /// third party.
     pub(crate) async fn forward(&self, caller: NodeId, key: KeyFingerprint, mut channel: Channel) {
         let Some(_permit) = self.forwards.take(key) else { return };

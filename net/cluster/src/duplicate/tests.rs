@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use super::challenge::{Challenger, Responder};
 use super::{Duplicate, Search};
-use crate::ca::Ca;
+use crate::crypto::ca::Ca;
 use crate::router::Topology;
 use crate::testing::{Node, TIMEOUT, authority, voters};
 use crate::{Identity, Peer, Role};

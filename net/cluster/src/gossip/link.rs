@@ -15,9 +15,10 @@ use tracing::warn;
 use super::reconcile::{self, Entry};
 use super::wire::{FRAME_BYTES_MAX, Frame, SCOPE_MAX, Summary};
 use super::{Gossip, InvalidRecord, Records};
-use crate::channel::{Receiver, Sender};
-use crate::codec::{self, Malformed};
-use crate::{Channel, ChannelError, Dial, DialError, NodeId, Peers, Protocol, calls};
+use crate::rpc::calls;
+use crate::rpc::channel::{Receiver, Sender};
+use crate::rpc::codec::{self, Malformed};
+use crate::{Channel, ChannelError, Dial, DialError, NodeId, Peers, Protocol};
 
 /// How long the peer may take to send its first frame, or to make room for one of ours.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,7 +11,8 @@ use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::{Identity, KeyFingerprint, NodeId, key};
+use crate::crypto::key;
+use crate::{Identity, KeyFingerprint, NodeId};
 
 /// Maximum size of a record, in bytes. Every member stores one for each other member.
 pub(super) const RECORD_BYTES_MAX: usize = 14 << 10;

@@ -9,8 +9,9 @@ use super::record::RECORD_BYTES_MAX;
 use super::transport::Codec;
 use super::wire::{Frame, SCOPE_MAX, Summary};
 use super::*;
+use crate::rpc::codec;
 use crate::testing::with_timeout;
-use crate::{Channel, Peer, Role, codec, fuzz};
+use crate::{Channel, Peer, Role, fuzz};
 
 const SECTION: &str = "test";
 

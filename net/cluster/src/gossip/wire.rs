@@ -1,4 +1,4 @@
-//! The frames of the [`GOSSIP`](crate::calls::GOSSIP) call. **Stable wire format:** variants are only appended.
+//! The frames of the [`GOSSIP`](crate::rpc::calls::GOSSIP) call. **Stable wire format:** variants are only appended.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,8 +6,8 @@ use super::Records;
 use super::record::RECORD_BYTES_MAX;
 use super::transport::MESSAGE_BYTES_MAX;
 use crate::NodeId;
-use crate::codec::{self, Malformed};
-use crate::key::sha256;
+use crate::crypto::key::sha256;
+use crate::rpc::codec::{self, Malformed};
 
 /// Maximum members that one chitchat exchange covers. Their records always fit into one message.
 pub(super) const SCOPE_MAX: usize = 4;

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use super::Source;
-use crate::host::{self, LocalAddress};
-use crate::key::sha256;
+use crate::crypto::key::sha256;
+use crate::os::host::{self, LocalAddress};
 use crate::{Endpoint, KeyFingerprint, NodeId, Role};
 
 /// The first byte. It continues the numbering of the encrypted datagram kinds and does not have QUIC's fixed bit set.
@@ -182,7 +182,7 @@ mod tests {
         let from: SocketAddr = "10.0.0.7:7443".parse().unwrap();
         let announcement = Announcement::new("c1", MEMBER, from, WANTS_REPLY);
         assert_eq!(announcement.0[..HEADER], [9, 1, 0x1d, 0x13, 0, 0, 0, 0, 0, 0, 0, 7]);
-        assert!(!crate::cipher::is_quic(&announcement.0));
+        assert!(!crate::crypto::cipher::is_quic(&announcement.0));
         let rows = [
             ("c1", MEMBER.1, "10.0.0.7", Some(from)),
             ("c1", MEMBER.1, "::ffff:10.0.0.7", Some(from)),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::Source;
-use crate::calls::HINTS;
+use crate::rpc::calls::HINTS;
 use crate::{Channel, ChannelError, Dial, DialError, Endpoint, NodeId, Protocol};
 
 /// Maximum members per request. Covers all voters, even during a membership change.

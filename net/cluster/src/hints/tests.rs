@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::legacy_exchange::{self, HintRequest};
 use super::*;
-use crate::ca::Ca;
+use crate::crypto::ca::Ca;
 use crate::testing::{Echo, Node, authority, introduce, voters, with_timeout};
 use crate::{Caller, Channel, Endpoint, KeyFingerprint, Method, Peer, Protocol, Role, Serve};
 

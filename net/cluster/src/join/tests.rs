@@ -8,10 +8,10 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::*;
-use crate::admit::{Arrival, Decision};
-use crate::ca::{Ca, Profile};
+use crate::crypto::ca::{Ca, Profile};
+use crate::join::admit::{Arrival, Decision};
+use crate::join::wire::{WIRE, WireRange};
 use crate::testing::{Node, authority, with_timeout};
-use crate::wire::{WIRE, WireRange};
 use crate::{Admission, KeyFingerprint, NodeId, Role, TokenId};
 
 /// Returns each of `refusals` in turn, then admits.
@@ -42,7 +42,7 @@ impl Fake {
         let profile = Profile::Node { cluster: "test".into(), id: request.node, name: request.name.clone() };
         let year = Duration::from_secs(365 * 24 * 3600);
         let certificate = self.signing_ca.issue_from_csr(&profile, &request.csr, SystemTime::now(), year).unwrap();
-        assert_eq!(crate::key::of_certificate(&certificate), Some(key));
+        assert_eq!(crate::crypto::key::of_certificate(&certificate), Some(key));
         JoinResponse {
             wire: WIRE.newest,
             already: false,

@@ -16,7 +16,7 @@ const KEEP_ALIVE: Duration = Duration::from_millis(2500);
 
 /// Returns whether the other end of a pooled connection or a tunnel runs release 0.2.0.
 pub fn is_legacy(connection: &Connection) -> bool {
-    !crate::tls::is_monitored(connection.handshake_data())
+    !crate::crypto::tls::is_monitored(connection.handshake_data())
 }
 
 pub(super) fn needs_keep_alive(progress: &Progress) -> bool {

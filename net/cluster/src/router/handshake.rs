@@ -19,10 +19,10 @@ use super::paths::{Route, Via};
 use super::session::Session;
 use super::wire::HANDSHAKE;
 use super::{Router, address};
+use crate::crypto::tls::{self, Expect};
+use crate::endpoint::pool::client_config;
 use crate::hints::canonical;
-use crate::pool::client_config;
-use crate::socket::AlwaysWritable;
-use crate::tls::{self, Expect};
+use crate::os::socket::AlwaysWritable;
 use crate::{Caller, NodeId, Protocol};
 
 /// Packets that wait for the QUIC endpoint. Further ones are dropped, and their senders repeat them.

@@ -14,9 +14,10 @@ use tracing::{debug, warn};
 
 use super::Router;
 use super::tcp::{self, CONNECT_TIMEOUT};
+use crate::crypto::{key, tls};
 use crate::hints::canonical;
-use crate::limit::PerKeyLimit;
-use crate::{Caller, Protocol, key, tls};
+use crate::rpc::limit::PerKeyLimit;
+use crate::{Caller, Protocol};
 
 /// The limits of connections that are still in their handshake or belong to non-members.
 const SHARE: Share = Share::small("relay", 256);

@@ -16,7 +16,7 @@ use super::session::Session;
 use super::wire::{self, Direction, ENVELOPE, Envelope, HANDSHAKE, SIGNAL};
 use super::{Router, address};
 use crate::NodeId;
-use crate::cipher::Header;
+use crate::crypto::cipher::Header;
 use crate::hints::canonical;
 
 /// Maximum bytes in one system call: the largest UDP payload over IPv6.

@@ -7,8 +7,8 @@ use quinn::{Connection, Side};
 
 use super::wire::{AUTHENTICATED, Direction, ENVELOPE, Envelope, Signal, TAG};
 use crate::NodeId;
-use crate::cipher::{HEADER, Header, Key, Kind, OVERHEAD};
-use crate::window::ReplayWindow;
+use crate::crypto::cipher::{HEADER, Header, Key, Kind, OVERHEAD};
+use crate::crypto::window::ReplayWindow;
 
 /// The TLS exporter label. A different layout or cipher must use a different label.
 const LABEL: &[u8] = b"EXPORTER-mesh-link-1";

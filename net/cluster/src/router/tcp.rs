@@ -24,8 +24,8 @@ use tokio_rustls::client::TlsStream;
 
 use super::paths::Via;
 use super::{Router, address};
-use crate::socket::tcp::limit_segment_size;
-use crate::tls::{self, Credentials, Expect};
+use crate::crypto::tls::{self, Credentials, Expect};
+use crate::os::socket::tcp::limit_segment_size;
 use crate::{KeyFingerprint, Protocol};
 
 /// Frames that wait to be written to one connection. More would only delay the probes behind them.
@@ -230,7 +230,7 @@ impl JoinStream {
     }
 }
 
-impl crate::socket::Datagrams for JoinStream {
+impl crate::os::socket::Datagrams for JoinStream {
     fn send(&self, datagram: &[u8], _: SocketAddr) -> io::Result<()> {
         self.streams.send(self.address, datagram, datagram.len());
         Ok(())

@@ -1,19 +1,19 @@
 //! The router's datagrams. **Stable wire format.** The first byte distinguishes them from each other, from QUIC and
-//! from the datagrams in [`crate::cipher`].
+//! from the datagrams in [`crate::crypto::cipher`].
 //!
 //! | First byte | Contents |
 //! |---|---|
 //! | 10, 11 | An [`Envelope`], followed by any other datagram |
 //! | 12 | A QUIC packet of a link's handshake |
-//! | 13 | A [`Signal`] in bincode, encrypted as in [`crate::cipher`] |
+//! | 13 | A [`Signal`] in bincode, encrypted as in [`crate::crypto::cipher`] |
 
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
-use crate::cipher::Kind;
-use crate::codec::{self, Malformed};
+use crate::crypto::cipher::Kind;
+use crate::rpc::codec::{self, Malformed};
 
 /// The first byte of a handshake packet.
 pub(super) const HANDSHAKE: u8 = 12;

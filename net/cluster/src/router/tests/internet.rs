@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use crate::socket::Datagrams;
+use crate::os::socket::Datagrams;
 
 /// Routers between a host and another site's router: its own, and one on the internet.
 const HOPS_BETWEEN_SITES: u8 = 2;

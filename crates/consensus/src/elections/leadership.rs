@@ -1,0 +1,81 @@
+//! Publishes the current leader, for leader-only actors and for request forwarding.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use net_cluster::NodeId;
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+use tokio::sync::watch;
+
+use crate::disk::machine::Progress;
+use crate::node::Inner;
+use crate::types::TypeConfig;
+
+/// The current leader as this node sees it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The leader, if one is known.
+    pub leader: Option<NodeId>,
+    /// The current term, as checked by [`store::Guard::Term`].
+    pub term: u64,
+    /// Whether this node is the leader and has applied an entry of its own term, and so everything that earlier leaders
+    /// committed. Reconcilers must not start before then.
+    pub own_first_entry_applied: bool,
+}
+
+fn leadership(metrics: &RaftServerMetrics<TypeConfig>, progress: Progress) -> Leadership {
+    let term = metrics.vote.leader_id.term;
+    Leadership {
+        leader: metrics.current_leader,
+        term,
+        own_first_entry_applied: metrics.state == ServerState::Leader && progress.term == term,
+    }
+}
+
+/// Derives the node's [`Leadership`] from openraft's metrics and the applied state, until either stops.
+pub(crate) async fn follow(inner: Arc<Inner>) {
+    let (mut metrics, mut progress) = (inner.raft.server_metrics(), inner.published.progress.subscribe());
+    let (mut removal, mut was_obsolete) = (inner.removal.subscribe(), false);
+    loop {
+        let mut now = leadership(&metrics.borrow_and_update(), *progress.borrow_and_update());
+        let is_obsolete = inner.is_obsolete();
+        now.leader.take_if(|_| is_obsolete);
+        // Subscribers must also wake up when the state is hidden or shown, even if there was no leader before.
+        let is_switched = std::mem::replace(&mut was_obsolete, is_obsolete) != is_obsolete;
+        inner.leadership.send_if_modified(|before| std::mem::replace(before, now) != now || is_switched);
+        let ended = tokio::select! {
+            biased;
+            changed = metrics.changed() => changed.is_err(),
+            changed = progress.changed() => changed.is_err(),
+            changed = removal.changed() => changed.is_err(),
+        };
+        if ended {
+            return;
+        }
+    }
+}
+
+impl Inner {
+    /// Returns once a node other than `leader` becomes the leader, so that a request does not wait on a dead one. The
+    /// current belief is ignored, because the caller may have newer information from a peer. Also returns if the same
+    /// leader is re-elected, since it may have restarted.
+    pub(crate) async fn leader_replaced(&self, leader: NodeId) {
+        let mut leadership = self.leadership.subscribe();
+        let before = *leadership.borrow();
+        while leadership.changed().await.is_ok() {
+            let now = *leadership.borrow_and_update();
+            let is_reelected = before.leader == Some(leader) && now.term > before.term;
+            if now.leader.is_some_and(|now| now != leader || is_reelected) {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+/// Waits until the leadership changes or `limit` passes.
+pub(crate) async fn changed(from: &mut watch::Receiver<Leadership>, limit: Duration) {
+    let _ = tokio::time::timeout(limit, from.changed()).await; // Either way the caller checks again.
+}

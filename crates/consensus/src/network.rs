@@ -1,0 +1,7 @@
+//! Calls between Raft nodes: the clients, the servers and their timeouts.
+
+pub(crate) mod peers;
+pub(crate) mod rpc;
+pub(crate) mod sending;
+pub(crate) mod service;
+pub(crate) mod transfer;

@@ -1,0 +1,325 @@
+//! openraft's network layer, implemented on [`net_cluster::Dial`].
+//!
+//! Replication uses one long-lived channel per follower with pipelined requests (Raft dissertation §10.2.1). All other
+//! calls are unary. Every call has a deadline, after which the peer counts as unreachable.
+
+use std::future::Future;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{FutureExt, Stream, StreamExt, stream};
+use net_cluster::{Channel, ChannelError, Dial, DialError, Method, NodeId, Protocol, calls};
+use openraft::alias::SnapshotOf;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::RPCOption;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::disk::snapshot::SnapshotData;
+use crate::elections::votes::Ballots;
+use crate::heartbeat::state::HeartbeatState;
+use crate::network::sending::SnapshotTransfers;
+use crate::network::transfer::{LARGE_BYTES, STALL_LIMIT, Transfers};
+use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::wire::codec::{self, DecodeError};
+use crate::wire::convert;
+use crate::wire::{self, Reply};
+
+mod append;
+
+/// Timeout for opening a channel: a handshake on a high-latency path with one lost packet. Each peer has its own task,
+/// so a dead peer delays no other.
+pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Timeout of a pre-vote. An older reply says little about the present.
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Timeout for a follower to accept one 256 KiB snapshot chunk, including any disk stall.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Delay after a failed append channel. openraft reopens it immediately, which would be a busy loop with a peer that
+/// rejects immediately.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A failed call. In every case the peer may or may not have acted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CallError {
+    #[error("failed to open a channel")]
+    Dial(#[from] DialError),
+    #[error("channel failed")]
+    Channel(#[from] ChannelError),
+    #[error("the peer closed the channel without a response")]
+    NoResponse,
+    #[error("no response within {0:?}")]
+    TimedOut(Duration),
+    #[error("failed to decode the response")]
+    Decode(#[from] DecodeError),
+    #[error("peer failed: {0}")]
+    Remote(String),
+    #[error("an earlier vote request is still unanswered")]
+    VotePending,
+    #[error("failed to read the local snapshot")]
+    Local(#[from] io::Error),
+}
+
+/// Creates one [`Peer`] per follower and task.
+#[derive(Clone)]
+pub(crate) struct Peers {
+    pub(crate) dial: Arc<dyn Dial>,
+    pub(crate) sending: SnapshotTransfers,
+    pub(crate) heartbeats: Arc<HeartbeatState>,
+    pub(crate) transfers: Arc<Transfers>,
+    pub(crate) ballots: Arc<Ballots>,
+}
+
+impl Peers {
+    pub(crate) fn new(dial: Arc<dyn Dial>) -> Self {
+        let (sending, heartbeats, transfers, ballots) = Default::default();
+        Self { dial, sending, heartbeats, transfers, ballots }
+    }
+}
+
+/// openraft's connection to one other node.
+pub(crate) struct Peer {
+    id: NodeId,
+    shared: Peers,
+    /// An idle append channel for reuse. openraft treats each heartbeat as a stream of one request, which would
+    /// otherwise open a new channel.
+    idle_channel: append::IdleChannel,
+    is_for_heartbeats: bool,
+}
+
+/// Opens a channel with a timeout.
+pub(crate) async fn open(
+    dial: &dyn Dial,
+    to: NodeId,
+    protocol: Protocol,
+    method: Method,
+    limit: Duration,
+) -> Result<Channel, CallError> {
+    Ok(timeout(limit, dial.open(to, protocol, method)).await.map_err(|_| CallError::TimedOut(limit))??)
+}
+
+/// Sends one frame and waits for one in response.
+pub(crate) async fn exchange(channel: &mut Channel, request: &[u8]) -> Result<bytes::Bytes, CallError> {
+    channel.send(request).await?;
+    channel.finish().await?;
+    channel.receive().await?.ok_or(CallError::NoResponse)
+}
+
+impl Peer {
+    async fn call<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        method: Method,
+        request: &Q,
+        limit: Duration,
+    ) -> Result<A, CallError> {
+        let call = async {
+            let mut channel = open(&*self.shared.dial, self.id, Protocol::Raft, method, limit).await?;
+            let reply = exchange(&mut channel, &codec::encode(request)).await?;
+            unwrap_reply(&reply)
+        };
+        timeout(limit, call).await.map_err(|_| CallError::TimedOut(limit))?
+    }
+
+    /// Returns the last entry of a large request if the follower already has it. A new leader finds the end of each
+    /// follower's log by binary search and sends a full batch with every probe, which takes seconds on a slow link.
+    async fn already_has(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+        let size = |entry: &Entry| if let EntryPayload::Normal(command) = &entry.payload { command.0.len() } else { 0 };
+        let (first, last) = (request.entries.first()?.log_id, request.entries.last()?.log_id);
+        let is_inherited = wire::LogId::from(first).term < request.vote.leader_id.term;
+        if !is_inherited || request.entries.iter().map(size).sum::<usize>() < LARGE_BYTES {
+            return None;
+        }
+        let (vote, leader_commit) = (request.vote, request.leader_commit);
+        let empty = AppendEntriesRequest { vote, prev_log_id: Some(last), entries: Vec::new(), leader_commit };
+        let reply: wire::AppendResponse =
+            self.call(calls::APPEND, &convert::append_to_wire(empty), STALL_LIMIT).await.ok()?;
+        StreamAppendResult::<TypeConfig>::from(reply).ok().flatten().filter(|stored| *stored == last)
+    }
+
+    /// Sends a snapshot, with no overall deadline as long as it makes progress. The final response must arrive within
+    /// `limit`, once the follower has persisted the snapshot.
+    async fn send_snapshot(
+        &self,
+        header: wire::SnapshotHeader,
+        snapshot: SnapshotData,
+        limit: Duration,
+    ) -> Result<wire::Vote, CallError> {
+        let mut channel = open(&*self.shared.dial, self.id, Protocol::Raft, calls::SNAPSHOT, OPEN_TIMEOUT).await?;
+        channel.send(&codec::encode(&header)).await?;
+        let mut pieces = snapshot.pieces();
+        while let Some(piece) = pieces.next().await {
+            let sent = timeout(CHUNK_TIMEOUT, channel.send(&piece?)).await;
+            sent.map_err(|_| CallError::TimedOut(CHUNK_TIMEOUT))??;
+        }
+        channel.finish().await?;
+        let reply = timeout(limit, channel.receive()).await.map_err(|_| CallError::TimedOut(limit))??;
+        unwrap_reply(&reply.ok_or(CallError::NoResponse)?)
+    }
+}
+
+/// Decodes a response frame.
+pub(crate) fn unwrap_reply<A: DeserializeOwned>(frame: &[u8]) -> Result<A, CallError> {
+    match codec::decode::<Reply<A>>(frame)? {
+        Reply::Ok(reply) => Ok(reply),
+        Reply::Failed(reason) => Err(CallError::Remote(reason)),
+    }
+}
+
+/// Maps to an error that makes openraft back off before retrying.
+fn unreachable_peer(error: CallError) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::new(&error))
+}
+
+/// Maps to an error that openraft retries soon, because the peer was just reachable.
+fn broken(error: CallError) -> RPCError<TypeConfig> {
+    RPCError::Network(NetworkError::new(&error))
+}
+
+impl RaftNetworkFactory<TypeConfig> for Peers {
+    type Network = Peer;
+
+    async fn new_client(&mut self, target: NodeId, _node: &()) -> Peer {
+        Peer {
+            id: target,
+            shared: self.clone(),
+            idle_channel: append::IdleChannel::default(),
+            is_for_heartbeats: false,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &()) -> Peer {
+        Peer { is_for_heartbeats: true, ..self.new_client(target, node).await }
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for Peer {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = convert::append_to_wire(request);
+        let reply: wire::AppendResponse =
+            self.call(calls::APPEND, &request, option.soft_ttl()).await.map_err(unreachable_peer)?;
+        Ok(StreamAppendResult::<TypeConfig>::from(reply).into())
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        mut input: S,
+        _option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        Box::pin(async move {
+            // openraft can only send a heartbeat to all nodes. It ignores one that has no response.
+            if self.is_for_heartbeats && self.shared.heartbeats.is_quiet_learner(self.id) {
+                return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
+            }
+
+            let first = input.next().now_or_never();
+            if let Some(Some(request)) = &first
+                && let Some(last) = self.already_has(request).await
+            {
+                return Ok(Box::pin(stream::iter([Ok(Ok(Some(last)))])) as BoxStream<'s, _>);
+            }
+            let rest = if matches!(first, Some(None)) { 0 } else { usize::MAX };
+            let input = stream::iter(first.flatten()).chain(input.take(rest));
+            let idle_channel = self.idle_channel.lock().take();
+            let (receiver, sender) = match idle_channel {
+                Some(halves) => halves,
+                None => match open(&*self.shared.dial, self.id, Protocol::Raft, calls::APPEND, OPEN_TIMEOUT).await {
+                    Ok(channel) => channel.split(),
+                    Err(error) => {
+                        sleep(RETRY_PAUSE).await;
+                        return Err(unreachable_peer(error));
+                    }
+                },
+            };
+            let replies = append::responses(self, input, receiver, sender);
+            let (id, heartbeats) = (self.id, self.shared.heartbeats.clone());
+            let noted = replies.inspect(move |reply| {
+                if let Ok(wire::AppendResponse::Pulsed(_)) = reply {
+                    heartbeats.confirm(id);
+                }
+            });
+            Ok(Box::pin(noted.map(|reply| reply.map(Into::into))) as BoxStream<'s, _>)
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = wire::VoteRequest::from(request);
+        let _pending = self.shared.ballots.request_vote(self.id);
+        let reply = self.call::<_, wire::VoteResponse>(calls::VOTE, &request, option.soft_ttl()).await;
+        reply.map(Into::into).map_err(unreachable_peer)
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let Peers { ballots, heartbeats, .. } = &self.shared;
+        if ballots.is_pending(self.id) {
+            return Err(unreachable_peer(CallError::VotePending));
+        }
+        let (request, sent) = (wire::VoteRequest::from(request), Instant::now());
+        let reply = self.call::<_, wire::VoteResponse>(calls::PRE_VOTE, &request, PRE_VOTE_TIMEOUT).await;
+        let mut response: VoteResponse<TypeConfig> = reply.map_err(unreachable_peer)?.into();
+        let leader_is_back = heartbeats.last_received() > Some(sent);
+        response.vote_granted &= !leader_is_back && !ballots.must_yield(NodeId(request.vote.node), sent);
+        Ok(response)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: SnapshotOf<TypeConfig, SnapshotData>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let limit = option.soft_ttl();
+        let meta = convert::meta_to_wire(&snapshot.meta);
+        let header = wire::SnapshotHeader { vote: vote.into(), meta, length: snapshot.snapshot.length() };
+        let _sent = self.shared.sending.begin(self.id, snapshot.meta.last_log_id.map_or(0, |id| id.index));
+        let send = self.send_snapshot(header, snapshot.snapshot, limit);
+        tokio::select! {
+            biased;
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            sent = send => match sent {
+                Ok(vote) => Ok(SnapshotResponse::new(vote.into())),
+                Err(error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),
+            },
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let request = wire::TransferRequest::from(request);
+        self.call::<_, ()>(calls::TRANSFER, &request, option.soft_ttl()).await.map_err(unreachable_peer)?;
+        Ok(Ok(()))
+    }
+}

@@ -1,0 +1,316 @@
+//! TLS 1.3 between nodes. A peer is identified by its key, whose possession the handshake proves (RFC 8446 §4.4.3).
+//! Validity periods and names are not checked.
+//!
+//! A client expects one pinned key, or a pinned CA when joining. A server completes the handshake with any key and then
+//! authorizes it against the peer table. Session resumption is disabled, so every connection is authenticated.
+
+use std::any::Any;
+use std::sync::{Arc, Mutex};
+
+use arc_swap::ArcSwap;
+use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::version::TLS13;
+use rustls::{
+    CertificateError, CipherSuite, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
+    SignatureScheme,
+};
+
+use crate::crypto::ca::is_signed_by;
+use crate::crypto::key;
+use crate::join::token::CaHash;
+use crate::{KeyFingerprint, KeyPairP256, Protocol};
+
+/// Sent as the SNI because TLS needs one. No certificate is checked against it.
+pub(crate) const SERVER_NAME: &str = "node.mesh.internal";
+
+/// The ALPN ID of each protocol. Add a protocol's next version above its current one.
+const ALPN: &[(Protocol, &[u8])] = &[
+    (Protocol::Join, b"mesh/join/1"),
+    (Protocol::Raft, b"mesh/raft/1"),
+    (Protocol::Rpc, b"mesh/rpc/1"),
+    (Protocol::Gossip, b"mesh/gossip/1"),
+    (Protocol::Pipe, b"mesh/pipe/1"),
+    (Protocol::Pods, b"mesh/pods/1"),
+    (Protocol::Link, b"mesh/link/1"),
+];
+
+/// Version 2 has the calls of version 1, but one [`crate::liveness`] signal replaces keep-alives and the idle timeout.
+/// Only pooled connections and tunnels offer it.
+const MONITORED_ALPN: &[(Protocol, &[u8])] = &[
+    (Protocol::Raft, b"mesh/raft/2"),
+    (Protocol::Rpc, b"mesh/rpc/2"),
+    (Protocol::Gossip, b"mesh/gossip/2"),
+    (Protocol::Pipe, b"mesh/pipe/2"),
+    (Protocol::Pods, b"mesh/pods/2"),
+];
+
+/// Returns all ALPN IDs of these protocols, in order of preference.
+fn alpn_ids(protocols: &[Protocol]) -> Vec<Vec<u8>> {
+    let entries = MONITORED_ALPN.iter().chain(ALPN);
+    entries.filter(|(protocol, _)| protocols.contains(protocol)).map(|(_, alpn)| alpn.to_vec()).collect()
+}
+
+/// The protocols of the control endpoint.
+pub(crate) const CONTROL: &[Protocol] =
+    &[Protocol::Join, Protocol::Raft, Protocol::Rpc, Protocol::Gossip, Protocol::Pipe];
+
+/// The protocols of the overlay endpoint.
+pub const PODS: &[Protocol] = &[Protocol::Pods];
+
+/// An error from building a TLS configuration.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot build a TLS configuration from the node's certificate and key")]
+pub struct TlsError(#[source] Box<dyn std::error::Error + Send + Sync>);
+
+impl TlsError {
+    fn new(error: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self(Box::new(error))
+    }
+}
+
+/// This node's certificate chain and key. They can be replaced while connections are open.
+#[derive(Debug)]
+pub struct Credentials(ArcSwap<CertifiedKey>);
+
+impl Credentials {
+    /// Takes a DER chain, leaf first, and the leaf's key.
+    pub fn new(chain: Vec<Vec<u8>>, key: &KeyPairP256) -> Result<Arc<Self>, TlsError> {
+        Ok(Arc::new(Self(ArcSwap::from_pointee(certified(chain, key)?))))
+    }
+
+    /// Uses another chain for new handshakes.
+    pub(crate) fn replace(&self, chain: Vec<Vec<u8>>, key: &KeyPairP256) -> Result<(), TlsError> {
+        self.0.store(Arc::new(certified(chain, key)?));
+        Ok(())
+    }
+}
+
+fn certified(chain: Vec<Vec<u8>>, key: &KeyPairP256) -> Result<CertifiedKey, TlsError> {
+    let key = PrivateKeyDer::Pkcs8(key.to_pkcs8().into());
+    let key = ring::sign::any_ecdsa_type(&key).map_err(TlsError::new)?;
+    let certified = CertifiedKey::new(chain.into_iter().map(CertificateDer::from).collect(), key);
+    certified.keys_match().map_err(TlsError::new)?;
+    Ok(certified)
+}
+
+impl ResolvesServerCert for Credentials {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.0.load_full())
+    }
+}
+
+impl ResolvesClientCert for Credentials {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.0.load_full())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+/// The server identity that a client expects.
+#[derive(Clone, Debug)]
+pub enum Expect {
+    /// The member with this key.
+    Key(KeyFingerprint),
+    /// A node certified by the CA with this key hash. The cell receives the hash that the server presented.
+    Authority(CaHash, Arc<Mutex<Option<CaHash>>>),
+}
+
+impl Expect {
+    fn is_met(&self, leaf: &[u8], others: &[CertificateDer<'_>]) -> bool {
+        match self {
+            Self::Key(key) => key::of_certificate(leaf) == Some(*key),
+            Self::Authority(hash, found) => {
+                let authority = others.first().map_or(&[][..], |der| der.as_ref());
+                let shown = key::of_certificate(authority).map(|key| CaHash::of(&key));
+                *found.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = shown;
+                shown == Some(*hash) && is_signed_by(leaf, authority)
+            }
+        }
+    }
+}
+
+/// Checks a server against [`Expect`].
+#[derive(Debug)]
+struct ServerCheck(Expect, Arc<CryptoProvider>);
+
+/// Accepts every client that proves possession of its key.
+#[derive(Debug)]
+struct ClientCheck(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for ServerCheck {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        match self.0.is_met(leaf, others) {
+            true => Ok(ServerCertVerified::assertion()),
+            false => Err(CertificateError::ApplicationVerificationFailure.into()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(Error::General("QUIC has no TLS 1.2".into()))
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, cert, signature, &self.1.signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.1.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+impl ClientCertVerifier for ClientCheck {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        match key::of_certificate(leaf) {
+            Some(_) => Ok(ClientCertVerified::assertion()),
+            None => Err(CertificateError::BadEncoding.into()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(Error::General("QUIC has no TLS 1.2".into()))
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, cert, signature, &self.0.signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+/// Builds the client configuration for one handshake.
+pub(crate) fn client(
+    credentials: Arc<Credentials>,
+    protocol: Protocol,
+    expect: Expect,
+) -> Result<QuicClientConfig, TlsError> {
+    QuicClientConfig::try_from(client_over_tcp(credentials, protocol, expect)?).map_err(TlsError::new)
+}
+
+/// Like [`client`], without QUIC.
+pub(crate) fn client_over_tcp(
+    credentials: Arc<Credentials>,
+    protocol: Protocol,
+    expect: Expect,
+) -> Result<ClientConfig, TlsError> {
+    let mut provider = ring::default_provider();
+    if protocol == Protocol::Pods {
+        // AES-256 would cost a fifth of the throughput. The server follows the client's preference.
+        provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    }
+    let provider = Arc::new(provider);
+    let mut config = ClientConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&[&TLS13])
+        .map_err(TlsError::new)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(ServerCheck(expect, provider)))
+        .with_client_cert_resolver(credentials);
+    config.resumption = Resumption::disabled();
+    config.alpn_protocols =
+        ALPN.iter().filter(|(known, _)| *known == protocol).map(|(_, alpn)| alpn.to_vec()).collect();
+    Ok(config)
+}
+
+/// Builds the client configuration for a pooled connection or a tunnel.
+pub fn monitored_client(
+    credentials: Arc<Credentials>,
+    protocol: Protocol,
+    expect: Expect,
+) -> Result<QuicClientConfig, TlsError> {
+    let mut config = client_over_tcp(credentials, protocol, expect)?;
+    config.alpn_protocols = alpn_ids(&[protocol]);
+    QuicClientConfig::try_from(config).map_err(TlsError::new)
+}
+
+/// Builds the server configuration for the `offered` protocols.
+pub fn server(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<QuicServerConfig, TlsError> {
+    QuicServerConfig::try_from(server_over_tcp(credentials, offered)?).map_err(TlsError::new)
+}
+
+/// Like [`server`], without QUIC.
+pub(crate) fn server_over_tcp(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<ServerConfig, TlsError> {
+    let provider = Arc::new(ring::default_provider());
+    let mut config = ServerConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&[&TLS13])
+        .map_err(TlsError::new)?
+        .with_client_cert_verifier(Arc::new(ClientCheck(provider)))
+        .with_cert_resolver(credentials);
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    config.alpn_protocols = alpn_ids(offered);
+    Ok(config)
+}
+
+/// Returns the protocol negotiated in a completed handshake.
+pub(crate) fn negotiated_protocol(handshake: Option<Box<dyn Any>>) -> Option<Protocol> {
+    let agreed = handshake?.downcast::<HandshakeData>().ok()?.protocol?;
+    MONITORED_ALPN.iter().chain(ALPN).find(|(_, alpn)| *alpn == agreed).map(|(protocol, _)| *protocol)
+}
+
+/// Returns whether both ends of a completed handshake monitor the connection.
+pub(crate) fn is_monitored(handshake: Option<Box<dyn Any>>) -> bool {
+    let agreed = handshake.and_then(|data| data.downcast::<HandshakeData>().ok()?.protocol);
+    agreed.is_some_and(|agreed| MONITORED_ALPN.iter().any(|(_, alpn)| *alpn == agreed))
+}
+
+impl Credentials {
+    /// Returns whether this node's CA also signed the peer's certificate.
+    pub(crate) fn shares_ca_with(&self, identity: Option<Box<dyn Any>>) -> bool {
+        let chain = identity.and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok());
+        let (own, leaf) = (self.0.load(), chain.as_ref().and_then(|chain| chain.first()));
+        own.cert.get(1).zip(leaf).is_some_and(|(authority, leaf)| is_signed_by(leaf, authority))
+    }
+}
+
+/// Returns the peer's authenticated key after a completed handshake.
+pub fn peer_key(identity: Option<Box<dyn Any>>) -> Option<KeyFingerprint> {
+    let chain = identity?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
+    key::of_certificate(chain.first()?)
+}

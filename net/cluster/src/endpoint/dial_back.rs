@@ -1,0 +1,114 @@
+//! The [`DIAL_BACK`] call: a member asks another to dial it from a new port, which shows whether it is open.
+//!
+//! The caller names no address. The callee dials only the source of the call and the caller's private addresses, so
+//! the call cannot be aimed at a third party.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use membership::reachability::is_private;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use crate::crypto::tls::{Credentials, Expect};
+use crate::endpoint::pool::{client_config, connect};
+use crate::join::client_endpoint;
+use crate::router::{Router, Via, is_on_link};
+use crate::rpc::calls::DIAL_BACK;
+use crate::rpc::limit::PerKeyLimit;
+use crate::{Channel, Dial, Endpoint, NodeId, Peer, Protocol};
+
+/// How long a call may take: its own dial, and the callee's.
+const CALL_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Minimum interval between the calls of one member.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Maximum size of the response, in bytes.
+const RESPONSE_MAX: usize = 4 << 10;
+
+/// The response. It is encoded as JSON so that fields can be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Outcome {
+    /// The source address of the call, unless it was relayed.
+    pub observed: Option<SocketAddr>,
+    /// Whether the call came from the callee's own subnet. The callee then dials nothing, because that proves nothing.
+    pub is_neighbor: bool,
+    /// The addresses at which the caller proved its key.
+    pub reached: Vec<SocketAddr>,
+}
+
+/// Asks a member to dial this node. Returns `None` if it does not respond, or runs a release without the call.
+pub async fn call(endpoint: &Endpoint, to: NodeId) -> Option<Outcome> {
+    let exchange = async {
+        let mut channel = endpoint.open(to, Protocol::Rpc, DIAL_BACK).await.ok()?;
+        channel.finish().await.ok()?;
+        serde_json::from_slice(&channel.receive_within(RESPONSE_MAX).await.ok()??).ok()
+    };
+    timeout(CALL_TIMEOUT, exchange).await.ok().flatten()
+}
+
+/// Serves the call.
+pub(crate) struct DialBack {
+    router: Arc<Router>,
+    credentials: Arc<Credentials>,
+    callers: Arc<PerKeyLimit>,
+}
+
+impl DialBack {
+    pub(crate) fn new(router: Arc<Router>, credentials: Arc<Credentials>) -> Self {
+        Self { router, credentials, callers: PerKeyLimit::new(1) }
+    }
+
+    /// Handles a call that arrived from the endpoint's address `from`.
+    pub(crate) async fn serve(&self, caller: &Peer, from: SocketAddr, mut channel: Channel) {
+        let Some(_permit) = self.callers.take(caller.key) else { return };
+        let Some(outcome) = self.dial(caller, from).await else { return };
+        if let Ok(response) = serde_json::to_vec(&outcome)
+            && channel.send(&response).await.is_ok()
+        {
+            let _ = channel.finish().await;
+        }
+        sleep(INTERVAL).await;
+    }
+
+    async fn dial(&self, caller: &Peer, from: SocketAddr) -> Option<Outcome> {
+        let observed = match self.router.origin(from)? {
+            Via::Direct(address) | Via::Tcp(address) => Some(address),
+            Via::Relay(_) => None,
+        };
+        let is_own = |address: SocketAddr| caller.addresses.iter().any(|own| own.ip() == address.ip());
+        if observed.is_some_and(|address| is_own(address) && is_on_link(address, &self.router.local_networks())) {
+            return Some(Outcome { observed, is_neighbor: true, reached: Vec::new() });
+        }
+        let targets = targets(&caller.addresses, observed, self.router.is_verified(caller.id));
+        let endpoint = client_endpoint(&targets).ok()?;
+        let config = client_config(self.credentials.clone(), Protocol::Rpc, Expect::Key(caller.key)).ok()?;
+        let dial = async |address: SocketAddr| connect(&endpoint, &config, address).await.is_ok().then_some(address);
+        let reached = join_all(targets.into_iter().map(dial)).await.into_iter().flatten().collect();
+        Some(Outcome { observed, is_neighbor: false, reached })
+    }
+}
+
+/// Returns the addresses to dial. `is_verified` says whether members dial the recorded ones anyway.
+fn targets(recorded: &[SocketAddr], observed: Option<SocketAddr>, is_verified: bool) -> Vec<SocketAddr> {
+    let mapped = observed.zip(recorded.first()).map(|(observed, own)| SocketAddr::new(observed.ip(), own.port()));
+    let is_allowed = |address: &SocketAddr| Some(*address) != mapped && (is_verified || is_private(address.ip()));
+    recorded.iter().copied().filter(is_allowed).chain(mapped).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dials_only_the_source_and_private_addresses_of_an_unverified_member() {
+        let at = |address: &str| address.parse::<SocketAddr>().unwrap();
+        let (recorded, observed) = ([at("192.168.1.2:7443"), at("198.51.100.9:7443")], Some(at("203.0.113.1:40000")));
+        assert_eq!(targets(&recorded, observed, false), [recorded[0], at("203.0.113.1:7443")]);
+        assert_eq!(targets(&recorded, None, true), recorded);
+    }
+}
