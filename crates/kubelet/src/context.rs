@@ -22,22 +22,23 @@ use parking_lot::{Mutex, RwLock};
 use supervisor::Handle;
 use tokio::sync::{Notify, OnceCell, watch};
 
-use super::credential_providers::CredentialProviders;
-use super::csi::Csi;
-use super::devices::DeviceManager;
-use super::dra::DraManager;
-use super::events::Recorder;
-use super::host_checks::HostChecks;
-use super::network::Network;
-use super::node_status::Registration;
-use super::pod_manager::PodManager;
-use super::pod_store::PodStore;
-use super::pull_records::{FetchImage, PullRecords};
-use super::readiness::Readiness;
-use super::references::ReferenceCache;
-use super::runtime_cache::RuntimeCache;
-use super::user_namespaces::UserRanges;
-use super::{Uid, host_info};
+use crate::Uid;
+use crate::events::Recorder;
+use crate::images::credential_providers::CredentialProviders;
+use crate::images::pull_records::{FetchImage, PullRecords};
+use crate::network::Network;
+use crate::node::host_checks::HostChecks;
+use crate::node::host_info;
+use crate::node::node_status::Registration;
+use crate::plugins::csi::Csi;
+use crate::plugins::devices::DeviceManager;
+use crate::plugins::dra::DraManager;
+use crate::pods::pod_manager::PodManager;
+use crate::pods::pod_store::PodStore;
+use crate::pods::readiness::Readiness;
+use crate::pods::references::ReferenceCache;
+use crate::runtime::runtime_cache::RuntimeCache;
+use crate::runtime::user_namespaces::UserRanges;
 
 /// What the kubelet needs from the replicated membership and cluster settings.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -109,7 +110,7 @@ pub struct KubeletContext {
     /// Encrypts the saved tokens.
     pub(crate) disk_key: SealKey,
     /// The plugins that run after a pod is attached.
-    pub cni: crate::cni::Cni,
+    pub cni: crate::network::cni::Cni,
     /// The error, if the pod network could not be opened.
     pub network_error: RwLock<Option<String>>,
     /// Whether the host can run a pod.
@@ -155,7 +156,7 @@ pub struct KubeletContext {
     /// Probe results.
     pub probes: Mutex<ProbeCounters>,
     /// The pods that a backup has frozen.
-    pub pauses: crate::pauses::Pauses,
+    pub pauses: crate::pods::pauses::Pauses,
     /// Whether the node is shutting down.
     pub shutting_down: watch::Sender<bool>,
     /// Notified after every pod sync, which follows every change to a pod.

@@ -19,61 +19,37 @@ use kubelet_core::model::Pod;
 use kubelet_core::observed::{NodeInfo, References};
 use kubelet_core::pod_history::{PodFailure, PodHistory};
 use kubelet_core::resize::{self, AdmittedPod, PendingResize};
-use kubelet_core::{Input, Observed, Plan, node, pod};
+use kubelet_core::{Input, Observed, Plan, pod};
 use parking_lot::Mutex;
-use pod_worker::PodWorker;
 use supervisor::{Error, Next, Rules, Work};
 use tracing::{debug, warn};
 
-pub mod checkpoint;
-pub mod cni;
+use crate::node::host_files;
+use crate::pods::pod_worker::PodWorker;
+use crate::pods::{checkpoint, removed_pods};
+use crate::runtime::security_profiles;
+
 pub mod context;
-pub mod credential_providers;
-mod cri;
-pub mod csi;
-pub mod devices;
-pub mod disk_usage;
-pub mod dra;
 pub mod events;
-pub mod eviction;
-pub mod grpc;
-pub mod host_checks;
-pub mod host_files;
-pub mod host_info;
-pub mod image_gc;
-pub mod log_archive;
-pub mod log_links;
+pub mod images;
+pub mod logs;
 pub mod network;
-pub mod node_shutdown;
-pub mod node_status;
-pub mod orphans;
-pub mod pauses;
-pub mod plugin_watcher;
-pub mod pod_manager;
-pub mod pod_resources;
-pub mod pod_store;
-pub mod pod_worker;
+pub mod node;
+pub mod plugins;
+pub mod pods;
 pub mod prober;
-pub mod pull_records;
-pub mod qos_cgroups;
-pub mod readiness;
-mod reboot;
-pub mod references;
-mod removed_pods;
-pub mod runtime_cache;
-mod runtime_leaks;
-pub mod security_profiles;
-pub mod sequences;
+pub mod resources;
+pub mod runtime;
 pub mod start;
-pub mod static_pods;
-pub mod stats_collector;
 pub mod steps;
-pub mod sync_triggers;
-pub mod teardown;
-pub mod user_namespaces;
 pub mod volumes;
 
 pub use context::{KubeletContext, Membership};
+pub use images::pull_records;
+pub use network::cni;
+pub use node::{host_checks, host_info, node_shutdown, node_status};
+pub use pods::{orphans, teardown};
+pub use resources::stats_collector;
 pub use start::{Running, Setup, start};
 
 /// A pod's `metadata.uid`.
@@ -178,9 +154,9 @@ impl Kubelet {
     /// Runs admission for a pod that is seen for the first time.
     async fn admit(&self, pod: &Pod, node_info: &NodeInfo) -> Result<(), PodFailure> {
         if *self.kubelet.shutting_down.borrow() {
-            return Err(node::shutdown_rejection());
+            return Err(kubelet_core::node::shutdown_rejection());
         }
-        node::sysctls::permit(pod, &node_info.config.allowed_unsafe_sysctls)?;
+        kubelet_core::node::sysctls::permit(pod, &node_info.config.allowed_unsafe_sysctls)?;
         self.fits(pod)?;
         security_profiles::app_armor(pod).await
     }
@@ -218,7 +194,7 @@ impl Kubelet {
     fn fits(&self, pod: &Pod) -> Result<(), PodFailure> {
         let node = self.kubelet.node.borrow().clone();
         let others: Vec<Arc<Pod>> = self.others(pod).into_iter().map(|other| other.allocated).collect();
-        node.map_or(Ok(()), |node| node::admit(pod, &others, &node))
+        node.map_or(Ok(()), |node| kubelet_core::node::admit(pod, &others, &node))
     }
 
     /// Returns the other active pods that this node has admitted.

@@ -7,6 +7,8 @@ use futures::future::BoxFuture;
 use net_pod::pod::{Attachment, Ipam, PodNetwork};
 use tokio::sync::watch;
 
+pub mod cni;
+
 /// Attaches pods to the network. All operations are idempotent.
 pub trait Network: Send + Sync + 'static {
     /// Gives a pod a network namespace and IP addresses. `namespace` can name an existing namespace to use.

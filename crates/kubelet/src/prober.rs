@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::network::error_chain;
+use crate::network::error_chain;
 
 mod grpc;
 mod http;

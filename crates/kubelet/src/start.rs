@@ -23,27 +23,28 @@ use tokio::sync::{Notify, OnceCell, watch};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use super::cni::{Cni, CniSettings};
-use super::context::{KubeletContext, KubeletPaths, Membership};
-use super::credential_providers::CredentialProviders;
-use super::csi::Csi;
-use super::devices::{self, DeviceManager};
-use super::dra::{self, DraManager};
-use super::events::Recorder;
-use super::eviction::{self, EvictionManager};
-use super::host_checks::{self, HostChecks};
-use super::network::{Network, error_chain};
-use super::node_status::{self, NodeStatusManager, Registration};
-use super::pod_manager::PodManager;
-use super::pod_store::PodStore;
-use super::pull_records::{FetchImage, PullRecords};
-use super::references::ReferenceCache;
-use super::runtime_cache::RuntimeCache;
-use super::user_namespaces::UserRanges;
-use super::{
-    Kubelet, RULES, Uid, csi, host_files, log_links, node_shutdown, plugin_watcher, pod_resources, reboot, static_pods,
-    sync_triggers,
-};
+use crate::context::{KubeletContext, KubeletPaths, Membership};
+use crate::events::Recorder;
+use crate::images::credential_providers::CredentialProviders;
+use crate::images::pull_records::{FetchImage, PullRecords};
+use crate::logs::log_links;
+use crate::network::cni::{Cni, CniSettings};
+use crate::network::{Network, error_chain};
+use crate::node::host_checks::{self, HostChecks};
+use crate::node::node_status::{self, NodeStatusManager, Registration};
+use crate::node::{host_files, node_shutdown};
+use crate::plugins::csi::Csi;
+use crate::plugins::devices::{self, DeviceManager};
+use crate::plugins::dra::{self, DraManager};
+use crate::plugins::{csi, plugin_watcher, pod_resources};
+use crate::pods::pod_manager::PodManager;
+use crate::pods::pod_store::PodStore;
+use crate::pods::references::ReferenceCache;
+use crate::pods::{reboot, static_pods, sync_triggers};
+use crate::resources::eviction::{self, EvictionManager};
+use crate::runtime::runtime_cache::RuntimeCache;
+use crate::runtime::user_namespaces::UserRanges;
+use crate::{Kubelet, RULES, Uid};
 
 /// The retry delay after the pod network fails to open.
 const NETWORK_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -159,7 +160,7 @@ pub fn start(system: &ActorSystem, setup: Setup, tasks: &mut JoinSet<()>) -> Run
     tasks.spawn(node_shutdown::run(kubelet.clone()));
     let context = kubelet.clone();
     tasks.spawn(async move { pod_resources::serve(context, &dir).await });
-    tasks.spawn(super::cri::serve(kubelet.clone(), state_dir.clone()));
+    tasks.spawn(crate::runtime::cri::serve(kubelet.clone(), state_dir.clone()));
     tasks.spawn(follow_membership(state_dir, history, kubelet.clone(), registered, node.clone()));
     tasks.spawn(wake_node(kubelet.clone(), own, node.clone()));
     Running { context: kubelet, pods, node, evictor }

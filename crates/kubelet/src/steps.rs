@@ -18,11 +18,13 @@ use termination_message::{read_termination_message, remove_log};
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::context::KubeletContext;
-use super::network::error_chain;
-use super::pod_worker::PodWorker;
-use super::prober::Prober;
-use super::{log_archive, log_links, security_profiles, until};
+use crate::context::KubeletContext;
+use crate::logs::{log_archive, log_links};
+use crate::network::error_chain;
+use crate::pods::pod_worker::PodWorker;
+use crate::prober::Prober;
+use crate::runtime::security_profiles;
+use crate::until;
 use crate::volumes::mounts;
 
 mod env_files;
@@ -183,7 +185,11 @@ impl<'a> StepExecutor<'a> {
                 let labels = label.iter().cloned().collect();
                 runtime.update(&self.id(target)?, resources, &labels).await?;
                 // A resize produces no runtime event, so relist explicitly.
-                super::sync_triggers::list(self.kubelet, super::runtime_cache::Scope::Pod(&self.worker.uid)).await?;
+                crate::pods::sync_triggers::list(
+                    self.kubelet,
+                    crate::runtime::runtime_cache::Scope::Pod(&self.worker.uid),
+                )
+                .await?;
             }
             Step::SetPodResources { cgroup, resources } => runtime.set_cgroup_limits(cgroup, resources).await?,
             Step::ResizePod { cgroup, resources, .. } => self.resize_pod(cgroup, resources).await?,
@@ -222,7 +228,7 @@ impl<'a> StepExecutor<'a> {
         Prober { runtime: &*self.kubelet.runtime, container: id }
     }
 
-    fn network(&self) -> Result<Arc<dyn super::network::Network>, Failure> {
+    fn network(&self) -> Result<Arc<dyn crate::network::Network>, Failure> {
         let network = self.kubelet.network.borrow().clone();
         network.ok_or_else(|| Failure("the pod network is not ready".to_owned()))
     }

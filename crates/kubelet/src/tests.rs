@@ -20,18 +20,20 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::timeout;
 
 use super::context::KubeletPaths;
-use super::credential_providers::CredentialProviders;
 use super::events::Recorder;
+use super::images::credential_providers::CredentialProviders;
+use super::images::pull_records::PullRecords;
 use super::network::Network;
 use super::network::twin::NoNetwork;
-use super::pod_manager::PodManager;
-use super::pod_store::PodStore;
-use super::pull_records::PullRecords;
-use super::references::ReferenceCache;
-use super::runtime_cache::RuntimeCache;
-use super::user_namespaces::UserRanges;
+use super::pods::pod_manager::PodManager;
+use super::pods::pod_store::PodStore;
+use super::pods::references::ReferenceCache;
+use super::runtime::runtime_cache::RuntimeCache;
+use super::runtime::user_namespaces::UserRanges;
 use super::*;
-use crate::devices::DeviceManager;
+use crate::plugins::devices::DeviceManager;
+use crate::plugins::{csi, dra, pod_resources};
+use crate::pods::sync_triggers;
 
 mod cri_socket;
 mod removed_pods;
@@ -75,7 +77,7 @@ async fn node() -> Node {
     let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
     let kubelet = KubeletContext {
         port: None,
-        cni: crate::cni::Cni::new(crate::cni::CniSettings::default(), dir.path()),
+        cni: crate::network::cni::Cni::new(crate::network::cni::CniSettings::default(), dir.path()),
         claims: dra::DraManager::new(dir.path().join("claims.json")),
         csi: csi::Csi::new(kubelet_core::root_dir::Root::new(&dir.path().join("kubelet"))),
         devices: Arc::new(DeviceManager::new(dir.path().join("plugins"), dir.path().join("devices"))),
@@ -213,7 +215,7 @@ async fn device_is_exclusive_until_pod_ends() {
     const GPU: &str = "example.com/gpu";
     let node = node().await;
     let devices = &node.kubelet.kubelet.devices;
-    let _serving = tokio::task::JoinSet::from_iter([crate::devices::serve(devices.clone())]);
+    let _serving = tokio::task::JoinSet::from_iter([crate::plugins::devices::serve(devices.clone())]);
     let dir = node._dir.path().join("plugins");
     let mut offered = devices.changes();
     let listens = async {
@@ -223,7 +225,7 @@ async fn device_is_exclusive_until_pod_ends() {
         }
     };
     timeout(TIMEOUT, listens).await.expect("the kubelet listens");
-    let plugin = crate::devices::tests::offer(&dir, GPU).await;
+    let plugin = crate::plugins::devices::tests::offer(&dir, GPU).await;
     timeout(TIMEOUT, offered.changed()).await.expect("no timeout").expect("the devices are advertised");
     assert_eq!(devices.counts(), BTreeMap::from([(GPU.to_owned(), (Some(2), 2))]));
     let wants = |count: u8| {

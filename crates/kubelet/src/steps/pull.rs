@@ -13,10 +13,10 @@ use kubelet_core::step::Outcome;
 use tracing::warn;
 
 use super::StepExecutor;
-use crate::credential_providers::PullIdentity;
+use crate::images::credential_providers::PullIdentity;
+use crate::images::pull_records::{ImageSource, Login, Owner, PullRecords, logins_of};
 use crate::network::error_chain;
-use crate::pull_records::{ImageSource, Login, Owner, PullRecords, logins_of};
-use crate::reboot;
+use crate::pods::reboot;
 
 impl StepExecutor<'_> {
     /// Pulls a container's image, unless the pod turns out to have access to the local copy. A plan sees only the

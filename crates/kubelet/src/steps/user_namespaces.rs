@@ -10,7 +10,7 @@ use crate::volumes::mounts::blocking;
 
 /// Upstream's error for a runtime without user namespace support.
 const NO_USERS: &str = "can't set `spec.hostUsers: false`, runtime does not support user namespaces";
-use crate::cni::Chain;
+use crate::network::cni::Chain;
 
 impl StepExecutor<'_> {
     /// Returns the pod's user namespace, or `None` if it uses the host's.

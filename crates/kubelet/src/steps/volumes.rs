@@ -7,7 +7,7 @@ use kubelet_core::step::Prepare;
 use kubelet_core::volume::{Content, File, Medium, Source, VOLUMES, Volume};
 
 use super::{Failure, StepExecutor};
-use crate::csi::Csi;
+use crate::plugins::csi::Csi;
 use crate::volumes::atomic_writer::{self, Payload};
 use crate::volumes::mounts::blocking;
 use crate::volumes::saved_token::SavedToken;

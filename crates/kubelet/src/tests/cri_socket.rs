@@ -1,8 +1,8 @@
 //! Tests the CRI socket against the in-memory runtime.
 
 use super::*;
-use crate::cri::{self, messages::*};
-use crate::grpc::client::PluginClient;
+use crate::plugins::grpc::client::PluginClient;
+use crate::runtime::cri::{self, messages::*};
 
 #[tokio::test]
 async fn lists_and_inspects_but_never_changes_containers() {

@@ -10,7 +10,7 @@ use zbus::object_server::SignalEmitter;
 use zbus::{Guid, OwnedFd};
 
 use super::*;
-use crate::node_shutdown::watch;
+use crate::node::node_shutdown::watch;
 
 /// Hands out inhibitor locks. The other end of each socket shows when the lock is released.
 struct Logind(mpsc::Sender<UnixStream>);

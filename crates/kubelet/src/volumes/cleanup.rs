@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use super::{dirs, export, mounts, sub_paths};
-use crate::checkpoint;
+use crate::pods::checkpoint;
 
 /// Unmounts and removes a pod's export and everything in its directory, except for its history and the volumes of CSI
 /// drivers.
@@ -31,7 +31,7 @@ pub(crate) fn remove_volumes(pods_dir: &Path, uid: &str) -> io::Result<()> {
 pub fn remove_all_pods(data_dir: &Path) -> io::Result<()> {
     let pods_dir = data_dir.join("pods");
 
-    for uid in crate::orphans::pods_on_disk(&pods_dir) {
+    for uid in crate::pods::orphans::pods_on_disk(&pods_dir) {
         remove_volumes(&pods_dir, &uid)?;
         dirs::remove_tree(&pods_dir.join(uid))?;
     }

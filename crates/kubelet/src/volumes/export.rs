@@ -18,7 +18,8 @@ use tracing::warn;
 
 use super::dirs::{self, if_exists};
 use super::{beneath, mounts};
-use crate::{Uid, checkpoint, orphans};
+use crate::Uid;
+use crate::pods::{checkpoint, orphans};
 
 /// Keeps the host's other users away from the pods' secrets and world-writable volumes.
 const DIR_MODE: u32 = 0o750;

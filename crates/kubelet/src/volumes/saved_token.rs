@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::tokens::VolumeToken;
-use crate::checkpoint;
+use crate::pods::checkpoint;
 
 /// The file's plaintext. Fields may only be added.
 #[derive(PartialEq, Serialize, Deserialize)]

@@ -23,8 +23,8 @@ use tracing::warn;
 
 use super::mounts::blocking;
 use super::saved_token::SavedToken;
-use crate::checkpoint;
-use crate::reboot::is_outage;
+use crate::pods::checkpoint;
+use crate::pods::reboot::is_outage;
 
 /// The file name inside a pod's directory.
 const NAME: &str = "tokens.json";

@@ -1,0 +1,232 @@
+//! The gRPC client of one device plugin, and the devices that it advertises.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use container_runtime::{ContainerSpec, HostDevice, Mount};
+use hyper_util::rt::TokioIo;
+use parking_lot::RwLock;
+use prost::Message;
+use tokio::net::UnixStream;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status, Streaming};
+use tonic_prost::ProstCodec;
+use tracing::warn;
+
+use super::cdi;
+use super::wire::{
+    AllocateRequest, AllocateResponse, ContainerPreference, ContainerResponse, Empty, HEALTHY, Ids,
+    ListAndWatchResponse, Options, PreferredAllocationRequest,
+};
+
+/// The prefix of annotations whose values are CDI device names.
+const CDI_ANNOTATIONS: &str = "cdi.k8s.io/";
+
+/// A registered device plugin. Clones share their state.
+#[derive(Clone, Debug)]
+pub(super) struct Plugin(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    channel: Channel,
+    options: Options,
+    /// Whether each device is healthy, by ID.
+    devices: RwLock<BTreeMap<String, bool>>,
+}
+
+impl Plugin {
+    /// Creates a client for the plugin at `socket`.
+    pub(super) fn new(socket: PathBuf, options: Options) -> Self {
+        // The URI is ignored. Every connection goes to the socket.
+        let channel =
+            Endpoint::from_static("http://plugin").connect_with_connector_lazy(tower::service_fn(move |_| {
+                let socket = socket.clone();
+                async move { UnixStream::connect(socket).await.map(TokioIo::new) }
+            }));
+        Self(Arc::new(Shared { channel, options, devices: RwLock::default() }))
+    }
+
+    pub(super) fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    /// Returns the number of devices and the number of healthy ones.
+    pub(super) fn counts(&self) -> (Option<usize>, usize) {
+        let devices = self.0.devices.read();
+        (Some(devices.len()), devices.values().filter(|is_healthy| **is_healthy).count())
+    }
+
+    /// Returns the IDs of the healthy devices.
+    pub(super) fn healthy(&self) -> BTreeSet<String> {
+        let devices = self.0.devices.read();
+        devices.iter().filter(|(_, is_healthy)| **is_healthy).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Returns a device's health.
+    pub(super) fn health(&self, id: &str) -> &'static str {
+        match self.0.devices.read().get(id) {
+            Some(true) => "Healthy",
+            Some(false) => "Unhealthy",
+            None => "Unknown",
+        }
+    }
+
+    pub(super) fn has(&self, ids: &BTreeSet<String>) -> bool {
+        let devices = self.0.devices.read();
+        ids.iter().all(|id| devices.contains_key(id))
+    }
+
+    pub(super) fn set_devices(&self, listed: ListAndWatchResponse) {
+        *self.0.devices.write() = listed.devices.into_iter().map(|one| (one.id, one.health == HEALTHY)).collect();
+    }
+
+    /// Calls `ListAndWatch`, which streams the device list on every change.
+    pub(super) async fn list_and_watch(&self) -> Result<Streaming<ListAndWatchResponse>, Status> {
+        let mut client = Grpc::new(self.0.channel.clone());
+        client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let codec: ProstCodec<Empty, ListAndWatchResponse> = ProstCodec::default();
+        Ok(client.server_streaming(Request::new(Empty {}), path("ListAndWatch"), codec).await?.into_inner())
+    }
+
+    async fn call<Q, A>(&self, method: &'static str, request: Q) -> Result<A, Status>
+    where
+        Q: Message + Send + Sync + 'static,
+        A: Message + Default + Send + Sync + 'static,
+    {
+        let mut client = Grpc::new(self.0.channel.clone());
+        client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let codec: ProstCodec<Q, A> = ProstCodec::default();
+        Ok(client.unary(Request::new(request), path(method), codec).await?.into_inner())
+    }
+
+    /// Selects `count` free devices, honouring the plugin's preference if it has one.
+    pub(super) async fn choose(
+        &self,
+        resource: &str,
+        count: usize,
+        taken: &BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, String> {
+        let devices = self.0.devices.read().clone();
+        let free = devices.into_iter().filter(|(id, is_healthy)| *is_healthy && !taken.contains(id)).map(|(id, _)| id);
+        let free: BTreeSet<String> = free.collect();
+        if free.len() < count {
+            return Err(format!(
+                "Allocate failed due to requested number of devices unavailable for {resource}. Requested: {count}, \
+                 Available: {}, which is unexpected",
+                free.len()
+            ));
+        }
+        let preferred = if self.0.options.has_preferences { self.prefer(&free, count).await } else { BTreeSet::new() };
+        let rest = free.iter().filter(|id| !preferred.contains(*id)).cloned();
+        Ok(preferred.iter().cloned().chain(rest).take(count).collect())
+    }
+
+    async fn prefer(&self, free: &BTreeSet<String>, count: usize) -> BTreeSet<String> {
+        let choice = ContainerPreference {
+            available: free.iter().cloned().collect(),
+            count: i32::try_from(count).unwrap_or(i32::MAX),
+        };
+        let response: Result<AllocateRequest, Status> =
+            self.call("GetPreferredAllocation", PreferredAllocationRequest { containers: vec![choice] }).await;
+        let response =
+            response.inspect_err(|error| warn!(%error, "the device plugin's GetPreferredAllocation call failed"));
+        let ids = response.unwrap_or_default().containers.into_iter().flat_map(|one| one.ids);
+        ids.filter(|id| free.contains(id)).collect()
+    }
+
+    /// Calls `Allocate` and applies the response to the container spec.
+    pub(super) async fn allocate(&self, ids: &BTreeSet<String>, spec: &mut ContainerSpec) -> Result<(), String> {
+        let rpc_error = |status: Status| {
+            format!(
+                "Allocate failed due to rpc error: code = {:?} desc = {}, which is unexpected",
+                status.code(),
+                status.message()
+            )
+        };
+        let ids = Ids { ids: ids.iter().cloned().collect() };
+        let request = AllocateRequest { containers: vec![ids.clone()] };
+        let response: AllocateResponse = self.call("Allocate", request).await.map_err(rpc_error)?;
+        if self.0.options.pre_start_required {
+            let _: Empty = self.call("PreStartContainer", ids).await.map_err(rpc_error)?;
+        }
+        response.containers.into_iter().try_for_each(|response| apply_response(response, spec))
+    }
+}
+
+fn path(method: &str) -> PathAndQuery {
+    // The method names are constants that form valid paths.
+    PathAndQuery::try_from(format!("/v1beta1.DevicePlugin/{method}")).unwrap_or_else(|_| PathAndQuery::from_static("/"))
+}
+
+fn apply_response(response: ContainerResponse, spec: &mut ContainerSpec) -> Result<(), String> {
+    let mut env: Vec<(String, String)> = response.env.into_iter().collect();
+    env.sort();
+    // Variables from the pod spec take precedence.
+    env.retain(|(name, _)| !spec.env.0.iter().any(|(own, _)| own == name));
+    spec.env.0.extend(env);
+    response.mounts.iter().try_for_each(|one| create_if_missing(Path::new(&one.source)))?;
+    let mounts = response.mounts.into_iter().map(|one| Mount {
+        source: one.source.into(),
+        target: one.target.into(),
+        read_only: one.read_only,
+        ..Mount::default()
+    });
+    // The last mount or device at a path wins, and that must be the pod's own.
+    spec.mounts.splice(..0, mounts);
+
+    let devices = response.devices.into_iter().map(|one| HostDevice {
+        source: one.source.into(),
+        target: one.target.into(),
+        access: one.access,
+    });
+    spec.devices.splice(..0, devices);
+
+    let annotated = response.annotations.iter().filter(|(name, _)| name.starts_with(CDI_ANNOTATIONS));
+    let annotated = annotated.flat_map(|(_, names)| names.split(',')).map(|name| name.trim().to_owned());
+    let names: BTreeSet<String> = response.cdi.into_iter().map(|one| one.name).chain(annotated).collect();
+    cdi::inject_devices(&names, cdi::DIRS, spec)
+}
+
+/// Creates a mount's missing host path as a directory, as containerd's CRI plugin does.
+fn create_if_missing(path: &Path) -> Result<(), String> {
+    if path.exists() {
+        return Ok(());
+    }
+    let created = DirBuilder::new().recursive(true).mode(0o755).create(path);
+    created.map_err(|error| format!("cannot create the device plugin's host path {}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plugins::devices::wire;
+
+    #[test]
+    fn the_pods_own_mount_wins_over_the_plugins() {
+        let own = Mount { source: "/volume".into(), target: "/data".into(), ..Mount::default() };
+        let mut spec = ContainerSpec { mounts: vec![own.clone()], ..ContainerSpec::default() };
+        let offered = wire::Mount { source: "/".into(), target: "/data".into(), ..wire::Mount::default() };
+
+        apply_response(ContainerResponse { mounts: vec![offered], ..Default::default() }, &mut spec).unwrap();
+
+        assert_eq!(spec.mounts.len(), 2);
+        assert_eq!(spec.mounts[1], own);
+    }
+
+    #[test]
+    fn missing_host_path_becomes_a_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, missing) = (dir.path().join("file"), dir.path().join("a/b"));
+        std::fs::write(&file, "").unwrap();
+        let mount = |path: &PathBuf| wire::Mount { source: path.display().to_string(), ..wire::Mount::default() };
+        let response = ContainerResponse { mounts: [&file, &missing].map(mount).into(), ..Default::default() };
+        let mut spec = ContainerSpec::default();
+        apply_response(response, &mut spec).unwrap();
+        assert_eq!((spec.mounts.len(), file.is_file(), missing.is_dir()), (2, true, true));
+    }
+}

@@ -1,0 +1,201 @@
+//! The checkpoint on disk. Version 2 is a directory with one file for each pod or object. Version 1 is a single file,
+//! which the first write replaces.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{io, thread};
+
+use api_json::Value;
+use net_cluster::seal::SealKey;
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use super::Checkpoint;
+use crate::pods::checkpoint;
+
+/// The directory of version 2, in the data directory.
+pub(super) const DIR: &str = "last-known";
+
+/// The file of version 1, in the data directory.
+pub(super) const SINGLE_FILE: &str = "pods.sealed";
+
+/// The extension of the files in [`DIR`]. Others are unfinished writes.
+const EXTENSION: &str = "sealed";
+
+/// The AEAD context, so that no other ciphertext can be opened as one of these files.
+const CONTEXT: &str = "node/pods/1";
+
+/// Maximum file size in bytes, enough for a thousand large pods in version 1.
+const FILE_LIMIT: u64 = 64 << 20;
+
+/// Up to this many files are written one after another.
+const FILES_PER_THREAD: usize = 16;
+
+/// The most threads that write at a time. On a disk with few IOPS, a sync of the Raft log waits behind each of them.
+const THREADS_MAX: usize = 4;
+
+/// A file's plaintext. Fields may only be added.
+#[derive(Default, Serialize, Deserialize)]
+struct Contents {
+    version: u32,
+    pods: Vec<Arc<Value>>,
+    #[serde(default)]
+    objects: Vec<Arc<Value>>,
+}
+
+pub(super) struct Files {
+    data_dir: PathBuf,
+    key: SealKey,
+    /// What the directory holds, or `None` if it must be written from scratch.
+    written: Option<Checkpoint>,
+}
+
+impl Files {
+    pub(super) fn new(data_dir: &Path, key: SealKey) -> Self {
+        Self { data_dir: data_dir.into(), key, written: None }
+    }
+
+    /// Returns `None` if there is no checkpoint.
+    pub(super) fn read(&mut self) -> io::Result<Option<Checkpoint>> {
+        // If both exist, an earlier release wrote the single file after a rollback.
+        if let Some(contents) = if_exists(self.read_file(&self.data_dir.join(SINGLE_FILE), 1))? {
+            return Ok(Some(Checkpoint::new(contents.pods, contents.objects)));
+        }
+        let Some(entries) = if_exists(fs::read_dir(self.data_dir.join(DIR)))? else { return Ok(None) };
+
+        let mut pods = Vec::new();
+        let mut objects = Vec::new();
+        let mut is_intact = true;
+        for entry in entries {
+            let path = entry?.path();
+            if path.extension().is_some_and(|extension| extension == EXTENSION) {
+                let contents = self.read_file(&path, 2).unwrap_or_else(|error| {
+                    warn!(path = %path.display(), %error, "cannot read a checkpointed pod or object");
+                    is_intact = false;
+                    Contents::default()
+                });
+                pods.extend(contents.pods);
+                objects.extend(contents.objects);
+            } else {
+                // It may hold a Secret that is deleted later.
+                _ = fs::remove_file(path);
+            }
+        }
+
+        let checkpoint = Checkpoint::new(pods, objects);
+        self.written = is_intact.then(|| checkpoint.clone());
+        Ok((is_intact || !checkpoint.pods.is_empty()).then_some(checkpoint))
+    }
+
+    fn read_file(&self, path: &Path, version: u32) -> io::Result<Contents> {
+        if fs::metadata(path)?.len() > FILE_LIMIT {
+            return Err(io::Error::other("the file is too large"));
+        }
+        let opened = self.key.open(CONTEXT, &fs::read(path)?).map_err(io::Error::other)?;
+        match serde_json::from_slice::<Contents>(&opened).map_err(io::Error::other)? {
+            contents if contents.version == version => Ok(contents),
+            other => Err(io::Error::other(format!("format version {} is not supported", other.version))),
+        }
+    }
+
+    pub(super) fn write(&mut self, new: &Checkpoint) -> io::Result<()> {
+        let dir = self.data_dir.join(DIR);
+        if self.written.is_none() {
+            // After a failed write, the disk says what is left to do. Rewriting everything could fill it. If it cannot be
+            // read either, it is replaced.
+            _ = self.read();
+        }
+        match self.written.take() {
+            Some(old) if old == *new => {}
+            Some(old) => self.write_changes(&dir, &old, new)?,
+            // The directory appears all at once, because a part of it would read as a node with fewer pods.
+            None => {
+                let partial = dir.with_extension("new");
+                if_exists(fs::remove_dir_all(&partial))?;
+                DirBuilder::new().recursive(true).mode(0o700).create(&partial)?;
+                self.write_changes(&partial, &Checkpoint::default(), new)?;
+                let replaced = dir.with_extension("old");
+                if_exists(fs::remove_dir_all(&replaced))?;
+                if_exists(fs::rename(&dir, &replaced))?;
+                fs::rename(&partial, &dir)?;
+                // Otherwise a power cut could keep the removals and lose the rename.
+                File::open(&self.data_dir)?.sync_all()?;
+                if_exists(fs::remove_dir_all(&replaced))?;
+                if_exists(fs::remove_file(self.data_dir.join(SINGLE_FILE)))?;
+            }
+        }
+        self.written = Some(new.clone());
+        Ok(())
+    }
+
+    /// Writes in an order in which every pod on disk has the objects that it references.
+    fn write_changes(&self, dir: &Path, old: &Checkpoint, new: &Checkpoint) -> io::Result<()> {
+        let pod_path = |uid: &String| path(dir, uid);
+        let object_path =
+            |(kind, namespace, name): &(String, String, String)| path(dir, &format!("{kind}/{namespace}/{name}"));
+        concurrently(changed(&old.objects, &new.objects), |(key, object)| {
+            self.write_file(&object_path(key), Contents { objects: vec![object.clone()], ..Contents::default() })
+        })?;
+        concurrently(changed(&old.pods, &new.pods), |(uid, pod)| {
+            self.write_file(&pod_path(uid), Contents { pods: vec![pod.clone()], ..Contents::default() })
+        })?;
+        let pods = removed(&old.pods, &new.pods).map(pod_path);
+        pods.chain(removed(&old.objects, &new.objects).map(object_path))
+            .try_for_each(|path| if_exists(fs::remove_file(path)).map(drop))?;
+
+        File::open(dir)?.sync_all()
+    }
+
+    fn write_file(&self, path: &Path, contents: Contents) -> io::Result<()> {
+        let json = serde_json::to_vec(&Contents { version: 2, ..contents }).map_err(io::Error::other)?;
+        let sealed = self.key.seal(CONTEXT, &json, &mut rand::rng());
+        checkpoint::write_synced(path, &sealed)
+    }
+}
+
+/// Spreads many writes over threads, so that their syncs overlap. The first pod of a namespace brings a file for each
+/// of its Services.
+pub(super) fn concurrently<T: Copy + Sync>(
+    items: impl Iterator<Item = T>,
+    write: impl Fn(T) -> io::Result<()> + Sync,
+) -> io::Result<()> {
+    let items: Vec<T> = items.collect();
+    let write_all = &|chunk: &[T]| chunk.iter().copied().try_for_each(&write);
+    if items.len() <= FILES_PER_THREAD {
+        return write_all(&items);
+    }
+    thread::scope(|scope| {
+        let chunks = items.chunks(items.len().div_ceil(THREADS_MAX).max(FILES_PER_THREAD));
+        let threads = chunks.map(|chunk| thread::Builder::new().spawn_scoped(scope, move || write_all(chunk)));
+        let threads = threads.collect::<io::Result<Vec<_>>>()?;
+        threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| io::Error::other("a write panicked"))?)
+    })
+}
+
+/// Names a file by a hash, because an object's name may be too long and is not encrypted otherwise.
+fn path(dir: &Path, key: &str) -> PathBuf {
+    let hash = digest(&SHA256, key.as_bytes());
+    let name: String = hash.as_ref().iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+    dir.join(name).with_extension(EXTENSION)
+}
+
+type Objects<K> = BTreeMap<K, Arc<Value>>;
+
+fn changed<'a, K: Ord>(old: &'a Objects<K>, new: &'a Objects<K>) -> impl Iterator<Item = (&'a K, &'a Arc<Value>)> {
+    new.iter().filter(|(key, object)| old.get(key) != Some(object))
+}
+
+fn removed<'a, K: Ord>(old: &'a Objects<K>, new: &'a Objects<K>) -> impl Iterator<Item = &'a K> {
+    old.keys().filter(|key| !new.contains_key(key))
+}
+
+fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

@@ -1,0 +1,119 @@
+//! Keeps the checkpoint from which pods start after a reboot without a voter (ADR 137).
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::node::NODE;
+use api::kinds::pod::is_terminal;
+use api::meta;
+use api_common::ApiError;
+use api_json::Value;
+use api_views::Pod;
+use kubelet_core::node::{self, HostInfo};
+use net_pod::pod::{AddressHistory, PodAddresses};
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use crate::context::KubeletContext;
+use crate::node::host_info;
+use crate::pods::orphans;
+use crate::volumes::mounts::blocking;
+
+/// Minimum interval between writes of the checkpoint.
+const SAVE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The retry delay after a failed write.
+const SAVE_RETRY: Duration = Duration::from_secs(10);
+
+/// How long a quorum may take to respond. During a shutdown, this comes out of the time that logind grants.
+const API_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns whether the API failed to serve a request, as opposed to rejecting it.
+pub(crate) fn is_outage(error: &ApiError) -> bool {
+    error.code() >= 500
+}
+
+/// Returns whether this node cannot reach a quorum.
+pub(crate) async fn is_cut_off(kubelet: &KubeletContext) -> bool {
+    match timeout(API_TIMEOUT, kubelet.api.get(&NODE, "", &kubelet.name)).await {
+        Ok(response) => response.is_err_and(|error| is_outage(&error)),
+        Err(_) => true,
+    }
+}
+
+/// Returns the addresses in the checkpoint. Call this before [`keep_checkpoint`], which makes a new node look old.
+pub(crate) fn address_history(kubelet: &KubeletContext, data_dir: &Path) -> AddressHistory {
+    let mut reported = PodAddresses::new();
+    for object in kubelet.last_known.pods().iter().filter(|pod| needs_address(pod)) {
+        let addresses = Pod::of(object).status().pod_ips().iter().filter_map(|address| address.ip().parse().ok());
+        reported.insert(meta::uid(object).to_owned(), addresses.collect());
+    }
+
+    let has_run = kubelet.last_known.is_loaded() || !orphans::pod_dirs(&kubelet.paths.pods).is_empty();
+    AddressHistory { dir: data_dir.to_owned(), reported: has_run.then_some(reported) }
+}
+
+fn needs_address(pod: &Value) -> bool {
+    !is_terminal(pod) && !Pod::of(pod).spec().host_network()
+}
+
+/// Sets the allocatable resources unless a Node status has done so. The downward API and the OOM scores depend on them.
+pub(crate) fn estimate_allocatable(kubelet: &KubeletContext) {
+    let known = kubelet.node_info();
+    if !known.allocatable.is_empty() {
+        return;
+    }
+
+    let host = host_info::collect(&kubelet.paths.pods, None, None);
+    let host = HostInfo {
+        eviction_thresholds: known.config.eviction_thresholds.clone(),
+        reserved: known.config.reserved.list(host.memory_bytes),
+        ..host
+    };
+
+    let mut shared = kubelet.node_info.write();
+    let node_info = Arc::make_mut(&mut shared);
+    node_info.allocatable = node::plan(&host, &Value::Null, clock::now()).allocatable;
+    node_info.memory_bytes = host.memory_bytes;
+}
+
+/// Saves the pods and the objects that they use whenever those change.
+pub(crate) async fn keep_checkpoint(kubelet: &Arc<KubeletContext>) {
+    kubelet.pods.wait_synced().await;
+
+    let mut pods = kubelet.pods.changes();
+    let mut services = kubelet.references.services().changes();
+    let mut network = kubelet.network.subscribe();
+    loop {
+        let context = kubelet.clone();
+        let saved = blocking(move || save(&context)).await;
+        if let Err(error) = &saved {
+            warn!(error, "cannot checkpoint this node's pods; they will not start after a reboot without quorum");
+        }
+
+        tokio::select! {
+            _ = pods.next() => {}
+            _ = services.next() => {}
+            _ = network.changed() => {}
+            () = kubelet.references.changed() => {}
+            () = sleep(SAVE_RETRY), if saved.is_err() => {}
+        }
+        sleep(SAVE_PAUSE).await;
+    }
+}
+
+fn save(kubelet: &KubeletContext) -> io::Result<()> {
+    let pods = kubelet.pods.list();
+    let parsed: Vec<_> = pods.iter().filter_map(|pod| kubelet.pods.read(pod).ok()).collect();
+    let active = pods.iter().filter(|pod| needs_address(pod)).map(|pod| meta::uid(pod).to_owned()).collect();
+
+    kubelet.last_known.save(pods, kubelet.references.objects(&parsed))?;
+
+    // Only now can no reboot bring back the other pods.
+    if let Some(ipam) = kubelet.ipam() {
+        ipam.set_active_pods(active);
+    }
+    Ok(())
+}

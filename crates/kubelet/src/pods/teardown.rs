@@ -1,0 +1,39 @@
+//! Removes all pods when the node leaves the cluster.
+//!
+//! Every pod is treated as deleted from the API, so the orphan cleanup removes it. Grace periods are not honoured; an
+//! orderly departure drains the node first.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::context::KubeletContext;
+use crate::pods::sync_triggers::wake_all;
+
+/// The overall timeout. Each container is killed after two seconds.
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// The polling interval, because the runtime cache sends no notifications.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Removes every pod on this node. Returns how many were left at the timeout.
+pub async fn remove_all_pods(kubelet: &KubeletContext) -> usize {
+    kubelet.leaving.store(true, Ordering::Relaxed);
+    wake_all(kubelet);
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        let left = left(kubelet);
+        if left == 0 || Instant::now() >= deadline {
+            return left;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn left(kubelet: &KubeletContext) -> usize {
+    let attached = kubelet.network.borrow().as_ref().map_or(0, |network| network.attached().len());
+    let with_volumes = crate::volumes::export::pods(&kubelet.paths.pods).count();
+
+    kubelet.cache.pods().len().max(attached).max(with_volumes)
+}

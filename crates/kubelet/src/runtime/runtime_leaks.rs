@@ -1,0 +1,29 @@
+//! Periodically has the container runtime remove the shims, tasks and mounts that a crash left behind.
+
+use std::time::Duration;
+
+use tokio::time::{MissedTickBehavior, interval};
+use tracing::warn;
+
+use crate::context::KubeletContext;
+use crate::network::error_chain;
+
+/// The same as the resync interval, so that an idle node wakes up once for both.
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// Runs until dropped.
+pub(crate) async fn collect(kubelet: &KubeletContext) {
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
+    loop {
+        ticks.tick().await;
+
+        // An outage of the runtime is reported elsewhere.
+        if let Err(error) = kubelet.runtime.collect_leaks().await
+            && kubelet.cache.outage().is_none()
+        {
+            warn!(error = error_chain(&error), "failed to collect leaked shims and mounts");
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Loads `Localhost` seccomp profiles from the node ([`seccomp`]) and checks and loads AppArmor profiles.
+//!
+//! See <https://kubernetes.io/docs/tutorials/security/seccomp/> and
+//! <https://kubernetes.io/docs/tutorials/security/apparmor/>.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Once;
+use std::time::Duration;
+
+use container_runtime::{AppArmor, Seccomp};
+use kubelet_core::model::Pod;
+use kubelet_core::node::app_armor;
+use kubelet_core::pod_history::PodFailure;
+use kubelet_core::root_dir::Root;
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use crate::node::host_info;
+use crate::volumes::beneath;
+use crate::volumes::mounts::blocking;
+
+/// The tool that compiles AppArmor profiles and loads them. The kernel accepts only compiled profiles.
+const PARSER: &str = "apparmor_parser";
+
+/// The timeout of the parser, because other pods wait for it.
+const PARSER_MAX: Duration = Duration::from_secs(30);
+
+/// Maximum size of a seccomp profile. One that lists every syscall with its arguments is a tenth of this.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Resolves a container's seccomp profile, reading its file if it has one.
+///
+/// The file is in `own_dir`, or else in the kubelet's root directory, where tools that install profiles put it.
+///
+/// # Errors
+/// Fails if the file does not exist or is too large.
+pub async fn seccomp(own_dir: &Path, root: &Root, profile: &Seccomp) -> Result<Seccomp, String> {
+    let Seccomp::Localhost(file) = profile.clone() else { return Ok(profile.clone()) };
+
+    let own_file = tokio::fs::symlink_metadata(own_dir.join(&file)).await;
+    let is_missing = own_file.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    let dir = if is_missing { root.join("seccomp") } else { own_dir.to_owned() };
+
+    let name = dir.join(&file).display().to_string();
+    let text = blocking(move || read(&dir, file)).await;
+    let text = text.map_err(|why| format!("cannot load seccomp profile {}: {why}", api::gotext::quote(&name)))?;
+    Ok(Seccomp::Profile { name, text })
+}
+
+/// Checks that a pod's AppArmor profiles can be enforced, and loads the default profile if it is missing.
+///
+/// # Errors
+/// Returns the reason and message of the rejected pod.
+pub async fn app_armor(pod: &Pod) -> Result<(), PodFailure> {
+    let (mut loaded, mut failure) = (host_info::app_armor(), None);
+    if app_armor::lacks_default(pod, loaded.as_deref()) {
+        failure = load_default().await.flatten().err();
+        loaded = host_info::app_armor();
+    }
+    app_armor::check_profiles(pod, loaded.as_deref(), failure.as_deref())
+}
+
+/// Resolves a container's AppArmor profile, and loads the default profile if it is missing, as after a reboot.
+///
+/// # Errors
+/// Fails if a requested profile cannot be enforced.
+pub async fn resolve_app_armor(profile: &AppArmor) -> Result<AppArmor, String> {
+    resolve_with(profile, host_info::app_armor().as_deref(), load_default()).await
+}
+
+/// `loaded` lists the kernel's profiles, or is `None` without AppArmor. `load` is awaited only if it is needed.
+async fn resolve_with(
+    profile: &AppArmor,
+    loaded: Option<&[String]>,
+    load: impl Future<Output = Result<Result<(), String>, String>>,
+) -> Result<AppArmor, String> {
+    static WARNING: Once = Once::new();
+    let name = match (profile, loaded) {
+        (AppArmor::Unconfined, _) | (AppArmor::HostDefault, None) => return Ok(AppArmor::Unconfined),
+        (AppArmor::Profile(_), None) => return Err("AppArmor is not enabled on the host".to_owned()),
+        (AppArmor::HostDefault, Some(_)) => app_armor::RUNTIME_DEFAULT,
+        (AppArmor::Profile(name), Some(_)) => name,
+    };
+    if loaded.unwrap_or_default().iter().any(|one| one == name) {
+        return Ok(AppArmor::Profile(name.to_owned()));
+    }
+    if name != app_armor::RUNTIME_DEFAULT {
+        return Err(format!("apparmor profile not found {name}"));
+    }
+    match load.await? {
+        Ok(()) => Ok(AppArmor::Profile(name.to_owned())),
+        // The kernel has AppArmor, but this node cannot use it, as in a container.
+        Err(why) if *profile == AppArmor::HostDefault => {
+            WARNING.call_once(|| warn!(why, "cannot load the default AppArmor profile; containers run without one"));
+            Ok(AppArmor::Unconfined)
+        }
+        Err(why) => Err(format!("cannot load the default AppArmor profile: {why}")),
+    }
+}
+
+/// Loads the default profile unless another task just did. The outer error is a timeout, which says nothing about
+/// whether the host supports AppArmor.
+async fn load_default() -> Result<Result<(), String>, String> {
+    static LOADING: Mutex<()> = Mutex::const_new(());
+    let work = async {
+        let _turn = LOADING.lock().await;
+        if !host_info::app_armor().unwrap_or_default().iter().any(|one| one == app_armor::RUNTIME_DEFAULT) {
+            load(PARSER, app_armor::PROFILE).await?;
+            info!("loaded the RuntimeDefault AppArmor profile");
+        }
+        Ok(())
+    };
+    timeout(PARSER_MAX, work).await.map_err(|_| format!("{PARSER} took more than {PARSER_MAX:?}"))
+}
+
+async fn load(parser: &str, profile: &str) -> Result<(), String> {
+    let mut command = Command::new(parser);
+    command.args(["--skip-cache", "--replace"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut running = command.kill_on_drop(true).spawn().map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => format!("{parser} is not on this node: install the package apparmor"),
+        _ => format!("{parser}: {error}"),
+    })?;
+    if let Some(mut input) = running.stdin.take() {
+        // If the parser exits early, its stderr has the reason.
+        let _ = input.write_all(profile.as_bytes()).await;
+    }
+    let ended = running.wait_with_output().await.map_err(|error| format!("{parser}: {error}"))?;
+    let stderr = String::from_utf8_lossy(&ended.stderr);
+    match ended.status.success() {
+        true => Ok(()),
+        false => Err(format!("{parser}: {}", stderr.lines().last().unwrap_or("failed with no output"))),
+    }
+}
+
+fn read(dir: &Path, file: PathBuf) -> io::Result<Box<[u8]>> {
+    let mut text = Vec::new();
+    beneath::open_file(dir, &file)?.take(BYTES_MAX + 1).read_to_end(&mut text)?;
+    if text.len() as u64 > BYTES_MAX {
+        return Err(io::Error::other(format!("the file is larger than {BYTES_MAX} bytes")));
+    }
+    Ok(text.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn reports_why_profile_cannot_be_loaded() {
+        let dir = tempfile::tempdir().unwrap();
+        let (parser, taken) = (dir.path().join("parser"), dir.path().join("taken"));
+        let script = |text: &str| {
+            std::fs::write(&parser, format!("#!/bin/sh\n{text}\n")).unwrap();
+            std::fs::set_permissions(&parser, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+        };
+        let name = parser.to_str().unwrap();
+        let missing = format!("{name} is not on this node: install the package apparmor");
+        assert_eq!(load(name, "profile").await, Err(missing));
+        script(&format!("cat > {}", taken.display()));
+        assert_eq!(load(name, "profile").await, Ok(()));
+        assert_eq!(std::fs::read_to_string(&taken).unwrap(), "profile");
+        script("echo syntax error >&2; exit 1");
+        assert_eq!(load(name, "profile").await, Err(format!("{name}: syntax error")));
+    }
+
+    #[tokio::test]
+    async fn default_profile_is_loaded_when_a_container_needs_it() {
+        let named = |name: &str| AppArmor::Profile(name.to_owned());
+        let (implicit, explicit) = (AppArmor::HostDefault, named(app_armor::RUNTIME_DEFAULT));
+        let (works, fails, hangs) = (Ok(Ok(())), Ok(Err("no parser".to_owned())), Err("timeout".to_owned()));
+        let (nothing, default): (&[String], &[String]) = (&[], &[app_armor::RUNTIME_DEFAULT.to_owned()]);
+        let cases = [
+            (&implicit, None, &works, Some(AppArmor::Unconfined)),
+            (&implicit, Some(nothing), &works, Some(explicit.clone())),
+            (&implicit, Some(default), &fails, Some(explicit.clone())),
+            (&implicit, Some(nothing), &fails, Some(AppArmor::Unconfined)),
+            (&implicit, Some(nothing), &hangs, None),
+            (&explicit, Some(nothing), &works, Some(explicit.clone())),
+            (&explicit, Some(nothing), &fails, None),
+            (&explicit, None, &works, None),
+            (&named("own"), Some(default), &works, None),
+        ];
+        for (profile, loaded, load, expect) in cases {
+            let found = resolve_with(profile, loaded, std::future::ready(load.clone())).await;
+            assert_eq!(found.ok(), expect, "{profile:?} {loaded:?} {load:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn profile_in_the_data_dir_hides_one_in_the_kubelet_root() {
+        let dir = tempfile::tempdir().unwrap();
+        let profile = Seccomp::Localhost("a.json".into());
+
+        for name in ["seccomp", "own"] {
+            std::fs::create_dir(dir.path().join(name)).unwrap();
+            std::fs::write(dir.path().join(name).join("a.json"), name).unwrap();
+
+            let found = seccomp(&dir.path().join("own"), &Root::new(dir.path()), &profile).await.unwrap();
+            assert!(matches!(found, Seccomp::Profile { text, .. } if *text == *name.as_bytes()));
+        }
+    }
+
+    #[tokio::test]
+    async fn profiles_are_read_only_from_profile_dir() {
+        let dir = tempfile::tempdir().unwrap();
+        let directory = dir.path().join("seccomp");
+        std::fs::create_dir_all(directory.join("profiles")).unwrap();
+        std::fs::write(directory.join("profiles/a.json"), "{}").unwrap();
+        std::fs::write(dir.path().join("b.json"), "{}").unwrap();
+        std::os::unix::fs::symlink("../b.json", directory.join("b.json")).unwrap();
+        std::fs::write(directory.join("long.json"), vec![b' '; 1 + usize::try_from(BYTES_MAX).unwrap()]).unwrap();
+        let root = Root::new(dir.path());
+        let load = async |file: &str| seccomp(&directory, &root, &Seccomp::Localhost(file.into())).await;
+        let found = load("profiles/a.json").await.unwrap();
+        assert!(matches!(found, Seccomp::Profile { text, .. } if *text == *b"{}"));
+        for bad in ["../b.json", "b.json", "long.json", "profiles", "none.json"] {
+            let refused = load(bad).await.unwrap_err();
+            let expect = format!("cannot load seccomp profile \"{}\": ", directory.join(bad).display());
+            assert!(refused.starts_with(&expect), "{refused}");
+        }
+    }
+}
