@@ -27,15 +27,18 @@ macro_rules! print {
 /// Writes and flushes, so that an error is detected immediately.
 pub(crate) fn write(text: Arguments<'_>) {
     let mut out = stdout().lock();
-    if let Err(error) = out.write_fmt(text).and_then(|()| out.flush())
-        && error.kind() != ErrorKind::BrokenPipe
-    {
+    if let Err(error) = out.write_fmt(text).and_then(|()| out.flush()) {
         // Keep only the first error, which causes the later ones.
         let _ = FAILURE.set(error);
     }
 }
 
-/// Returns the first write error, if there was one.
+/// Returns whether output is being lost. A command that prints until it is interrupted must then stop.
+pub(crate) fn is_broken() -> bool {
+    FAILURE.get().is_some()
+}
+
+/// Returns the first write error, unless that was a closed pipe.
 pub(crate) fn failure() -> Option<&'static std::io::Error> {
-    FAILURE.get()
+    FAILURE.get().filter(|error| error.kind() != ErrorKind::BrokenPipe)
 }

@@ -76,7 +76,7 @@ pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, clie
     let is_table = client_args.output == Output::Table;
     let rounds = async {
         let (started, mut round) = (Instant::now(), 0);
-        while count.is_none_or(|count| round < count) {
+        while count.is_none_or(|count| round < count) && !crate::out::is_broken() {
             sleep_until(started + interval * round).await;
             round += 1;
             let limit_millis = u64::try_from(REPLY_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
