@@ -90,8 +90,12 @@ pub(crate) async fn run(args: LogsArgs) -> Result<()> {
 
 /// Streams the response and passes each batch of complete lines to `take`.
 pub(super) async fn lines(server: &Server, path: &str, mut take: impl FnMut(&[&[u8]])) -> Result<()> {
-    let (mut body, mut buffer) = (server.get(path).await?.into_body(), Vec::new());
-    while let Some(frame) = body.frame().await {
+    let mut body = server.get(path).await?.into_body();
+    let mut buffer = Vec::new();
+
+    while !crate::out::is_broken()
+        && let Some(frame) = body.frame().await
+    {
         let Ok(bytes) = frame.context("the response was interrupted")?.into_data() else { continue };
         buffer.extend_from_slice(&bytes);
         let complete = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
