@@ -6,31 +6,21 @@
 //!
 //! See <https://github.com/containerd/containerd/tree/main/api>.
 
-mod anonymous_volumes;
-mod attach;
 mod container;
 mod create;
 mod durability;
-mod exec;
 mod handlers;
 mod host_check;
-mod idmapped_mounts;
-mod image_volumes;
 mod images;
-mod import;
 mod inherited;
 mod leaks;
-mod peer_transfer;
-mod pull;
+mod mounts;
 mod purge;
 mod sandbox;
 mod sandbox_container;
 mod selinux;
-mod shim_groups;
-mod shim_processes;
-mod stdin;
-mod stdio;
-mod store;
+mod shims;
+mod streams;
 mod tasks;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -58,18 +48,18 @@ pub(crate) use images::full;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 pub use purge::PurgeSummary;
-use shim_groups::ShimGroups;
-pub(crate) use shim_processes::ShimProcess;
+use shims::groups::ShimGroups;
+pub(crate) use shims::processes::ShimProcess;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-use crate::cgroup::Cgroups;
-use crate::host::Host;
 use crate::keyed_mutex::KeyedMutex;
+use crate::linux::cgroup::Cgroups;
+use crate::linux::host::Host;
+use crate::linux::pinned_namespaces::PinnedNamespaces;
 use crate::log::LogJobs;
-use crate::pinned_namespaces::PinnedNamespaces;
 use crate::{
     BlobSource, BlobStream, CgroupUsage, Container, ContainerId, ContainerRuntime, ContainerSpec, Credentials, Events,
     Exec, ExecSpec, Features, HostReport, Image, LayerFetcher, NamespaceHolder, PullError, Resources, RuntimeError,
@@ -183,7 +173,7 @@ impl Containerd {
             host: Host::read().map_err(RuntimeError::host("read the host's capabilities and limits"))?,
             pins: PinnedNamespaces::new(config.state.join(SANDBOXES), config.helper.clone()),
             installed: InstalledHandlers::here(cgroups.is_unified()),
-            logs: LogJobs::new(config.helper.clone(), config.state.join(stdio::ROOT)),
+            logs: LogJobs::new(config.helper.clone(), config.state.join(streams::stdio::ROOT)),
             shims: ShimGroups::default(),
             operations: KeyedMutex::default(),
             may_have_leaks: AtomicBool::new(true),

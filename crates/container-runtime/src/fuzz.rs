@@ -2,13 +2,13 @@
 
 /// Parses an image reference and returns its full form, or `None` if it is invalid.
 pub fn reference(text: &str) -> Option<String> {
-    crate::reference::parse(text).ok().map(|reference| reference.whole())
+    crate::image::reference::parse(text).ok().map(|reference| reference.whole())
 }
 
 /// Parses text as each file that creating or collecting a container reads: SELinux contexts, a shim's command line, and
 /// an image's users and groups.
 pub fn container_files(text: &str) {
-    let _ = crate::selinux::parse_contexts(text);
+    let _ = crate::linux::selinux::parse_contexts(text);
     let _ = crate::containerd::ShimProcess::parse(rustix::process::Pid::INIT, text);
 
     let users = crate::oci::UserDatabase { passwd: text.to_owned(), group: text.to_owned() };
@@ -17,13 +17,16 @@ pub fn container_files(text: &str) {
 
 /// Parses `bytes` as a challenge and as each document that a registry serves.
 pub fn registry_response(bytes: &[u8]) {
-    use crate::image_spec::{Configuration, Index, Manifest};
+    use crate::image::spec::{Configuration, Index, Manifest};
 
     if let Ok(value) = http::HeaderValue::from_bytes(bytes) {
-        crate::registry::challenge::choose(&http::HeaderMap::from_iter([(http::header::WWW_AUTHENTICATE, value)]));
+        crate::image::registry::challenge::choose(&http::HeaderMap::from_iter([(
+            http::header::WWW_AUTHENTICATE,
+            value,
+        )]));
     }
 
-    _ = crate::go_json::from_slice(bytes).map(Index::select);
-    _ = crate::go_json::from_slice::<Manifest>(bytes);
+    _ = crate::image::go_json::from_slice(bytes).map(Index::select);
+    _ = crate::image::go_json::from_slice::<Manifest>(bytes);
     _ = Configuration::parse(bytes);
 }

@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::{freezer, log, pause, user_namespace};
+use crate::linux::{freezer, user_namespace};
+use crate::{log, pause};
 
 /// Runs a helper if the command line names one. Call this first in `main`. The helpers are started by Mesh, not by
 /// users.

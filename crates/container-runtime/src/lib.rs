@@ -4,36 +4,22 @@
 //! native gRPC API, and [`MemoryRuntime`] is a fake for tests. [`log`] handles container output. Pod networks are set
 //! up elsewhere and passed in as namespace paths.
 
-mod archive;
-mod cgroup;
 mod containerd;
 mod error;
 mod exec;
-pub mod freezer;
 pub mod fuzz;
-mod go_json;
 mod helper;
-mod host;
-mod image_spec;
+mod image;
 mod interface;
 mod keyed_mutex;
 mod labels;
-mod layers;
+mod linux;
 pub mod log;
 mod memory;
 mod oci;
 mod pause;
-mod pinned_namespaces;
-mod pull;
-pub mod pushed;
-mod reference;
-mod registry;
-mod selinux;
 mod stop_signal;
-mod usage;
-mod user_namespace;
 
-pub use archive::{ArchiveError, ArchiveImages, PlatformImage, read_archive};
 pub use container_types::{
     AppArmor, CdiDevice, CdiMount, CgroupUsage, Container, ContainerEvent, ContainerId, ContainerSpec, ContainerState,
     DeviceKind, Environment, ExecSpec, Exit, Features, Hook, HostDevice, HostPart, HostProblem, HostReport, Image,
@@ -44,8 +30,11 @@ pub use containerd::{Containerd, ContainerdConfig, PurgeSummary};
 pub use error::RuntimeError;
 pub use exec::{Exec, ExecControl, TerminalSize};
 pub use helper::helper_main;
-pub use image_spec::architecture;
+pub use image::archive::{ArchiveError, ArchiveImages, PlatformImage, read_archive};
+pub use image::pull::{Credentials, PullError, PullSecrets, SecretsError};
+pub use image::pushed;
+pub use image::spec::architecture;
 pub use interface::{BlobSource, BlobStream, ContainerRuntime, Events, LayerFetcher, MissingLayer};
+pub use linux::freezer;
+pub use linux::user_namespace::NamespaceHolder;
 pub use memory::{FakeProgram, MemoryRuntime};
-pub use pull::{Credentials, PullError, PullSecrets, SecretsError};
-pub use user_namespace::NamespaceHolder;

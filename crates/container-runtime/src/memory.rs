@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use self::fake_registry::FakeRegistry;
 pub use self::program::FakeProgram;
 use self::program::run;
-use crate::image_spec::Configuration;
+use crate::image::spec::Configuration;
 use crate::{
     BlobSource, BlobStream, Container, ContainerEvent, ContainerId, ContainerRuntime, ContainerSpec, ContainerState,
     Credentials, Events, Exec, ExecSpec, Exit, Image, ImageConfig, PullError, Resources, RuntimeError, Sandbox,
@@ -164,7 +164,7 @@ impl MemoryRuntime {
 
 fn made(reference: &str, config: ImageConfig) -> Image {
     let reference = crate::containerd::full(reference).expect("the test's image reference is valid");
-    let digest = crate::image_spec::sha256(reference.as_bytes());
+    let digest = crate::image::spec::sha256(reference.as_bytes());
     Image { reference, digest, size: 1, config }
 }
 
@@ -188,7 +188,7 @@ impl ContainerRuntime for MemoryRuntime {
     }
 
     async fn import(&self, archive: &Path) -> Result<Vec<Image>, RuntimeError> {
-        let archived = crate::archive::read(archive)?;
+        let archived = crate::image::archive::read(archive)?;
         let mut found = Vec::new();
         for image in archived {
             let config = ImageConfig::from(Configuration::parse(&image.config_bytes)?);

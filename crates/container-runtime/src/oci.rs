@@ -20,8 +20,8 @@ pub(crate) use resources::{forbid_swap, linux_resources};
 use serde_json::{Value, json};
 pub(crate) use user::{ResolvedUser, UserDatabase};
 
-use crate::host::Host;
-use crate::selinux::SeLinuxLabels;
+use crate::linux::host::Host;
+use crate::linux::selinux::SeLinuxLabels;
 use crate::{ContainerSpec, Hook, ImageConfig, Namespaces, RuntimeError};
 
 /// Paths that are masked in unprivileged containers, because they expose the host.

@@ -13,9 +13,10 @@ use nix::sys::signal::Signal;
 use tokio::time::timeout;
 use tonic::Code;
 
+use super::mounts::anonymous_volumes;
 use super::sandbox::blocking;
 use super::tasks::{is_alive, is_waiting};
-use super::{Containerd, anonymous_volumes, selinux, time};
+use super::{Containerd, selinux, time};
 use crate::labels::{self, Identity};
 use crate::{Container, ContainerId, ContainerState, RuntimeError, SandboxId};
 

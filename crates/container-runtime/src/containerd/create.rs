@@ -10,13 +10,15 @@ use tracing::warn;
 
 use super::container::layer_dirs;
 use super::images::LocalImage;
+use super::mounts::anonymous_volumes;
 use super::sandbox::{SPEC_TYPE, blocking};
 use super::sandbox_container::has_container;
-use super::{Containerd, Record, anonymous_volumes, handlers, inherited, selinux};
+use super::{Containerd, Record, handlers, inherited, selinux};
+use crate::image::layers;
 use crate::labels::{self, Identity};
+use crate::linux::selinux::{SeLinuxLabels, relabel};
 use crate::oci::{self, ResolvedUser, UserDatabase};
-use crate::selinux::{SeLinuxLabels, relabel};
-use crate::{ContainerId, ContainerSpec, Namespaces, RuntimeError, layers};
+use crate::{ContainerId, ContainerSpec, Namespaces, RuntimeError};
 
 /// Maximum bytes read from an image's `/etc/passwd` and `/etc/group`.
 const USERS_BYTES_MAX: u64 = 1 << 20;

@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 use tracing::{debug, warn};
 
 use super::sandbox::{SPEC_TYPE, blocking};
-use super::stdio::IdlePipe;
+use super::streams::stdio::IdlePipe;
 use super::{Containerd, Record, handlers};
 use crate::{HostPart, HostProblem, HostReport, RuntimeError, labels};
 

@@ -1,5 +1,10 @@
 //! Looks up, lists and removes local images.
 
+mod import;
+mod peer_transfer;
+mod pull;
+pub(super) mod store;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -13,8 +18,9 @@ use sha2::{Digest, Sha256};
 use tonic::Code;
 
 use super::Containerd;
-use crate::image_spec::{Configuration, Manifest};
-use crate::{Image, ImageConfig, RuntimeError, go_json, labels, reference};
+use crate::image::spec::{Configuration, Manifest};
+use crate::image::{go_json, reference};
+use crate::{Image, ImageConfig, RuntimeError, labels};
 
 /// Maximum number of cached image configurations. The cache is cleared when it is full.
 const CACHE_IMAGES_MAX: usize = 1024;

@@ -12,8 +12,10 @@ use std::{fs, io};
 use tracing::info;
 
 use super::sandbox::blocking;
-use super::shim_processes::ShimProcess;
-use super::{Containerd, Record, SANDBOXES, shim_groups, stdio};
+use super::shims::groups;
+use super::shims::processes::ShimProcess;
+use super::streams::stdio;
+use super::{Containerd, Record, SANDBOXES};
 use crate::{RuntimeError, SandboxId, labels};
 
 impl Containerd {
@@ -84,7 +86,7 @@ impl Containerd {
     /// Kills the shims that serve no container. containerd then removes any task and mount that it still has for them.
     async fn collect_shims(&self, shims: Vec<ShimProcess>, records: &[Record]) -> Result<(), RuntimeError> {
         let live = records.iter().filter(|record| !has_exited(record));
-        let needed: HashSet<String> = live.flat_map(|record| [record.id.clone(), shim_groups::group(record)]).collect();
+        let needed: HashSet<String> = live.flat_map(|record| [record.id.clone(), groups::group(record)]).collect();
 
         for shim in shims {
             // A container may have joined the shim since the records were listed.

@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::sandbox::blocking;
 use super::{Containerd, Record, handlers};
-use crate::selinux::{Policy, SeLinuxLabels, free_level, relabel};
+use crate::linux::selinux::{Policy, SeLinuxLabels, free_level, relabel};
 use crate::{RuntimeError, SandboxSpec, SeLinuxOptions, labels};
 
 const NO_CONTAINER_TYPES: &str = "the SELinux policy has no types for containers; install container-selinux";
@@ -129,7 +129,7 @@ mod tests {
     fn sandbox(uid: &str, level: &str) -> Record {
         let options = SeLinuxOptions { level: level.into(), ..SeLinuxOptions::default() };
         let mut record = Record { labels: [(labels::UID.into(), uid.into())].into(), ..Record::default() };
-        store(&mut record, &crate::selinux::tests::labels().with_options(&options).unwrap());
+        store(&mut record, &crate::linux::selinux::tests::labels().with_options(&options).unwrap());
         record
     }
 

@@ -14,7 +14,7 @@ use prost::Message;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::stdio::TaskStdio;
+use super::streams::stdio::TaskStdio;
 use super::{Containerd, Record, time};
 use crate::{ContainerEvent, ContainerId, Exit, Resources, RuntimeError, labels, oci};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tracing::warn;
 
 use crate::Security;
-use crate::host::Host;
+use crate::linux::host::Host;
 
 /// The name that stands for every capability.
 const ALL: &str = "ALL";

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::Input;
 use super::devices::Device;
 use crate::Resources;
-use crate::cgroup::huge_pages;
+use crate::linux::cgroup::huge_pages;
 
 /// The default CFS period, in microseconds.
 const CPU_PERIOD: u64 = 100_000;

@@ -8,7 +8,7 @@
 use oci_spec::runtime::LinuxSeccomp;
 use serde_json::{Value, json};
 
-use crate::host::Host;
+use crate::linux::host::Host;
 use crate::{RuntimeError, Seccomp};
 
 /// Syscalls that every container may use.

@@ -21,7 +21,7 @@ fn describe_with(
     change: impl FnOnce(&mut Input<'_>),
 ) -> Result<Value, RuntimeError> {
     let host = Host::read().unwrap();
-    let labels = crate::selinux::tests::labels();
+    let labels = crate::linux::selinux::tests::labels();
     let mut input = Input {
         spec,
         image,

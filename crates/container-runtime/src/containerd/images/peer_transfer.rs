@@ -1,0 +1,168 @@
+//! Transfers images to and from other nodes, blob by blob. Received blobs are stored under their digest, which
+//! containerd verifies.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use containerd_client::services::v1::content_client::ContentClient;
+use containerd_client::services::v1::{InfoRequest, ReadContentRequest};
+use futures::{StreamExt, TryStreamExt, stream};
+use tokio::time::timeout;
+use tonic::Code;
+
+use super::pull::LAYERS_MAX;
+use super::store::ImageMetadata;
+use crate::containerd::Containerd;
+use crate::image::go_json;
+use crate::image::spec::{Descriptor, Manifest, Platform, sha256};
+use crate::{BlobSource, BlobStream, Image, LayerFetcher, PullError, RuntimeError, labels};
+
+/// Maximum size of a manifest or configuration, the same limit as in registries.
+const JSON_BYTES_MAX: usize = 4 << 20;
+
+/// A blob transfer that stalls this long fails.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Containerd {
+    pub(crate) async fn read_blob(&self, reference: &str, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
+        let Some(found) = self.find_image(reference).await? else { return Ok(None) };
+        if !self.holds(&found.image.digest, digest).await? {
+            return Ok(None);
+        }
+        self.stream_content(digest).await
+    }
+
+    pub(crate) async fn read_shared_layer(&self, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
+        let request = self.request(InfoRequest { digest: digest.to_owned() });
+        let info = match ContentClient::new(self.channel()).info(request).await {
+            Ok(response) => response.into_inner().info,
+            Err(status) if status.code() == Code::NotFound => None,
+            Err(status) => return Err(self.call_error("find content")(status)),
+        };
+        match info.is_some_and(|info| info.labels.contains_key(labels::SHARED)) {
+            true => self.stream_content(digest).await,
+            false => Ok(None),
+        }
+    }
+
+    async fn stream_content(&self, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
+        let request = ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 0 };
+        match ContentClient::new(self.channel()).read(self.request_without_timeout(request)).await {
+            Ok(response) => {
+                let parts = response.into_inner().map_ok(|part| Bytes::from(part.data));
+                Ok(Some(parts.map_err(io::Error::other).boxed()))
+            }
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            Err(status) => Err(self.call_error("read content")(status)),
+        }
+    }
+
+    /// Returns whether a blob belongs to the image with this manifest, so that an image name cannot be used to read
+    /// other content.
+    async fn holds(&self, manifest: &str, part: &str) -> Result<bool, RuntimeError> {
+        if manifest == part {
+            return Ok(true);
+        }
+        let bytes = self.content(manifest).await?.unwrap_or_default();
+        let Ok(manifest) = go_json::from_slice::<Manifest>(&bytes) else { return Ok(false) };
+        Ok(manifest.layers.iter().chain([&manifest.config]).any(|one| one.digest == part))
+    }
+
+    pub(crate) async fn receive_image(
+        &self,
+        reference: &str,
+        digest: &str,
+        source: &dyn BlobSource,
+        fetcher: Option<&dyn LayerFetcher>,
+    ) -> Result<Image, PullError> {
+        let parsed = crate::image::reference::parse(reference);
+        let invalid = |reason: String| PullError::InvalidReference { reference: reference.to_owned(), reason };
+        let full_ref = parsed.map_err(|error| invalid(error.to_string()))?.whole();
+        let of_runtime = PullError::runtime(&full_ref);
+        let unusable = |reason: &str| PullError::Unusable { reference: full_ref.clone(), reason: reason.to_owned() };
+        let _permit = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;
+        let manifest_bytes = small(source, digest, &full_ref).await?;
+        let manifest: Manifest =
+            go_json::from_slice(&manifest_bytes).map_err(|_| unusable("the manifest is invalid"))?;
+        let config_bytes = small(source, &manifest.config.digest, &full_ref).await?;
+        if !go_json::from_slice(&config_bytes).is_ok_and(Platform::has_supported_architecture) {
+            return Err(PullError::Platform { reference: full_ref.clone() });
+        }
+        let lease = self.lease().await.map_err(&of_runtime)?;
+        let layers = stream::iter(manifest.layers.clone()).map(|layer| {
+            let (full_ref, lease) = (&full_ref, &lease);
+            async move { self.fetch(&layer, large(source, &layer, full_ref), fetcher, full_ref, lease).await }
+        });
+        layers.buffer_unordered(LAYERS_MAX).try_collect::<()>().await?;
+        let target = manifest.descriptor(&manifest_bytes);
+        let metadata = ImageMetadata {
+            repo_digest: digest,
+            target: &target,
+            manifest: &manifest,
+            manifest_bytes: &manifest_bytes,
+            config_bytes: &config_bytes,
+        };
+        let installed = self.install(&metadata, std::slice::from_ref(&full_ref), &lease).await.map_err(&of_runtime)?;
+        self.end_lease(lease).await.map_err(&of_runtime)?;
+        installed.into_iter().next().ok_or_else(|| unusable("the image was removed during the transfer"))
+    }
+}
+
+fn unreachable(full_ref: &str) -> impl Fn(io::Error) -> PullError + '_ {
+    move |error| PullError::Unreachable { reference: full_ref.to_owned(), reason: error.to_string() }
+}
+
+/// Reads a small blob completely and verifies its digest.
+async fn small(source: &dyn BlobSource, digest: &str, full_ref: &str) -> Result<Vec<u8>, PullError> {
+    let failed = unreachable(full_ref);
+    let mut part = limit_stream(source.blob(digest).await.map_err(&failed)?, JSON_BYTES_MAX as u64);
+    let mut bytes = Vec::new();
+    while let Some(more) = part.next().await {
+        bytes.extend(more.map_err(&failed)?);
+    }
+    match sha256(&bytes) {
+        found if found == digest => Ok(bytes),
+        found => {
+            let reason = format!("blob {digest} has digest {found}: it was changed in transit");
+            Err(PullError::Unusable { reference: full_ref.to_owned(), reason })
+        }
+    }
+}
+
+/// Streams a layer. The content store verifies its digest.
+async fn large(source: &dyn BlobSource, layer: &Descriptor, full_ref: &str) -> Result<BlobStream, PullError> {
+    Ok(limit_stream(source.blob(&layer.digest).await.map_err(unreachable(full_ref))?, layer.size))
+}
+
+/// Limits a blob stream to `bytes_max`, and fails it after a stall of [`STALL_TIMEOUT`].
+fn limit_stream(part: BlobStream, bytes_max: u64) -> BlobStream {
+    let next = move |(mut part, left): (BlobStream, u64)| async move {
+        let more = match timeout(STALL_TIMEOUT, part.next()).await {
+            Ok(more) => more?,
+            Err(_) => Err(io::Error::other(format!("no data received for {STALL_TIMEOUT:?}"))),
+        };
+        let more = more.and_then(|more| match left.checked_sub(more.len() as u64) {
+            Some(left) => Ok((more, left)),
+            None => Err(io::Error::other("the blob is longer than expected")),
+        });
+        match more {
+            Ok((more, left)) => Some((Ok(more), (part, left))),
+            Err(error) => Some((Err(error), (stream::empty().boxed(), 0))),
+        }
+    };
+    stream::unfold((part, bytes_max), next).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn oversized_blob_fails() {
+        let three = || stream::iter([Ok(Bytes::from_static(b"ab")), Ok(Bytes::from_static(b"c"))]).boxed();
+        let read = |max| limit_stream(three(), max).try_collect::<Vec<Bytes>>();
+        assert_eq!(read(3).await.expect("the blob fits").concat(), b"abc");
+        assert!(read(2).await.expect_err("the blob is too long").to_string().contains("longer"));
+    }
+}

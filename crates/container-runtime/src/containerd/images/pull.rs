@@ -1,0 +1,93 @@
+//! Pulls images. [`crate::image::registry`] fetches them and [`super::store`] stores them. Dropping a pull cancels it, and a
+//! retry within a day reuses the stored content.
+
+use std::collections::HashMap;
+
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+
+use super::store::{ImageMetadata, Lease};
+use crate::containerd::Containerd;
+use crate::image::registry::Registry;
+use crate::image::spec::Descriptor;
+use crate::{BlobStream, Credentials, Image, LayerFetcher, MissingLayer, PullError, labels};
+
+/// Maximum layers of one image fetched concurrently, as in containerd.
+pub(crate) const LAYERS_MAX: usize = 3;
+
+impl Containerd {
+    pub(crate) async fn pull_image(
+        &self,
+        reference: &str,
+        credentials: Option<&Credentials>,
+        fetcher: Option<&dyn LayerFetcher>,
+    ) -> Result<Image, PullError> {
+        let parsed = crate::image::reference::parse(reference);
+        let invalid = |reason: String| PullError::InvalidReference { reference: reference.to_owned(), reason };
+        let parsed = parsed.map_err(|error| invalid(error.to_string()))?;
+        let full_ref = parsed.whole();
+        let of_runtime = PullError::runtime(&full_ref);
+
+        let _permit = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;
+        let registry = Registry::of(&parsed, credentials, &self.shared.config.registries)?;
+        let name = parsed.digest().or(parsed.tag()).unwrap_or("latest");
+
+        // Usually the tag is unchanged. Then nothing is fetched, and nothing counts toward rate limits.
+        if let Some(local) = self.find_image(&full_ref).await.map_err(&of_runtime)?
+            && registry.digest(name).await.is_some_and(|digest| digest == local.repo_digest)
+        {
+            return Ok(local.image);
+        }
+
+        let image = registry.resolve(name).await?;
+        let lease = self.lease().await.map_err(&of_runtime)?;
+        let download =
+            async |layer: Descriptor| self.fetch(&layer, registry.layer(&layer), fetcher, &full_ref, &lease).await;
+        let downloads = stream::iter(image.manifest.layers.clone()).map(|layer| download(layer).boxed());
+        downloads.buffer_unordered(LAYERS_MAX).try_collect::<()>().await?;
+
+        let metadata = ImageMetadata {
+            repo_digest: &image.repo_digest,
+            target: &image.manifest.descriptor(&image.manifest_bytes),
+            manifest: &image.manifest,
+            manifest_bytes: &image.manifest_bytes,
+            config_bytes: &image.config_bytes,
+        };
+        let installed = self.install(&metadata, std::slice::from_ref(&full_ref), &lease).await.map_err(&of_runtime)?;
+        self.end_lease(lease).await.map_err(&of_runtime)?;
+
+        installed
+            .into_iter()
+            .next()
+            .ok_or_else(|| registry.unusable("the image was removed during the pull".to_owned()))
+    }
+
+    /// Stores a layer unless it is already present. `origin` is polled only if it is needed. A layer that is
+    /// stored through a `fetcher` is labelled as shared.
+    pub(crate) async fn fetch(
+        &self,
+        layer: &Descriptor,
+        origin: impl Future<Output = Result<BlobStream, PullError>> + Send,
+        fetcher: Option<&dyn LayerFetcher>,
+        full_ref: &str,
+        lease: &Lease,
+    ) -> Result<(), PullError> {
+        let _guard = self.shared.storing.lock(&layer.digest).await;
+        if self.is_stored(layer, &HashMap::new(), lease).await.map_err(PullError::runtime(full_ref))? {
+            return Ok(());
+        }
+        let store = move |blob| {
+            let labels = fetcher.map(|_| (labels::SHARED.to_owned(), "true".to_owned())).into_iter().collect();
+            let storing = async move {
+                let written = self.write(layer, blob, labels, lease).await.map_err(PullError::runtime(full_ref))?;
+                written.map_err(|error| PullError::Unreachable {
+                    reference: full_ref.to_owned(),
+                    reason: format!("failed to copy {}: {error}", layer.digest),
+                })
+            };
+            storing.boxed()
+        };
+        let Some(fetcher) = fetcher else { return store(origin.await?).await };
+        let (digest, size) = (&layer.digest, layer.size);
+        fetcher.fetch_layer(MissingLayer { digest, size, origin: origin.boxed(), store: Box::new(store) }).await
+    }
+}

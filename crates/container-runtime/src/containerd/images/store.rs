@@ -1,0 +1,348 @@
+//! Stores images in containerd: writes content, unpacks layers and sets names. Existing content is reused.
+
+use std::collections::HashMap;
+use std::io;
+
+use bytes::Bytes;
+use containerd_client::services::v1::content_client::ContentClient;
+use containerd_client::services::v1::diff_client::DiffClient;
+use containerd_client::services::v1::images_client::ImagesClient;
+use containerd_client::services::v1::leases_client::LeasesClient;
+use containerd_client::services::v1::snapshots::snapshots_client::SnapshotsClient;
+use containerd_client::services::v1::snapshots::{
+    CommitSnapshotRequest, PrepareSnapshotRequest, RemoveSnapshotRequest, StatSnapshotRequest,
+};
+use containerd_client::services::v1::{
+    AddResourceRequest, ApplyRequest, CreateImageRequest, CreateRequest, DeleteContentRequest, DeleteRequest,
+    Image as Named, Info, InfoRequest, ReadContentRequest, Resource, UpdateImageRequest, UpdateRequest, WriteAction,
+    WriteContentRequest,
+};
+use containerd_client::types::Descriptor as Stored;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use jiff::{SignedDuration, Timestamp};
+use prost_types::FieldMask;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Request};
+
+use super::{chains, full};
+use crate::containerd::Containerd;
+use crate::image::spec::{Configuration, Descriptor, Manifest};
+use crate::{Image, RuntimeError, labels};
+
+/// The chunk size for writing content, well below gRPC's 4 MiB limit.
+pub(crate) const PART_BYTES: usize = 1 << 20;
+
+/// Maximum chunks queued for sending.
+const PARTS_MAX: usize = 2;
+
+/// How long content without an image name is protected from garbage collection, so that a retry can reuse it.
+const LEASE_DURATION: SignedDuration = SignedDuration::from_hours(24);
+
+/// The label prefix for garbage collection references to content.
+const REFERS_CONTENT: &str = "containerd.io/gc.ref.content";
+/// The label prefix for a reference to a snapshot, followed by the snapshotter.
+const REFERS_SNAPSHOT: &str = "containerd.io/gc.ref.snapshot";
+
+/// A stream of content.
+pub(crate) type Parts = BoxStream<'static, io::Result<Bytes>>;
+
+/// A containerd lease, which protects content from garbage collection.
+#[derive(Clone)]
+pub(crate) struct Lease(String);
+
+/// An image's manifest and configuration.
+pub(crate) struct ImageMetadata<'a> {
+    /// The digest that the image's names refer to: that of an index, or else of the manifest.
+    pub(crate) repo_digest: &'a str,
+    pub(crate) target: &'a Descriptor,
+    pub(crate) manifest: &'a Manifest,
+    pub(crate) manifest_bytes: &'a [u8],
+    pub(crate) config_bytes: &'a [u8],
+}
+
+impl Containerd {
+    /// Creates an image from layers that are already stored. The image is on disk before it gets a name.
+    pub(crate) async fn install(
+        &self,
+        image: &ImageMetadata<'_>,
+        names: &[String],
+        lease: &Lease,
+    ) -> Result<Vec<Image>, RuntimeError> {
+        let manifest = image.manifest;
+        let diffs = Configuration::parse(image.config_bytes)?.rootfs.diff_ids;
+        let layers: Vec<_> = manifest.layers.iter().filter(|layer| layer.is_filesystem_layer()).collect();
+
+        // An artifact such as a Helm chart must not pass for an image without layers.
+        let is_artifact = layers.is_empty() && !manifest.layers.is_empty();
+        if is_artifact || diffs.len() != layers.len() {
+            let reason = "its layers do not match its configuration".to_owned();
+            return Err(RuntimeError::Invalid { field: "image", value: names.join(", "), reason });
+        }
+
+        let chains = chains(&diffs);
+        let top = chains.last().map(|top| (format!("{REFERS_SNAPSHOT}.{}", self.snapshotter()), top.clone()));
+        self.store_bytes(&manifest.config, image.config_bytes, HashMap::from_iter(top), lease).await?;
+
+        let parts = manifest.layers.iter().chain([&manifest.config]).enumerate();
+        let labels = parts.map(|(at, part)| (format!("{REFERS_CONTENT}.{at}"), part.digest.clone())).collect();
+        self.store_bytes(image.target, image.manifest_bytes, labels, lease).await?;
+
+        let mut below = String::new();
+        for ((layer, chain), diff) in layers.into_iter().zip(&chains).zip(&diffs) {
+            let _guard = self.shared.storing.lock(chain).await;
+            self.unpack(layer, &below, chain, diff, lease).await?;
+            below.clone_from(chain);
+        }
+        self.sync_content().await?;
+
+        let mut found = Vec::new();
+        for name in names {
+            self.name(&full(name)?, image).await?;
+            found.extend(self.find_image(name).await?.map(|found| found.image));
+        }
+
+        Ok(found)
+    }
+
+    async fn store_bytes(
+        &self,
+        part: &Descriptor,
+        bytes: &[u8],
+        labels: HashMap<String, String>,
+        lease: &Lease,
+    ) -> Result<(), RuntimeError> {
+        let _guard = self.shared.storing.lock(&part.digest).await;
+        if self.is_stored(part, &labels, lease).await? {
+            return Ok(());
+        }
+        let parts = futures::stream::iter([Ok(Bytes::copy_from_slice(bytes))]).boxed();
+        self.write(part, parts, labels, lease).await?.map_err(RuntimeError::host("read content"))
+    }
+
+    /// Returns whether content exists. If so, adds it to the lease, and adds the labels to it.
+    pub(crate) async fn is_stored(
+        &self,
+        part: &Descriptor,
+        labels: &HashMap<String, String>,
+        lease: &Lease,
+    ) -> Result<bool, RuntimeError> {
+        let mut client = ContentClient::new(self.channel());
+        match client.info(self.leased(InfoRequest { digest: part.digest.clone() }, lease)).await {
+            Err(status) if status.code() == Code::NotFound => return Ok(false),
+            Err(status) => return Err(self.call_error("find content")(status)),
+            Ok(_) => {}
+        }
+
+        self.retain("content".to_owned(), &part.digest, lease).await?;
+        if self.forget_if_lost(&part.digest).await? {
+            return Ok(false);
+        }
+
+        // An update without paths would remove the existing labels.
+        if labels.is_empty() {
+            return Ok(true);
+        }
+
+        let paths = labels.keys().map(|key| format!("labels.{key}")).collect();
+        let info = Info { digest: part.digest.clone(), labels: labels.clone(), ..Info::default() };
+        let update = UpdateRequest { info: Some(info), update_mask: Some(FieldMask { paths }) };
+        client.update(self.leased(update, lease)).await.map_err(self.call_error("label content"))?;
+        Ok(true)
+    }
+
+    /// Deletes the record of a blob whose file is missing, as after a power cut during a pull. Returns whether it was.
+    async fn forget_if_lost(&self, digest: &str) -> Result<bool, RuntimeError> {
+        let mut client = ContentClient::new(self.channel());
+        let request = self.request(ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 1 });
+        let first_byte = async { client.read(request).await?.into_inner().message().await };
+        match first_byte.await {
+            Ok(_) => return Ok(false),
+            Err(status) if status.code() == Code::NotFound => {}
+            Err(status) => return Err(self.call_error("read content")(status)),
+        }
+
+        match client.delete(self.request(DeleteContentRequest { digest: digest.to_owned() })).await {
+            Err(status) if status.code() != Code::NotFound => Err(self.call_error("remove lost content")(status)),
+            _ => Ok(true),
+        }
+    }
+
+    /// Adds reused content or a reused snapshot to a lease, because its other image may be removed meanwhile.
+    async fn retain(&self, kind: String, id: &str, lease: &Lease) -> Result<(), RuntimeError> {
+        let resource = Some(Resource { id: id.to_owned(), r#type: kind });
+        let request = self.request(AddResourceRequest { id: lease.0.clone(), resource });
+
+        let added = LeasesClient::new(self.channel()).add_resource(request).await;
+        added.map(drop).map_err(self.call_error("extend a lease"))
+    }
+
+    /// Writes content, which must match its digest. The inner error comes from the source stream.
+    pub(crate) async fn write(
+        &self,
+        part: &Descriptor,
+        parts: Parts,
+        labels: HashMap<String, String>,
+        lease: &Lease,
+    ) -> Result<io::Result<()>, RuntimeError> {
+        let (sender, receiver) = mpsc::channel(PARTS_MAX);
+        let first = WriteContentRequest {
+            r#ref: format!("mesh-{}", part.digest),
+            total: i64::try_from(part.size).unwrap_or(i64::MAX),
+            expected: part.digest.clone(),
+            labels,
+            ..WriteContentRequest::default()
+        };
+        let request = self.leased_without_timeout(ReceiverStream::new(receiver), lease);
+        let mut client = ContentClient::new(self.channel());
+        let written = async {
+            let mut responses = client.write(request).await?.into_inner();
+            while responses.message().await?.is_some() {}
+            Ok::<_, tonic::Status>(())
+        };
+        match tokio::join!(written, send(parts, first, sender)) {
+            (_, Err(error)) => Ok(Err(error)),
+            (Err(status), _) if status.code() != Code::AlreadyExists => Err(self.call_error("store content")(status)),
+            _ => Ok(Ok(())),
+        }
+    }
+
+    /// Unpacks a layer on top of its parent, unless the snapshot already exists.
+    async fn unpack(
+        &self,
+        layer: &Descriptor,
+        below: &str,
+        chain: &str,
+        diff: &str,
+        lease: &Lease,
+    ) -> Result<(), RuntimeError> {
+        let mut snapshots = SnapshotsClient::new(self.channel());
+        let snapshotter = self.snapshotter();
+        let stat = StatSnapshotRequest { snapshotter: snapshotter.clone(), key: chain.to_owned() };
+        if snapshots.stat(self.leased(stat, lease)).await.is_ok() {
+            return self.retain(format!("snapshots/{snapshotter}"), chain, lease).await;
+        }
+
+        let key = format!("mesh-unpack-{chain}");
+        // Discard the leftovers of an interrupted unpack.
+        let remove = RemoveSnapshotRequest { snapshotter: snapshotter.clone(), key: key.clone() };
+        match snapshots.remove(self.leased(remove, lease)).await {
+            Err(status) if status.code() != Code::NotFound => return Err(self.call_error("unpack a layer")(status)),
+            _ => {}
+        }
+
+        let prepare = PrepareSnapshotRequest {
+            snapshotter: snapshotter.clone(),
+            key: key.clone(),
+            parent: below.to_owned(),
+            labels: HashMap::new(),
+        };
+        let prepared =
+            snapshots.prepare(self.leased(prepare, lease)).await.map_err(self.call_error("unpack a layer"))?;
+
+        let apply =
+            ApplyRequest { diff: Some(stored(layer)), mounts: prepared.into_inner().mounts, ..ApplyRequest::default() };
+        // A large layer can exceed the default timeout.
+        let request = self.with_lease(self.request_without_timeout(apply), lease);
+        let applied =
+            DiffClient::new(self.channel()).apply(request).await.map_err(self.call_error("unpack a layer"))?;
+        let applied = applied.into_inner().applied.map(|applied| applied.digest).unwrap_or_default();
+        if applied != diff {
+            let reason = format!("unpacks to {applied}, not {diff}: the image is damaged");
+            return Err(RuntimeError::Invalid { field: "layer", value: layer.digest.clone(), reason });
+        }
+
+        self.sync_snapshots().await?;
+        let commit = CommitSnapshotRequest { snapshotter, name: chain.to_owned(), key, labels: HashMap::new() };
+        match snapshots.commit(self.leased(commit, lease)).await {
+            Err(status) if status.code() != Code::AlreadyExists => Err(self.call_error("unpack a layer")(status)),
+            _ => Ok(()),
+        }
+    }
+
+    async fn name(&self, name: &str, image: &ImageMetadata<'_>) -> Result<(), RuntimeError> {
+        let mut client = ImagesClient::new(self.channel());
+        let labels = HashMap::from([(labels::TAG_DIGEST.to_owned(), image.repo_digest.to_owned())]);
+        let target = Some(stored(image.target));
+        let image = Some(Named { name: name.to_owned(), target, labels, ..Named::default() });
+
+        let create = CreateImageRequest { image: image.clone(), source_date_epoch: None };
+        match client.create(self.request(create)).await {
+            Err(status) if status.code() == Code::AlreadyExists => {}
+            Err(status) => return Err(self.call_error("name an image")(status)),
+            Ok(_) => return Ok(()),
+        }
+        let update = UpdateImageRequest { image, ..UpdateImageRequest::default() };
+        client.update(self.request(update)).await.map(|_| ()).map_err(self.call_error("name an image"))
+    }
+
+    pub(crate) async fn lease(&self) -> Result<Lease, RuntimeError> {
+        // containerd expires leases by the host's wall clock.
+        let now = Timestamp::try_from(clock::machine()).map_err(std::io::Error::other);
+        let now = now.map_err(RuntimeError::host("read the clock"))?;
+        let expires = now.saturating_add(LEASE_DURATION).map_err(std::io::Error::other);
+        let expires = expires.map_err(RuntimeError::host("read the clock"))?;
+        let id = format!("mesh-image-{}", now.as_nanosecond());
+        // containerd parses only whole seconds.
+        let labels = HashMap::from([("containerd.io/gc.expire".to_owned(), format!("{expires:.0}"))]);
+        let request = self.request(CreateRequest { id: id.clone(), labels });
+        LeasesClient::new(self.channel()).create(request).await.map_err(self.call_error("create a lease"))?;
+        Ok(Lease(id))
+    }
+
+    pub(crate) async fn end_lease(&self, lease: Lease) -> Result<(), RuntimeError> {
+        let request = self.request(DeleteRequest { id: lease.0, sync: false });
+        LeasesClient::new(self.channel()).delete(request).await.map(|_| ()).map_err(self.call_error("delete a lease"))
+    }
+
+    fn leased<T>(&self, body: T, lease: &Lease) -> Request<T> {
+        self.with_lease(self.request(body), lease)
+    }
+
+    fn with_lease<T>(&self, mut request: Request<T>, lease: &Lease) -> Request<T> {
+        if let Ok(id) = lease.0.parse() {
+            request.metadata_mut().insert("containerd-lease", id);
+        }
+        request
+    }
+
+    fn leased_without_timeout<T>(&self, body: T, lease: &Lease) -> Request<T> {
+        self.with_lease(self.request_without_timeout(body), lease)
+    }
+}
+
+fn stored(part: &Descriptor) -> Stored {
+    Stored {
+        media_type: part.media_type.clone(),
+        digest: part.digest.clone(),
+        size: i64::try_from(part.size).unwrap_or(i64::MAX),
+        annotations: HashMap::new(),
+    }
+}
+
+/// Sends content in chunks and commits it. Content whose source failed is not committed. Stops early if the receiver is
+/// gone, which reports its own error.
+async fn send(mut parts: Parts, first: WriteContentRequest, to: mpsc::Sender<WriteContentRequest>) -> io::Result<()> {
+    let (mut offset, mut data) = (0, Vec::new());
+    loop {
+        let part = parts.next().await.transpose()?;
+        let ended = part.is_none();
+        data.extend_from_slice(&part.unwrap_or_default());
+        while data.len() >= PART_BYTES || (ended && !data.is_empty()) {
+            let rest = data.split_off(data.len().min(PART_BYTES));
+            let length = data.len() as i64;
+            let write = WriteContentRequest { action: WriteAction::Write as i32, offset, data, ..first.clone() };
+            if to.send(write).await.is_err() {
+                return Ok(());
+            }
+            (offset, data) = (offset + length, rest);
+        }
+        if ended {
+            let commit = WriteContentRequest { action: WriteAction::Commit as i32, offset, ..first };
+            // If the receiver is gone, it reports its own error.
+            let _ = to.send(commit).await;
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! The standard streams of containers and of commands that run in them.
+
+pub(super) mod attach;
+pub(super) mod exec;
+pub(super) mod stdin;
+pub(super) mod stdio;

@@ -1,0 +1,172 @@
+//! Attaches to a container. Output comes from the logger's socket, and input goes to the container's FIFO.
+
+use async_trait::async_trait;
+use containerd_client::services::v1::{CloseIoRequest, ResizePtyRequest};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::net::UnixStream;
+use tokio::net::unix::pipe;
+use tokio::sync::oneshot;
+use tokio::time::{Duration, timeout};
+
+use super::stdio::{ATTACH_SOCKET, STDIN};
+use crate::containerd::Containerd;
+use crate::containerd::tasks::{is_alive, is_gone};
+use crate::log::HEAD_BYTES;
+use crate::{ContainerId, Exec, ExecControl, RuntimeError, TerminalSize, labels};
+
+/// The buffer size of a stream, in bytes.
+const STREAM_BYTES: usize = 64 * 1024;
+
+/// Maximum size of a logger frame, which is the logger's read size.
+const PART_BYTES_MAX: usize = 64 * 1024;
+
+/// How long to wait for remaining output after the container exits.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long to wait for output after the client closes its input while the container's stdin stays open.
+const DETACH_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// How long to wait for the logger's greeting. Loggers of an earlier release send none.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Containerd {
+    pub(crate) async fn attach_container(&self, id: &ContainerId, stdin: bool) -> Result<Exec, RuntimeError> {
+        let record = self.existing(id).await?;
+        if !self.task(id.as_str()).await?.is_some_and(|task| is_alive(&task)) {
+            return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
+        }
+        let dir = self.streams(id.as_str());
+        let listening = UnixStream::connect(dir.join(ATTACH_SOCKET)).await;
+        let listening = listening.map_err(RuntimeError::host(format!("attach to container {id}")))?;
+        let ((stdout, output), (stderr, errors)) = (tokio::io::duplex(STREAM_BYTES), tokio::io::duplex(STREAM_BYTES));
+        let (on_greeting, greeted) = oneshot::channel();
+        let listening = AbortOnDrop(tokio::spawn(listen(listening, on_greeting, output, errors)));
+        let _ = timeout(GREETING_TIMEOUT, greeted).await;
+        let terminal = record.labels.contains_key(labels::TTY);
+        let (leaves, left) = oneshot::channel();
+        let input = match record.labels.get(labels::STDIN).filter(|_| stdin) {
+            Some(kind) => {
+                let sender = pipe::OpenOptions::new().open_sender(dir.join(STDIN));
+                let sender = sender.map_err(RuntimeError::host(format!("write to container {id}")))?;
+                let (ours, theirs) = tokio::io::duplex(STREAM_BYTES);
+                // A terminal has no end of input.
+                let end = if kind == labels::STDIN_ONCE && !terminal {
+                    InputEnd::CloseStdin
+                } else {
+                    InputEnd::Detach(leaves)
+                };
+                tokio::spawn(feed(self.clone(), id.to_string(), theirs, sender, end));
+                Some(Box::new(ours) as _)
+            }
+            None => None,
+        };
+        let (containerd, of) = (self.clone(), id.to_string());
+        let exit = async move {
+            let drain = tokio::select! {
+                ended = containerd.wait(&of) => ended.map(|()| DRAIN_TIMEOUT)?,
+                Ok(()) = left => DETACH_DRAIN_TIMEOUT,
+            };
+            let _ = timeout(drain, listening.until()).await;
+            Ok(0)
+        };
+        Ok(Exec {
+            stdin: input,
+            stdout: Box::new(stdout),
+            stderr: (!terminal).then(|| Box::new(stderr) as _),
+            control: Box::new(Control { containerd: self.clone(), container: id.to_string() }),
+            exit: Box::pin(exit),
+        })
+    }
+}
+
+/// A task that is aborted when its handle is dropped.
+struct AbortOnDrop(tokio::task::JoinHandle<()>);
+
+impl AbortOnDrop {
+    async fn until(mut self) {
+        let _ = (&mut self.0).await;
+    }
+}
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Demultiplexes a logger's frames. The first frame, usually a greeting, confirms the attachment.
+async fn listen(
+    mut from: UnixStream,
+    on_greeting: oneshot::Sender<()>,
+    mut output: DuplexStream,
+    mut errors: DuplexStream,
+) {
+    let mut on_greeting = Some(on_greeting);
+    let mut part = Vec::new();
+    loop {
+        let mut head = [0; HEAD_BYTES];
+        if from.read_exact(&mut head).await.is_err() {
+            return;
+        }
+        if let Some(on_greeting) = on_greeting.take() {
+            let _ = on_greeting.send(()); // the caller may have stopped waiting
+        }
+        let [number, length @ ..] = head;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > PART_BYTES_MAX {
+            return;
+        }
+        part.resize(length, 0);
+        if from.read_exact(&mut part).await.is_err() {
+            return;
+        }
+        let to = if number == 2 { &mut errors } else { &mut output };
+        // Ignore a reader that has gone away.
+        let _ = to.write_all(&part).await;
+    }
+}
+
+/// What happens when an attached client closes its input.
+enum InputEnd {
+    /// The container's stdin is closed.
+    CloseStdin,
+    /// The client detaches. The container keeps running, and other clients can write to it.
+    Detach(oneshot::Sender<()>),
+}
+
+/// Copies a client's input to a container.
+async fn feed(containerd: Containerd, container: String, mut from: DuplexStream, mut to: pipe::Sender, end: InputEnd) {
+    // The copy fails once the container has exited.
+    let _ = tokio::io::copy(&mut from, &mut to).await;
+    drop(to);
+    match end {
+        InputEnd::CloseStdin => {
+            let request =
+                containerd.request(CloseIoRequest { container_id: container, exec_id: String::new(), stdin: true });
+            let _ = containerd.tasks().close_io(request).await;
+        }
+        // The receiver may already be gone.
+        InputEnd::Detach(leaves) => drop(leaves.send(())),
+    }
+}
+
+struct Control {
+    containerd: Containerd,
+    container: String,
+}
+
+#[async_trait]
+impl ExecControl for Control {
+    async fn resize(&self, size: TerminalSize) -> Result<(), RuntimeError> {
+        let request = ResizePtyRequest {
+            container_id: self.container.clone(),
+            exec_id: String::new(),
+            width: size.width.into(),
+            height: size.height.into(),
+        };
+        match self.containerd.tasks().resize_pty(self.containerd.request(request)).await {
+            Err(status) if !is_gone(&status) => Err(self.containerd.call_error("resize a terminal")(status)),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Executes commands in running containers. Their stdio uses FIFOs that containerd's shim also opens.
+
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use std::{fs, io};
+
+use async_trait::async_trait;
+use containerd_client::services::v1::{
+    CloseIoRequest, DeleteProcessRequest, ExecProcessRequest, KillRequest, ResizePtyRequest, StartRequest, WaitRequest,
+};
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
+use prost_types::Any;
+use tokio::io::{AsyncRead, DuplexStream, ReadBuf};
+use tokio::net::unix::pipe;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use super::stdin::Stdin;
+use crate::containerd::Containerd;
+use crate::containerd::sandbox::blocking;
+use crate::containerd::tasks::{is_alive, is_gone};
+use crate::{ContainerId, Exec, ExecControl, ExecSpec, RuntimeError, TerminalSize, oci};
+
+/// The type URL of a process spec.
+const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process";
+
+/// The size of the stdin buffer, in bytes.
+const STDIN_BYTES: usize = 64 * 1024;
+
+/// How long an exited command's output is kept for a slow reader.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Distinguishes commands that start at the same instant.
+static SEQUENCE: AtomicU64 = AtomicU64::new(0);
+
+/// An exec process in a container.
+#[derive(Clone)]
+struct Process {
+    containerd: Containerd,
+    container: String,
+    id: String,
+    dir: PathBuf,
+}
+
+impl Containerd {
+    pub(crate) async fn run_exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<Exec, RuntimeError> {
+        let record = self.existing(id).await?;
+        if !self.task(id.as_str()).await?.is_some_and(|task| is_alive(&task)) {
+            return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
+        }
+        let process_spec = oci::exec(&crate::containerd::stored_spec(&record), spec)?;
+        let unique = format!("{}-{}", clock::now().as_nanosecond(), SEQUENCE.fetch_add(1, Ordering::Relaxed));
+        let dir = self.shared.config.state.join("exec").join(&unique);
+        let process =
+            Process { containerd: self.clone(), container: id.to_string(), id: format!("exec-{unique}"), dir };
+        match process.start(spec, process_spec.to_string().into_bytes()).await {
+            Ok(streams) => Ok(process.watch(streams)),
+            Err(error) => {
+                process.clean().await;
+                Err(error)
+            }
+        }
+    }
+}
+
+/// This side of a command's streams.
+struct Streams {
+    stdin: Option<Stdin>,
+    stdout: pipe::Receiver,
+    stderr: Option<pipe::Receiver>,
+}
+
+impl Process {
+    async fn start(&self, spec: &ExecSpec, process_spec: Vec<u8>) -> Result<Streams, RuntimeError> {
+        let (dir, stdin, stderr) = (self.dir.clone(), spec.stdin, !spec.tty);
+        let fifo = |name: &str, enabled: bool| match enabled {
+            true => self.dir.join(name).display().to_string(),
+            false => String::new(),
+        };
+        blocking("create a command's streams", move || make_fifos(&dir, stdin, stderr)).await?;
+        let streams = self.open(stdin, stderr).map_err(RuntimeError::host("open a command's streams"))?;
+        let exec = ExecProcessRequest {
+            container_id: self.container.clone(),
+            stdin: fifo("stdin", stdin),
+            stdout: fifo("stdout", true),
+            stderr: fifo("stderr", stderr),
+            terminal: spec.tty,
+            spec: Some(Any { type_url: PROCESS_TYPE.to_owned(), value: process_spec }),
+            exec_id: self.id.clone(),
+        };
+        let containerd = &self.containerd;
+        containerd
+            .tasks()
+            .exec(containerd.request(exec))
+            .await
+            .map_err(containerd.call_error("create an exec process"))?;
+        let start = StartRequest { container_id: self.container.clone(), exec_id: self.id.clone() };
+        let started = containerd.tasks().start(containerd.request(start)).await;
+        started.map_err(|status| RuntimeError::Exec { message: status.message().to_owned() })?;
+        Ok(streams)
+    }
+
+    /// Opens the FIFOs. They must be opened before the shim opens them and read only afterwards, because a FIFO without
+    /// a writer reads as EOF.
+    fn open(&self, stdin: bool, stderr: bool) -> io::Result<Streams> {
+        let receiver = |name: &str| pipe::OpenOptions::new().open_receiver(self.dir.join(name));
+        Ok(Streams {
+            stdin: stdin.then(|| Stdin::open(self.dir.join("stdin"))).transpose()?,
+            stdout: receiver("stdout")?,
+            stderr: stderr.then(|| receiver("stderr")).transpose()?,
+        })
+    }
+
+    fn watch(self, streams: Streams) -> Exec {
+        // Nothing is sent on this channel. It closes when all readers are dropped.
+        let (reading, read) = mpsc::channel(1);
+        let stdin = streams.stdin.map(|fifo| {
+            let (ours, theirs) = tokio::io::duplex(STDIN_BYTES);
+            let pump = tokio::spawn(self.clone().pump(theirs, fifo)).abort_handle();
+            (ours, pump)
+        });
+        let (stdin, pump) = stdin.unzip();
+        let (exited, exit) = oneshot::channel();
+        let (keep, dropped) = oneshot::channel::<()>();
+        let control = Control(self.clone());
+        let tracked = |inner| Tracked { inner, _reading: reading.clone() };
+        let (stdout, stderr) = (tracked(streams.stdout), streams.stderr.map(tracked));
+        drop(reading);
+        tokio::spawn(async move {
+            let ended = tokio::select! {
+                ended = self.wait() => ended,
+                _ = dropped => {
+                    self.kill().await;
+                    self.wait().await
+                }
+            };
+            if let Some(pump) = pump {
+                pump.abort();
+            }
+            // The caller may be gone.
+            let _ = exited.send(ended);
+            self.drain(read).await;
+            self.clean().await;
+        });
+        Exec {
+            stdin: stdin.map(|stdin: DuplexStream| Box::new(stdin) as _),
+            stdout: Box::new(stdout),
+            stderr: stderr.map(|stderr| Box::new(stderr) as _),
+            control: Box::new(control),
+            exit: Box::pin(async move {
+                let ended = exit.await;
+                drop(keep);
+                ended.unwrap_or_else(|_| Err(RuntimeError::Exec { message: "the exec task was cancelled".to_owned() }))
+            }),
+        }
+    }
+
+    async fn wait(&self) -> Result<i32, RuntimeError> {
+        let request = WaitRequest { container_id: self.container.clone(), exec_id: self.id.clone() };
+        let request = self.containerd.request_without_timeout(request);
+        let ended =
+            self.containerd.tasks().wait(request).await.map_err(self.containerd.call_error("wait for a command"))?;
+        Ok(i32::try_from(ended.into_inner().exit_status).unwrap_or(i32::MAX))
+    }
+
+    async fn kill(&self) {
+        let signal = nix::sys::signal::Signal::SIGKILL as u32;
+        let (container_id, exec_id) = (self.container.clone(), self.id.clone());
+        let request = self.containerd.request(KillRequest { container_id, exec_id, signal, all: false });
+        // The process may already have exited.
+        let _ = self.containerd.tasks().kill(request).await;
+    }
+
+    async fn pump(self, mut from: DuplexStream, stdin: Stdin) {
+        // This fails once the command has exited.
+        if let Ok(mut to) = stdin.connect().await {
+            let _ = tokio::io::copy(&mut from, &mut to).await;
+        }
+        let (container_id, exec_id) = (self.container.clone(), self.id.clone());
+        let request = self.containerd.request(CloseIoRequest { container_id, exec_id, stdin: true });
+        let _ = self.containerd.tasks().close_io(request).await;
+    }
+
+    /// Waits for the readers to finish, because the shim discards buffered output when the process is deleted.
+    async fn drain(&self, mut read: mpsc::Receiver<()>) {
+        let _ = timeout(DRAIN_TIMEOUT, read.recv()).await;
+    }
+
+    /// Deletes the process and its FIFOs. Anything left over disappears with the container or at the next boot.
+    async fn clean(&self) {
+        let (container_id, exec_id) = (self.container.clone(), self.id.clone());
+        let request = self.containerd.request(DeleteProcessRequest { container_id, exec_id });
+        let _ = self.containerd.tasks().delete_process(request).await;
+        let dir = self.dir.clone();
+        let _ = blocking("remove a command's streams", move || fs::remove_dir_all(dir)).await;
+    }
+}
+
+fn make_fifos(dir: &Path, stdin: bool, stderr: bool) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    for (name, _) in [("stdin", stdin), ("stdout", true), ("stderr", stderr)].iter().filter(|(_, enabled)| *enabled) {
+        mkfifo(&dir.join(name), Mode::S_IRUSR | Mode::S_IWUSR)?;
+    }
+    Ok(())
+}
+
+/// A stream that signals when it is dropped.
+struct Tracked {
+    inner: pipe::Receiver,
+    _reading: mpsc::Sender<()>,
+}
+
+impl AsyncRead for Tracked {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_read(cx, buffer)
+    }
+}
+
+struct Control(Process);
+
+#[async_trait]
+impl ExecControl for Control {
+    async fn resize(&self, size: TerminalSize) -> Result<(), RuntimeError> {
+        let Process { containerd, container, id, .. } = &self.0;
+        let request = ResizePtyRequest {
+            container_id: container.clone(),
+            exec_id: id.clone(),
+            width: size.width.into(),
+            height: size.height.into(),
+        };
+        match containerd.tasks().resize_pty(containerd.request(request)).await {
+            Err(status) if !is_gone(&status) => Err(containerd.call_error("resize a terminal")(status)),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,333 @@
+//! Reads images from a tar archive, in OCI layout or `docker save` format. All functions block.
+//!
+//! See <https://github.com/opencontainers/image-spec/blob/main/image-layout.md>.
+
+mod push;
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
+
+use container_types::hex;
+use serde::Deserialize;
+use sha2::{Digest, Sha256};
+
+pub use self::push::{ArchiveImages, PlatformImage, read_archive};
+use crate::image::go_json;
+use crate::image::pushed::Invalid;
+use crate::image::spec::{Descriptor, Index, MANIFEST, Manifest, architecture, has_digest, sha256};
+
+/// Maximum entries in an archive. An image has about two per layer.
+const ENTRIES_MAX: usize = 20_000;
+
+/// Maximum size of a manifest, index or configuration, the same limit as in registries.
+const JSON_BYTES_MAX: u64 = 4 << 20;
+
+/// Maximum images in an archive.
+const IMAGES_MAX: usize = 256;
+
+/// Maximum depth of nested indexes, and of link chains to a layer.
+const DEPTH_MAX: usize = 4;
+
+/// Media types for the manifests generated here.
+const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
+const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
+
+/// The first bytes of compressed files, with the program that decompresses them.
+const COMPRESSIONS: [(&[u8], &str); 4] =
+    [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
+
+/// The reason why an archive cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// The archive cannot be read.
+    #[error("the image archive cannot be read")]
+    Io(#[from] io::Error),
+    /// The file has no bytes.
+    #[error("the archive is empty; check that the command that wrote it succeeded")]
+    Empty,
+    /// The whole archive is compressed.
+    #[error("the archive is compressed with {0}; decompress it with `{0} -d` first")]
+    Compressed(&'static str),
+    /// The file does not start with a tar header.
+    #[error("the file is not a tar archive; write it with `docker save` or as an OCI layout")]
+    NotTar,
+    /// The file ends inside an entry, or a later header is invalid.
+    #[error("the archive is truncated or corrupt after {0:?}; write the archive again")]
+    Truncated(String),
+    /// An image's manifest or configuration is invalid.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// The archive has no image that a node could run.
+    #[error("the archive has no image for Linux")]
+    NoLinuxImage,
+    /// The archive is in neither OCI layout nor `docker save` format.
+    #[error("the archive has neither index.json nor manifest.json; write it with `docker save` or as an OCI layout")]
+    Unknown,
+    /// A part is missing, too large, or does not match its digest.
+    #[error("the archive's {part} {problem}; write the archive again")]
+    Damaged {
+        /// The affected part.
+        part: String,
+        /// The problem with it.
+        problem: &'static str,
+    },
+    /// An image has no name.
+    #[error("an image in the archive has no name; save it by name, as `docker save NAME:TAG` does")]
+    Nameless,
+    /// The archive has no image for this platform.
+    #[error("the archive has no image for linux/{0}")]
+    Platform(&'static str),
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct DockerSaveEntry {
+    config: String,
+    #[serde(default)]
+    repo_tags: Option<Vec<String>>,
+    layers: Vec<String>,
+}
+
+/// An image found in an archive.
+#[derive(Debug)]
+pub(crate) struct ArchivedImage {
+    /// The image's names as given in the archive.
+    pub(crate) names: Vec<String>,
+    /// The digest that the names refer to: that of an index, or else of the manifest.
+    pub(crate) repo_digest: String,
+    pub(crate) target: Descriptor,
+    pub(crate) manifest: Manifest,
+    pub(crate) manifest_bytes: Vec<u8>,
+    pub(crate) config_bytes: Vec<u8>,
+    /// The offset of each layer in the archive.
+    pub(crate) layers: Vec<u64>,
+}
+
+/// Lists the images in an archive.
+pub(crate) fn read(path: &Path) -> Result<Vec<ArchivedImage>, ArchiveError> {
+    let mut tar = Tar::new(File::open(path)?)?;
+    let images = if let Some(index) = tar.json::<Index>("index.json")? {
+        let named = best_entries(&index).map(|entry| layout(&mut tar, entry));
+        merge(named.collect::<Result<Vec<_>, _>>()?.into_iter().flatten())
+    } else if let Some(saved) = tar.json::<Vec<DockerSaveEntry>>("manifest.json")? {
+        saved.iter().take(IMAGES_MAX).map(|entry| docker(&mut tar, entry)).collect::<Result<Vec<_>, _>>()?
+    } else {
+        return Err(ArchiveError::Unknown);
+    };
+    match images.iter().any(|image| image.names.is_empty()) {
+        true => Err(ArchiveError::Nameless),
+        false if images.is_empty() => Err(ArchiveError::Platform(architecture())),
+        false => Ok(images),
+    }
+}
+
+/// Returns the entries of `index.json`, except those whose name has another entry that suits this host better.
+fn best_entries(index: &Index) -> impl Iterator<Item = &Descriptor> {
+    let usable = || index.manifests.iter().take(IMAGES_MAX).filter(|entry| entry.rank().is_some());
+
+    usable().filter(move |entry| {
+        !usable().any(|other| other.rank() < entry.rank() && other.image_name() == entry.image_name())
+    })
+}
+
+/// Merges images with the same digest. An index lists an image once per name.
+fn merge(images: impl Iterator<Item = ArchivedImage>) -> Vec<ArchivedImage> {
+    let mut merged: Vec<ArchivedImage> = Vec::new();
+    for image in images {
+        match merged.iter_mut().find(|known| known.repo_digest == image.repo_digest) {
+            Some(known) => known.names.extend(image.names),
+            None => merged.push(image),
+        }
+    }
+    merged
+}
+
+/// Reads an entry of an OCI layout. Returns `None` if it is for another platform.
+fn layout(tar: &mut Tar<impl Read + Seek>, entry: &Descriptor) -> Result<Option<ArchivedImage>, ArchiveError> {
+    let names = entry.image_name().into_iter().collect();
+    let Some((target, manifest_bytes)) = manifest(tar, entry)? else { return Ok(None) };
+    let manifest: Manifest = parse(&target.digest, &manifest_bytes)?;
+    let config_bytes = tar.blob(&manifest.config.digest)?;
+    let layers = manifest.layers.iter().map(|layer| {
+        let (offset, size) = tar.locate(&blob_path(&layer.digest))?;
+        if size == layer.size { Ok(offset) } else { Err(damaged(&layer.digest, "has the wrong size")) }
+    });
+    let layers = layers.collect::<Result<_, _>>()?;
+    Ok(Some(ArchivedImage {
+        names,
+        repo_digest: entry.digest.clone(),
+        target,
+        manifest,
+        manifest_bytes,
+        config_bytes,
+        layers,
+    }))
+}
+
+/// Resolves an entry through any indexes to its manifest.
+fn manifest(
+    tar: &mut Tar<impl Read + Seek>,
+    entry: &Descriptor,
+) -> Result<Option<(Descriptor, Vec<u8>)>, ArchiveError> {
+    let mut entry = entry.clone();
+    for _ in 0..DEPTH_MAX {
+        let bytes = tar.blob(&entry.digest)?;
+        if !entry.is_index() {
+            return Ok(Some((entry, bytes)));
+        }
+
+        // `docker save` keeps the whole index of an image, but only the platforms that it has.
+        let mut index: Index = parse(&entry.digest, &bytes)?;
+        index.manifests.retain(|entry| tar.find(&blob_path(&entry.digest)).is_some());
+        match index.select() {
+            Some(found) => entry = found,
+            None => return Ok(None),
+        }
+    }
+    Err(damaged(&entry.digest, "is nested too deeply"))
+}
+
+/// Reads an entry of a `docker save` archive and generates its manifest.
+fn docker(tar: &mut Tar<impl Read + Seek>, saved: &DockerSaveEntry) -> Result<ArchivedImage, ArchiveError> {
+    let (mut layers, mut offsets) = (Vec::new(), Vec::new());
+    for name in &saved.layers {
+        let (offset, size) = tar.locate(name)?;
+        let (digest, gzip) = tar.digest(offset, size)?;
+        layers.push(Descriptor::new(&format!("{LAYER}{}", if gzip { "+gzip" } else { "" }), digest, size));
+        offsets.push(offset);
+    }
+    let config_bytes = tar.small(&saved.config)?.ok_or_else(|| damaged(&saved.config, "is missing"))?;
+    let config = Descriptor::new(CONFIG, sha256(&config_bytes), config_bytes.len() as u64);
+    let manifest = Manifest { schema_version: 2, media_type: MANIFEST.to_owned(), config, layers };
+    let manifest_bytes = serde_json::to_vec(&manifest).map_err(io::Error::from)?;
+    let target = Descriptor::new(MANIFEST, sha256(&manifest_bytes), manifest_bytes.len() as u64);
+    let names = saved.repo_tags.clone().unwrap_or_default();
+    Ok(ArchivedImage {
+        names,
+        repo_digest: target.digest.clone(),
+        target,
+        manifest,
+        manifest_bytes,
+        config_bytes,
+        layers: offsets,
+    })
+}
+
+fn damaged(part: &str, problem: &'static str) -> ArchiveError {
+    ArchiveError::Damaged { part: part.to_owned(), problem }
+}
+
+fn parse<T: serde::de::DeserializeOwned>(part: &str, bytes: &[u8]) -> Result<T, ArchiveError> {
+    go_json::from_slice(bytes).map_err(|_| damaged(part, "is malformed"))
+}
+
+fn blob_path(digest: &str) -> String {
+    format!("blobs/{}", digest.replace(':', "/"))
+}
+
+/// A tar file with an index of its entries.
+struct Tar<R> {
+    file: R,
+    entries: HashMap<String, (u64, u64)>,
+    links: HashMap<String, String>,
+}
+
+impl<R: Read + Seek> Tar<R> {
+    fn new(mut file: R) -> Result<Self, ArchiveError> {
+        let (mut entries, mut links, mut last) = (HashMap::new(), HashMap::new(), None);
+        let length = file.seek(SeekFrom::End(0))?;
+        let mut magic = Vec::new();
+        file.rewind()?;
+        (&mut file).take(8).read_to_end(&mut magic)?;
+        if magic.is_empty() {
+            return Err(ArchiveError::Empty);
+        }
+        if let Some((_, program)) = COMPRESSIONS.iter().find(|(start, _)| magic.starts_with(start)) {
+            return Err(ArchiveError::Compressed(program));
+        }
+        file.rewind()?;
+        let mut archive = tar::Archive::new(file);
+        for entry in archive.entries_with_seek()? {
+            let entry = entry.map_err(|error| match (error.raw_os_error(), last.take()) {
+                (Some(_), _) => ArchiveError::Io(error),
+                (None, Some(last)) => ArchiveError::Truncated(last),
+                (None, None) => ArchiveError::NotTar,
+            })?;
+            let name = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
+            if entry.raw_file_position().saturating_add(entry.size()) > length {
+                return Err(ArchiveError::Truncated(name));
+            }
+            last = Some(name.clone());
+            if let Some(target) = entry.link_name()? {
+                let dir = Path::new(&name).parent().unwrap_or(Path::new(""));
+                links.insert(name.clone(), normalize(&dir.join(target)));
+            } else {
+                entries.insert(name, (entry.raw_file_position(), entry.size()));
+            }
+            if entries.len() + links.len() > ENTRIES_MAX {
+                return Err(damaged("list of files", "is too long"));
+            }
+        }
+        Ok(Self { file: archive.into_inner(), entries, links })
+    }
+
+    fn find(&self, name: &str) -> Option<(u64, u64)> {
+        let mut name = name;
+        for _ in 0..DEPTH_MAX {
+            match self.links.get(name) {
+                Some(target) => name = target,
+                None => break,
+            }
+        }
+        self.entries.get(name).copied()
+    }
+
+    fn locate(&self, name: &str) -> Result<(u64, u64), ArchiveError> {
+        self.find(name).ok_or_else(|| damaged(name, "is missing"))
+    }
+
+    fn small(&mut self, name: &str) -> Result<Option<Vec<u8>>, ArchiveError> {
+        let Some((offset, size)) = self.find(name) else { return Ok(None) };
+        if size > JSON_BYTES_MAX {
+            return Err(damaged(name, "is too large"));
+        }
+        self.file.seek(SeekFrom::Start(offset))?;
+        let mut bytes = Vec::new();
+        (&mut self.file).take(size).read_to_end(&mut bytes)?;
+        Ok(Some(bytes))
+    }
+
+    fn json<T: serde::de::DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, ArchiveError> {
+        self.small(name)?.map(|bytes| parse(name, &bytes)).transpose()
+    }
+
+    fn blob(&mut self, digest: &str) -> Result<Vec<u8>, ArchiveError> {
+        let bytes = self.small(&blob_path(digest))?.ok_or_else(|| damaged(digest, "is missing"))?;
+        if has_digest(&bytes, digest) { Ok(bytes) } else { Err(damaged(digest, "does not match its digest")) }
+    }
+
+    /// Returns a layer's digest and whether it is gzip-compressed.
+    fn digest(&mut self, offset: u64, size: u64) -> Result<(String, bool), ArchiveError> {
+        let (mut hasher, mut magic) = (Sha256::new(), [0; 2]);
+        self.file.seek(SeekFrom::Start(offset))?;
+        (&mut self.file).take(size.min(2)).read_exact(&mut magic[..usize::try_from(size.min(2)).unwrap_or(2)])?;
+        self.file.seek(SeekFrom::Start(offset))?;
+        io::copy(&mut (&mut self.file).take(size), &mut hasher)?;
+        Ok((format!("sha256:{}", hex(&hasher.finalize())), magic == [0x1f, 0x8b]))
+    }
+}
+
+/// Resolves `.` and `..` without leaving the archive's root.
+fn normalize(path: &Path) -> String {
+    let mut parts: Vec<String> = Vec::new();
+    for part in path.components() {
+        match part {
+            std::path::Component::ParentDir => drop(parts.pop()),
+            std::path::Component::Normal(name) => parts.push(name.to_string_lossy().into_owned()),
+            _ => {}
+        }
+    }
+    parts.join("/")
+}

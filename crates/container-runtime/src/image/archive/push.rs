@@ -1,0 +1,244 @@
+//! Reads an archive for `mesh image push`. Unlike an import, it keeps the images of every architecture, because the
+//! cluster's nodes may differ from this machine.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Seek};
+
+use super::{ArchiveError, DEPTH_MAX, Descriptor, DockerSaveEntry, IMAGES_MAX, Index, Tar};
+use super::{blob_path, damaged, docker, parse};
+use crate::image::pushed::{Blob, Digest, ManifestBlobs};
+use crate::image::spec::Platform;
+
+/// Maximum manifests and indexes that are read from one archive.
+const MANIFESTS_MAX: usize = 1024;
+
+/// The images in an archive by name, each by architecture. Images without a name are under `None`.
+pub type ArchiveImages = BTreeMap<Option<String>, BTreeMap<String, PlatformImage>>;
+
+/// An image for one architecture.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlatformImage {
+    /// The manifest's digest.
+    pub digest: Digest,
+    /// The manifest.
+    pub manifest: Vec<u8>,
+    /// The configuration.
+    pub config: Vec<u8>,
+    /// The layers, each with its offset in the archive. Their digests have not been verified.
+    pub layers: Vec<(Blob, u64)>,
+}
+
+/// Lists the Linux images in an archive. Blocking.
+///
+/// # Errors
+/// The error names what is wrong with the archive.
+pub fn read_archive(archive: impl Read + Seek) -> Result<ArchiveImages, ArchiveError> {
+    let (mut tar, mut images) = (Tar::new(archive)?, ArchiveImages::new());
+    let too_many = || damaged("list of images", "is too long");
+    if let Some(index) = tar.json::<Index>("index.json")? {
+        let mut budget = MANIFESTS_MAX;
+        for entry in &index.manifests {
+            let mut platforms = BTreeMap::new();
+            collect(&mut tar, entry, 0, &mut budget, &mut platforms)?;
+            platforms.into_iter().try_for_each(|platform| add(&mut images, entry.image_name(), platform))?;
+        }
+    } else if let Some(saved) = tar.json::<Vec<DockerSaveEntry>>("manifest.json")? {
+        if saved.len() > IMAGES_MAX {
+            return Err(too_many());
+        }
+        for entry in &saved {
+            let image = docker(&mut tar, entry)?;
+            let blobs = ManifestBlobs::parse(&image.manifest_bytes)?;
+            let architecture = blobs.architecture(&image.config_bytes)?;
+            let layers = blobs.layers.into_iter().zip(image.layers).collect();
+            let (manifest, config) = (image.manifest_bytes, image.config_bytes);
+            let platform = (architecture, PlatformImage { digest: Digest::of(&manifest), manifest, config, layers });
+            let unnamed = image.names.is_empty().then_some(None);
+            for name in image.names.into_iter().map(Some).chain(unnamed) {
+                add(&mut images, name, platform.clone())?;
+            }
+        }
+    } else {
+        return Err(ArchiveError::Unknown);
+    }
+    if images.is_empty() { Err(ArchiveError::NoLinuxImage) } else { Ok(images) }
+}
+
+fn add(
+    images: &mut ArchiveImages,
+    name: Option<String>,
+    (architecture, image): (String, PlatformImage),
+) -> Result<(), ArchiveError> {
+    let known = images.entry(name.clone()).or_default().entry(architecture).or_insert_with(|| image.clone());
+    match (known.digest == image.digest, name) {
+        (true, _) if images.len() > IMAGES_MAX => Err(damaged("list of images", "is too long")),
+        (true, _) => Ok(()),
+        (false, Some(name)) => Err(damaged(&format!("name {name}"), "refers to several images")),
+        (false, None) => Err(ArchiveError::Nameless),
+    }
+}
+
+/// Collects the images below an entry of an OCI layout. As in a pull, an architecture's baseline is preferred.
+fn collect(
+    tar: &mut Tar<impl Read + Seek>,
+    entry: &Descriptor,
+    depth: usize,
+    budget: &mut usize,
+    platforms: &mut BTreeMap<String, PlatformImage>,
+) -> Result<(), ArchiveError> {
+    // Attestations have the platform `unknown/unknown`.
+    if entry.platform.as_ref().is_some_and(|platform| platform.os != "linux") {
+        return Ok(());
+    }
+    // `docker save` keeps the whole index of an image, but only the platforms that it has.
+    if depth > 0 && tar.find(&blob_path(&entry.digest)).is_none() {
+        return Ok(());
+    }
+    *budget = budget.checked_sub(1).ok_or_else(|| damaged("list of images", "is too long"))?;
+    let manifest = tar.blob(&entry.digest)?;
+    if entry.is_index() {
+        if depth + 1 == DEPTH_MAX {
+            return Err(damaged(&entry.digest, "is nested too deeply"));
+        }
+
+        let mut index: Index = parse(&entry.digest, &manifest)?;
+        index.manifests.sort_by_key(|entry| entry.platform.as_ref().is_none_or(Platform::has_cpu_level));
+        return index.manifests.iter().try_for_each(|entry| collect(tar, entry, depth + 1, budget, platforms));
+    }
+    let blobs = ManifestBlobs::parse(&manifest)?;
+    let config = tar.blob(blobs.config.digest.as_str())?;
+    let architecture = blobs.architecture(&config)?;
+    let locate = |layer: Blob| match tar.locate(&blob_path(layer.digest.as_str()))? {
+        (offset, size) if size == layer.size => Ok((layer, offset)),
+        _ => Err(damaged(layer.digest.as_str(), "has the wrong size")),
+    };
+    let layers = blobs.layers.into_iter().map(locate).collect::<Result<_, _>>()?;
+    platforms.entry(architecture).or_insert(PlatformImage { digest: Digest::of(&manifest), manifest, config, layers });
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Cursor;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    type Files = Vec<(String, Vec<u8>)>;
+
+    fn tar(files: &Files) -> Vec<u8> {
+        let mut builder = tar::Builder::new(Vec::new());
+        for (name, content) in files {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(content.len() as u64);
+            builder.append_data(&mut header, name, &content[..]).unwrap();
+        }
+        builder.into_inner().unwrap()
+    }
+
+    fn blob(files: &mut Files, media_type: &str, content: String) -> Value {
+        let digest = Digest::of(content.as_bytes());
+        let descriptor = json!({ "mediaType": media_type, "digest": digest, "size": content.len() });
+        files.push((blob_path(digest.as_str()), content.into()));
+        descriptor
+    }
+
+    fn config(os: &str, architecture: &str) -> String {
+        json!({ "os": os, "architecture": architecture, "rootfs": { "diff_ids": [Digest::of(b"")] } }).to_string()
+    }
+
+    /// Adds a layer, a configuration and a manifest, in this order.
+    fn image(files: &mut Files, os: &str, architecture: &str, layer: &str) -> Value {
+        let layers = [blob(files, "layer", layer.to_owned())];
+        let config = blob(files, "config", config(os, architecture));
+        blob(files, "manifest", json!({ "schemaVersion": 2, "config": config, "layers": layers }).to_string())
+    }
+
+    fn layout(mut files: Files, entries: &[Value]) -> Vec<u8> {
+        files.push(("index.json".into(), json!({ "manifests": entries }).to_string().into()));
+        tar(&files)
+    }
+
+    #[test]
+    fn keeps_every_architecture_that_the_archive_has() {
+        let mut files = Files::new();
+        let mut attestation = image(&mut files, "unknown", "unknown", "attestation");
+        attestation["platform"] = json!({ "os": "unknown", "architecture": "unknown" });
+        let absent = image(&mut Files::new(), "linux", "s390x", "absent");
+        let amd64 = image(&mut files, "linux", "amd64", "amd64");
+        let index = json!({ "manifests": [amd64, attestation, absent, image(&mut files, "linux", "arm64", "arm64")] });
+        let mut entry = blob(&mut files, "application/vnd.oci.image.index.v1+json", index.to_string());
+        entry["annotations"] = json!({ "io.containerd.image.name": "app:1" });
+        let archive = layout(files, &[entry]);
+        let platforms = &read_archive(Cursor::new(&archive)).unwrap()[&Some("app:1".to_owned())];
+        assert_eq!(platforms.keys().collect::<Vec<_>>(), ["amd64", "arm64"]);
+        for (architecture, image) in platforms {
+            let (layer, offset) = &image.layers[0];
+            assert_eq!(&archive[*offset as usize..][..layer.size as usize], architecture.as_bytes());
+        }
+    }
+
+    #[test]
+    fn push_and_import_prefer_the_baseline_cpu() {
+        let architecture = crate::architecture();
+        let mut files = Files::new();
+        let entries = ["v9", ""].map(|variant| {
+            let mut entry = image(&mut files, "linux", architecture, variant);
+            entry["platform"] = json!({ "os": "linux", "architecture": architecture, "variant": variant });
+            entry
+        });
+
+        let mut index = blob(&mut files, "index.v1+json", json!({ "manifests": entries }).to_string());
+        index["annotations"] = json!({ "io.containerd.image.name": "app:1" });
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, layout(files, &[index])).unwrap();
+
+        let pushed = &read_archive(&file).unwrap()[&Some("app:1".to_owned())][architecture];
+        assert_eq!(pushed.digest.as_str(), entries[1]["digest"]);
+        assert_eq!(crate::image::archive::read(file.path()).unwrap()[0].target.digest, entries[1]["digest"]);
+    }
+
+    #[test]
+    fn reads_docker_save_with_and_without_names() {
+        for (tags, expect) in [(json!(["a:1", "b:1"]), vec![Some("a:1"), Some("b:1")]), (Value::Null, vec![None])] {
+            let saved = json!([{ "Config": "c.json", "RepoTags": tags, "Layers": ["1/layer.tar"] }]).to_string();
+            let files = [("c.json", config("linux", "arm64")), ("1/layer.tar", "x".into()), ("manifest.json", saved)];
+            let archive = tar(&files.map(|(name, text)| (name.to_owned(), text.into_bytes())).to_vec());
+            let images = read_archive(Cursor::new(archive)).unwrap();
+            assert_eq!(images.keys().map(Option::as_deref).collect::<Vec<_>>(), expect);
+            assert!(images.values().all(|platforms| platforms["arm64"].layers[0].0.digest == Digest::of(b"x")));
+        }
+    }
+
+    #[test]
+    fn errors_name_the_cause() {
+        let check = |archive: &[u8], expect: &str| {
+            let error = read_archive(Cursor::new(archive)).unwrap_err().to_string();
+            assert!(error.contains(expect), "{error:?} lacks {expect:?}");
+        };
+        let changed = |os: &str, change: fn(&mut Files)| {
+            let mut files = Files::new();
+            let entry = image(&mut files, os, "amd64", &"layer".repeat(200));
+            change(&mut files);
+            layout(files, &[entry])
+        };
+        check(b"", "is empty");
+        check(b"\x1f\x8b\x08\0", "compressed with gzip");
+        check(b"\x28\xb5\x2f\xfd", "compressed with zstd");
+        check(b"FROM scratch\n", "not a tar archive");
+        check(&b"FROM scratch\n".repeat(100), "not a tar archive");
+        check(&tar(&vec![("bin/sh".into(), Vec::new())]), "neither index.json nor manifest.json");
+        for length in [1000, 1600] {
+            check(&changed("linux", |_| {})[..length], "truncated");
+        }
+        check(&changed("windows", |_| {}), "not for Linux");
+        check(&changed("linux", |files| drop(files.remove(0))), "is missing");
+        check(&changed("linux", |files| files[0].1.push(0)), "has the wrong size");
+        check(&changed("linux", |files| files[1].1.push(b' ')), "does not match its digest");
+        check(&layout(Files::new(), &[]), "no image for Linux");
+        let mut files = Files::new();
+        let two = ["one", "two"].map(|layer| image(&mut files, "linux", "amd64", layer));
+        check(&layout(files, &two), "has no name");
+    }
+}

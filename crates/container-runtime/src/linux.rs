@@ -1,0 +1,9 @@
+//! The kernel features that containers are built from: cgroups, namespaces and SELinux.
+
+pub(crate) mod cgroup;
+pub mod freezer;
+pub(crate) mod host;
+pub(crate) mod pinned_namespaces;
+pub(crate) mod selinux;
+pub(crate) mod usage;
+pub(crate) mod user_namespace;

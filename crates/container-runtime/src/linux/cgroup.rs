@@ -1,0 +1,424 @@
+//! Cgroup operations for v1, hybrid and v2 hosts: OOM kill detection, usage, pod limits and cleanup. The OCI runtime
+//! sets container limits.
+//!
+//! See <https://docs.kernel.org/admin-guide/cgroup-v2.html> and
+//! <https://docs.kernel.org/admin-guide/cgroup-v1/memory.html>.
+
+pub(crate) mod huge_pages;
+mod support;
+
+use std::borrow::Cow;
+use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::linux::usage::{Files, oom_kills};
+use crate::{CgroupUsage, Resources};
+
+/// Maximum depth removed under a pod's cgroup. It covers containers that create nested cgroups.
+const DEPTH: usize = 8;
+
+/// The cgroup mount point.
+const ROOT: &str = "/sys/fs/cgroup";
+
+/// The controllers that limit pods.
+const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
+
+/// The default CFS period, in microseconds.
+const CPU_PERIOD: u64 = 100_000;
+
+/// A killed process exits within this time unless it is stuck in the kernel.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The interval between attempts to remove a cgroup.
+const REMOVE_RETRY_DELAY: Duration = Duration::from_millis(5);
+
+/// Maximum bytes read from a stats file. The largest, `memory.stat`, is a quarter of this.
+const COUNTS_BYTES_MAX: usize = 8192;
+
+/// The cgroup hierarchies of this host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cgroups {
+    /// Cgroup v2.
+    Unified(PathBuf),
+    /// Cgroup v1. This includes hybrid hosts, whose memory controller is on v1.
+    PerController(PathBuf),
+}
+
+impl Cgroups {
+    pub(crate) fn detect() -> Self {
+        Self::at(Path::new(ROOT))
+    }
+
+    fn at(root: &Path) -> Self {
+        if root.join("cgroup.controllers").exists() {
+            Self::Unified(root.to_owned())
+        } else {
+            Self::PerController(root.to_owned())
+        }
+    }
+
+    pub(crate) fn is_unified(&self) -> bool {
+        matches!(self, Self::Unified(_))
+    }
+
+    /// Returns whether the OOM killer killed a process in this cgroup.
+    pub(crate) fn oom_killed(&self, cgroup: &Path) -> bool {
+        oom_kills(&self.memory_events(relative(cgroup))) > 0
+    }
+
+    fn memory_events(&self, cgroup: &Path) -> String {
+        read(match self {
+            Self::Unified(root) => root.join(cgroup).join("memory.events"),
+            Self::PerController(root) => root.join("memory").join(cgroup).join("memory.oom_control"),
+        })
+    }
+
+    /// Returns a cgroup's memory usage in bytes, or `None` if it is unavailable.
+    pub(crate) fn memory(&self, cgroup: &Path) -> Option<i64> {
+        let cgroup = relative(cgroup);
+        let file = match self {
+            Self::Unified(root) => root.join(cgroup).join("memory.current"),
+            Self::PerController(root) => root.join("memory").join(cgroup).join("memory.usage_in_bytes"),
+        };
+        fs::read_to_string(file).ok()?.trim().parse().ok()
+    }
+
+    /// Returns a cgroup's usage, or `None` if it is unavailable.
+    pub(crate) fn usage(&self, cgroup: &Path) -> Option<CgroupUsage> {
+        let cgroup = relative(cgroup);
+        let files = match self {
+            Self::Unified(root) => Files {
+                cpu: read(root.join(cgroup).join("cpu.stat")),
+                cpu_nanos: String::new(),
+                memory: read(root.join(cgroup).join("memory.current")),
+                memory_stat: read(root.join(cgroup).join("memory.stat")),
+                memory_events: self.memory_events(cgroup),
+            },
+            Self::PerController(root) => Files {
+                cpu: read(root.join("cpu").join(cgroup).join("cpu.stat")),
+                cpu_nanos: read(root.join("cpuacct").join(cgroup).join("cpuacct.usage")),
+                memory: read(root.join("memory").join(cgroup).join("memory.usage_in_bytes")),
+                memory_stat: read(root.join("memory").join(cgroup).join("memory.stat")),
+                memory_events: self.memory_events(cgroup),
+            },
+        };
+        files.read(self.is_unified())
+    }
+
+    /// Returns whether the cgroup supports a swap limit.
+    pub(crate) fn has_swap(&self, cgroup: &Path) -> bool {
+        match self {
+            Self::Unified(root) => root.join(relative(cgroup)).join("memory.swap.max").exists(),
+            Self::PerController(root) => root.join("memory/memory.memsw.limit_in_bytes").exists(),
+        }
+    }
+
+    /// Sets a cgroup's limits, creating it if necessary.
+    ///
+    /// # Errors
+    /// Returns the kernel's error. Controllers that the host lacks are skipped.
+    pub(crate) fn set_limits(&self, cgroup: &Path, resources: &Resources) -> io::Result<()> {
+        let cgroup = relative(cgroup);
+        match self {
+            Self::Unified(root) => set_all(&create_nested(root, cgroup, &CONTROLLERS)?, &unified(resources)),
+            Self::PerController(_) => CONTROLLERS.iter().try_for_each(|controller| {
+                let Some(hierarchy) = self.hierarchy(controller) else { return Ok(()) };
+                set_all(&create_nested(&hierarchy, cgroup, &[])?, &of_controller(controller, resources))
+            }),
+        }?;
+        let Some((bounds, (root, is_v2))) = resources.huge_pages.as_ref().zip(self.huge_pages()) else { return Ok(()) };
+        let dir = create_nested(&root, cgroup, if is_v2 { &["hugetlb"] } else { &[] })?;
+        set_all(&dir, &huge_pages::settings(bounds, is_v2))
+    }
+
+    /// Returns the hierarchy of the hugetlb controller and whether it is v2, as on some hybrid hosts.
+    fn huge_pages(&self) -> Option<(PathBuf, bool)> {
+        let counts = |root: &Path| {
+            let controllers = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
+            controllers.split_whitespace().any(|one| one == "hugetlb")
+        };
+        match self {
+            Self::Unified(root) => counts(root).then(|| (root.clone(), true)),
+            Self::PerController(root) => {
+                let (own, hybrid) = (root.join("hugetlb"), root.join("unified"));
+                // systemd leaves an empty directory for a controller that it could not mount.
+                if own.join("tasks").exists() { Some((own, false)) } else { counts(&hybrid).then_some((hybrid, true)) }
+            }
+        }
+    }
+
+    /// Returns whether the OCI runtime can limit huge pages. It expects hugetlb on the same cgroup version as the other
+    /// controllers.
+    pub(crate) fn has_huge_pages(&self) -> bool {
+        self.huge_pages().is_some_and(|(_, is_v2)| is_v2 == self.is_unified())
+    }
+
+    /// Kills all processes in a cgroup and removes it with its descendants, such as those that a killed shim left
+    /// behind. Blocks until the last process has exited.
+    ///
+    /// # Errors
+    /// Fails if a process does not exit within [`EXIT_TIMEOUT`].
+    pub(crate) fn remove(&self, cgroup: &Path) -> io::Result<()> {
+        let cgroup = relative(cgroup);
+        if cgroup.as_os_str().is_empty() {
+            return Ok(());
+        }
+        let roots = match self {
+            Self::Unified(root) => vec![root.clone()],
+            Self::PerController(root) => {
+                let entries = fs::read_dir(root)?.filter_map(|entry| Some(entry.ok()?.path()));
+                entries.filter(|path| path.is_dir()).collect()
+            }
+        };
+        for root in roots {
+            // Co-mounted controllers are symlinks to one hierarchy, so the cgroup may already be removed.
+            remove_when_empty(&root.join(cgroup))?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads a stats file, or returns an empty string if it is missing. These files report no size, and one read returns
+/// all that fits.
+fn read(path: PathBuf) -> String {
+    let mut bytes = [0; COUNTS_BYTES_MAX];
+    let length = fs::File::open(path).and_then(|mut file| file.read(&mut bytes)).unwrap_or(0);
+    String::from_utf8_lossy(&bytes[..length]).into_owned()
+}
+
+/// Cgroup files and the values to write to them, in order.
+type Settings = Vec<(Cow<'static, str>, String)>;
+
+/// Returns the settings for cgroup v2.
+fn unified(resources: &Resources) -> Settings {
+    let or_max = |bound: Option<i64>| bound.map_or_else(|| "max".to_owned(), |bound| bound.to_string());
+    let mut all = vec![
+        ("cpu.max".into(), format!("{} {}", or_max(resources.cpu_quota), resources.cpu_period.unwrap_or(CPU_PERIOD))),
+        ("memory.max".into(), or_max(resources.memory_bytes_max)),
+        ("pids.max".into(), or_max(resources.pids_max)),
+    ];
+    all.extend(resources.cpu_shares.map(|shares| ("cpu.weight".into(), weight(shares).to_string())));
+    all
+}
+
+/// Returns the settings for one cgroup v1 controller.
+fn of_controller(controller: &str, resources: &Resources) -> Settings {
+    let bound = |bound: Option<i64>| bound.unwrap_or(-1).to_string();
+    match controller {
+        "cpu" => {
+            let shares = resources.cpu_shares.map(|shares| ("cpu.shares".into(), shares.to_string()));
+            let period = resources.cpu_period.map(|period| ("cpu.cfs_period_us".into(), period.to_string()));
+            shares.into_iter().chain(period).chain([("cpu.cfs_quota_us".into(), bound(resources.cpu_quota))]).collect()
+        }
+        "memory" => vec![("memory.limit_in_bytes".into(), bound(resources.memory_bytes_max))],
+        _ => vec![("pids.max".into(), resources.pids_max.map_or_else(|| "max".to_owned(), |pids| pids.to_string()))],
+    }
+}
+
+/// Converts shares (2 to 262,144) to a weight (1 to 10,000), as the OCI runtime does.
+fn weight(shares: u64) -> u64 {
+    1 + (shares.clamp(2, 262_144) - 2) * 9_999 / 262_142
+}
+
+/// Creates a cgroup and its ancestors, enabling the v2 `controllers` in each ancestor.
+fn create_nested(root: &Path, cgroup: &Path, controllers: &[&str]) -> io::Result<PathBuf> {
+    let mut above = root.to_owned();
+    for part in cgroup.components() {
+        for controller in controllers {
+            // The controller may be attached to another hierarchy.
+            let _ = fs::write(above.join("cgroup.subtree_control"), format!("+{controller}"));
+        }
+        above.push(part);
+        make(&above)?;
+    }
+    Ok(above)
+}
+
+/// Creates a cgroup that every user can traverse, which a container with a user namespace needs to mount its own. An
+/// existing cgroup is opened too, because earlier releases created them with a umask of 077.
+fn make(cgroup: &Path) -> io::Result<()> {
+    match fs::create_dir(cgroup) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => fs::set_permissions(cgroup, fs::Permissions::from_mode(0o755)),
+    }
+}
+
+fn set_all(cgroup: &Path, settings: &Settings) -> io::Result<()> {
+    for (name, value) in settings {
+        let path = cgroup.join(name.as_ref());
+        match fs::write(&path, value) {
+            // The controller is missing, which the host check reports, or the cgroup has disappeared.
+            Err(_) if !path.exists() => {}
+            Err(error) => return Err(io::Error::new(error.kind(), format!("{}: {value}: {error}", path.display()))),
+            Ok(()) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Removes a cgroup, retrying while it is busy. An exiting process is no longer listed but holds its cgroup until the
+/// kernel has finished with it, which can be slow on a busy host. Cgroup v1 has no notification for that.
+fn remove_when_empty(cgroup: &Path) -> io::Result<()> {
+    let started = Instant::now();
+    loop {
+        match remove_tree(cgroup, DEPTH) {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy && started.elapsed() < EXIT_TIMEOUT => {
+                thread::sleep(REMOVE_RETRY_DELAY);
+            }
+            ended => return ended,
+        }
+    }
+}
+
+/// Removes a cgroup after its descendants.
+fn remove_tree(cgroup: &Path, depth: usize) -> io::Result<()> {
+    let below = fs::read_dir(cgroup).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
+    for child in below.filter(|path| path.is_dir() && depth > 0) {
+        remove_tree(&child, depth - 1)?;
+    }
+    kill_all(cgroup);
+    match fs::remove_dir(cgroup) {
+        // For a controller that it could not mount, systemd leaves a read-only directory. There, removing a missing
+        // cgroup fails with EROFS instead of ENOENT.
+        Err(error) if cgroup.exists() => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn kill_all(cgroup: &Path) {
+    let members = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
+    for pid in members.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 1) {
+        // The process may have exited already. If the kill fails otherwise, removing the cgroup reports an error.
+        let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+    }
+}
+
+fn relative(cgroup: &Path) -> &Path {
+    cgroup.strip_prefix("/").unwrap_or(cgroup)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(files: &[(&str, &str)], expect: bool) {
+        let root = tempfile::tempdir().expect("a directory");
+        for (name, text) in files {
+            let path = root.path().join(name);
+            fs::create_dir_all(path.parent().expect("a directory")).expect("creates the directory");
+            fs::write(path, text).expect("writes");
+        }
+        assert_eq!(Cgroups::at(root.path()).oom_killed(Path::new("/pod/c")), expect, "{files:?}");
+    }
+
+    #[test]
+    fn removes_cgroup_with_descendants() {
+        let root = tempfile::tempdir().expect("a directory");
+        for hierarchy in ["memory", "cpu"] {
+            fs::create_dir_all(root.path().join(hierarchy).join("pod/c/inner")).expect("creates the directory");
+        }
+        let groups = Cgroups::at(root.path());
+        groups.remove(Path::new("/pod")).expect("removed");
+        groups.remove(Path::new("/pod")).expect("removal is idempotent");
+        assert!(!root.path().join("memory/pod").exists() && !root.path().join("cpu/pod").exists());
+    }
+
+    #[test]
+    fn removes_cgroup_after_last_process_exits_as_root() {
+        let (groups, cgroup) = (Cgroups::detect(), PathBuf::from(format!("/mesh-test-{}-left", std::process::id())));
+        let cgroup_dirs: Vec<PathBuf> = match &groups {
+            Cgroups::Unified(root) => vec![root.clone()],
+            Cgroups::PerController(root) => CONTROLLERS.iter().map(|controller| root.join(controller)).collect(),
+        };
+        let cgroup_dirs: Vec<PathBuf> =
+            cgroup_dirs.into_iter().map(|cgroup_dir| cgroup_dir.join(relative(&cgroup))).collect();
+        groups.set_limits(&cgroup, &Resources::default()).expect("this test needs a writable cgroup file system");
+        let mut running = std::process::Command::new("sleep").arg("60").spawn().expect("the process starts");
+        for cgroup_dir in &cgroup_dirs {
+            fs::write(cgroup_dir.join("cgroup.procs"), running.id().to_string()).expect("the process is moved");
+        }
+        let waits = thread::spawn(move || running.wait());
+        groups.remove(&cgroup).expect("removed");
+        assert!(cgroup_dirs.iter().all(|cgroup_dir| !cgroup_dir.exists()));
+        assert!(!waits.join().expect("no panic").expect("the process exited").success());
+    }
+
+    #[test]
+    fn writes_limits_for_each_cgroup_version() {
+        let root = tempfile::tempdir().expect("a directory");
+        let resources = Resources {
+            cpu_shares: Some(1024),
+            cpu_quota: Some(50_000),
+            cpu_period: Some(100_000),
+            memory_bytes_max: Some(1 << 20),
+            ..Resources::default()
+        };
+        let read = |file: &str| fs::read_to_string(root.path().join(file)).unwrap_or_default();
+        for controller in CONTROLLERS {
+            fs::create_dir(root.path().join(controller)).expect("creates the directory");
+            fs::write(root.path().join(controller).join("tasks"), "").expect("writes");
+        }
+        Cgroups::at(root.path()).set_limits(Path::new("/pods/a"), &resources).expect("bound");
+        assert_eq!(
+            (read("cpu/pods/a/cpu.shares"), read("cpu/pods/a/cpu.cfs_quota_us")),
+            ("1024".into(), "50000".into())
+        );
+        assert_eq!(
+            (read("memory/pods/a/memory.limit_in_bytes"), read("pids/pods/a/pids.max")),
+            ("1048576".into(), "max".into())
+        );
+        fs::write(root.path().join("cgroup.controllers"), "cpu memory pids").expect("writes");
+        let open = Resources { memory_bytes_max: None, ..resources.clone() };
+        Cgroups::at(root.path()).set_limits(Path::new("/pods/b"), &open).expect("bound");
+        assert_eq!((read("pods/b/cpu.weight"), read("pods/b/cpu.max")), ("39".into(), "50000 100000".into()));
+        assert_eq!(read("pods/b/memory.max"), "max");
+    }
+
+    #[test]
+    fn private_parent_cgroups_are_opened() {
+        let root = tempfile::tempdir().expect("a directory");
+        let parent = root.path().join("pods");
+        fs::write(root.path().join("cgroup.controllers"), "cpu").expect("writes");
+        fs::create_dir(&parent).expect("creates the directory");
+        fs::set_permissions(&parent, fs::Permissions::from_mode(0o700)).expect("sets the mode");
+        Cgroups::at(root.path()).set_limits(Path::new("/pods/a"), &Resources::default()).expect("bound");
+        assert_eq!(fs::metadata(parent).expect("exists").permissions().mode() & 0o777, 0o755);
+    }
+
+    #[test]
+    fn huge_page_limits_use_the_hugetlb_hierarchy() {
+        let check = |there: &[(&str, &str)], dir: &str, runtime_can: bool| {
+            let root = tempfile::tempdir().expect("a directory");
+            for (name, text) in there {
+                let path = root.path().join(name);
+                fs::create_dir_all(path.parent().expect("a directory")).expect("creates the directory");
+                fs::write(path, text).expect("writes");
+            }
+            let groups = Cgroups::at(root.path());
+            let bound = Resources { huge_pages: Some(Default::default()), ..Resources::default() };
+            groups.set_limits(Path::new("/pod"), &bound).expect("bound");
+            assert!(dir.is_empty() || root.path().join(dir).join("pod").exists(), "{there:?}");
+            assert_eq!(groups.has_huge_pages(), runtime_can, "{there:?}");
+        };
+        check(&[("cgroup.controllers", "cpu hugetlb\n")], ".", true);
+        check(&[("cgroup.controllers", "cpu\n")], ".", false);
+        check(&[("hugetlb/tasks", "")], "hugetlb", true);
+        check(&[("unified/cgroup.controllers", "hugetlb\n")], "unified", false);
+        check(&[], "", false);
+    }
+
+    #[test]
+    fn detects_oom_kills_in_both_versions() {
+        check(&[("cgroup.controllers", ""), ("pod/c/memory.events", "oom 3\noom_kill 1\n")], true);
+        check(&[("cgroup.controllers", ""), ("pod/c/memory.events", "oom 3\noom_kill 0\n")], false);
+        check(&[("memory/pod/c/memory.oom_control", "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n")], true);
+        check(&[("memory/pod/c/memory.oom_control", "oom_kill_disable 0\nunder_oom 1\noom_kill 0\n")], false);
+        check(&[], false);
+    }
+}

@@ -1,0 +1,136 @@
+//! Freezes cgroups for a limited time.
+//!
+//! A helper process does the freezing. It thaws the cgroups when its input closes or its time is up, so they do not
+//! stay frozen if Mesh dies or hangs.
+//!
+//! See <https://docs.kernel.org/admin-guide/cgroup-v1/freezer-subsystem.html> and `cgroup.freeze` in
+//! <https://docs.kernel.org/admin-guide/cgroup-v2.html>.
+
+use std::ffi::OsString;
+use std::io::{self, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use nix::sys::signal::SigSet;
+
+use crate::linux::cgroup::Cgroups;
+
+/// The subcommand of the helper. Its arguments are the limit in milliseconds and the cgroups' directories.
+pub(crate) const SUBCOMMAND: &str = "freezer";
+
+/// The interval between checks of whether all processes have stopped. Cgroup v1 has no notification for it.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Returns the directory that controls the freezing of a cgroup, or `None` if the cgroup does not exist.
+///
+/// # Errors
+/// Fails if the host has no freezer.
+pub fn directory(cgroup: &Path) -> io::Result<Option<PathBuf>> {
+    let root = match Cgroups::detect() {
+        Cgroups::Unified(root) => root,
+        Cgroups::PerController(root) => root.join("freezer"),
+    };
+    if !root.join("cgroup.procs").exists() {
+        return Err(io::Error::other("this host has no cgroup freezer"));
+    }
+    Ok(Some(root.join(cgroup.strip_prefix("/").unwrap_or(cgroup))).filter(|dir| dir.exists()))
+}
+
+/// Cgroups that are frozen. Dropping it thaws them.
+#[derive(Debug)]
+pub struct Frozen {
+    helper: Child,
+    directories: Vec<PathBuf>,
+}
+
+impl Frozen {
+    /// Freezes the cgroups with these directories for at most `limit`, and returns once all their processes have stopped.
+    ///
+    /// # Errors
+    /// Fails with [`io::ErrorKind::TimedOut`] if they do not stop in time.
+    pub fn freeze(directories: &[PathBuf], limit: Duration) -> io::Result<Self> {
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("mesh").arg(SUBCOMMAND).arg(limit.as_millis().to_string()).args(directories).process_group(0);
+        let helper = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut frozen = Self { helper, directories: directories.to_vec() };
+        match frozen.helper.stdout.as_mut().map(|output| output.read(&mut [0])).transpose()? {
+            Some(1) => Ok(frozen),
+            _ => Err(io::Error::new(io::ErrorKind::TimedOut, "the processes did not stop")),
+        }
+    }
+
+    /// Thaws the cgroups.
+    ///
+    /// # Errors
+    /// Fails with [`io::ErrorKind::TimedOut`] if they had been thawed already.
+    pub fn thaw(mut self) -> io::Result<()> {
+        // Waiting closes the helper's input.
+        match self.helper.wait()?.success() {
+            true => Ok(()),
+            false => Err(io::Error::new(io::ErrorKind::TimedOut, "the processes resumed before the copy was complete")),
+        }
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        // The helper may have been killed.
+        if !self.helper.wait().is_ok_and(|status| status.success()) {
+            thaw(&self.directories);
+        }
+    }
+}
+
+/// Thaws the cgroups with these directories. Those that no longer exist are skipped.
+pub fn thaw(directories: &[PathBuf]) {
+    directories.iter().for_each(|dir| drop(set(dir, false)));
+}
+
+fn set(dir: &Path, is_frozen: bool) -> io::Result<()> {
+    let (file, value) = match dir.join("cgroup.freeze").exists() {
+        true => ("cgroup.freeze", if is_frozen { "1" } else { "0" }),
+        false => ("freezer.state", if is_frozen { "FROZEN" } else { "THAWED" }),
+    };
+    fs::OpenOptions::new().write(true).open(dir.join(file))?.write_all(value.as_bytes())
+}
+
+fn is_frozen(dir: &Path) -> bool {
+    let has_line = |file: &str, line: &str| {
+        fs::read_to_string(dir.join(file)).is_ok_and(|text| text.lines().any(|one| one == line))
+    };
+    has_line("freezer.state", "FROZEN") || has_line("cgroup.events", "frozen 1")
+}
+
+/// Runs the helper. It succeeds only if the cgroups stayed frozen until its input closed.
+pub(crate) fn run_helper(mut arguments: impl Iterator<Item = OsString>) -> Result<(), String> {
+    // A service manager signals every process of the service, and this one must still thaw.
+    SigSet::all().thread_block().map_err(|error| error.to_string())?;
+    let millis = arguments.next().and_then(|text| text.to_str()?.parse().ok()).ok_or("the time limit is missing")?;
+    let (deadline, directories) =
+        (Instant::now() + Duration::from_millis(millis), arguments.map(PathBuf::from).collect::<Vec<_>>());
+    let result = hold(&directories, deadline);
+    thaw(&directories);
+    result.map_err(|error| format!("pausing pods for a backup: {error}"))
+}
+
+fn hold(directories: &[PathBuf], deadline: Instant) -> io::Result<()> {
+    let (closed, on_close) = std::sync::mpsc::channel();
+    thread::Builder::new().spawn(move || closed.send(io::stdin().read(&mut [0]).is_ok()))?;
+    while !directories.iter().all(|dir| is_frozen(dir)) {
+        if Instant::now() >= deadline || on_close.try_recv().is_ok() {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        // On cgroup v1, a process that was forking can be missed until the state is written again.
+        directories.iter().try_for_each(|dir| set(dir, true))?;
+        thread::sleep(POLL_INTERVAL);
+    }
+    writeln!(io::stdout())?;
+    on_close.recv_timeout(deadline.saturating_duration_since(Instant::now())).map_err(|_| io::ErrorKind::TimedOut)?;
+    match directories.iter().all(|dir| is_frozen(dir)) {
+        true => Ok(()),
+        false => Err(io::Error::other("another process thawed them")),
+    }
+}

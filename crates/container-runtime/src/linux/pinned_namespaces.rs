@@ -1,0 +1,197 @@
+//! A sandbox's namespaces, pinned by bind mounts so that no process is needed.
+//!
+//! `<root>/<sandbox>/` contains a mount for each namespace, and the pod's `/dev/shm`. The network namespace is created
+//! and pinned elsewhere. A shared PID namespace is the exception, because it needs a process ([`pause`]).
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::{io, thread};
+
+use nix::errno::Errno;
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, setns, unshare};
+use nix::unistd::sethostname;
+
+use crate::linux::user_namespace::{self, NamespaceHolder, UserNamespace};
+use crate::pause::{self, LOCK_FILE, PID};
+use crate::{ContainerId, SandboxId, SandboxSpec, UserNamespaceSpec};
+
+/// Mount options for a pod's `/dev/shm`, with the size that every Kubernetes runtime uses.
+const SHM_OPTIONS: &str = "size=65536k,mode=1777";
+
+/// A marker that is written last. It holds the boot ID, for hosts whose `/run` survives a reboot.
+const MARKER: &str = "made";
+
+const IPC: &str = "ipc";
+const UTS: &str = "uts";
+const SHM: &str = "shm";
+
+/// For a pod with a user namespace: the idmapped mounts, with one directory per container.
+const IDMAPPED: &str = "shown";
+
+/// The pinned namespaces of all sandboxes.
+#[derive(Clone, Debug)]
+pub(crate) struct PinnedNamespaces {
+    root: PathBuf,
+    helper: PathBuf,
+}
+
+impl PinnedNamespaces {
+    /// `root` should be on a filesystem that a reboot clears. `helper` is a binary that calls [`crate::helper_main`] at
+    /// startup.
+    pub(crate) fn new(root: PathBuf, helper: PathBuf) -> Self {
+        Self { root, helper }
+    }
+
+    /// Returns the path of the shared PID namespace.
+    pub(crate) fn pid(&self, id: &SandboxId) -> PathBuf {
+        self.dir(id).join(PID)
+    }
+
+    pub(crate) fn ipc(&self, id: &SandboxId) -> PathBuf {
+        self.dir(id).join(IPC)
+    }
+
+    pub(crate) fn uts(&self, id: &SandboxId) -> PathBuf {
+        self.dir(id).join(UTS)
+    }
+
+    pub(crate) fn shm(&self, id: &SandboxId) -> PathBuf {
+        self.dir(id).join(SHM)
+    }
+
+    /// Returns the directory that holds a container's idmapped mounts until it has started.
+    pub(crate) fn idmapped_dir(&self, id: &SandboxId, container: &ContainerId) -> PathBuf {
+        self.dir(id).join(IDMAPPED).join(container.as_str())
+    }
+
+    /// Creates namespaces that the pod's user namespace owns. Blocking.
+    pub(crate) fn hold(&self, users: &UserNamespaceSpec) -> io::Result<NamespaceHolder> {
+        users.create_namespaces(&self.helper)
+    }
+
+    /// Creates a sandbox's namespaces unless they exist. Blocking.
+    pub(crate) fn create(&self, id: &SandboxId, spec: &SandboxSpec) -> io::Result<()> {
+        if self.is_intact(id) {
+            return Ok(());
+        }
+        self.remove(id)?;
+        let dir = self.dir(id);
+        fs::create_dir_all(&dir)?;
+        let held = spec.namespaces.users.as_ref().map(|users| self.hold(users)).transpose()?;
+        if spec.namespaces.shared_pid {
+            pause::start(&self.helper, &dir, spec.namespaces.users.as_ref())?;
+        }
+        let spec = spec.clone();
+        // Namespaces are per thread, so use a temporary thread to enter the new ones.
+        let made =
+            thread::Builder::new().name("namespaces".into()).spawn(move || in_thread(&dir, &spec, held.as_ref()))?;
+        made.join().map_err(|_| io::Error::other("the thread that creates namespaces panicked"))??;
+        fs::write(self.dir(id).join(MARKER), boot_id()?)
+    }
+
+    /// Returns whether all of a sandbox's namespaces still exist.
+    pub(crate) fn is_intact(&self, id: &SandboxId) -> bool {
+        let dir = self.dir(id);
+        let marked = fs::read_to_string(dir.join(MARKER)).ok();
+        let is_mounted = |name: &&str| {
+            let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
+            device(&dir.join(name)).is_none_or(|found| Some(found) != device(&dir))
+        };
+        let lives = || pause::is_alive(&dir).is_ok_and(|lives| lives != Some(false));
+        marked.is_some() && marked == boot_id().ok() && [IPC, UTS, SHM, PID].iter().all(is_mounted) && lives()
+    }
+
+    /// Removes a sandbox's namespaces. Blocking.
+    pub(crate) fn remove(&self, id: &SandboxId) -> io::Result<()> {
+        let dir = self.dir(id);
+        pause::end(&dir)?;
+        for name in [IPC, UTS, SHM, PID] {
+            match umount2(&dir.join(name), MntFlags::MNT_DETACH) {
+                Ok(()) | Err(Errno::ENOENT | Errno::EINVAL) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        for name in [MARKER, IPC, UTS, PID, LOCK_FILE] {
+            ignore_not_found(fs::remove_file(dir.join(name)))?;
+        }
+        ignore_not_found(fs::remove_dir(dir.join(SHM)))?;
+        for shown in fs::read_dir(dir.join(IDMAPPED)).into_iter().flatten() {
+            user_namespace::unmount_idmapped(&shown?.path())?;
+        }
+        ignore_not_found(fs::remove_dir(dir.join(IDMAPPED)))?;
+        ignore_not_found(fs::remove_dir(dir))
+    }
+
+    fn dir(&self, id: &SandboxId) -> PathBuf {
+        self.root.join(id.as_str())
+    }
+}
+
+fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
+/// Moves this thread into a new namespace, or into the one in `held`.
+fn enter(kind: CloneFlags, name: &str, held: Option<&NamespaceHolder>) -> io::Result<()> {
+    match held {
+        Some(held) => setns(File::open(held.namespace(name))?, kind)?,
+        None => unshare(kind)?,
+    }
+    Ok(())
+}
+
+fn in_thread(dir: &Path, spec: &SandboxSpec, held: Option<&NamespaceHolder>) -> io::Result<()> {
+    if let Some(network) = &spec.namespaces.network {
+        setns(File::open(network)?, CloneFlags::CLONE_NEWNET)?;
+        enter(CloneFlags::CLONE_NEWUTS, UTS, held)?;
+        sethostname(&spec.hostname)?;
+        pin(dir, UTS)?;
+    }
+    if !spec.namespaces.host_ipc {
+        enter(CloneFlags::CLONE_NEWIPC, IPC, held)?;
+        pin(dir, IPC)?;
+        let shm = dir.join(SHM);
+        fs::create_dir_all(&shm)?;
+        let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+        let owner = spec.namespaces.users.as_ref().map_or(0, |users| users.first);
+        let options = format!("{SHM_OPTIONS},uid={owner},gid={owner}");
+        mount(Some("shm"), &shm, Some("tmpfs"), flags, Some(options.as_str()))?;
+    }
+    set_sysctls(&spec.sysctls)
+}
+
+fn pin(dir: &Path, name: &str) -> io::Result<()> {
+    let file = dir.join(name);
+    File::create(&file)?;
+    let namespace = PathBuf::from("/proc/thread-self/ns").join(name);
+    Ok(mount(Some(&namespace), &file, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+}
+
+/// Sets sysctls in this thread's namespaces. [`crate::oci::check_sysctls`] has rejected all others.
+fn set_sysctls(settings: &BTreeMap<String, String>) -> io::Result<()> {
+    for (name, value) in settings {
+        let path = Path::new("/proc/sys").join(file_of(name));
+        fs::write(&path, value).map_err(|error| io::Error::new(error.kind(), format!("sysctl {name}: {error}")))?;
+    }
+    Ok(())
+}
+
+/// Returns a sysctl's path. Dots become slashes and slashes become dots, as in `net.ipv4.conf.eth0/100.forwarding`.
+fn file_of(name: &str) -> String {
+    let swap = |letter| match letter {
+        '.' => '/',
+        '/' => '.',
+        other => other,
+    };
+    name.chars().map(swap).collect()
+}
+
+fn boot_id() -> io::Result<String> {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id")
+}
