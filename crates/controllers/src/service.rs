@@ -7,4 +7,4 @@ pub mod endpoints;
 pub mod load_balancer;
 pub mod metrics_services;
 pub mod service_cidr;
-mod service_pods;
+pub(crate) mod service_pods;
