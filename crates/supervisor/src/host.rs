@@ -13,12 +13,13 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use serde::Serialize;
 use tokio::runtime;
 use tokio::time::Instant;
-use tracing::{debug, error, warn};
+use tracing::{Instrument, Span, debug, error, info_span, warn};
 
+use crate::failure::{Crash, PanicTrigger, injected_panic, join_within};
 use crate::metrics::QueueMetrics;
+use crate::observation::{ActorKind, Observation, Supervised};
 use crate::queue::{CAPACITY, Queue, Taken};
 
 /// The mailbox size. One wake-up is enough, because it drains the whole inbox.
@@ -93,7 +94,7 @@ impl<W: Work> Work for Arc<W> {
     }
 }
 
-/// The supervision settings of a [`Host`].
+/// The supervision settings of a reconciler.
 #[derive(Clone, Debug)]
 pub struct Rules<K> {
     /// The name used in logs and observations.
@@ -104,30 +105,10 @@ pub struct Rules<K> {
     pub resync: Option<(Duration, Vec<K>)>,
 }
 
-/// A host's status, for diagnostics.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Observation {
-    /// The host's name.
-    pub name: &'static str,
-    /// The number of queued keys.
-    pub waiting: usize,
-    /// The number of successful runs.
-    pub runs: u64,
-    /// The number of failed runs.
-    pub errors: u64,
-    /// How often the work was rebuilt after a panic or a missed deadline.
-    pub rebuilt: u64,
-    /// Keys that are quarantined because they panicked repeatedly.
-    #[serde(rename = "aside")]
-    pub quarantined: Vec<String>,
-    /// The most recent error.
-    pub last_error: Option<String>,
-}
-
 /// Requests a [`Host`]'s [`Observation`].
 #[derive(Debug, Message)]
 #[rtype(result = "Observation")]
-pub struct Observe;
+struct Observe;
 
 /// Requests a [`Host`]'s [`QueueMetrics`].
 #[derive(Debug, Message)]
@@ -139,10 +120,15 @@ struct Measure;
 #[rtype(result = "()")]
 struct Wake;
 
-/// Stops a host. No new run starts, and the current one is dropped.
+/// Makes a run panic.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Stop;
+struct InjectPanic;
+
+/// Stops a host. No new run starts, and the host releases its work.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+struct Stop;
 
 /// Keys that a host has not yet moved to its queue.
 type Inbox<K> = Arc<Mutex<BTreeMap<K, Urgency>>>;
@@ -165,6 +151,7 @@ pub struct Handle<K: Ord + Clone + Send + 'static> {
     wake: Recipient<Wake>,
     observe: Recipient<Observe>,
     measure: Recipient<Measure>,
+    inject_panic: Recipient<InjectPanic>,
     stop: Recipient<Stop>,
 }
 
@@ -184,9 +171,10 @@ impl<K: Ord + Clone + Send + 'static> Handle<K> {
     pub fn refresh_with(&self, key: K, urgency: Urgency) {
         let mut inbox = self.inbox.lock();
         if inbox.len() < CAPACITY {
-            inbox.entry(key).and_modify(|known| *known = urgency.max(*known)).or_insert(urgency);
+            inbox.entry(key).and_modify(|queued| *queued = urgency.max(*queued)).or_insert(urgency);
         }
         drop(inbox);
+
         // A full mailbox means that a wake-up is already pending. A closed one means that the host is stopping.
         let _ = self.wake.try_send(Wake);
     }
@@ -207,11 +195,28 @@ impl<K: Ord + Clone + Send + 'static> Handle<K> {
     }
 }
 
+impl<K: Key> Supervised for Handle<K> {
+    fn observe(&self) -> BoxFuture<'_, Option<Observation>> {
+        Box::pin(self.observe())
+    }
+
+    fn inject_panic(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            // A host that has stopped has nothing to restart.
+            let _ = self.inject_panic.send(InjectPanic).await;
+        })
+    }
+
+    fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.stop())
+    }
+}
+
 /// The work's type is erased, so that the host and its actix machinery are compiled once per key type.
 type SharedWork<K> = Arc<dyn Work<Key = K>>;
 
 /// The actor that supervises a [`Work`].
-pub struct Host<K: Key> {
+pub(crate) struct Host<K: Key> {
     rules: Rules<K>,
     factory: Box<dyn Fn() -> SharedWork<K> + Send>,
     work: Option<SharedWork<K>>,
@@ -225,11 +230,14 @@ pub struct Host<K: Key> {
     /// The number of keys taken from the queue.
     taken: u64,
     started: Instant,
+    panic_trigger: PanicTrigger,
+    /// The key that ran last, which an injected panic runs again.
+    last_key: Option<K>,
 }
 
 impl<K: Key> Host<K> {
     /// Starts a host in an arbiter.
-    pub fn start_in<W: Work<Key = K>>(
+    pub(crate) fn start_in<W: Work<Key = K>>(
         arbiter: &ArbiterHandle,
         rules: Rules<K>,
         factory: impl Fn() -> W + Send + 'static,
@@ -246,7 +254,7 @@ impl<K: Key> Host<K> {
         let inbox = Inbox::<K>::default();
         let actor_inbox = inbox.clone();
         let addr = Host::start_in_arbiter(arbiter, move |_| Self {
-            status: Observation { name: rules.name, ..Observation::default() },
+            status: Observation::new(rules.name, ActorKind::Reconciler),
             rules,
             factory,
             work: None,
@@ -257,12 +265,16 @@ impl<K: Key> Host<K> {
             metrics: QueueMetrics::default(),
             taken: 0,
             started: Instant::now(),
+            panic_trigger: PanicTrigger::default(),
+            last_key: None,
         });
+
         Handle {
             inbox,
             wake: addr.clone().recipient(),
             observe: addr.clone().recipient(),
             measure: addr.clone().recipient(),
+            inject_panic: addr.clone().recipient(),
             stop: addr.recipient(),
         }
     }
@@ -278,16 +290,19 @@ impl<K: Key> Host<K> {
         for (key, urgency) in arrived {
             self.enqueue(key, urgency, now);
         }
+
         // Rebuilt work starts only after all runs of the previous instance have ended.
         while self.running.len() < self.work.as_ref().map_or(1, |work| work.workers()) {
             let Some(Taken { key, due, is_urgent }) = self.queue.take_with_details(now) else {
-                return self.arm(now, ctx);
+                return self.set_timer(now, ctx);
             };
             let urgency = if is_urgent { Urgency::Urgent } else { Urgency::Soon };
+
             self.taken += 1;
             if let Some(due) = due {
                 self.metrics.queue_duration.observe(now.saturating_sub(due).as_secs_f64());
             }
+
             match self.running.get_mut(&key) {
                 Some(again) => *again = Some(urgency).max(*again),
                 None => self.run(key, urgency, ctx),
@@ -303,10 +318,11 @@ impl<K: Key> Host<K> {
         };
     }
 
-    fn arm(&mut self, now: Duration, ctx: &mut Context<Self>) {
+    fn set_timer(&mut self, now: Duration, ctx: &mut Context<Self>) {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
+
         if let Some(due) = self.queue.next_due() {
             self.timer = Some(ctx.run_later(due.saturating_sub(now), |host, ctx| host.pump(ctx)));
         }
@@ -314,39 +330,55 @@ impl<K: Key> Host<K> {
 
     fn run(&mut self, key: K, urgency: Urgency, ctx: &mut Context<Self>) {
         self.running.insert(key.clone(), None);
+
         let work = self.work.get_or_insert_with(&self.factory).clone();
-        let (deadline, running_key) = (self.rules.deadline, key.clone());
         let runtime = work.runtime().unwrap_or_else(runtime::Handle::current);
-        let mut task = runtime.spawn(async move { work.run(running_key).await });
-        let began = Instant::now();
-        let guarded = async move {
-            let ended = tokio::time::timeout(deadline, &mut task).await;
-            task.abort();
-            ended
-        };
-        let ended = guarded.into_actor(self).map(move |ended, host, ctx| {
-            host.metrics.work_duration.observe(began.elapsed().as_secs_f64());
-            if let Some(again) = host.running.remove(&key).flatten() {
-                host.enqueue(key.clone(), again, host.now());
-            }
-            match ended {
-                Ok(Ok(result)) => host.returned(key, urgency, result),
-                Ok(Err(panic)) => host.panicked(key, &panic.to_string()),
-                Err(_) => host.panicked(key, "no progress within its deadline"),
-            }
+        let running_key = key.clone();
+        let reconcile = self.panic_trigger.clone().run(async move { work.run(running_key).await });
+        let mut task = runtime.spawn(reconcile.instrument(self.span(&key)));
+
+        let started_at = Instant::now();
+        let deadline = self.rules.deadline;
+        let outcome = async move { join_within(deadline, &mut task).await };
+        ctx.spawn(outcome.into_actor(self).map(move |outcome, host, ctx| {
+            host.metrics.work_duration.observe(started_at.elapsed().as_secs_f64());
+            host.finish(key, urgency, outcome);
             host.pump(ctx);
-        });
-        ctx.spawn(ended);
+        }));
     }
 
-    fn returned(&mut self, key: K, urgency: Urgency, result: Result<Next, Error>) {
+    fn span(&self, key: &K) -> Span {
+        let is_singleton = size_of::<K>() == 0;
+        if is_singleton {
+            info_span!(parent: None, "actor", name = %self.rules.name)
+        } else {
+            info_span!(parent: None, "actor", name = %self.rules.name, ?key)
+        }
+    }
+
+    fn finish(&mut self, key: K, urgency: Urgency, outcome: Result<Result<Next, Error>, Crash>) {
+        if let Some((running_key, rerun)) = self.running.remove_entry(&key) {
+            self.last_key = Some(running_key);
+            if let Some(rerun_urgency) = rerun {
+                self.enqueue(key.clone(), rerun_urgency, self.now());
+            }
+        }
+
+        match outcome {
+            Ok(result) => self.on_return(key, urgency, result),
+            Err(crash) => self.on_crash(key, &crash),
+        }
+    }
+
+    fn on_return(&mut self, key: K, urgency: Urgency, result: Result<Next, Error>) {
         let now = self.now();
         match result {
             Ok(next) => {
                 self.status.runs += 1;
                 self.queue.succeeded(&key);
                 if let Next::After(wait) = next {
-                    self.enqueue(key, if wait <= CONTINUATION_MAX { urgency } else { Urgency::Soon }, now + wait);
+                    let urgency = if wait <= CONTINUATION_MAX { urgency } else { Urgency::Soon };
+                    self.enqueue(key, urgency, now + wait);
                 }
             }
             Err(error) => {
@@ -359,11 +391,11 @@ impl<K: Key> Host<K> {
     }
 
     /// Drops the work, whose state is now unknown, so that it is rebuilt.
-    fn panicked(&mut self, key: K, why: &str) {
+    fn on_crash(&mut self, key: K, crash: &Crash) {
         self.work = None;
-        self.status.rebuilt += 1;
-        self.status.last_error = Some(why.to_owned());
-        warn!(actor = self.rules.name, ?key, why, "worker panicked or timed out; rebuilding it");
+        self.status.record_crash(crash);
+        warn!(actor = self.rules.name, ?key, why = crash.to_string(), "worker panicked or timed out; rebuilding it");
+
         let now = self.now();
         if self.queue.panicked(key.clone(), now, rand::random()) {
             error!(actor = self.rules.name, ?key, "key quarantined for a minute after repeated panics or timeouts");
@@ -376,11 +408,13 @@ impl<K: Key> Actor for Host<K> {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
+
         if let Some((period, keys)) = self.rules.resync.clone() {
             let refresh = move |host: &mut Self, ctx: &mut Context<Self>| {
                 host.inbox.lock().extend(keys.iter().map(|key| (key.clone(), Urgency::Soon)));
                 host.pump(ctx);
             };
+
             refresh(self, ctx);
             ctx.run_interval(period, refresh);
         }
@@ -414,6 +448,27 @@ impl<K: Key> Handler<Measure> for Host<K> {
         self.metrics.adds = self.metrics.adds.max(self.taken + self.metrics.depth as u64);
         self.metrics.retries = self.status.errors + self.status.rebuilt;
         MessageResult(self.metrics.clone())
+    }
+}
+
+impl<K: Key> Handler<InjectPanic> for Host<K> {
+    type Result = ();
+
+    fn handle(&mut self, _: InjectPanic, ctx: &mut Self::Context) {
+        if let Some(key) = self.running.keys().next().or(self.last_key.as_ref()).cloned() {
+            self.panic_trigger.fire();
+            self.enqueue(key, Urgency::Urgent, self.now());
+            self.pump(ctx);
+            return;
+        }
+
+        // A host that never had a key has nothing to run, so an empty task panics instead.
+        let task = tokio::spawn(async { injected_panic() });
+        ctx.spawn(task.into_actor(self).map(|joined: Result<(), _>, host, _| {
+            if let Err(panic) = joined {
+                host.status.record_crash(&Crash::Panic(panic));
+            }
+        }));
     }
 }
 

@@ -1,13 +1,23 @@
-//! Supervised workers. This crate owns restarts, deadlines, work queues and status reporting, and is the only one that
-//! uses actix. It knows nothing about Kubernetes.
+//! Supervised actors. This crate owns restarts, deadlines, queues and status reporting, and is the only one that uses
+//! actix. It knows nothing about Kubernetes.
 //!
-//! An [`ActorSystem`] runs hosts. A [`Host`] supervises a [`Work`], and its [`Handle`] queues keys for it.
+//! An [`ActorSystem`] starts three kinds of actor, and lists them as a tree:
+//!
+//! - A *reconciler* implements [`Work`]. Its [`Handle`] queues keys for it.
+//! - A *responder* implements [`Respond`]. Its [`Mailbox`] sends it typed requests.
+//! - A *service* is a long-running async function.
 
-pub mod host;
-pub mod metrics;
+mod failure;
+mod host;
+mod metrics;
+mod observation;
 pub mod queue;
-pub mod system;
+mod responder;
+mod service;
+mod system;
 
-pub use host::{Error, Handle, Host, Key, Next, Observation, Rules, Urgency, Work};
+pub use host::{Error, Handle, Key, Next, Rules, Urgency, Work};
 pub use metrics::QueueMetrics;
+pub use observation::{ActorKind, Observation};
+pub use responder::{Mailbox, MailboxError, Respond};
 pub use system::ActorSystem;

@@ -7,14 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
+use crate::failure::backoff;
+
 /// Maximum queued keys. Further keys are dropped, and the periodic resync recovers them.
 pub const CAPACITY: usize = 65_536;
-
-/// The delay after the first failure. It doubles with each further one.
-const BACKOFF_FIRST: Duration = Duration::from_millis(200);
-
-/// Maximum retry delay, so that a fix takes effect soon.
-const BACKOFF_LONGEST: Duration = Duration::from_secs(30);
 
 /// The number of panics after which a key is quarantined, so that one bad object cannot block all others.
 const PANICS_ALLOWED: u32 = 3;
@@ -22,8 +18,12 @@ const PANICS_ALLOWED: u32 = 3;
 /// The duration of a quarantine. The object may be fixed meanwhile, or an overloaded machine may recover.
 const QUARANTINE: Duration = Duration::from_secs(60);
 
-/// A group's number, and whether this is the lane for its urgent keys.
-type Lane = (u64, bool);
+/// Either the urgent or the ordinary keys of one group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Lane {
+    group: u64,
+    is_urgent: bool,
+}
 
 /// A key that was taken from the queue.
 #[derive(Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl<K> Queue<K> {
             ready: BTreeMap::new(),
             urgent: BTreeSet::new(),
             group_of,
-            last_lane: (0, false),
+            last_lane: Lane::default(),
             backlog: BTreeSet::new(),
             is_backlogs_turn: false,
             failures: BTreeMap::new(),
@@ -92,6 +92,7 @@ impl<K: Ord + Clone> Queue<K> {
             None if self.due.len() >= CAPACITY => return false,
             None => {}
         }
+
         self.due.insert(key.clone(), at);
         self.order.insert((at, key));
         true
@@ -101,6 +102,7 @@ impl<K: Ord + Clone> Queue<K> {
     pub fn add_urgent(&mut self, key: K, at: Duration) -> bool {
         let at = self.due.get(&key).map_or(at, |due| at.min(*due));
         self.forget_due(&key);
+
         let is_added = self.add(key.clone(), at);
         if is_added {
             self.urgent.insert(key);
@@ -124,11 +126,13 @@ impl<K: Ord + Clone> Queue<K> {
 
     /// Like [`Queue::take`], and also returns how the key was queued.
     pub fn take_with_details(&mut self, now: Duration) -> Option<Taken<K>> {
-        let key = match self.is_backlogs_turn {
-            true => self.take_backlog(now).or_else(|| self.take_due(now)),
-            false => self.take_due(now).or_else(|| self.take_backlog(now)),
-        }?;
+        let key = if self.is_backlogs_turn {
+            self.take_backlog(now).or_else(|| self.take_due(now))?
+        } else {
+            self.take_due(now).or_else(|| self.take_backlog(now))?
+        };
         self.is_backlogs_turn = !self.is_backlogs_turn;
+
         self.backlog.remove(&key);
         let due = self.due.get(&key).copied().filter(|due| *due <= now);
         self.forget_due(&key);
@@ -140,26 +144,35 @@ impl<K: Ord + Clone> Queue<K> {
             let (due, key) = self.order.pop_first()?;
             self.ready.entry(self.lane(&key)).or_default().insert((due, key));
         }
-        let later = self.ready.range((Bound::Excluded(self.last_lane), Bound::Unbounded));
-        let (lane, keys) = later.chain(&self.ready).next()?;
+
+        // After the last lane, it is the first lane's turn again.
+        let mut later_lanes = self.ready.range((Bound::Excluded(self.last_lane), Bound::Unbounded));
+        let (lane, keys) = later_lanes.next().or_else(|| self.ready.first_key_value())?;
         self.last_lane = *lane;
         keys.first().map(|(_, key)| key.clone())
     }
 
     fn lane(&self, key: &K) -> Lane {
-        ((self.group_of)(key), self.urgent.contains(key))
+        Lane { group: (self.group_of)(key), is_urgent: self.urgent.contains(key) }
     }
 
     /// Takes a backlog key. A quarantined one is skipped, because it is already queued for the end of its quarantine.
     fn take_backlog(&mut self, now: Duration) -> Option<K> {
-        std::iter::from_fn(|| self.backlog.pop_first())
-            .find(|key| self.quarantined.get(key).is_none_or(|end| *end <= now))
+        while let Some(key) = self.backlog.pop_first() {
+            let is_quarantined = self.quarantined.get(&key).is_some_and(|end| *end > now);
+            if !is_quarantined {
+                return Some(key);
+            }
+        }
+        None
     }
 
     fn forget_due(&mut self, key: &K) {
         let Some((key, due)) = self.due.remove_entry(key) else { return };
-        let (lane, entry) = (self.lane(&key), (due, key));
+        let lane = self.lane(&key);
+        let entry = (due, key);
         self.order.remove(&entry);
+
         if let Some(keys) = self.ready.get_mut(&lane) {
             keys.remove(&entry);
             if keys.is_empty() {
@@ -184,9 +197,9 @@ impl<K: Ord + Clone> Queue<K> {
     /// Requeues a failed key with exponential backoff and returns the delay. `jitter` is between 0 and 1.
     pub fn failed(&mut self, key: K, now: Duration, jitter: f64) -> Duration {
         let failures = self.failures.entry(key.clone()).or_default();
-        let wait = BACKOFF_FIRST.saturating_mul(1 << (*failures).min(16)).min(BACKOFF_LONGEST);
+        let wait = backoff(*failures, jitter);
         *failures += 1;
-        let wait = wait.mul_f64(0.5 + jitter.clamp(0.0, 1.0) / 2.0);
+
         self.add(key, now + wait);
         wait
     }
@@ -196,12 +209,14 @@ impl<K: Ord + Clone> Queue<K> {
     pub fn panicked(&mut self, key: K, now: Duration, jitter: f64) -> bool {
         let panics = self.panics.entry(key.clone()).or_default();
         *panics = panics.saturating_add(1);
+
         if *panics >= PANICS_ALLOWED {
             self.forget_due(&key);
             self.quarantined.insert(key.clone(), now + QUARANTINE);
             self.add(key, now);
             return true;
         }
+
         self.failed(key, now, jitter);
         false
     }
@@ -213,8 +228,11 @@ impl<K: Ord + Clone> Queue<K> {
 
     /// Returns the number of keys that are due or in the backlog.
     pub fn depth(&self, now: Duration) -> usize {
-        let due = self.order.iter().take_while(|(due, _)| *due <= now).chain(self.ready.values().flatten());
-        due.filter(|(_, key)| !self.backlog.contains(key)).count() + self.backlog.len()
+        let newly_due = self.order.iter().take_while(|(due, _)| *due <= now);
+        let all_due = newly_due.chain(self.ready.values().flatten());
+        let outside_backlog = all_due.filter(|(_, key)| !self.backlog.contains(key)).count();
+
+        outside_backlog + self.backlog.len()
     }
 
     /// Returns whether no key is queued.
@@ -231,6 +249,7 @@ impl<K: Ord + Clone> Queue<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failure::{BACKOFF_FIRST, BACKOFF_LONGEST};
 
     const fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
