@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use net_cluster::{NodeId, Protocol, calls};
 
-use crate::membership::MembershipError;
+use crate::membership::{MembershipError, Status};
 use crate::network::peers::{self, CallError};
 use crate::node::{Inner, Node};
 use crate::wire::MoveRequest;
@@ -24,15 +24,16 @@ impl Node {
         if leader == self.id() {
             return self.inner.resign(to).await;
         }
+
         let limit = MOVE_TIMEOUT + self.inner.timers.slack() * 3;
         let response = tokio::time::timeout(limit, self.inner.request_transfer(leader, to)).await;
         match response.map_err(|_| CallError::TimedOut(limit)).flatten() {
             Ok(id) => Ok(NodeId(id)),
-            Err(CallError::Remote(why)) => Err(MembershipError::Refused(why)),
+            Err(CallError::Remote(reason)) => Err(MembershipError::Refused(reason)),
             Err(CallError::NoResponse) => {
                 Err(MembershipError::Refused("the leader runs an older release: try again after upgrading it".into()))
             }
-            Err(error) => Err(MembershipError::Unknown(error.to_string())),
+            Err(error) => Err(MembershipError::unknown(error)),
         }
     }
 
@@ -42,24 +43,28 @@ impl Node {
     /// Fails if the snapshot cannot be written or Raft stops.
     pub async fn snapshot_now(&self) -> Result<u64, MembershipError> {
         let raft = &self.inner.raft;
-        let ended = |why: &dyn std::fmt::Display| MembershipError::Unknown(why.to_string());
+
         // The metrics are published after the state machine has applied an entry, so they can miss an acknowledged write.
         let committed = raft.with_raft_state(|state| state.local_committed().copied()).await;
-        let target = committed.map_err(|fatal| ended(&fatal))?;
+        let target = committed.map_err(MembershipError::unknown)?;
         let applied = raft.wait(None).metrics(|metrics| metrics.last_applied >= target, "snapshot").await;
-        applied.map_err(|error| ended(&error))?;
-        let (mut progress, mut failures) = (raft.watch_snapshot_progress(), self.snapshots.failures());
+        applied.map_err(MembershipError::unknown)?;
+
+        let mut progress = raft.watch_snapshot_progress();
+        let mut failures = self.snapshots.failures();
+
         // A snapshot that was already being written may be older. In that case, trigger another.
         while progress.get() < target {
-            raft.trigger().snapshot().await.map_err(|fatal| ended(&fatal))?;
+            raft.trigger().snapshot().await.map_err(MembershipError::unknown)?;
             tokio::select! {
-                changed = progress.changed() => changed.map_err(|error| ended(&error))?,
+                changed = progress.changed() => changed.map_err(MembershipError::unknown)?,
                 // Failures are hidden from openraft, so without this the loop would wait forever.
                 Ok(()) = failures.changed() => {
                     return Err(MembershipError::Refused(format!("failed to write a snapshot: {}", *failures.borrow())));
                 }
             }
         }
+
         Ok(progress.get().map_or(0, |id| id.index))
     }
 }
@@ -74,26 +79,36 @@ impl Inner {
     /// Transfers leadership. Runs on the leader.
     pub(crate) async fn resign(&self, to: Option<NodeId>) -> Result<NodeId, MembershipError> {
         let status = self.status();
-        let refused = |why: String| Err(MembershipError::Refused(why));
         if status.leader != Some(self.id) {
             return Err(MembershipError::NotLeader(status.leader));
         }
-        let Some(successor) = to.or_else(|| self.successor()) else { return refused("there is no other voter".into()) };
+
+        let Some(successor) = to.or_else(|| self.successor()) else {
+            return Err(MembershipError::Refused("there is no other voter".into()));
+        };
         if successor == self.id {
             return Ok(successor);
         }
-        let follower = status.followers.iter().find(|follower| follower.id == successor);
-        match follower.filter(|_| status.voters.contains(&successor)) {
-            None => return refused("it is not a voter".into()),
-            Some(follower) if follower.rolled_back => {
-                return refused("its disk was rolled back to an older state, so it does not vote yet".into());
-            }
-            Some(follower) if !follower.caught_up => {
-                return refused(format!("it is {} entries behind", follower.lag));
-            }
-            Some(_) => {}
-        }
+        check_successor(&status, successor)?;
+
         self.transfer_leader(successor).await?;
         Ok(self.leadership.borrow().leader.unwrap_or(successor))
     }
+}
+
+/// Checks that `successor` can win an election now.
+fn check_successor(status: &Status, successor: NodeId) -> Result<(), MembershipError> {
+    let mut voters = status.followers.iter().filter(|follower| status.voters.contains(&follower.id));
+    let Some(voter) = voters.find(|voter| voter.id == successor) else {
+        return Err(MembershipError::Refused("it is not a voter".into()));
+    };
+
+    if voter.rolled_back {
+        let reason = "its disk was rolled back to an older state, so it does not vote yet";
+        return Err(MembershipError::Refused(reason.into()));
+    }
+    if !voter.caught_up {
+        return Err(MembershipError::Refused(format!("it is {} entries behind", voter.lag)));
+    }
+    Ok(())
 }

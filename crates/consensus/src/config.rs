@@ -107,20 +107,31 @@ impl Config {
         self.lease() + self.idle_heartbeat() * 2
     }
 
-    pub(crate) fn raft(&self) -> Result<RaftConfig, ConfigError> {
+    fn validate(&self) -> Result<(), ConfigError> {
         if self.state_limit_bytes < MIN_STATE_LIMIT {
             let given = self.state_limit_bytes;
             return Err(ConfigError(format!("stateLimitBytes: {given} is not usable: use {MIN_STATE_LIMIT} or more")));
         }
-        let (heartbeat, (least, most)) = (self.heartbeat, self.election_timeout);
+
+        let heartbeat = self.heartbeat;
+        let (least, most) = self.election_timeout;
         if heartbeat.is_zero() || heartbeat >= least || least >= most {
             return Err(ConfigError(format!(
                 "heartbeatInterval ({heartbeat:?}) and the two values of electionTimeout ({least:?}, \
                  {most:?}) must be above zero and in increasing order"
             )));
         }
+        Ok(())
+    }
+
+    /// Validates these settings and translates them to openraft's.
+    pub(crate) fn raft(&self) -> Result<RaftConfig, ConfigError> {
+        self.validate()?;
+
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let reply_limit = REPLY_LIMIT_MILLIS.max(milliseconds(most).min(u64::from(u32::MAX)));
+        let lease_millis = milliseconds(self.lease()).min(u64::from(u32::MAX));
+        let reply_limit = REPLY_LIMIT_MILLIS.max(lease_millis);
+
         let config = RaftConfig {
             cluster_name: "mesh".into(),
             heartbeat_interval: reply_limit,

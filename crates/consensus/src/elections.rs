@@ -31,7 +31,7 @@ use crate::heartbeat::sender::{Beat, HeartbeatSender};
 use crate::heartbeat::state::RPC_PERIOD;
 use crate::node::Inner;
 use crate::runtime::ThreadRng;
-use crate::types::TypeConfig;
+use crate::types::{TypeConfig, Vote};
 use crate::wire;
 
 type Stopped = Fatal<TypeConfig>;
@@ -39,18 +39,21 @@ type Stopped = Fatal<TypeConfig>;
 /// Runs heartbeats and elections until Raft stops.
 pub(crate) async fn follow(inner: Arc<Inner>) {
     let mut metrics = inner.raft.server_metrics();
-    let mut clock = ElectionTimer::new(inner);
+    let mut timer = ElectionTimer::new(inner);
     let mut has_changed = true;
+
     loop {
         if has_changed {
-            clock.on_metrics(&metrics.borrow_and_update());
+            timer.on_metrics(&metrics.borrow_and_update());
         }
-        let pause = match clock.state {
-            ServerState::Leader => clock.tick_leader().await,
-            ServerState::Follower | ServerState::Candidate => clock.tick_follower().await,
+
+        let pause = match timer.state {
+            ServerState::Leader => timer.tick_leader().await,
+            ServerState::Follower | ServerState::Candidate => timer.tick_follower().await,
             ServerState::Learner | ServerState::Shutdown => Ok(Duration::MAX),
         };
         let Ok(pause) = pause else { return };
+
         has_changed = tokio::select! {
             changed = metrics.changed() => match changed {
                 Ok(()) => true,
@@ -77,7 +80,7 @@ struct ElectionTimer {
     /// Sends the datagrams while this node is the leader and they arrive.
     heartbeat_sender: Option<HeartbeatSender>,
     /// The earliest time of the next campaign.
-    next: Option<Instant>,
+    next_campaign: Option<Instant>,
     /// Between 0 and 1, drawn for each campaign so that retries do not collide.
     jitter: f64,
 }
@@ -93,24 +96,27 @@ impl ElectionTimer {
             next_call: None,
             rounds: Rounds::default(),
             heartbeat_sender: None,
-            next: None,
+            next_campaign: None,
             jitter: ThreadRng.random(),
             inner,
         }
     }
 
-    fn on_metrics(&mut self, now: &RaftServerMetrics<TypeConfig>) {
-        if now.state == ServerState::Leader && self.state != ServerState::Leader {
+    fn on_metrics(&mut self, metrics: &RaftServerMetrics<TypeConfig>) {
+        if metrics.state == ServerState::Leader && self.state != ServerState::Leader {
             // The votes count as contact with a quorum, however long the election took.
             self.inner.contact.record();
         }
-        (self.state, self.term) = (now.state, now.vote.leader_id.term);
-        self.voted_for = NodeId(wire::Vote::from(now.vote).node);
-        if now.vote.committed || self.last_led_term.is_none_or(|term| term == 0) {
+
+        self.state = metrics.state;
+        self.term = metrics.vote.leader_id.term;
+        self.voted_for = NodeId(wire::Vote::from(metrics.vote).node);
+        if metrics.vote.committed || self.last_led_term.is_none_or(|term| term == 0) {
             self.last_led_term = Some(self.term);
         }
+
         self.heartbeat_sender = None;
-        let voters = now.membership_config.membership().voter_ids();
+        let voters = metrics.membership_config.membership().voter_ids();
         self.others = voters.filter(|id| *id != self.inner.id).collect();
 
         // A learner may have become a voter.
@@ -119,7 +125,10 @@ impl ElectionTimer {
 
     /// Sends heartbeats as the leader. Returns the delay until the next call.
     async fn tick_leader(&mut self) -> Result<Duration, Stopped> {
-        let (inner, term, period) = (&self.inner, self.term, self.inner.config.heartbeat);
+        let inner = &self.inner;
+        let term = self.term;
+        let period = inner.config.heartbeat;
+
         if inner.heartbeats.has_resigned(term) || self.must_pause() {
             self.heartbeat_sender = None;
             return Ok(period);
@@ -134,14 +143,19 @@ impl ElectionTimer {
         // Only one RPC per follower is in flight, so on a high-latency path RPCs alone are too far apart.
         let confirmed_until = inner.heartbeats.confirmed_until(&self.others);
         if confirmed_until.is_none() {
-            self.others.iter().for_each(|id| _ = inner.dial.send_heartbeat(*id, Protocol::Raft, term));
+            for voter in &self.others {
+                inner.dial.send_heartbeat(*voter, Protocol::Raft, term);
+            }
         }
         if needs_rpcs || confirmed_until.is_none() {
             inner.raft.trigger().heartbeat().await?;
         }
 
         self.set_datagrams(confirmed_until.is_some());
-        Ok(confirmed_until.map_or(period, |until| until.min(self.next_call.unwrap_or(until)) - Instant::now()))
+
+        let Some(confirmed_until) = confirmed_until else { return Ok(period) };
+        let next_tick = self.next_call.map_or(confirmed_until, |next_call| next_call.min(confirmed_until));
+        Ok(next_tick - Instant::now())
     }
 
     /// Returns whether this leader should pause its heartbeats; see [`is_paused`].
@@ -152,44 +166,73 @@ impl ElectionTimer {
         is_paused(contact.age(raft), self.inner.quorum_timeout(), pause)
     }
 
-    fn set_datagrams(&mut self, arrive: bool) {
-        let running = self.heartbeat_sender.take();
-        let start = || HeartbeatSender::start(&self.inner, Beat { term: self.term, to: self.others.clone() });
-        self.heartbeat_sender = (arrive && !self.others.is_empty()).then(|| running.unwrap_or_else(start));
+    /// Starts or stops the heartbeat sender.
+    fn set_datagrams(&mut self, are_arriving: bool) {
+        if !are_arriving || self.others.is_empty() {
+            self.heartbeat_sender = None;
+        } else if self.heartbeat_sender.is_none() {
+            let beat = Beat { term: self.term, to: self.others.clone() };
+            self.heartbeat_sender = Some(HeartbeatSender::start(&self.inner, beat));
+        }
     }
 
     /// Campaigns if there has been no contact with a leader. Returns the delay until the next check.
     async fn tick_follower(&mut self) -> Result<Duration, Stopped> {
         self.next_call = None;
-        let (inner, lease) = (&self.inner, self.inner.timers.lease(self.voted_for));
-        let left =
-            |until: Instant| Some(until.saturating_duration_since(Instant::now())).filter(|left| !left.is_zero());
-        if let Some(left) = inner.last_leader_traffic().and_then(|at| left(at + lease)) {
-            return Ok(left);
-        }
-        let (vote, last_contact) = inner.vote_and_last_contact().await?;
-        let election = inner.timers.election_timeout(&self.others, self.jitter, self.failed_elections());
-        let wait = if vote.committed { self.turn() } else { election };
-        let due = last_contact.map_or(inner.started, |at| at + lease) + wait;
-        // A candidate that got this node's pre-vote needs time to sync its own vote and ask for the real one.
-        let deferred = inner.ballots.granted().map(|grant| grant.at + election);
-        if let Some(left) = [Some(due), self.next, deferred].into_iter().flatten().max().and_then(left) {
-            return Ok(left);
-        }
-        let idle_lease = lease + (inner.config.idle_lease() - inner.config.lease());
-        if let Some(left) =
-            last_contact.filter(|at| vote.committed && self.is_idle(*at)).and_then(|at| left(at + idle_lease + wait))
+
+        let inner = &self.inner;
+        let lease = inner.timers.lease(self.voted_for);
+        if let Some(last_traffic) = inner.last_leader_traffic()
+            && let Some(delay) = time_until(last_traffic + lease)
         {
-            // A request may arrive at any moment and end the idle period.
-            return Ok(left.min(wait));
+            return Ok(delay);
         }
+
+        let (vote, last_contact) = inner.vote_and_last_contact().await?;
+        if let Some(delay) = self.campaign_delay(vote, last_contact, lease) {
+            return Ok(delay);
+        }
+
         self.jitter = ThreadRng.random();
         let retry = inner.timers.pre_vote_timeout(&self.others, self.jitter);
-        self.next = Some(Instant::now() + retry);
+        self.next_campaign = Some(Instant::now() + retry);
+
         if inner.may_campaign() {
             inner.campaign(vote).await?;
         }
         Ok(retry)
+    }
+
+    /// Returns how long to wait before checking again, or `None` if it is time to campaign.
+    fn campaign_delay(&self, vote: Vote, last_contact: Option<Instant>, lease: Duration) -> Option<Duration> {
+        let inner = &self.inner;
+        let had_leader = vote.committed;
+        let election_timeout = inner.timers.election_timeout(&self.others, self.jitter, self.failed_elections());
+        let wait_after_lease = if had_leader { self.turn() } else { election_timeout };
+
+        let lease_end = last_contact.map_or(inner.started, |at| at + lease);
+        let mut due = lease_end + wait_after_lease;
+        if let Some(next_campaign) = self.next_campaign {
+            due = due.max(next_campaign);
+        }
+        if let Some(grant) = inner.ballots.granted() {
+            // A candidate that got this node's pre-vote needs time to sync its own vote and ask for the real one.
+            due = due.max(grant.at + election_timeout);
+        }
+        if let Some(delay) = time_until(due) {
+            return Some(delay);
+        }
+
+        // An idle leader sends fewer heartbeats, so its lease is longer.
+        let had_idle_leader = had_leader && last_contact.is_some_and(|at| self.is_idle(at));
+        if !had_idle_leader {
+            return None;
+        }
+        let idle_extension = inner.config.idle_lease() - inner.config.lease();
+        let delay = time_until(lease_end + idle_extension + wait_after_lease)?;
+
+        // A request may arrive at any moment and end the idle period.
+        Some(delay.min(wait_after_lease))
     }
 
     /// Returns the number of terms without a leader since the last term that had one.
@@ -204,16 +247,23 @@ impl ElectionTimer {
 
     /// Returns this node's campaign delay after the lease. Nodes with smaller IDs go first.
     fn turn(&self) -> Duration {
-        let before = self.others.iter().filter(|id| **id != self.voted_for && **id < self.inner.id).count();
-        self.inner.timers.turn(&self.others) * (before as u32 + 1)
+        let earlier_voters = self.others.iter().filter(|id| **id != self.voted_for && **id < self.inner.id).count();
+        self.inner.timers.turn(&self.others) * (earlier_voters as u32 + 1)
     }
+}
+
+/// Returns the time until `deadline`, or `None` if it has been reached.
+fn time_until(deadline: Instant) -> Option<Duration> {
+    let remaining = deadline.saturating_duration_since(Instant::now());
+    if remaining.is_zero() { None } else { Some(remaining) }
 }
 
 /// A leader that gets no reply from a quorum alternates between pausing and resuming its heartbeats. Followers that
 /// receive them but cannot reach the leader can elect another one during a pause.
 fn is_paused(unanswered: Duration, timeout: Duration, pause: Duration) -> bool {
-    let over = unanswered.checked_sub(timeout);
-    over.is_some_and(|over| (over.as_millis() / pause.as_millis().max(1)).is_multiple_of(2))
+    let Some(overdue) = unanswered.checked_sub(timeout) else { return false };
+    let phase = overdue.as_millis() / pause.as_millis().max(1);
+    phase.is_multiple_of(2)
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use tracing::{debug, info};
 use crate::elections::lease::Written;
 use crate::node::Inner;
 use crate::rollback::DiskState;
+use crate::types::LogId;
 
 /// Timeout for a membership change to commit.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,6 +45,19 @@ pub enum MembershipError {
     /// The change may still take effect. Check the status again.
     #[error("outcome unknown: {0}")]
     Unknown(String),
+}
+
+impl MembershipError {
+    pub(crate) fn unknown(cause: impl std::fmt::Display) -> Self {
+        Self::Unknown(cause.to_string())
+    }
+}
+
+/// What becomes of the voters that a membership change leaves out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FormerVoters {
+    BecomeLearners,
+    Leave,
 }
 
 /// The leader's view of one follower.
@@ -93,56 +107,72 @@ impl Inner {
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 Err(MembershipError::Refused("this node already belongs to a cluster".into()))
             }
-            Err(error) => Err(MembershipError::Unknown(error.to_string())),
+            Err(error) => Err(MembershipError::unknown(error)),
         }
     }
 
     pub(crate) async fn add_learner(&self, id: NodeId) -> Result<(), MembershipError> {
-        outcome(
-            timeout(CHANGE_TIMEOUT + self.timers.slack() * 2, self.leased(|| self.raft.add_learner(id, (), false)))
-                .await,
-        )
+        self.commit_change(|| self.raft.add_learner(id, (), false)).await
     }
 
-    /// Applies a membership change. With `retain`, removed voters stay as learners.
-    async fn change(&self, change: ChangeMembers<NodeId, ()>, retain: bool) -> Result<(), MembershipError> {
-        outcome(
-            timeout(
-                CHANGE_TIMEOUT + self.timers.slack() * 2,
-                self.leased(|| self.raft.change_membership(change.clone(), retain)),
-            )
-            .await,
-        )
+    async fn change(&self, change: ChangeMembers<NodeId, ()>, former: FormerVoters) -> Result<(), MembershipError> {
+        let retain = former == FormerVoters::BecomeLearners;
+        self.commit_change(|| self.raft.change_membership(change.clone(), retain)).await
+    }
+
+    /// Appends a membership change and waits until it is committed.
+    async fn commit_change<T, F>(&self, append: impl Fn() -> F) -> Result<(), MembershipError>
+    where
+        F: Future<Output = Written<T>>,
+    {
+        let limit = CHANGE_TIMEOUT + self.timers.slack() * 2;
+        let Ok(written) = timeout(limit, self.leased(append)).await else {
+            return Err(MembershipError::Unknown(format!("no quorum within {CHANGE_TIMEOUT:?}")));
+        };
+
+        match written {
+            Ok(_) => Ok(()),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(redirect))) => {
+                Err(MembershipError::NotLeader(redirect.leader_id))
+            }
+            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
+                Err(MembershipError::Refused(error.to_string()))
+            }
+            Err(error) => Err(MembershipError::unknown(error)),
+        }
     }
 
     pub(crate) async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
         if voters.is_empty() {
             return Err(MembershipError::Refused("there must be at least one voter".into()));
         }
+
         let _guard = self.changing.lock().await;
-        self.change(voters.into(), true).await
+        self.change(voters.into(), FormerVoters::BecomeLearners).await
     }
 
     pub(crate) async fn remove(&self, id: NodeId) -> Result<(), MembershipError> {
         // Lock before reading the voters, so that a change that completes in between is not undone.
         let _guard = self.changing.lock().await;
-        let status = self.status();
-        if status.voters.contains(&id) {
-            let rest: BTreeSet<_> = status.voters.into_iter().filter(|voter| *voter != id).collect();
-            if rest.is_empty() {
-                return Err(MembershipError::Refused(format!("{id} is the only voter")));
-            }
-            return self.change(rest.into(), false).await;
+
+        let mut voters = self.status().voters;
+        let was_voter = voters.remove(&id);
+        if !was_voter {
+            return self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id])), FormerVoters::Leave).await;
         }
-        self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id])), false).await
+
+        if voters.is_empty() {
+            return Err(MembershipError::Refused(format!("{id} is the only voter")));
+        }
+        self.change(voters.into(), FormerVoters::Leave).await
     }
 
     /// Transfers leadership, and returns once another leader is known.
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), MembershipError> {
         let mut leadership = self.leadership.subscribe();
         self.heartbeats.resign(leadership.borrow().term);
-        let transfer = self.raft.trigger().transfer_leader(to).await;
-        transfer.map_err(|fatal| MembershipError::Unknown(fatal.to_string()))?;
+        self.raft.trigger().transfer_leader(to).await.map_err(MembershipError::unknown)?;
+
         let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != self.id));
         match timeout(TRANSFER_TIMEOUT + self.timers.slack() * 2, moved).await {
             Ok(Ok(_)) => Ok(()),
@@ -155,13 +185,14 @@ impl Inner {
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let last_log = metrics.last_log_index.unwrap_or(0);
-        let follower = |(id, matched): (&NodeId, &Option<crate::types::LogId>)| {
-            let matched = matched.map_or(0, |id| id.index);
-            let lag = last_log.saturating_sub(matched);
-            let rolled_back = self.positions.is_rolled_back(*id);
-            Follower { id: *id, matched, lag, caught_up: lag <= CAUGHT_UP_LAG && matched > 0, rolled_back }
-        };
-        let replication = metrics.replication.iter().flatten();
+
+        let mut followers = Vec::new();
+        for (&id, &matched) in metrics.replication.iter().flatten() {
+            if id != self.id {
+                followers.push(self.follower_status(id, matched, last_log));
+            }
+        }
+
         Status {
             leader: metrics.current_leader,
             term: metrics.current_term,
@@ -171,8 +202,20 @@ impl Inner {
             last_log,
             last_applied: metrics.last_applied.map_or(0, |id| id.index),
             snapshot: metrics.snapshot.map_or(0, |id| id.index),
-            followers: replication.filter(|(id, _)| **id != self.id).map(follower).collect(),
-            rolled_back: matches!(self.positions.own(), DiskState::RolledBack(_)),
+            followers,
+            rolled_back: matches!(self.positions.disk_state(), DiskState::RolledBack(_)),
+        }
+    }
+
+    fn follower_status(&self, id: NodeId, matched: Option<LogId>, last_log: u64) -> Follower {
+        let matched = matched.map_or(0, |entry| entry.index);
+        let lag = last_log.saturating_sub(matched);
+        Follower {
+            id,
+            matched,
+            lag,
+            caught_up: lag <= CAUGHT_UP_LAG && matched > 0,
+            rolled_back: self.positions.is_rolled_back(id),
         }
     }
 
@@ -180,15 +223,17 @@ impl Inner {
     fn target_voters(&self) -> Option<BTreeSet<NodeId>> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let sets = metrics.membership_config.membership().get_joint_config();
-        sets.last().filter(|_| sets.len() > 1).cloned()
+        match metrics.membership_config.membership().get_joint_config().as_slice() {
+            [_old, .., target] => Some(target.clone()),
+            _ => None,
+        }
     }
 
     /// Returns the most up-to-date electable voter, as this leader's successor.
     pub(crate) fn successor(&self) -> Option<NodeId> {
         let status = self.status();
-        let able = |follower: &&Follower| status.voters.contains(&follower.id) && !follower.rolled_back;
-        let voters = status.followers.iter().filter(able);
+        let is_electable = |follower: &&Follower| status.voters.contains(&follower.id) && !follower.rolled_back;
+        let voters = status.followers.iter().filter(is_electable);
         voters.max_by_key(|follower| follower.matched).map(|follower| follower.id)
     }
 }
@@ -198,36 +243,26 @@ impl Inner {
 pub(crate) async fn finish_changes(inner: Arc<Inner>) {
     let mut metrics = inner.raft.server_metrics();
     loop {
-        if inner.raft.is_leader() && inner.target_voters().is_some() {
-            // Let a change that is still in progress finish first.
-            let guard = inner.changing.lock().await;
-            let Some(voters) = inner.target_voters() else { continue };
-            let finished = inner.change(voters.into(), true).await;
-            drop(guard);
-            match finished {
-                Ok(()) => info!("completed an interrupted voter change"),
-                // This also fails until a new leader's first entry is committed.
-                Err(error) => {
-                    debug!(%error, "failed to complete an interrupted voter change; retrying");
-                    sleep(FINISH_PAUSE).await;
-                }
+        if !inner.raft.is_leader() || inner.target_voters().is_none() {
+            if metrics.changed().await.is_err() {
+                return;
             }
-        } else if metrics.changed().await.is_err() {
-            return;
+            continue;
         }
-    }
-}
 
-fn outcome<T>(written: Result<Written<T>, tokio::time::error::Elapsed>) -> Result<(), MembershipError> {
-    match written {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))) => {
-            Err(MembershipError::NotLeader(to.leader_id))
+        // Let a change that is still in progress finish first.
+        let guard = inner.changing.lock().await;
+        let Some(voters) = inner.target_voters() else { continue };
+        let finished = inner.change(voters.into(), FormerVoters::BecomeLearners).await;
+        drop(guard);
+
+        match finished {
+            Ok(()) => info!("completed an interrupted voter change"),
+            // This also fails until a new leader's first entry is committed.
+            Err(error) => {
+                debug!(%error, "failed to complete an interrupted voter change; retrying");
+                sleep(FINISH_PAUSE).await;
+            }
         }
-        Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
-            Err(MembershipError::Refused(error.to_string()))
-        }
-        Ok(Err(error)) => Err(MembershipError::Unknown(error.to_string())),
-        Err(_) => Err(MembershipError::Unknown(format!("no quorum within {CHANGE_TIMEOUT:?}"))),
     }
 }

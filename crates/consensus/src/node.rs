@@ -22,10 +22,11 @@ use crate::disk::machine::{Progress, Published, StateMachine};
 use crate::disk::media::Media;
 use crate::disk::snapshot::Snapshots;
 use crate::disk::{commit_mark, compaction};
+use crate::elections;
+use crate::elections::contact::LeaderContact;
 use crate::elections::leadership::{self, Leadership};
 use crate::elections::timers::Timers;
 use crate::elections::votes::Ballots;
-use crate::elections::{self, contact::LeaderContact};
 use crate::heartbeat::activity::RequestActivity;
 use crate::heartbeat::state::HeartbeatState;
 use crate::membership::removal::Removal;
@@ -81,6 +82,12 @@ impl From<std::io::Error> for StartError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Raft stopped on this node: {0}")]
 pub struct FatalError(pub String);
+
+impl FatalError {
+    fn caused_by(cause: impl std::fmt::Display) -> Self {
+        Self(cause.to_string())
+    }
+}
 
 /// One Raft node, which implements [`store::Storage`].
 pub struct Node {
@@ -138,31 +145,59 @@ impl Node {
         dial: Arc<dyn Dial>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         // Boxed, so that openraft is compiled in this crate (ADR 112).
+        Box::pin(async move {
+            let node = Self::open(id, config, media, dial).await?;
+            node.tasks.lock().spawn(node.run_compaction());
+            Ok(node)
+        })
+    }
+
+    /// Like [`Node::start`], for a caller that supervises [`Node::run_compaction`] itself.
+    ///
+    /// # Errors
+    /// Returns a [`StartError`], which is not retryable.
+    pub fn start_without_compaction(
+        id: NodeId,
+        config: Config,
+        media: Media,
+        dial: Arc<dyn Dial>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::open(id, config, media, dial))
+    }
+
+    /// Takes snapshots and purges the log. It may be restarted, but only one may run at a time.
+    ///
+    /// [`Node::shutdown`] does not end the future, and the log stays open until it is dropped.
+    pub fn run_compaction(&self) -> BoxFuture<'static, ()> {
+        Box::pin(compaction::run(self.inner.clone(), self.inner.log.clone(), self.snapshots.clone()))
     }
 
     async fn open(id: NodeId, config: Config, media: Media, dial: Arc<dyn Dial>) -> Result<Self, StartError> {
         let timings = Timings::default();
         let timers = Arc::new(Timers::new(&config));
         let (log, snapshots) = media.open(&config, &timings, &timers)?;
-        let disk = reporter::found(&log, &snapshots).await?;
+
+        let disk_position = reporter::position_on_disk(&log, &snapshots).await?;
         let positions = Arc::new(PositionTracker::new(media.position_store.clone()));
-        let found = positions.record_startup(disk);
+        let startup_position = positions.record_startup(disk_position);
+
         let raft_config = Arc::new(config.raft()?);
         let published = Arc::new(Published::new(&State::default()));
         let machine = StateMachine::new(published.clone(), snapshots.clone(), timings.apply.clone());
         let peers = Peers::new(dial);
         let Peers { dial, sending, heartbeats, transfers, ballots } = peers.clone();
         let raft = Raft::new(id, raft_config, peers, log.clone(), machine).await.map_err(|fatal| {
-            match snapshots.is_damaged() {
-                true => StartError::Damaged(fatal.to_string()),
-                false => StartError::Inconsistent(fatal.to_string()),
+            if snapshots.is_damaged() {
+                StartError::Damaged(fatal.to_string())
+            } else {
+                StartError::Inconsistent(fatal.to_string())
             }
         })?;
+
         let inner = Arc::new(Inner {
             id,
             raft,
-            log: log.clone(),
+            log,
             dial,
             published,
             leadership: watch::Sender::default(),
@@ -183,20 +218,22 @@ impl Node {
             blocks: media.blocks(),
             config,
         });
+
         // A new disk cannot have lost anything. For an existing disk, the witnesses are read from its log, which takes
         // a moment.
-        if disk == DurablePosition::default() && reporter::witnesses(&inner).is_empty() {
+        if disk_position == DurablePosition::default() && reporter::witnesses(&inner).is_empty() {
             inner.set_disk_state(DiskState::Intact);
         }
+
         let mut tasks = JoinSet::new();
         tasks.spawn(leadership::follow(inner.clone()));
         tasks.spawn(elections::follow(inner.clone()));
         tasks.spawn(end_watches_without_leader(inner.clone()));
         tasks.spawn(hand_over_when_full(inner.clone()));
         tasks.spawn(membership::finish_changes(inner.clone()));
-        tasks.spawn(reporter::run(inner.clone(), found, disk));
+        tasks.spawn(reporter::run(inner.clone(), startup_position, disk_position));
         tasks.spawn(commit_mark::run(inner.clone()));
-        tasks.spawn(compaction::run(inner.clone(), log, snapshots.clone()));
+
         Ok(Self { inner, snapshots, timings, tasks: Mutex::new(tasks) })
     }
 
@@ -288,25 +325,27 @@ impl Node {
     /// # Errors
     /// Returns the violated invariant, or the reason why Raft has stopped.
     pub async fn check_invariants(&self) -> Result<(), FatalError> {
-        let examined = self.inner.raft.with_raft_state(|state| state.validate().map_err(|error| error.to_string()));
-        examined.await.map_err(|fatal| FatalError(fatal.to_string()))?.map_err(FatalError)
+        let checked = self.inner.raft.with_raft_state(|state| state.validate().map_err(FatalError::caused_by));
+        checked.await.map_err(FatalError::caused_by)?
     }
 
     /// Waits until Raft stops unexpectedly on this node.
     pub async fn broken(&self) -> FatalError {
+        let running_state = || self.inner.raft.metrics().borrow_watched().running_state.clone();
         let mut metrics = self.inner.raft.data_metrics();
+
         loop {
-            let state = self.inner.raft.metrics().borrow_watched().running_state.clone();
-            match state {
+            match running_state() {
                 Err(Fatal::Stopped) => std::future::pending().await,
-                Err(fatal) => return FatalError(fatal.to_string()),
+                Err(fatal) => return FatalError::caused_by(fatal),
                 Ok(()) => {}
             }
+
             if metrics.changed().await.is_err() {
-                let state = self.inner.raft.metrics().borrow_watched().running_state.clone();
-                return FatalError(
-                    state.err().map_or_else(|| "no reason was reported".into(), |fatal| fatal.to_string()),
-                );
+                return match running_state() {
+                    Err(fatal) => FatalError::caused_by(fatal),
+                    Ok(()) => FatalError("no reason was reported".into()),
+                };
             }
         }
     }
@@ -317,9 +356,8 @@ impl Node {
         if self.inner.raft.is_leader()
             && let Some(successor) = self.inner.successor()
         {
-            let moved =
-                timeout(HANDOVER_TIMEOUT + self.inner.timers.slack(), self.inner.transfer_leader(successor)).await;
-            info!(%successor, handed_over = matches!(moved, Ok(Ok(()))), "leader is shutting down");
+            let handed_over = self.inner.hand_over_to(successor).await;
+            info!(%successor, handed_over, "leader is shutting down");
         }
     }
 
@@ -327,8 +365,10 @@ impl Node {
     /// acknowledged.
     pub async fn shutdown(&self) {
         self.hand_over().await;
+
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
+
         if let Err(error) = self.inner.raft.shutdown().await {
             warn!(%error, "Raft did not stop cleanly");
         }
@@ -337,6 +377,12 @@ impl Node {
 }
 
 impl Inner {
+    /// Transfers leadership, and returns whether that succeeded within [`HANDOVER_TIMEOUT`].
+    async fn hand_over_to(&self, successor: NodeId) -> bool {
+        let limit = HANDOVER_TIMEOUT + self.timers.slack();
+        matches!(timeout(limit, self.transfer_leader(successor)).await, Ok(Ok(())))
+    }
+
     /// Returns whether there has been no contact with a leader (on the leader, with a quorum) for longer than an
     /// election takes.
     pub(crate) fn is_leaderless(&self) -> bool {
@@ -357,10 +403,12 @@ pub(crate) async fn elect_the_only_voter(inner: &Inner) {
 /// Closes the watches while there is no leader, so that their clients move to another node.
 async fn end_watches_without_leader(inner: Arc<Inner>) {
     loop {
-        let (age, limit) = (inner.contact.age(&inner.raft), inner.timers.leaderless_limit());
+        let age = inner.contact.age(&inner.raft);
+        let limit = inner.timers.leaderless_limit();
         if age >= limit {
             inner.published.hub.disconnect_all();
         }
+
         let wait = limit.checked_sub(age).unwrap_or(limit);
         sleep_until(Instant::now() + wait.max(inner.config.heartbeat)).await;
     }
@@ -373,9 +421,11 @@ async fn hand_over_when_full(inner: Arc<Inner>) {
         if !inner.log.is_full() || !inner.raft.is_leader() {
             continue;
         }
+
         let Some(successor) = inner.successor() else { continue };
-        let moved = timeout(HANDOVER_TIMEOUT + inner.timers.slack(), inner.transfer_leader(successor)).await;
-        warn!(%successor, handed_over = matches!(moved, Ok(Ok(()))), "the leader's disk is full");
+        let handed_over = inner.hand_over_to(successor).await;
+        warn!(%successor, handed_over, "the leader's disk is full");
+
         sleep_until(Instant::now() + FULL_HANDOVER_PERIOD).await;
     }
 }

@@ -69,8 +69,12 @@ impl RecordedState {
         if recorded.state.applied().index == 0 {
             return Err(RecoverError::Empty);
         }
-        let vote = log.vote().map(|vote| codec::decode::<wire::Vote>(&vote)).transpose().map_err(io::Error::other)?;
-        recorded.term = recorded.state.applied().term.max(vote.unwrap_or_default().term);
+
+        let vote: wire::Vote = match log.vote() {
+            Some(bytes) => codec::decode(&bytes).map_err(io::Error::other)?,
+            None => wire::Vote::default(),
+        };
+        recorded.term = recorded.state.applied().term.max(vote.term);
         Ok(recorded)
     }
 
@@ -83,10 +87,12 @@ impl RecordedState {
     fn load_snapshot(&mut self, media: &Media) -> Result<(), RecoverError> {
         let Some(mut reader) = media.snapshots()?.newest().map_err(io::Error::other)? else { return Ok(()) };
         let meta: wire::SnapshotMeta = codec::decode(reader.meta()).map_err(io::Error::other)?;
+
         let mut reassembly = Reassembly::default();
         while let Some(piece) = reader.next_chunk().map_err(io::Error::other)? {
             reassembly.push(&piece)?;
         }
+
         self.state = reassembly.finish()?;
         self.set_voters(meta.membership.as_ref());
         Ok(())
@@ -94,36 +100,42 @@ impl RecordedState {
 
     /// Applies the log entries after the snapshot.
     fn replay_log(&mut self, log: &Log) -> Result<(), RecoverError> {
-        let committed = log.committed().map(|id| codec::decode::<wire::LogId>(&id)).transpose();
-        let committed = committed.map_err(io::Error::other)?.map_or(0, |id| id.index);
+        let committed = match log.committed() {
+            Some(bytes) => codec::decode::<wire::LogId>(&bytes).map_err(io::Error::other)?.index,
+            None => 0,
+        };
         let range = log.range();
+
         // The first entry has index 0, which is also the applied index of an empty state.
-        let fresh = self.state == State::default();
-        let mut next = if fresh { 0 } else { self.state.applied().index + 1 };
+        let is_empty_state = self.state == State::default();
+        let mut next = if is_empty_state { 0 } else { self.state.applied().index + 1 };
         if !range.is_empty() && range.start > next {
             return Err(RecoverError::Gap(next));
         }
+
         while next < range.end {
             for record in log.read(next..range.end, APPEND_BYTES).map_err(io::Error::other)? {
                 next = record.index + 1;
                 self.apply_entry(&record)?;
             }
         }
+
         self.unconfirmed = self.state.applied().index.saturating_sub(committed);
         Ok(())
     }
 
     fn apply_entry(&mut self, record: &Record) -> Result<(), RecoverError> {
         let entry: wire::Entry = codec::decode(&record.payload).map_err(io::Error::other)?;
-        let at = store::Entry { index: entry.id.index, term: entry.id.term };
+        let position = store::Entry { index: entry.id.index, term: entry.id.term };
+
         match entry.payload {
-            wire::Payload::Blank => self.state.advance(at),
+            wire::Payload::Blank => self.state.advance(position),
             wire::Payload::Command(command) => {
                 let command = store::wire::decode_command(&command).map_err(io::Error::other)?;
-                self.state.apply(at, &command);
+                self.state.apply(position, &command);
             }
             wire::Payload::Membership(membership) => {
-                self.state.advance(at);
+                self.state.advance(position);
                 self.set_voters(Some(&membership));
             }
         }
@@ -156,11 +168,13 @@ impl Node {
     /// See [`BackupSnapshotError`].
     pub async fn backup_snapshot(&self) -> Result<Snapshot, BackupSnapshotError> {
         self.inner.linearize().await?;
+
         let state = self.inner.raft.with_state_machine(|machine| {
             let state = machine.state();
             Box::pin(async move { state })
         });
         let mut state = state.await.map_err(|fatal| BackupSnapshotError::Stopped(fatal.to_string()))?;
+
         state.jump(0, state.incarnation());
         Ok(state.snapshot())
     }
@@ -185,13 +199,16 @@ pub fn start_new_history(
         return Err(RecoverError::Refused(format!("{rejection:?}")));
     }
     state.jump(revision_jump, incarnation);
+
     let last = wire::LogId { term: position.term, index: position.index };
     let membership = wire::Membership { voters: vec![vec![voter.0]], nodes: vec![voter.0] };
     let meta = wire::SnapshotMeta { last: Some(last), membership_at: Some(last), membership: Some(membership) };
     let writer = media.snapshots()?.begin(&codec::encode(&meta)).map_err(io::Error::other)?;
     snapshot::write_chunks(writer, &state.snapshot())?;
+
     let vote = wire::Vote { term: position.term, node: voter.0, committed: true };
-    start_log(&*media.log(&Config::default())?, last, vote).map_err(io::Error::other)?;
+    let log = media.log(&Config::default())?;
+    start_log(&log, last, vote).map_err(io::Error::other)?;
     Ok(state)
 }
 

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use net_cluster::NodeId;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::wire::codec;
@@ -74,15 +75,37 @@ struct PeerPosition {
     rolled_back: bool,
 }
 
-/// The stored value: this node's position at startup while it is unconfirmed, and the other nodes' positions.
-type Record = (Option<DurablePosition>, Vec<(u64, DurablePosition)>);
+/// The value in a [`PositionStore`]. The order of its fields is part of the format.
+#[derive(Default, Serialize, Deserialize)]
+struct Record {
+    /// This node's position at startup, while it is unconfirmed.
+    startup: Option<DurablePosition>,
+    /// The other nodes' positions, by node ID.
+    peers: Vec<(u64, DurablePosition)>,
+}
+
+impl Record {
+    fn load(store: Option<&dyn PositionStore>) -> io::Result<Self> {
+        let Some(store) = store else { return Ok(Self::default()) };
+        let Some(bytes) = store.read()? else { return Ok(Self::default()) };
+        codec::decode(&bytes).map_err(io::Error::other)
+    }
+}
+
+/// The part of a [`Record`] that every release must see.
+#[derive(Debug, PartialEq)]
+struct Outline {
+    startup: Option<DurablePosition>,
+    /// The nodes that have entries.
+    holders: Vec<u64>,
+}
 
 /// The known log positions of all nodes, including this one.
 pub(crate) struct PositionTracker {
-    own: Mutex<DiskState>,
+    disk_state: Mutex<DiskState>,
     /// This node's position at startup, until it may vote. Entries that it accepts later say nothing about what it
     /// acknowledged before.
-    found: Mutex<Option<DurablePosition>>,
+    startup: Mutex<Option<DurablePosition>>,
     others: Mutex<BTreeMap<NodeId, PeerPosition>>,
     store: Option<Arc<dyn PositionStore>>,
 }
@@ -90,37 +113,37 @@ pub(crate) struct PositionTracker {
 impl PositionTracker {
     /// Loads the stored positions. Without them, the other nodes' disks count as new.
     pub(crate) fn new(store: Option<Arc<dyn PositionStore>>) -> Self {
-        let read = || match store.as_ref().map_or(Ok(None), |store| store.read())? {
-            Some(bytes) => codec::decode(&bytes).map_err(io::Error::other),
-            None => Ok(Record::default()),
-        };
-        let (found, known): Record = read().unwrap_or_else(|error| {
+        let Record { startup, peers } = Record::load(store.as_deref()).unwrap_or_else(|error| {
             warn!(%error, "failed to read the other nodes' log positions");
             Record::default()
         });
+
         let to_entry = |(id, furthest)| (NodeId(id), PeerPosition { furthest, rolled_back: false });
-        let others = Mutex::new(known.into_iter().map(to_entry).collect());
-        Self { own: Mutex::default(), found: Mutex::new(found), others, store }
+        let others = Mutex::new(peers.into_iter().map(to_entry).collect());
+        Self { disk_state: Mutex::default(), startup: Mutex::new(startup), others, store }
     }
 
     /// Records this node's position at startup, and returns the position to verify. That is an earlier one if a
     /// previous start ended before the node could vote.
     pub(crate) fn record_startup(&self, disk: DurablePosition) -> DurablePosition {
-        let found = self.found.lock().map_or(disk, |found| found.min(disk));
-        *self.found.lock() = Some(found);
-        if let Err(error) = self.store.as_ref().map_or(Ok(()), |store| store.write(&self.record())) {
+        let startup = self.startup.lock().map_or(disk, |earlier| earlier.min(disk));
+        *self.startup.lock() = Some(startup);
+
+        if let Some(store) = &self.store
+            && let Err(error) = store.write(&self.record())
+        {
             warn!(%error, "failed to save this node's log position at startup");
         }
-        found
+        startup
     }
 
     /// Returns the state of this node's disk.
-    pub(crate) fn own(&self) -> DiskState {
-        *self.own.lock()
+    pub(crate) fn disk_state(&self) -> DiskState {
+        *self.disk_state.lock()
     }
 
-    fn set_own(&self, disk_state: DiskState) {
-        *self.own.lock() = disk_state;
+    fn set_disk_state(&self, disk_state: DiskState) {
+        *self.disk_state.lock() = disk_state;
         if disk_state == DiskState::Intact {
             self.clear_startup();
         }
@@ -128,7 +151,7 @@ impl PositionTracker {
 
     /// Clears the position at startup, so that the disk's current contents count from now on.
     fn clear_startup(&self) {
-        *self.found.lock() = None;
+        *self.startup.lock() = None;
     }
 
     /// Returns the other nodes that may hold the log, as recorded outside it.
@@ -138,7 +161,7 @@ impl PositionTracker {
 
     /// Returns whether this node may vote.
     pub(crate) fn may_vote(&self) -> bool {
-        self.own() == DiskState::Intact
+        self.disk_state() == DiskState::Intact
     }
 
     /// Returns whether a peer has reported that its disk was rolled back.
@@ -147,14 +170,15 @@ impl PositionTracker {
     }
 
     /// Records a peer's position, and returns the furthest one known before.
-    pub(crate) fn on_report(&self, from: NodeId, now: PositionReport) -> DurablePosition {
+    pub(crate) fn on_report(&self, from: NodeId, report: PositionReport) -> DurablePosition {
         let mut others = self.others.lock();
         let peer = others.entry(from).or_default();
         let before = peer.furthest;
-        peer.furthest = before.max(now.position);
+        peer.furthest = before.max(report.position);
+
         // A node that has just started does not know yet whether it was rolled back.
-        if now.position.index > 0 {
-            peer.rolled_back = now.rewound;
+        if report.position.index > 0 {
+            peer.rolled_back = report.rewound;
         }
         before
     }
@@ -166,8 +190,8 @@ impl PositionTracker {
 
     /// Encodes the value to store.
     fn record(&self) -> Vec<u8> {
-        let known = self.others.lock().iter().map(|(id, peer)| (id.0, peer.furthest)).collect();
-        let record: Record = (*self.found.lock(), known);
+        let peers = self.others.lock().iter().map(|(id, peer)| (id.0, peer.furthest)).collect();
+        let record = Record { startup: *self.startup.lock(), peers };
         codec::encode(&record).to_vec()
     }
 }
@@ -182,11 +206,10 @@ fn save(store: &dyn PositionStore, bytes: &[u8]) -> io::Result<()> {
     if outline(&stored) == outline(bytes) { store.advance(bytes) } else { store.write(bytes) }
 }
 
-/// Returns the part of a record that every release must see: the position at startup, and the nodes that have entries.
-fn outline(bytes: &[u8]) -> Option<(Option<DurablePosition>, Vec<u64>)> {
-    let (found, known): Record = codec::decode(bytes).ok()?;
-    let holders = known.into_iter().filter(|(_, position)| position.index > 0).map(|(id, _)| id);
-    Some((found, holders.collect()))
+fn outline(bytes: &[u8]) -> Option<Outline> {
+    let Record { startup, peers } = codec::decode(bytes).ok()?;
+    let holders = peers.into_iter().filter(|(_, position)| position.index > 0).map(|(id, _)| id).collect();
+    Some(Outline { startup, holders })
 }
 
 impl DurablePosition {
@@ -210,30 +233,46 @@ impl DurablePosition {
 /// quorum, in which case its vote is not missed. Also returns `None` just after startup, before the voters are read
 /// from the log.
 fn verify(
-    own: NodeId,
+    local_id: NodeId,
     disk: DurablePosition,
     voters: &[BTreeSet<NodeId>],
     responses: &BTreeMap<NodeId, DurablePosition>,
 ) -> Option<DiskState> {
-    let known = responses.values().fold(DurablePosition::default(), |furthest, known| furthest.max(*known));
-    if disk.is_behind(known) {
-        return Some(DiskState::RolledBack(known));
+    let remembered = furthest(responses);
+    if disk.is_behind(remembered) {
+        return Some(DiskState::RolledBack(remembered));
     }
-    let has_responded = |id: &&NodeId| **id == own || responses.contains_key(id);
-    let is_known = !voters.is_empty() || disk == DurablePosition::default();
-    let enough = is_known && voters.iter().all(|set| set.iter().filter(has_responded).count() * 2 > set.len());
-    enough.then_some(DiskState::Intact)
+
+    let voters_are_unread = voters.is_empty() && disk != DurablePosition::default();
+    if voters_are_unread {
+        return None;
+    }
+
+    for set in voters {
+        let responders = set.iter().filter(|id| **id == local_id || responses.contains_key(id)).count();
+        if responders * 2 <= set.len() {
+            return None;
+        }
+    }
+    Some(DiskState::Intact)
+}
+
+/// Returns the furthest position that any peer remembers.
+fn furthest(responses: &BTreeMap<NodeId, DurablePosition>) -> DurablePosition {
+    responses.values().copied().fold(DurablePosition::default(), DurablePosition::max)
 }
 
 /// Verifies a node that is recorded as holding the log but has none, because it was damaged or deleted. Its empty log
 /// names no voters, so a majority of the `others` that hold the log must confirm that it acknowledged nothing.
 fn verify_lost_log(others: &BTreeSet<NodeId>, responses: &BTreeMap<NodeId, DurablePosition>) -> Option<DiskState> {
-    let known = responses.values().fold(DurablePosition::default(), |furthest, known| furthest.max(*known));
-    if known != DurablePosition::default() {
-        return Some(DiskState::RolledBack(known));
+    let remembered = furthest(responses);
+    if remembered != DurablePosition::default() {
+        return Some(DiskState::RolledBack(remembered));
     }
+
     let replies = others.iter().filter(|id| responses.contains_key(id)).count();
-    (others.is_empty() || replies * 2 > others.len()).then_some(DiskState::Intact)
+    let is_confirmed = others.is_empty() || replies * 2 > others.len();
+    is_confirmed.then_some(DiskState::Intact)
 }
 
 #[cfg(test)]

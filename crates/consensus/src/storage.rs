@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use store::{Command, Freshness, Outcome, ReadError, Revision, Scope, Storage, View, Watch, WatchError, WriteError};
 use tokio::time::{Instant, timeout_at};
 
+use crate::heartbeat::state::RPC_PERIOD;
 use crate::node::{Inner, Node};
 
 /// How long a read waits for a revision that this node does not have yet.
@@ -44,12 +45,14 @@ impl Storage for Node {
 
     fn behind(&self) -> Option<Duration> {
         let age = self.inner.contact.age(&self.inner.raft);
+
         // A leader sends several heartbeats per lease, so a longer gap means that it may be gone. The leader itself
         // gets replies only as often as it sends RPCs.
-        let between_calls =
-            if self.inner.raft.is_leader() { crate::heartbeat::state::RPC_PERIOD } else { Duration::ZERO };
+        let between_calls = if self.inner.raft.is_leader() { RPC_PERIOD } else { Duration::ZERO };
         let round_trips = self.inner.timers.worst_round_trip() * 2;
-        (age > self.inner.config.lease() * 2 + between_calls + round_trips).then_some(age)
+        let tolerated_gap = self.inner.config.lease() * 2 + between_calls + round_trips;
+
+        (age > tolerated_gap).then_some(age)
     }
 }
 
@@ -58,6 +61,7 @@ impl Inner {
         let deadline = Instant::now() + REVISION_TIMEOUT + self.timers.slack();
         let mut progress = self.published.progress.subscribe();
         let reached = progress.wait_for(|_| self.published.view().revision() >= requested);
+
         match timeout_at(deadline, reached).await {
             Ok(_) => Ok(()),
             Err(_) => Err(ReadError::Ahead { requested, newest: self.published.view().revision() }),

@@ -24,9 +24,11 @@ const PERIOD: Duration = Duration::from_millis(200);
 /// Interval between checks while nothing is applied.
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Initial and maximum delay before retrying a failed snapshot. Each attempt briefly fills the disk, which rejects
-/// writes.
-const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
+/// Initial delay before retrying a failed snapshot. Each attempt briefly fills the disk, which rejects writes.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// The delay doubles up to this limit.
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(600);
 
 /// The log must grow by at least 1/`STATE_SHARE` of the last snapshot's size before the next, so that a large state is
 /// not rewritten constantly.
@@ -62,9 +64,15 @@ struct LogGrowth {
 /// `rank` is the node's position among the voters. All have the same log, so with equal thresholds they would all
 /// write their snapshots at once and slow the whole quorum down.
 fn is_due(config: &Config, growth: LogGrowth, rank: u64) -> bool {
-    let reaches = |grown: u64, threshold: u64| grown >= threshold - threshold / STAGGER * rank.min(STAGGER / 2);
-    let enough = reaches(growth.entries, config.snapshot_entries) || reaches(growth.bytes, config.snapshot_bytes);
-    enough && reaches(growth.bytes, (growth.snapshot_bytes / STATE_SHARE).min(SHARE_LIMIT))
+    let steps = rank.min(STAGGER / 2);
+    let staggered = |threshold: u64| threshold - threshold / STAGGER * steps;
+
+    let min_bytes = (growth.snapshot_bytes / STATE_SHARE).min(SHARE_LIMIT);
+    if growth.bytes < staggered(min_bytes) {
+        return false;
+    }
+
+    growth.entries >= staggered(config.snapshot_entries) || growth.bytes >= staggered(config.snapshot_bytes)
 }
 
 /// The extent of the log and what each follower still needs.
@@ -80,29 +88,39 @@ struct PurgeInputs {
     matched: Vec<u64>,
     /// The last entry in each snapshot that is being sent.
     sent: Vec<u64>,
-    /// First indexes retained under [`FOR_LAGGARDS`] and [`FOR_RECEIVERS`].
-    starts: (u64, u64),
+    /// The first index that [`FOR_LAGGARDS`] retains.
+    first_for_laggards: u64,
+    /// The first index that [`FOR_RECEIVERS`] retains.
+    first_for_receivers: u64,
     /// Whether the disk is full.
     full: bool,
 }
 
 /// Returns the last index that may be purged, if any.
-fn purge_index(purge_inputs: &PurgeInputs) -> Option<u64> {
-    if purge_inputs.snapshot == 0 || purge_inputs.snapshot < purge_inputs.first {
+fn purge_index(inputs: &PurgeInputs) -> Option<u64> {
+    if inputs.snapshot == 0 || inputs.snapshot < inputs.first {
         return None;
     }
-    if purge_inputs.full {
-        return Some(purge_inputs.snapshot);
+    if inputs.full {
+        return Some(inputs.snapshot);
     }
-    let unneeded = purge_inputs.snapshot.checked_sub(purge_inputs.retained)?;
+
+    let mut last = inputs.snapshot.checked_sub(inputs.retained)?;
+
     // Ignore followers that are behind the start of the log. They need a snapshot anyway.
-    let lagging = purge_inputs.matched.iter().filter(|matched| **matched + 1 >= purge_inputs.first).min();
-    let lagging = lagging.map_or(u64::MAX, |matched| (*matched).max(purge_inputs.starts.0.saturating_sub(1)));
-    let receiving = purge_inputs.sent.iter().min();
-    let receiving = receiving.map_or(u64::MAX, |sent| (*sent).max(purge_inputs.starts.1.saturating_sub(1)));
-    let last = unneeded.min(lagging).min(receiving);
+    let slowest_follower = inputs.matched.iter().copied().filter(|matched| matched + 1 >= inputs.first).min();
+    if let Some(matched) = slowest_follower {
+        let last_beyond_limit = inputs.first_for_laggards.saturating_sub(1);
+        last = last.min(matched.max(last_beyond_limit));
+    }
+
+    if let Some(&oldest_sent) = inputs.sent.iter().min() {
+        let last_beyond_limit = inputs.first_for_receivers.saturating_sub(1);
+        last = last.min(oldest_sent.max(last_beyond_limit));
+    }
+
     // A purge writes a record too, so do not purge just a few entries.
-    (last >= purge_inputs.first + purge_inputs.retained / 4).then_some(last)
+    (last >= inputs.first + inputs.retained / 4).then_some(last)
 }
 
 /// Takes snapshots and purges the log until Raft stops.
@@ -111,15 +129,19 @@ pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) 
     let mut pacer = SnapshotPacer::default();
     let mut reclaim = Reclaim::default();
     let mut alarm = limits::QuotaAlarm::default();
+
     loop {
         tokio::select! {
             biased;
             Ok(()) = progress.changed() => clock::tick(PERIOD).await,
             () = clock::tick(IDLE_PERIOD) => {}
         }
-        let (status, view) = (inner.status(), inner.published.view());
+
+        let status = inner.status();
+        let view = inner.published.view();
         alarm.update(view.bytes(), inner.config.state_limit_bytes);
         log.reserve_for_snapshot(reclaim::snapshot_reserve(&view));
+
         let usage = Usage {
             is_full: log.is_full(),
             last_applied: status.last_applied,
@@ -127,16 +149,18 @@ pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) 
             state_bytes: view.bytes(),
             appended: log.bytes_appended(),
         };
+
         // openraft ignores the trigger while a snapshot is being written.
-        if !snapshots.is_writing()
-            && (reclaim.wants_snapshot(usage) || pacer.wants_snapshot(&inner, &status, &log, &snapshots))
-            && let Err(fatal) = inner.raft.trigger().snapshot().await
-        {
+        let wants_snapshot = !snapshots.is_writing()
+            && (reclaim.wants_snapshot(usage) || pacer.wants_snapshot(&inner, &status, &log, &snapshots));
+        if wants_snapshot && let Err(fatal) = inner.raft.trigger().snapshot().await {
             warn!(error = %fatal, "failed to start a snapshot");
             return;
         }
+
         let full = usage.is_full || reclaim.wants_purge(log.first(), status.snapshot);
-        if let Some(last) = purge_index(&PurgeInputs { full, ..purge_inputs(&inner, &status, &log) }) {
+        let inputs = PurgeInputs { full, ..purge_inputs(&inner, &status, &log) };
+        if let Some(last) = purge_index(&inputs) {
             debug!(last, "purging the Raft log");
             if inner.raft.trigger().purge_log(last).await.is_err() {
                 return; // The error is reported where Raft's shutdown is handled.
@@ -146,22 +170,29 @@ pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) 
 }
 
 fn purge_inputs(inner: &Inner, status: &Status, log: &LogStore) -> PurgeInputs {
-    let (first, retained) = (log.first(), inner.config.entries_kept);
+    let first = log.first();
+    let retained = inner.config.entries_kept;
     if status.snapshot < first {
         return PurgeInputs { first, ..PurgeInputs::default() };
     }
-    let start = |bound: Retention| log.start_of_newest(bound.times * retained, bound.bytes);
-    let matched = status.followers.iter().map(|follower| follower.matched).collect();
-    PurgeInputs {
+
+    let mut inputs = PurgeInputs {
         first,
         snapshot: status.snapshot,
         retained,
-        matched,
+        matched: status.followers.iter().map(|follower| follower.matched).collect(),
         sent: inner.sending.needed(),
-        // This walks the log, so do it only if something can be purged.
-        starts: if status.snapshot >= first + retained { (start(FOR_LAGGARDS), start(FOR_RECEIVERS)) } else { (0, 0) },
-        full: false,
+        ..PurgeInputs::default()
+    };
+
+    // This walks the log, so do it only if something can be purged.
+    if status.snapshot >= first + retained {
+        let first_within = |limit: Retention| log.start_of_newest(limit.times * retained, limit.bytes);
+        inputs.first_for_laggards = first_within(FOR_LAGGARDS);
+        inputs.first_for_receivers = first_within(FOR_RECEIVERS);
     }
+
+    inputs
 }
 
 /// Tracks snapshot attempts.
@@ -180,15 +211,16 @@ struct Attempt {
     /// Total bytes appended at this attempt.
     appended: u64,
     /// Last index of the latest snapshot at this attempt.
-    before: u64,
+    previous_snapshot: u64,
 }
 
 impl SnapshotPacer {
     fn wants_snapshot(&mut self, inner: &Inner, status: &Status, log: &LogStore, snapshots: &Snapshots) -> bool {
         let appended = log.bytes_appended();
-        if let Some(attempt) = self.attempt.take_if(|attempt| status.snapshot > attempt.before) {
-            self.counted_from = attempt.appended;
+        if let Some(succeeded) = self.attempt.take_if(|attempt| status.snapshot > attempt.previous_snapshot) {
+            self.counted_from = succeeded.appended;
         }
+
         let growth = LogGrowth {
             entries: status.last_applied.saturating_sub(status.snapshot),
             bytes: appended - self.counted_from,
@@ -196,11 +228,16 @@ impl SnapshotPacer {
         };
         let rank = status.voters.range(..inner.id).count() as u64;
         let is_needed = is_due(&inner.config, growth, rank) || snapshots.is_damaged();
-        if !is_needed || self.attempt.as_ref().is_some_and(|attempt| attempt.at.elapsed() < attempt.pause) {
+        if !is_needed {
             return false;
         }
-        let pause = self.attempt.as_ref().map_or(RETRY.0, |attempt| (attempt.pause * 2).min(RETRY.1));
-        self.attempt = Some(Attempt { at: Instant::now(), pause, appended, before: status.snapshot });
+
+        let pause = match &self.attempt {
+            Some(failed) if failed.at.elapsed() < failed.pause => return false,
+            Some(failed) => (failed.pause * 2).min(MAX_RETRY_PAUSE),
+            None => FIRST_RETRY_PAUSE,
+        };
+        self.attempt = Some(Attempt { at: Instant::now(), pause, appended, previous_snapshot: status.snapshot });
         true
     }
 }
@@ -239,7 +276,14 @@ mod tests {
 
     #[test]
     fn retains_log_for_followers_within_limits() {
-        let quiet = PurgeInputs { first: 10, snapshot: 100, retained: 20, starts: (60, 30), ..PurgeInputs::default() };
+        let quiet = PurgeInputs {
+            first: 10,
+            snapshot: 100,
+            retained: 20,
+            first_for_laggards: 60,
+            first_for_receivers: 30,
+            ..PurgeInputs::default()
+        };
         let of =
             |matched: &[u64], sent: &[u64]| PurgeInputs { matched: matched.into(), sent: sent.into(), ..quiet.clone() };
         let rows = [
@@ -265,8 +309,8 @@ mod tests {
     }
 
     impl PurgeInputs {
-        fn starting(self, starts: (u64, u64)) -> Self {
-            Self { starts, ..self }
+        fn starting(self, (first_for_laggards, first_for_receivers): (u64, u64)) -> Self {
+            Self { first_for_laggards, first_for_receivers, ..self }
         }
     }
 }

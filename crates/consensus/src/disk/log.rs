@@ -6,7 +6,7 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +50,7 @@ impl LogStore {
     pub(crate) fn new(log: Arc<Log>, syncing: SyncMode, timings: Timings, timers: Arc<Timers>) -> io::Result<Self> {
         let syncs = timings.log_sync.clone();
         log.observe_syncs(move |took| syncs.observe(took.as_secs_f64()));
+
         let syncer = Arc::new(Syncer::start(log.clone(), syncing)?);
         let store = Self { log, syncer, appended: Arc::default(), timings, timers };
         store.find_last()?;
@@ -117,36 +118,38 @@ impl LogStore {
     /// Refreshes the cached last entry after a truncation.
     fn find_last(&self) -> io::Result<()> {
         let range = self.log.range();
-        let last = match range.end.checked_sub(1).filter(|_| !range.is_empty()) {
-            Some(last) => self.read(last..last + 1, 0)?.pop().map(|entry| entry.log_id),
-            None => self.purged()?,
+        let last = if range.is_empty() {
+            self.purged()?
+        } else {
+            self.read(range.end - 1..range.end, 0)?.pop().map(|entry| entry.log_id)
         };
+
         self.appended.lock().last = last;
         Ok(())
     }
 
     /// Reads entries from the start of the range, or of the log if that is later. Returns at least one entry if any
     /// exists.
-    fn read(&self, range: std::ops::Range<u64>, bytes: usize) -> io::Result<Vec<Entry>> {
-        let mut range = range;
+    fn read(&self, mut range: Range<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let records = loop {
-            match self.log.read(range.clone(), bytes) {
+            match self.log.read(range.clone(), max_bytes) {
                 Ok(records) => break records,
                 // Purged entries may be omitted.
                 Err(ReadError::Purged { first, .. }) if first > range.start => range.start = first.min(range.end),
                 Err(error) => return Err(io::Error::other(error)),
             }
         };
+
         records.iter().map(decode).collect()
     }
 
-    fn read_all(&self, mut range: std::ops::Range<u64>) -> io::Result<Vec<Entry>> {
+    fn read_all(&self, mut range: Range<u64>) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         loop {
-            let some = self.read(range.clone(), APPEND_BYTES)?;
-            let Some(last) = some.last() else { return Ok(entries) };
+            let batch = self.read(range.clone(), APPEND_BYTES)?;
+            let Some(last) = batch.last() else { return Ok(entries) };
             range.start = last.log_id.index + 1;
-            entries.extend(some);
+            entries.extend(batch);
         }
     }
 
@@ -169,7 +172,7 @@ fn decode(record: &Record) -> io::Result<Entry> {
     convert::entry_from_wire(entry).map_err(io::Error::other)
 }
 
-fn bounds(range: &impl RangeBounds<u64>) -> std::ops::Range<u64> {
+fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
         Bound::Excluded(before) => before.saturating_add(1),
@@ -181,6 +184,33 @@ fn bounds(range: &impl RangeBounds<u64>) -> std::ops::Range<u64> {
         Bound::Unbounded => u64::MAX,
     };
     start..end.max(start)
+}
+
+/// Iterates over a range of the log, reading one batch at a time. It ends after the first error.
+struct Entries {
+    store: LogStore,
+    remaining: Range<u64>,
+    batch: std::vec::IntoIter<Entry>,
+}
+
+impl Iterator for Entries {
+    type Item = io::Result<Entry>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.batch.len() == 0 {
+            match self.store.read(self.remaining.clone(), APPEND_BYTES) {
+                Ok(entries) => self.batch = entries.into_iter(),
+                Err(error) => {
+                    self.remaining.start = self.remaining.end;
+                    return Some(Err(error));
+                }
+            }
+        }
+
+        let entry = self.batch.next()?;
+        self.remaining.start = entry.log_id.index + 1;
+        Some(Ok(entry))
+    }
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
@@ -205,19 +235,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let state = (self.clone(), bounds(&range), Vec::new().into_iter());
-        let next = |(store, mut range, mut ready): (Self, std::ops::Range<u64>, std::vec::IntoIter<Entry>)| async move {
-            if ready.len() == 0 {
-                ready = match store.read(range.clone(), APPEND_BYTES) {
-                    Ok(entries) => entries.into_iter(),
-                    Err(error) => return Some((Err(error), (store, range.end..range.end, ready))),
-                };
-            }
-            let entry = ready.next()?;
-            range.start = entry.log_id.index + 1;
-            Some((Ok(entry), (store, range, ready)))
-        };
-        Box::pin(futures::stream::unfold(state, next))
+        futures::stream::iter(Entries { store: self.clone(), remaining: bounds(&range), batch: Default::default() })
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -240,12 +258,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // Marking an existing vote as committed is no new promise: if it is lost, the leader repeats it. A leader's
         // first message therefore need not wait for the disk. This holds only while the log is idle, because openraft
         // assumes that everything before a durable vote is durable too.
-        let promised = self.log.is_idle() && self.vote()?.is_some_and(|known| known.leader_id == vote.leader_id);
+        let is_already_promised =
+            self.log.is_idle() && self.vote()?.is_some_and(|saved| saved.leader_id == vote.leader_id);
+
         let bytes = codec::encode(&wire::Vote::from(*vote));
         let position = self.change(|log| log.set_vote(bytes.clone())).await?;
-        if promised {
+        if is_already_promised {
             return Ok(());
         }
+
         let began = Instant::now();
         self.syncer.vote_durable(position).await?;
         self.timers.record_sync(began.elapsed());
@@ -273,22 +294,28 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        let entries = entries.into_iter();
+        let mut records = Vec::with_capacity(entries.size_hint().0);
         let mut last = None;
-        let records: Vec<Record> = entries
-            .into_iter()
-            .map(|entry| {
-                last = Some(entry.log_id);
-                Record { index: entry.log_id.index, payload: codec::encode(&convert::entry_to_wire(entry)) }
-            })
-            .collect();
-        let bytes: usize = records.iter().map(|record| record.payload.len()).sum();
+        let mut bytes = 0;
+        for entry in entries {
+            let id = entry.log_id;
+            let payload = codec::encode(&convert::entry_to_wire(entry));
+            last = Some(id);
+            bytes += payload.len();
+            records.push(Record { index: id.index, payload });
+        }
+
         let position = self.change(|log| log.append(records.clone())).await?;
         {
             let mut appended = self.appended.lock();
             appended.last = last.or(appended.last);
             appended.bytes += bytes as u64;
         }
-        let (began, commits, timers) = (Instant::now(), self.timings.log_commit.clone(), self.timers.clone());
+
+        let began = Instant::now();
+        let commits = self.timings.log_commit.clone();
+        let timers = self.timers.clone();
         let on_durable = move |result| {
             commits.observe(began.elapsed().as_secs_f64());
             timers.record_sync(began.elapsed());

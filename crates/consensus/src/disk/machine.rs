@@ -80,8 +80,14 @@ struct Pending {
 
 impl StateMachine {
     pub(crate) fn new(published: Arc<Published>, snapshots: Snapshots, applies: Histogram) -> Self {
-        let (state, last, membership) = Default::default();
-        Self { state, last, membership, published, snapshots, applies }
+        Self {
+            state: State::default(),
+            last: None,
+            membership: StoredMembership::default(),
+            published,
+            snapshots,
+            applies,
+        }
     }
 
     /// Returns a cheap, structurally shared copy of the state.
@@ -90,26 +96,27 @@ impl StateMachine {
     }
 
     fn apply_one(&mut self, entry: Entry, pending: &mut Pending) -> io::Result<Applied> {
-        let at = store::Entry { index: entry.log_id.index, term: *entry.log_id.leader_id };
+        let position = store::Entry { index: entry.log_id.index, term: *entry.log_id.leader_id };
         let outcome = match entry.payload {
             EntryPayload::Normal(proposal) => {
                 let command: Command = store::wire::decode_command(&proposal.0).map_err(io::Error::other)?;
-                let applied = self.state.apply(at, &command);
+                let applied = self.state.apply(position, &command);
                 if !applied.events.is_empty() {
                     pending.events.push(applied.events);
                 }
                 Some(applied.outcome)
             }
             EntryPayload::Blank => {
-                self.state.advance(at);
+                self.state.advance(position);
                 None
             }
             EntryPayload::Membership(membership) => {
-                self.state.advance(at);
+                self.state.advance(position);
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 None
             }
         };
+
         self.last = Some(entry.log_id);
         pending.entries += 1;
         Ok(Applied(outcome))
@@ -124,8 +131,10 @@ impl StateMachine {
         for events in pending.events.drain(..) {
             self.published.hub.publish(&events);
         }
+
         *self.published.view.write() = self.state.view();
         self.publish_progress();
+
         for (responder, applied) in pending.responses.drain(..) {
             responder.send(applied);
         }
@@ -160,14 +169,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let began = Instant::now();
         let mut pending = Pending::default();
+
         while let Some((entry, responder)) = entries.try_next().await? {
             let applied = self.apply_one(entry, &mut pending)?;
-            pending.responses.extend(responder.map(|responder| (responder, applied)));
+            if let Some(responder) = responder {
+                pending.responses.push((responder, applied));
+            }
+
             if pending.entries == BATCH {
                 self.publish(&mut pending);
                 tokio::task::yield_now().await;
             }
         }
+
         self.publish(&mut pending);
         self.applies.observe(began.elapsed().as_secs_f64());
         Ok(())
@@ -186,6 +200,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.state = state;
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
+
         self.published.hub.reset(&self.state);
         *self.published.view.write() = self.state.view();
         self.publish_progress();

@@ -67,7 +67,8 @@ impl Media {
     ) -> io::Result<(LogStore, Snapshots)> {
         let log = self.log(config)?;
         let snapshots = Snapshots::new(self.snapshots()?, log.clone(), self.blocks(), timings.snapshot.clone())?;
-        Ok((LogStore::new(log, self.syncing.clone(), timings.clone(), timers.clone())?, snapshots))
+        let store = LogStore::new(log, self.syncing.clone(), timings.clone(), timers.clone())?;
+        Ok((store, snapshots))
     }
 
     /// Opens the log.
@@ -80,6 +81,7 @@ impl Media {
         };
         let opened = Log::open(self.disk.clone(), self.keys.clone(), (self.salts)(), bounds);
         let (log, recovery) = opened.map_err(io::Error::other)?;
+
         // A new node has nothing to report.
         if recovery.segments > 0 {
             tracing::info!(?recovery, "opened the Raft log");

@@ -7,8 +7,11 @@ use std::time::Duration;
 use store::{Snapshot, View};
 use tokio::time::Instant;
 
-/// The first and the longest pause between attempts while the disk stays full.
-const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+/// The first pause between attempts while the disk stays full.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The pause doubles up to this limit.
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(600);
 
 /// The reservation changes in steps of this many bytes.
 const STEP: u64 = 256 << 10;
@@ -19,19 +22,34 @@ const REQUESTS_BYTES: u64 = 2 << 20;
 /// If the log could grow by this many bytes after an attempt, that attempt freed space.
 const USEFUL_BYTES: u64 = 1 << 20;
 
-/// Returns the space to reserve for a snapshot without the watch window. Each record has 64 bytes of metadata and
-/// framing.
+/// The metadata and framing of each record in a snapshot.
+const RECORD_OVERHEAD_BYTES: u64 = 64;
+
+/// Returns the space to reserve for a snapshot without the watch window.
 pub(crate) fn snapshot_reserve(state: &View) -> u64 {
-    (state.bytes() + state.bytes() / 8 + state.len() as u64 * 64 + REQUESTS_BYTES).next_multiple_of(STEP)
+    let margin = state.bytes() / 8;
+    let overhead = state.len() as u64 * RECORD_OVERHEAD_BYTES + REQUESTS_BYTES;
+    (state.bytes() + margin + overhead).next_multiple_of(STEP)
 }
 
 /// Returns the snapshot to write on a full disk. Its watch window is dropped, which expires watches, only if it would
 /// not fit otherwise.
 pub(crate) fn fitted(snapshot: Snapshot) -> Snapshot {
-    let mut sizes = snapshot.chunks().map(|chunk| chunk.map_or(u64::MAX, |chunk| chunk.len() as u64));
-    let fits = sizes.try_fold(snapshot_reserve(&snapshot.view()), u64::checked_sub).is_some();
-    drop(sizes);
-    if fits { snapshot } else { snapshot.without_window() }
+    if fits_reserve(&snapshot) { snapshot } else { snapshot.without_window() }
+}
+
+fn fits_reserve(snapshot: &Snapshot) -> bool {
+    let reserve = snapshot_reserve(&snapshot.view());
+
+    let mut bytes = 0;
+    for chunk in snapshot.chunks() {
+        let Ok(chunk) = chunk else { return false };
+        bytes += chunk.len() as u64;
+        if bytes > reserve {
+            return false;
+        }
+    }
+    true
 }
 
 /// The state of the disk and the log at one moment.
@@ -62,26 +80,40 @@ struct Attempt {
     usage: Usage,
 }
 
+impl Attempt {
+    /// Returns whether enough has changed since this attempt that the next one need not wait.
+    fn is_outdated(&self, now: Usage) -> bool {
+        let then = self.usage;
+
+        // An operator who deletes objects to make space should not wait for the back-off.
+        let state_has_shrunk = now.state_bytes < then.state_bytes - then.state_bytes / 16;
+        let freed_space = now.appended >= then.appended + USEFUL_BYTES;
+
+        // The entry that filled the disk may have been applied only after this attempt began. The snapshot then
+        // lacks it, and its whole segment stays.
+        let missed_last_entry = now.appended == then.appended && now.snapshot >= then.last_applied;
+
+        state_has_shrunk || freed_space || missed_last_entry
+    }
+}
+
 impl Reclaim {
     pub(crate) fn wants_snapshot(&mut self, usage: Usage) -> bool {
         if !usage.is_full {
             self.attempt = None;
-        }
-        if !usage.is_full || usage.last_applied <= usage.snapshot {
             return false;
         }
-        // An operator who deletes objects to make space should not wait for the back-off.
-        self.attempt.take_if(|last| usage.state_bytes < last.usage.state_bytes - last.usage.state_bytes / 16);
-        self.attempt.take_if(|last| usage.appended >= last.usage.appended + USEFUL_BYTES);
-
-        // The entry that filled the disk may have been applied only after the last attempt began. That snapshot then
-        // lacks it, and its whole segment stays.
-        self.attempt.take_if(|last| usage.appended == last.usage.appended && usage.snapshot >= last.usage.last_applied);
-
-        if self.attempt.as_ref().is_some_and(|last| last.at.elapsed() < last.pause) {
+        if usage.last_applied <= usage.snapshot {
             return false;
         }
-        let pause = self.attempt.as_ref().map_or(RETRY.0, |last| (last.pause * 2).min(RETRY.1));
+
+        let pause = match &self.attempt {
+            None => FIRST_RETRY_PAUSE,
+            Some(last) if last.is_outdated(usage) => FIRST_RETRY_PAUSE,
+            Some(last) if last.at.elapsed() < last.pause => return false,
+            Some(last) => (last.pause * 2).min(MAX_RETRY_PAUSE),
+        };
+
         self.attempt = Some(Attempt { at: Instant::now(), pause, usage });
         self.purge_to = usage.last_applied;
         true
@@ -108,9 +140,9 @@ mod tests {
         assert!(!reclaim.wants_snapshot(Usage { is_full: false, ..FULL }));
         assert!(!reclaim.wants_snapshot(Usage { snapshot: 50, ..FULL }), "there is nothing to compact");
         assert!(reclaim.wants_snapshot(FULL) && !reclaim.wants_snapshot(FULL));
-        advance(RETRY.0).await;
+        advance(FIRST_RETRY_PAUSE).await;
         assert!(reclaim.wants_snapshot(FULL));
-        advance(RETRY.0).await;
+        advance(FIRST_RETRY_PAUSE).await;
         assert!(!reclaim.wants_snapshot(Usage { state_bytes: 1550, ..FULL }));
         assert!(reclaim.wants_snapshot(Usage { state_bytes: 1000, ..FULL }));
         assert!(!reclaim.wants_snapshot(Usage { is_full: false, ..FULL }) && reclaim.wants_snapshot(FULL));

@@ -24,10 +24,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::warn;
 use wal::{SnapshotReader, SnapshotWriter};
 
+use crate::disk::reclaim;
 use crate::types::{SnapshotMeta, TypeConfig};
 use crate::wire::{self, codec, convert};
 
 type Snapshot = SnapshotOf<TypeConfig, SnapshotData>;
+
+/// Size of the length that precedes each chunk.
+const PREFIX_BYTES: usize = size_of::<u32>();
 
 /// The snapshots of one disk.
 #[derive(Clone)]
@@ -123,14 +127,17 @@ pub(crate) struct Reassembly {
 impl Reassembly {
     pub(crate) fn push(&mut self, piece: &[u8]) -> io::Result<()> {
         self.rest.extend_from_slice(piece);
-        while let Some(length) = self.rest.first_chunk::<4>().map(|length| u32::from_le_bytes(*length) as usize) {
+
+        while let Some(prefix) = self.rest.first_chunk::<PREFIX_BYTES>() {
+            let length = u32::from_le_bytes(*prefix) as usize;
             if length > CHUNK_LIMIT_BYTES {
                 return Err(io::Error::other(format!("a chunk of {length} bytes exceeds the limit")));
             }
-            if self.rest.len() < 4 + length {
+            if self.rest.len() < PREFIX_BYTES + length {
                 break;
             }
-            self.rest.advance(4);
+
+            self.rest.advance(PREFIX_BYTES);
             let chunk = self.rest.split_to(length);
             self.restore.push(&chunk).map_err(io::Error::other)?;
         }
@@ -169,9 +176,16 @@ impl Incoming {
 impl Snapshots {
     /// Opens the snapshots on disk. The latest one is fully verified when openraft restores the state from it.
     pub(crate) fn new(files: wal::Snapshots, log: Arc<wal::Log>, blocks: bool, saves: Histogram) -> io::Result<Self> {
-        let newest = Arc::new(Mutex::new(newest(&files)?));
-        let (files, writing, failed) = (Arc::new(Mutex::new(files)), Arc::new(Semaphore::new(1)), Default::default());
-        Ok(Self { files, log, newest, writing, blocks, saves, failed })
+        let newest = open_newest(&files)?;
+        Ok(Self {
+            files: Arc::new(Mutex::new(files)),
+            log,
+            newest: Arc::new(Mutex::new(newest)),
+            writing: Arc::new(Semaphore::new(1)),
+            blocks,
+            saves,
+            failed: watch::Sender::default(),
+        })
     }
 
     /// Subscribes to the errors of failed writes.
@@ -203,22 +217,24 @@ impl Snapshots {
     pub(crate) fn receive(&self, header: &wire::SnapshotHeader) -> io::Result<Incoming> {
         let writing = self.writing.clone().try_acquire_owned();
         let writing = writing.map_err(|_| io::Error::other("another snapshot is being written"))?;
+
         let writer = self.files.lock().begin(&codec::encode(&header.meta)).map_err(io::Error::other)?;
         Ok(Incoming { writer, reassembly: Reassembly::default(), writing })
     }
 
     /// Installs a snapshot and returns its state.
     pub(crate) async fn install(&self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<State> {
-        let ours = self.newest.lock().as_ref().is_some_and(|newest| newest.meta == *meta);
+        let is_on_this_disk = self.newest.lock().as_ref().is_some_and(|newest| newest.meta == *meta);
         let header = wire::SnapshotHeader {
             vote: wire::Vote::default(),
             meta: convert::meta_to_wire(meta),
             length: snapshot.length(),
         };
         let snapshot = match snapshot {
-            SnapshotData::Stored(stored) if !ours => self.copy(&header, *stored)?,
+            SnapshotData::Stored(stored) if !is_on_this_disk => self.copy(&header, *stored)?,
             snapshot => snapshot,
         };
+
         self.blocking(move |this| {
             // Hold the permit until this snapshot is registered as the latest. Otherwise another write could delete its
             // file.
@@ -231,8 +247,8 @@ impl Snapshots {
 
     /// Reopens the latest snapshot after a write.
     fn reload(&self) -> io::Result<()> {
-        let found = newest(&self.files.lock())?;
-        *self.newest.lock() = found;
+        let newest = open_newest(&self.files.lock())?;
+        *self.newest.lock() = newest;
         Ok(())
     }
 
@@ -252,18 +268,23 @@ impl Snapshots {
         Some(Snapshot { meta, snapshot: SnapshotData::Stored(Box::new(Stored { reader, damaged })) })
     }
 
-    async fn write(&self, new: &SnapshotMeta, state: store::Snapshot) -> io::Result<()> {
+    async fn write(&self, meta: &SnapshotMeta, state: store::Snapshot) -> io::Result<()> {
         let _writing = self.writing.acquire().await.map_err(io::Error::other)?;
-        let newer = |newest: &Newest| newest.meta.last_log_id >= new.last_log_id;
-        if self.newest.lock().as_ref().is_some_and(newer) && !self.is_damaged() {
+
+        let is_newer = |newest: &Newest| newest.meta.last_log_id >= meta.last_log_id;
+        if self.newest.lock().as_ref().is_some_and(is_newer) && !self.is_damaged() {
             return Ok(()); // A newer snapshot was received in the meantime.
         }
-        let header = codec::encode(&convert::meta_to_wire(new));
+
+        let header = codec::encode(&convert::meta_to_wire(meta));
         self.blocking(move |this| {
-            let state = if this.log.is_full() { crate::disk::reclaim::fitted(state) } else { state };
-            let (began, _space) = (Instant::now(), this.log.release_for_snapshot());
+            let state = if this.log.is_full() { reclaim::fitted(state) } else { state };
+
+            let began = Instant::now();
+            let _space = this.log.release_for_snapshot();
             let writer = this.files.lock().begin(&header).map_err(io::Error::other)?;
             write_chunks(writer, &state)?;
+
             this.saves.observe(began.elapsed().as_secs_f64());
             this.reload()
         })
@@ -283,7 +304,7 @@ impl Snapshots {
     }
 }
 
-fn newest(files: &wal::Snapshots) -> io::Result<Option<Newest>> {
+fn open_newest(files: &wal::Snapshots) -> io::Result<Option<Newest>> {
     let Some(reader) = files.newest().map_err(io::Error::other)? else { return Ok(None) };
     let meta: wire::SnapshotMeta = codec::decode(reader.meta()).map_err(io::Error::other)?;
     let meta = convert::meta_from_wire(meta).map_err(io::Error::other)?;
@@ -317,6 +338,7 @@ pub(crate) fn write_chunks(mut writer: SnapshotWriter, state: &store::Snapshot) 
         writer.write(&length.to_le_bytes()).map_err(io::Error::other)?;
         writer.write(&chunk).map_err(io::Error::other)?;
     }
+
     writer.finish().map_err(io::Error::other)?;
     Ok(())
 }
@@ -337,7 +359,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             warn!(%error, "failed to write a snapshot; the Raft log will grow until there is space for one");
             self.snapshots.failed.send_replace(error.to_string());
         }
-        let none = || Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotData::Missing };
-        Ok(self.snapshots.current().unwrap_or_else(none))
+
+        let missing = || Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotData::Missing };
+        Ok(self.snapshots.current().unwrap_or_else(missing))
     }
 }

@@ -67,10 +67,10 @@ impl Syncer {
     pub(crate) fn start(log: Arc<Log>, syncing: SyncMode) -> io::Result<Self> {
         match syncing {
             SyncMode::Thread => Ok(Self::Thread(Committer::start(log)?)),
-            SyncMode::Simulated(how) => {
+            SyncMode::Simulated(simulated) => {
                 let waiting = Arc::new(Waiting::default());
-                let bug = how.bug;
-                let task = tokio::spawn(run(log, waiting.clone(), how));
+                let bug = simulated.bug;
+                let task = tokio::spawn(run(log, waiting.clone(), simulated));
                 Ok(Self::Task(Task { waiting, bug, task }))
             }
         }
@@ -95,6 +95,7 @@ impl Syncer {
         if matches!(self, Self::Task(task) if task.bug == Some(SeededBug::ForgetVotes)) {
             return Ok(());
         }
+
         let (sender, receiver) = oneshot::channel();
         self.when_durable(position, Box::new(|result| drop(sender.send(result))));
         receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log is no longer synced")))
@@ -114,17 +115,19 @@ impl Drop for Task {
     }
 }
 
-async fn run(log: Arc<Log>, waiting: Arc<Waiting>, how: Simulated) {
+async fn run(log: Arc<Log>, waiting: Arc<Waiting>, simulated: Simulated) {
     loop {
         if waiting.callbacks.lock().is_empty() && !log.is_full() {
             waiting.more.notified().await;
         }
-        tokio::time::sleep((how.delay)()).await;
+
+        tokio::time::sleep((simulated.delay)()).await;
         let result = match log.sync() {
             Ok(_) => Ok(()),
             Err(SyncError::Full) => continue, // Retry until there is space, as the thread does.
             Err(error) => Err(error),
         };
+
         let durable = log.durable();
         let callbacks = std::mem::take(&mut *waiting.callbacks.lock());
         for (position, callback) in callbacks {

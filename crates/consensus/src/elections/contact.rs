@@ -41,9 +41,12 @@ fn quorum_acked(raft: &Raft) -> Option<Instant> {
     if !raft.is_leader() {
         return None;
     }
-    if raft.voter_ids().nth(1).is_none() {
+
+    let is_sole_voter = raft.voter_ids().nth(1).is_none();
+    if is_sole_voter {
         return Some(Instant::now());
     }
+
     let metrics = raft.data_metrics();
     let acked = metrics.borrow_watched().last_quorum_acked?;
     Instant::now().checked_sub(acked.elapsed())

@@ -36,15 +36,26 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>, progress: Progress) -> Le
 
 /// Derives the node's [`Leadership`] from openraft's metrics and the applied state, until either stops.
 pub(crate) async fn follow(inner: Arc<Inner>) {
-    let (mut metrics, mut progress) = (inner.raft.server_metrics(), inner.published.progress.subscribe());
-    let (mut removal, mut was_obsolete) = (inner.removal.subscribe(), false);
+    let mut metrics = inner.raft.server_metrics();
+    let mut progress = inner.published.progress.subscribe();
+    let mut removal = inner.removal.subscribe();
+    let mut was_obsolete = false;
+
     loop {
-        let mut now = leadership(&metrics.borrow_and_update(), *progress.borrow_and_update());
+        let mut current = leadership(&metrics.borrow_and_update(), *progress.borrow_and_update());
         let is_obsolete = inner.is_obsolete();
-        now.leader.take_if(|_| is_obsolete);
+        if is_obsolete {
+            current.leader = None;
+        }
+
         // Subscribers must also wake up when the state is hidden or shown, even if there was no leader before.
-        let is_switched = std::mem::replace(&mut was_obsolete, is_obsolete) != is_obsolete;
-        inner.leadership.send_if_modified(|before| std::mem::replace(before, now) != now || is_switched);
+        inner.leadership.send_if_modified(|published| {
+            let has_changed = *published != current || was_obsolete != is_obsolete;
+            *published = current;
+            has_changed
+        });
+        was_obsolete = is_obsolete;
+
         let ended = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_err(),
@@ -64,13 +75,15 @@ impl Inner {
     pub(crate) async fn leader_replaced(&self, leader: NodeId) {
         let mut leadership = self.leadership.subscribe();
         let before = *leadership.borrow();
+
         while leadership.changed().await.is_ok() {
             let now = *leadership.borrow_and_update();
             let is_reelected = before.leader == Some(leader) && now.term > before.term;
-            if now.leader.is_some_and(|now| now != leader || is_reelected) {
+            if now.leader.is_some_and(|current| current != leader || is_reelected) {
                 return;
             }
         }
+
         std::future::pending().await
     }
 }

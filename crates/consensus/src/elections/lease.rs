@@ -15,8 +15,10 @@ impl Inner {
     /// Runs `append`. If no quorum has replied yet, waits for one and tries once more.
     pub(crate) async fn leased<T, F: Future<Output = Written<T>>>(&self, append: impl Fn() -> F) -> Written<T> {
         let written = append().await;
-        let refused = written.as_ref().err().and_then(RaftError::forward_to_leader);
-        if refused.is_some_and(|to| to.reason == ForwardReason::LeaseExpired) && self.wait_for_first_quorum().await {
+
+        let redirect = written.as_ref().err().and_then(RaftError::forward_to_leader);
+        let lacks_lease = redirect.is_some_and(|redirect| redirect.reason == ForwardReason::LeaseExpired);
+        if lacks_lease && self.wait_for_first_quorum().await {
             return append().await;
         }
         written
@@ -26,10 +28,13 @@ impl Inner {
         let mut metrics = self.raft.data_metrics();
         let replied = async {
             while metrics.borrow_and_update().last_quorum_acked.is_none() {
-                metrics.changed().await.ok()?;
+                if metrics.changed().await.is_err() {
+                    return false;
+                }
             }
-            Some(())
+            true
         };
-        timeout(self.config.lease() + self.timers.slack(), replied).await == Ok(Some(()))
+
+        timeout(self.config.lease() + self.timers.slack(), replied).await.unwrap_or(false)
     }
 }

@@ -24,6 +24,9 @@ const LATEST_TTL: Duration = Duration::from_secs(5);
 /// Maximum delay that failed elections add before the next election.
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 
+/// Failed elections double the election timeout at most this often.
+const MAX_DOUBLINGS: u64 = 8;
+
 /// The latest measurements of one delay.
 #[derive(Debug, Default)]
 struct Samples {
@@ -44,13 +47,18 @@ impl Samples {
     fn median(&self) -> Duration {
         let mut sorted: Vec<Duration> = self.values.iter().copied().collect();
         sorted.sort_unstable();
-        sorted.get(sorted.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+
+        let middle = sorted.len().saturating_sub(1) / 2;
+        sorted.get(middle).copied().unwrap_or_default()
     }
 
     /// Returns the median, or the latest sample if it is recent and longer.
     fn pessimistic(&self) -> Duration {
-        let latest = self.values.back().filter(|_| self.updated.is_some_and(|at| at.elapsed() < LATEST_TTL));
-        self.median().max(latest.copied().unwrap_or_default())
+        let is_recent = self.updated.is_some_and(|at| at.elapsed() < LATEST_TTL);
+        match self.values.back() {
+            Some(&latest) if is_recent => self.median().max(latest),
+            _ => self.median(),
+        }
     }
 }
 
@@ -111,7 +119,8 @@ impl Timers {
 
     /// The gap between two voters' turns to campaign: long enough for the first one's pre-vote to arrive.
     pub(crate) fn turn(&self, voters: &[NodeId]) -> Duration {
-        (self.config.election_timeout.0 / 5).max(self.round_trip(voters) * 3 / 4)
+        let (least, _) = self.config.election_timeout;
+        (least / 5).max(self.round_trip(voters) * 3 / 4)
     }
 
     /// The wait before a pre-vote is repeated. `jitter` is between 0 and 1.
@@ -124,8 +133,11 @@ impl Timers {
     /// election that failed, which covers delays that this node cannot measure, such as the other voters' disks.
     pub(crate) fn election_timeout(&self, voters: &[NodeId], jitter: f64, failed: u64) -> Duration {
         let first = self.pre_vote_timeout(voters, jitter) + self.sync().mul_f64(2.0 + jitter);
-        let backoff = first * ((1 << failed.min(8)) - 1);
-        first + backoff.min(MAX_BACKOFF.mul_f64(0.5 + jitter / 2.0))
+
+        let factor = 1 << failed.min(MAX_DOUBLINGS);
+        let backoff = first * (factor - 1);
+        let max_backoff = MAX_BACKOFF.mul_f64(0.5 + jitter / 2.0);
+        first + backoff.min(max_backoff)
     }
 
     /// How long a node without a leader keeps its watches and accepts writes: the setting, plus one slow election.

@@ -39,12 +39,15 @@ pub(crate) struct Grant {
 
 /// Marks a vote request as unanswered until it is dropped.
 #[derive(Debug)]
-pub(crate) struct PendingVote<'a>(&'a Ballots, NodeId);
+pub(crate) struct PendingVote<'a> {
+    ballots: &'a Ballots,
+    voter: NodeId,
+}
 
 impl Drop for PendingVote<'_> {
     fn drop(&mut self) {
-        let mut pending = self.0.pending.lock();
-        pending.entry(self.1).and_modify(|count| *count -= 1);
+        let mut pending = self.ballots.pending.lock();
+        pending.entry(self.voter).and_modify(|count| *count -= 1);
         pending.retain(|_, count| *count > 0);
     }
 }
@@ -52,7 +55,7 @@ impl Drop for PendingVote<'_> {
 impl Ballots {
     pub(crate) fn request_vote(&self, voter: NodeId) -> PendingVote<'_> {
         *self.pending.lock().entry(voter).or_default() += 1;
-        PendingVote(self, voter)
+        PendingVote { ballots: self, voter }
     }
 
     /// Whether this voter still owes a reply. It may be syncing its vote, which a new term would make worthless.
@@ -71,10 +74,10 @@ impl Ballots {
         }
     }
 
-    /// Whether `own` should abandon a pre-vote that it sent at `sent`. If two pre-votes cross, both are granted and the
-    /// votes would split, so the node with the larger id yields.
-    pub(crate) fn must_yield(&self, own: NodeId, sent: Instant) -> bool {
-        self.granted().is_some_and(|grant| grant.at >= sent && grant.to < own)
+    /// Whether `candidate` should abandon a pre-vote that it sent at `sent`. If two pre-votes cross, both are granted
+    /// and the votes would split, so the node with the larger id yields.
+    pub(crate) fn must_yield(&self, candidate: NodeId, sent: Instant) -> bool {
+        self.granted().is_some_and(|grant| grant.at >= sent && grant.to < candidate)
     }
 }
 
@@ -87,9 +90,13 @@ impl Inner {
     /// Returns this node's vote, and the time of the vote or of the last contact with the leader. Times before this
     /// node's start are ignored.
     pub(crate) async fn vote_and_last_contact(&self) -> Result<(Vote, Option<Instant>), Fatal<TypeConfig>> {
-        let (vote, at) = self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
-        let called = at.and_then(|at| Instant::now().checked_sub(at.elapsed())).filter(|at| *at > self.started);
-        Ok((vote, called.max(self.last_leader_traffic())))
+        let (vote, modified) =
+            self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
+
+        // openraft has its own type for instants.
+        let modified = modified.and_then(|at| Instant::now().checked_sub(at.elapsed()));
+        let last_rpc = modified.filter(|at| *at > self.started);
+        Ok((vote, last_rpc.max(self.last_leader_traffic())))
     }
 
     /// How long a leader may go without a reply from a quorum before it doubts that it leads. Replies are dated by when
@@ -105,9 +112,12 @@ impl Inner {
 
     /// Whether a leader's lease is running, so that candidates are rejected.
     fn has_leader(&self, vote: Vote, last_contact: Option<Instant>) -> bool {
+        if self.has_quorum() {
+            return true;
+        }
+
         let leader = NodeId(wire::Vote::from(vote).node);
-        let is_recent = |at: Instant| at.elapsed() < self.timers.lease(leader);
-        self.has_quorum() || vote.committed && last_contact.is_some_and(is_recent)
+        vote.committed && last_contact.is_some_and(|at| at.elapsed() < self.timers.lease(leader))
     }
 
     /// Whether this node would vote for the candidate (Raft dissertation §9.6). Nothing is written.
@@ -115,14 +125,17 @@ impl Inner {
         &self,
         request: wire::VoteRequest,
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
-        let (candidate, term) = (NodeId(request.vote.node), request.vote.term);
+        let candidate = NodeId(request.vote.node);
+        let term = request.vote.term;
         let (vote, last_contact) = self.vote_and_last_contact().await?;
         let last_log = self.raft.data_metrics().borrow_watched().last_log;
+
         let is_up_to_date = VoteRequest::<TypeConfig>::from(request).last_log_id >= last_log;
         let granted = !self.has_leader(vote, last_contact) && is_up_to_date && term > vote.leader_id.term;
         if granted {
             self.ballots.grant(term, candidate);
         }
+
         Ok(VoteResponse::new(vote, last_log, granted))
     }
 
@@ -132,8 +145,10 @@ impl Inner {
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
         let (vote, last_contact) = self.vote_and_last_contact().await?;
         if !request.transfer && self.has_leader(vote, last_contact) {
-            return Ok(VoteResponse::new(vote, self.raft.data_metrics().borrow_watched().last_log, false));
+            let last_log = self.raft.data_metrics().borrow_watched().last_log;
+            return Ok(VoteResponse::new(vote, last_log, false));
         }
+
         // The flag only skips openraft's lease. It still checks the term and the log.
         self.raft.vote(wire::VoteRequest { transfer: true, ..request }.into()).await
     }
@@ -142,8 +157,10 @@ impl Inner {
     pub(crate) async fn campaign(&self, vote: Vote) -> Result<(), Fatal<TypeConfig>> {
         // openraft does not campaign within its own lease. It drops the lease when it learns of a transfer to any other
         // node, and does nothing else in that case.
-        let transfer = TransferLeaderRequest::new(vote, NodeId(!self.id.0), None);
+        let any_other_node = NodeId(!self.id.0);
+        let transfer = TransferLeaderRequest::new(vote, any_other_node, None);
         let _accepted = self.raft.handle_transfer_leader(transfer).await?;
+
         self.raft.trigger().elect(true).await
     }
 }

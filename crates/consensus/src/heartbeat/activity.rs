@@ -24,8 +24,10 @@ pub(crate) struct ActivityGuard<'a>(&'a RequestActivity);
 
 impl Drop for ActivityGuard<'_> {
     fn drop(&mut self) {
-        let mut requests = self.0.0.lock();
-        *requests = Requests { open: requests.open - 1, ended: Some(Instant::now()) };
+        let Self(activity) = self;
+        let mut requests = activity.0.lock();
+        requests.open -= 1;
+        requests.ended = Some(Instant::now());
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::pin::pin;
 
+use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::sync::oneshot;
 
@@ -14,9 +15,14 @@ use crate::wire::AppendResponse;
 
 /// Handles an append request without entries. Responds immediately if the response claims nothing that is not yet
 /// durable.
-pub(crate) async fn respond(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Result<AppendResponse, String> {
-    let (vote, previous) = (request.vote, request.prev_log_id);
+pub(crate) async fn respond(
+    raft: &Raft,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Result<AppendResponse, RaftError<TypeConfig>> {
+    let vote = request.vote;
+    let previous = request.prev_log_id;
     let mut stored = pin!(raft.append_entries(request));
+
     // Polled second, so that openraft has processed the request and renewed the lease before it reports its vote.
     let mut followed = pin!(async {
         let (sender, receiver) = oneshot::channel();
@@ -24,30 +30,33 @@ pub(crate) async fn respond(raft: &Raft, request: AppendEntriesRequest<TypeConfi
         let _ = raft.external_request(move |state| _ = sender.send(*state.vote_ref() == vote)).await;
         receiver.await.unwrap_or(false)
     });
+
     tokio::select! {
         biased;
-        response = &mut stored => return to_wire(response, previous),
+        response = &mut stored => return Ok(to_wire(response?, previous)),
         followed = &mut followed => if followed && is_durable(raft, vote, previous) {
             return Ok(AppendResponse::Stored(previous.map(Into::into)));
         },
     }
-    to_wire(stored.await, previous)
+
+    Ok(to_wire(stored.await?, previous))
 }
 
 /// Returns whether this node has persisted its vote for that leader and the leader's log up to `previous`.
 fn is_durable(raft: &Raft, vote: Vote, previous: Option<LogId>) -> bool {
-    let promised = raft.watch_vote_progress().get().is_some_and(|known| known.leader_id == vote.leader_id);
+    let has_voted = raft.watch_vote_progress().get().is_some_and(|durable| durable.leader_id == vote.leader_id);
+
     // Entries written under this leader extend its log, so all earlier entries match too.
-    let written =
-        raft.watch_log_progress().get().filter(|known| known.vote == vote).and_then(|known| known.last_log_id);
-    promised && (previous.is_none() || previous <= written)
+    let last_written = match raft.watch_log_progress().get() {
+        Some(durable) if durable.vote == vote => durable.last_log_id,
+        _ => None,
+    };
+
+    has_voted && (previous.is_none() || previous <= last_written)
 }
 
-fn to_wire<E: ToString>(
-    response: Result<AppendEntriesResponse<TypeConfig>, E>,
-    previous: Option<LogId>,
-) -> Result<AppendResponse, String> {
-    Ok(match response.map_err(|error| error.to_string())? {
+fn to_wire(response: AppendEntriesResponse<TypeConfig>, previous: Option<LogId>) -> AppendResponse {
+    match response {
         AppendEntriesResponse::Success => AppendResponse::Stored(previous.map(Into::into)),
         AppendEntriesResponse::PartialSuccess(stored) => AppendResponse::Stored(stored.map(Into::into)),
         AppendEntriesResponse::HigherVote(vote) => AppendResponse::HigherVote(vote.into()),
@@ -56,5 +65,5 @@ fn to_wire<E: ToString>(
             Some(previous) => AppendResponse::Conflict(previous.into()),
             None => AppendResponse::Stored(None),
         },
-    })
+    }
 }

@@ -3,7 +3,7 @@
 //! It uses a dedicated thread, so that a leader whose runtime is briefly busy is not replaced, and an idle leader does
 //! not wake its runtime for each heartbeat.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -28,27 +28,52 @@ pub(crate) struct HeartbeatSender {
 impl HeartbeatSender {
     /// Starts the sender. It runs as a task in simulations, or if no thread can be spawned.
     pub(crate) fn start(inner: &Arc<Inner>, beat: Beat) -> Self {
-        let ((alive, beat), inner_weak) = (watch::channel(beat), Arc::downgrade(inner));
-        // Returns the delay until the next heartbeat.
-        let send = move || {
-            let inner = inner_weak.upgrade().filter(|_| beat.has_changed().is_ok())?;
-            beat.borrow().send(&inner);
-            Some(period(&inner))
-        };
-        let in_thread = send.clone();
-        let run = move || {
-            while let Some(period) = in_thread() {
+        let (alive, beat) = watch::channel(beat);
+        let worker = Worker { inner: Arc::downgrade(inner), beat };
+
+        let has_thread = inner.blocks && worker.clone().spawn_thread().is_ok();
+        if !has_thread {
+            worker.spawn_task();
+        }
+
+        Self { _alive: alive }
+    }
+}
+
+/// The thread or task behind a [`HeartbeatSender`].
+#[derive(Clone)]
+struct Worker {
+    inner: Weak<Inner>,
+    beat: watch::Receiver<Beat>,
+}
+
+impl Worker {
+    fn spawn_thread(self) -> std::io::Result<thread::JoinHandle<()>> {
+        thread::Builder::new().name("pacemaker".into()).spawn(move || {
+            while let Some(period) = self.send() {
                 thread::sleep(clock::until_tick(period));
             }
-        };
-        if !inner.blocks || thread::Builder::new().name("pacemaker".into()).spawn(run).is_err() {
-            tokio::spawn(async move {
-                while let Some(period) = send() {
-                    clock::tick(period).await;
-                }
-            });
+        })
+    }
+
+    fn spawn_task(self) {
+        tokio::spawn(async move {
+            while let Some(period) = self.send() {
+                clock::tick(period).await;
+            }
+        });
+    }
+
+    /// Sends one heartbeat to each recipient. Returns the delay until the next, or `None` if the worker should stop.
+    fn send(&self) -> Option<Duration> {
+        let inner = self.inner.upgrade()?;
+        let is_sender_dropped = self.beat.has_changed().is_err();
+        if is_sender_dropped {
+            return None;
         }
-        Self { _alive: alive }
+
+        self.beat.borrow().send(&inner);
+        Some(period(&inner))
     }
 }
 
@@ -60,8 +85,12 @@ fn period(inner: &Inner) -> Duration {
 impl Beat {
     /// A hung leader stops receiving confirmations that its datagrams arrive, and so stops sending them.
     fn send(&self, inner: &Inner) {
-        if inner.heartbeats.confirmed_until(&self.to).is_some() && !inner.heartbeats.has_resigned(self.term) {
-            self.to.iter().for_each(|id| _ = inner.dial.send_heartbeat(*id, Protocol::Raft, self.term));
+        if inner.heartbeats.confirmed_until(&self.to).is_none() || inner.heartbeats.has_resigned(self.term) {
+            return;
+        }
+
+        for follower in &self.to {
+            inner.dial.send_heartbeat(*follower, Protocol::Raft, self.term);
         }
     }
 }

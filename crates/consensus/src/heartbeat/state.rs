@@ -14,13 +14,19 @@ pub(crate) const RPC_PERIOD: Duration = Duration::from_secs(1);
 /// leader sends RPCs at the full heartbeat rate, and steps down only if no quorum responds within its lease.
 pub(crate) const CONFIRMATION_TTL: Duration = Duration::from_millis(1500);
 
+#[derive(Clone, Copy, Debug)]
+struct Datagram {
+    received: Instant,
+    term: u64,
+}
+
 /// The delivery state of heartbeat datagrams.
 #[derive(Debug, Default)]
 pub(crate) struct HeartbeatState {
-    /// Time and term of the last datagram from this node's leader.
-    last_received: Mutex<Option<(Instant, u64)>>,
+    /// The last datagram from this node's leader.
+    last_received: Mutex<Option<Datagram>>,
     /// When each follower last confirmed that this node's datagrams arrive.
-    arrived: Mutex<BTreeMap<NodeId, Instant>>,
+    confirmations: Mutex<BTreeMap<NodeId, Instant>>,
     /// The learners that get no heartbeat RPCs for now; see [`crate::heartbeat::quiet`].
     quiet_learners: Mutex<BTreeSet<NodeId>>,
     /// The term in which this node transferred leadership.
@@ -30,32 +36,32 @@ pub(crate) struct HeartbeatState {
 impl HeartbeatState {
     /// Records a datagram from the leader of `term`.
     pub(crate) fn on_datagram(&self, term: u64) {
-        *self.last_received.lock() = Some((Instant::now(), term));
+        *self.last_received.lock() = Some(Datagram { received: Instant::now(), term });
     }
 
     /// Returns when the last datagram arrived.
     pub(crate) fn last_received(&self) -> Option<Instant> {
-        self.last_received.lock().map(|(at, _)| at)
+        self.last_received.lock().map(|datagram| datagram.received)
     }
 
     /// Returns whether datagrams from this term's leader arrive here, for the response to its RPC. The next leader may
     /// not support them.
     pub(crate) fn is_receiving_from(&self, term: u64) -> bool {
-        self.last_received.lock().is_some_and(|(at, of)| of == term && at.elapsed() < RPC_PERIOD * 2)
+        self.last_received.lock().is_some_and(|last| last.term == term && last.received.elapsed() < RPC_PERIOD * 2)
     }
 
     /// Records a follower's confirmation.
-    pub(crate) fn confirm(&self, at: NodeId) {
-        self.arrived.lock().insert(at, Instant::now());
+    pub(crate) fn confirm(&self, follower: NodeId) {
+        self.confirmations.lock().insert(follower, Instant::now());
     }
 
     /// Discards a follower's confirmation, so that it gets RPCs until it confirms again.
     pub(crate) fn revoke(&self, follower: NodeId) {
-        self.arrived.lock().remove(&follower);
+        self.confirmations.lock().remove(&follower);
     }
 
     pub(crate) fn is_confirmed_within(&self, follower: NodeId, time: Duration) -> bool {
-        self.arrived.lock().get(&follower).is_some_and(|at| at.elapsed() < time)
+        self.confirmations.lock().get(&follower).is_some_and(|at| at.elapsed() < time)
     }
 
     pub(crate) fn set_quiet_learners(&self, learners: BTreeSet<NodeId>) {
@@ -68,9 +74,17 @@ impl HeartbeatState {
 
     /// Returns until when delivery to all of `followers` is confirmed, or `None` if it is not confirmed now.
     pub(crate) fn confirmed_until(&self, followers: &[NodeId]) -> Option<Instant> {
-        let (arrived, now) = (self.arrived.lock(), Instant::now());
-        let oldest = followers.iter().try_fold(now, |oldest, id| Some(oldest.min(*arrived.get(id)?)))?;
-        Some(oldest + CONFIRMATION_TTL).filter(|until| *until > now)
+        let confirmations = self.confirmations.lock();
+        let now = Instant::now();
+
+        let mut oldest = now;
+        for follower in followers {
+            let confirmed = confirmations.get(follower)?;
+            oldest = oldest.min(*confirmed);
+        }
+
+        let expiry = oldest + CONFIRMATION_TTL;
+        (expiry > now).then_some(expiry)
     }
 
     /// Records a leadership transfer. openraft accepts no more proposals, so followers must not keep waiting for this

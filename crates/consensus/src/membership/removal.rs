@@ -21,9 +21,12 @@ impl Node {
     /// Reports whether this node belongs to the Raft group at `revision` of the cluster's state.
     pub fn set_in_group(&self, in_group: bool, revision: Revision) {
         self.inner.removal.send_if_modified(|removal| {
-            let revision = if in_group { removal.revision } else { revision };
-            let now = Removal { revision, is_removed: !in_group };
-            std::mem::replace(removal, now) != now
+            let before = *removal;
+            removal.is_removed = !in_group;
+            if !in_group {
+                removal.revision = revision;
+            }
+            *removal != before
         });
     }
 }
@@ -31,8 +34,11 @@ impl Node {
 impl Inner {
     /// Returns whether this node's state predates its removal.
     pub(crate) fn is_obsolete(&self) -> bool {
+        let removal = self.removal.borrow();
+        let applied = self.published.view().revision();
+
         // A node that never held the log has no obsolete state to hide.
-        (1..self.removal.borrow().revision.0).contains(&self.published.view().revision().0)
+        applied.0 > 0 && applied < removal.revision
     }
 
     /// A node that was added again may be needed for an election before it has caught up.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt, stream};
-use net_cluster::{Channel, ChannelError, Dial, DialError, Method, NodeId, Protocol, calls};
+use net_cluster::{Channel, ChannelError, Dial, DialError, Method, NodeId, Protocol, calls, channel};
 use openraft::alias::SnapshotOf;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -82,8 +82,13 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(dial: Arc<dyn Dial>) -> Self {
-        let (sending, heartbeats, transfers, ballots) = Default::default();
-        Self { dial, sending, heartbeats, transfers, ballots }
+        Self {
+            dial,
+            sending: SnapshotTransfers::default(),
+            heartbeats: Arc::default(),
+            transfers: Arc::default(),
+            ballots: Arc::default(),
+        }
     }
 }
 
@@ -97,6 +102,17 @@ pub(crate) struct Peer {
     is_for_heartbeats: bool,
 }
 
+/// Runs one step of a call, and fails with [`CallError::TimedOut`] after `limit`.
+pub(crate) async fn within<T, E>(limit: Duration, step: impl Future<Output = Result<T, E>>) -> Result<T, CallError>
+where
+    CallError: From<E>,
+{
+    match timeout(limit, step).await {
+        Ok(result) => Ok(result?),
+        Err(_) => Err(CallError::TimedOut(limit)),
+    }
+}
+
 /// Opens a channel with a timeout.
 pub(crate) async fn open(
     dial: &dyn Dial,
@@ -105,7 +121,7 @@ pub(crate) async fn open(
     method: Method,
     limit: Duration,
 ) -> Result<Channel, CallError> {
-    Ok(timeout(limit, dial.open(to, protocol, method)).await.map_err(|_| CallError::TimedOut(limit))??)
+    within(limit, dial.open(to, protocol, method)).await
 }
 
 /// Sends one frame and waits for one in response.
@@ -127,23 +143,48 @@ impl Peer {
             let reply = exchange(&mut channel, &codec::encode(request)).await?;
             unwrap_reply(&reply)
         };
-        timeout(limit, call).await.map_err(|_| CallError::TimedOut(limit))?
+        within(limit, call).await
+    }
+
+    /// Returns the idle append channel, or opens a new one.
+    async fn append_channel(&self) -> Result<(channel::Receiver, channel::Sender), RPCError<TypeConfig>> {
+        let idle_channel = self.idle_channel.lock().take();
+        if let Some(halves) = idle_channel {
+            return Ok(halves);
+        }
+
+        match open(&*self.shared.dial, self.id, Protocol::Raft, calls::APPEND, OPEN_TIMEOUT).await {
+            Ok(channel) => Ok(channel.split()),
+            Err(error) => {
+                sleep(RETRY_PAUSE).await;
+                Err(unreachable_peer(error))
+            }
+        }
     }
 
     /// Returns the last entry of a large request if the follower already has it. A new leader finds the end of each
     /// follower's log by binary search and sends a full batch with every probe, which takes seconds on a slow link.
     async fn already_has(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-        let size = |entry: &Entry| if let EntryPayload::Normal(command) = &entry.payload { command.0.len() } else { 0 };
-        let (first, last) = (request.entries.first()?.log_id, request.entries.last()?.log_id);
+        let first = request.entries.first()?.log_id;
+        let last = request.entries.last()?.log_id;
         let is_inherited = wire::LogId::from(first).term < request.vote.leader_id.term;
-        if !is_inherited || request.entries.iter().map(size).sum::<usize>() < LARGE_BYTES {
+        if !is_inherited || request.entries.iter().map(command_bytes).sum::<usize>() < LARGE_BYTES {
             return None;
         }
-        let (vote, leader_commit) = (request.vote, request.leader_commit);
-        let empty = AppendEntriesRequest { vote, prev_log_id: Some(last), entries: Vec::new(), leader_commit };
+
+        let probe = AppendEntriesRequest {
+            vote: request.vote,
+            prev_log_id: Some(last),
+            entries: Vec::new(),
+            leader_commit: request.leader_commit,
+        };
         let reply: wire::AppendResponse =
-            self.call(calls::APPEND, &convert::append_to_wire(empty), STALL_LIMIT).await.ok()?;
-        StreamAppendResult::<TypeConfig>::from(reply).ok().flatten().filter(|stored| *stored == last)
+            self.call(calls::APPEND, &convert::append_to_wire(probe), STALL_LIMIT).await.ok()?;
+
+        match StreamAppendResult::<TypeConfig>::from(reply) {
+            Ok(Some(stored)) if stored == last => Some(last),
+            _ => None,
+        }
     }
 
     /// Sends a snapshot, with no overall deadline as long as it makes progress. The final response must arrive within
@@ -156,14 +197,22 @@ impl Peer {
     ) -> Result<wire::Vote, CallError> {
         let mut channel = open(&*self.shared.dial, self.id, Protocol::Raft, calls::SNAPSHOT, OPEN_TIMEOUT).await?;
         channel.send(&codec::encode(&header)).await?;
+
         let mut pieces = snapshot.pieces();
         while let Some(piece) = pieces.next().await {
-            let sent = timeout(CHUNK_TIMEOUT, channel.send(&piece?)).await;
-            sent.map_err(|_| CallError::TimedOut(CHUNK_TIMEOUT))??;
+            within(CHUNK_TIMEOUT, channel.send(&piece?)).await?;
         }
         channel.finish().await?;
-        let reply = timeout(limit, channel.receive()).await.map_err(|_| CallError::TimedOut(limit))??;
+
+        let reply = within(limit, channel.receive()).await?;
         unwrap_reply(&reply.ok_or(CallError::NoResponse)?)
+    }
+}
+
+fn command_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(command) => command.0.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
 }
 
@@ -230,36 +279,33 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         Box::pin(async move {
             // openraft can only send a heartbeat to all nodes. It ignores one that has no response.
             if self.is_for_heartbeats && self.shared.heartbeats.is_quiet_learner(self.id) {
-                return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
+                return Ok(stream::empty().boxed());
             }
 
-            let first = input.next().now_or_never();
-            if let Some(Some(request)) = &first
+            let peeked = input.next().now_or_never();
+            let has_ended = matches!(peeked, Some(None));
+            let first = peeked.flatten();
+            if let Some(request) = &first
                 && let Some(last) = self.already_has(request).await
             {
-                return Ok(Box::pin(stream::iter([Ok(Ok(Some(last)))])) as BoxStream<'s, _>);
+                let stored = Ok(Some(last));
+                return Ok(stream::iter([Ok(stored)]).boxed());
             }
-            let rest = if matches!(first, Some(None)) { 0 } else { usize::MAX };
-            let input = stream::iter(first.flatten()).chain(input.take(rest));
-            let idle_channel = self.idle_channel.lock().take();
-            let (receiver, sender) = match idle_channel {
-                Some(halves) => halves,
-                None => match open(&*self.shared.dial, self.id, Protocol::Raft, calls::APPEND, OPEN_TIMEOUT).await {
-                    Ok(channel) => channel.split(),
-                    Err(error) => {
-                        sleep(RETRY_PAUSE).await;
-                        return Err(unreachable_peer(error));
-                    }
-                },
-            };
-            let replies = append::responses(self, input, receiver, sender);
-            let (id, heartbeats) = (self.id, self.shared.heartbeats.clone());
-            let noted = replies.inspect(move |reply| {
-                if let Ok(wire::AppendResponse::Pulsed(_)) = reply {
-                    heartbeats.confirm(id);
+
+            // A stream must not be polled again once it has ended.
+            let rest = input.take(if has_ended { 0 } else { usize::MAX });
+            let requests = stream::iter(first).chain(rest);
+            let (receiver, sender) = self.append_channel().await?;
+
+            let follower = self.id;
+            let heartbeats = self.shared.heartbeats.clone();
+            let responses = append::responses(self, requests, receiver, sender).map(move |response| {
+                if let Ok(wire::AppendResponse::Pulsed(_)) = response {
+                    heartbeats.confirm(follower);
                 }
+                response.map(Into::into)
             });
-            Ok(Box::pin(noted.map(|reply| reply.map(Into::into))) as BoxStream<'s, _>)
+            Ok(responses.boxed())
         })
     }
 
@@ -283,11 +329,16 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         if ballots.is_pending(self.id) {
             return Err(unreachable_peer(CallError::VotePending));
         }
-        let (request, sent) = (wire::VoteRequest::from(request), Instant::now());
+
+        let request = wire::VoteRequest::from(request);
+        let sent = Instant::now();
         let reply = self.call::<_, wire::VoteResponse>(calls::PRE_VOTE, &request, PRE_VOTE_TIMEOUT).await;
         let mut response: VoteResponse<TypeConfig> = reply.map_err(unreachable_peer)?.into();
+
         let leader_is_back = heartbeats.last_received() > Some(sent);
-        response.vote_granted &= !leader_is_back && !ballots.must_yield(NodeId(request.vote.node), sent);
+        if leader_is_back || ballots.must_yield(NodeId(request.vote.node), sent) {
+            response.vote_granted = false;
+        }
         Ok(response)
     }
 
@@ -301,7 +352,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let limit = option.soft_ttl();
         let meta = convert::meta_to_wire(&snapshot.meta);
         let header = wire::SnapshotHeader { vote: vote.into(), meta, length: snapshot.snapshot.length() };
-        let _sent = self.shared.sending.begin(self.id, snapshot.meta.last_log_id.map_or(0, |id| id.index));
+
+        let last_index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
+        let _transfer = self.shared.sending.begin(self.id, last_index);
+
         let send = self.send_snapshot(header, snapshot.snapshot, limit);
         tokio::select! {
             biased;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use net_cluster::{Caller, Channel, ChannelError, Method, NodeId, Serve, calls};
 use tracing::debug;
@@ -29,10 +30,19 @@ impl Serve for RpcService {
 }
 
 impl RpcService {
+    async fn propose(&self, command: Bytes) -> ProposeResponse {
+        // Decode the command before it enters the log, where it would make every node fail.
+        match store::wire::decode_command(&command) {
+            Ok(_) => self.0.propose_forwarded(command).await.into(),
+            Err(error) => ProposeResponse::Refused(error.to_string()),
+        }
+    }
+
     async fn resign(&self, request: &[u8]) -> Reply<u64> {
         let Ok(MoveRequest { to }) = codec::decode(request) else {
             return Reply::Failed("failed to decode the request".into());
         };
+
         match self.0.resign(to.map(NodeId)).await {
             Ok(leader) => Reply::Ok(leader.0),
             Err(error) => Reply::Failed(error.to_string()),
@@ -43,21 +53,20 @@ impl RpcService {
         if caller == Caller::Anonymous {
             return Ok(());
         }
+
         let (mut channel, meter) = Meter::attach(channel, || ());
         let Some(Ok(Some(request))) = meter.unless_stalled(STALL_TIMEOUT, channel.receive()).await else {
             return Ok(());
         };
+
         let _activity = self.0.activity.begin();
         let response = match method {
-            calls::PROPOSE => match store::wire::decode_command(&request) {
-                Ok(_) => codec::encode(&ProposeResponse::from(self.0.propose_forwarded(request).await)),
-                // Decode the command before it enters the log, where it would make every node fail.
-                Err(error) => codec::encode(&ProposeResponse::Refused(error.to_string())),
-            },
+            calls::PROPOSE => codec::encode(&self.propose(request).await),
             calls::READ_INDEX => codec::encode(&self.0.read_index_here().await),
             calls::MOVE => codec::encode(&self.resign(&request).await),
             _ => return Ok(()),
         };
+
         channel.send(&response).await?;
         channel.finish().await
     }

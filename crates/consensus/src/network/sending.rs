@@ -25,13 +25,16 @@ struct Transfer {
 
 /// Marks the end of a transfer when dropped.
 #[derive(Debug)]
-pub(crate) struct TransferGuard(SnapshotTransfers, NodeId);
+pub(crate) struct TransferGuard {
+    transfers: SnapshotTransfers,
+    follower: NodeId,
+}
 
 impl SnapshotTransfers {
     /// Registers the transfer of a snapshot that ends at index `last`, until the guard is dropped.
     pub(crate) fn begin(&self, to: NodeId, last: u64) -> TransferGuard {
         self.0.lock().insert(to, Transfer { last, ended: None });
-        TransferGuard(self.clone(), to)
+        TransferGuard { transfers: self.clone(), follower: to }
     }
 
     /// Returns the last index of each snapshot that a follower will continue from.
@@ -44,7 +47,7 @@ impl SnapshotTransfers {
 
 impl Drop for TransferGuard {
     fn drop(&mut self) {
-        if let Some(transfer) = self.0.0.lock().get_mut(&self.1) {
+        if let Some(transfer) = self.transfers.0.lock().get_mut(&self.follower) {
             transfer.ended = Some(Instant::now());
         }
     }

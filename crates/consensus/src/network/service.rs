@@ -3,11 +3,12 @@
 //! In addition to the caller table in `net`, a caller must be in this Raft group or have a role that can be. It may act
 //! only for itself: a vote or append in another node's name is rejected.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::{Stream, StreamExt};
 use net_cluster::{Caller, Channel, ChannelError, Method, NodeId, Role, Serve, calls, channel};
 use openraft::alias::SnapshotOf;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -22,7 +23,7 @@ use crate::network::transfer::Meter;
 use crate::node::Inner;
 use crate::types::TypeConfig;
 use crate::wire::codec::{self, DecodeError};
-use crate::wire::convert;
+use crate::wire::convert::{self, InvalidMembership};
 use crate::wire::{self, Reply};
 
 /// Timeout for receiving the request of a unary call.
@@ -55,7 +56,7 @@ enum ServeError {
     #[error("failed to decode the request")]
     Decode(#[from] DecodeError),
     #[error("invalid request: {0}")]
-    Invalid(String),
+    Invalid(InvalidMembership),
     #[error("failed to store the snapshot")]
     Snapshot(#[from] std::io::Error),
 }
@@ -83,54 +84,62 @@ impl RaftService {
     async fn handle(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), ServeError> {
         let caller = self.admit(caller)?;
         match method {
-            calls::APPEND => self.append(caller, self.meter(caller, channel).0).await,
-            calls::STANDING => {
-                let report: wire::PositionReport = request(&mut channel).await?;
-
-                // A node that has just started may have lost entries or the commit index. An RPC repairs both.
-                if report.position.index == 0 {
-                    self.inner.heartbeats.revoke(caller);
-                }
-
-                let known = self.inner.positions.on_report(caller, report);
-                respond(&mut channel, Ok::<_, String>(known)).await
-            }
+            calls::APPEND => self.append(caller, channel).await,
+            calls::STANDING => self.position_report(caller, channel).await,
             calls::VOTE | calls::PRE_VOTE | calls::TRANSFER if !self.inner.positions.may_vote() => {
                 respond(&mut channel, Err::<(), _>(ServeError::MayNotVote)).await
             }
-            calls::VOTE | calls::PRE_VOTE => {
-                let request: wire::VoteRequest = request(&mut channel).await?;
-                check_sender(caller, request.vote.node)?;
-                let response = match method {
-                    calls::VOTE => self.inner.handle_vote(request).await,
-                    _ => self.inner.handle_pre_vote(request).await,
-                };
-                respond(&mut channel, response.map(wire::VoteResponse::from)).await
-            }
+            calls::VOTE | calls::PRE_VOTE => self.vote(caller, method, channel).await,
             calls::SNAPSHOT => self.snapshot(caller, channel).await,
-            calls::TRANSFER => {
-                let request: wire::TransferRequest = request(&mut channel).await?;
-                check_sender(caller, request.from.node)?;
-                let response = match self.inner.raft.handle_transfer_leader(request.into()).await {
-                    Ok(accepted) => accepted.map_err(|error| error.to_string()),
-                    Err(fatal) => Err(fatal.to_string()),
-                };
-                respond(&mut channel, response).await
-            }
+            calls::TRANSFER => self.transfer_leader(caller, channel).await,
             unknown => Err(ServeError::Method(unknown)),
+        }
+    }
+
+    async fn position_report(&self, caller: NodeId, mut channel: Channel) -> Result<(), ServeError> {
+        let report: wire::PositionReport = request(&mut channel).await?;
+
+        // A node that has just started may have lost entries or the commit index. An RPC repairs both.
+        if report.position.index == 0 {
+            self.inner.heartbeats.revoke(caller);
+        }
+
+        let remembered = self.inner.positions.on_report(caller, report);
+        respond(&mut channel, Ok::<_, Infallible>(remembered)).await
+    }
+
+    async fn vote(&self, caller: NodeId, method: Method, mut channel: Channel) -> Result<(), ServeError> {
+        let request: wire::VoteRequest = request(&mut channel).await?;
+        check_sender(caller, request.vote.node)?;
+
+        let response = match method {
+            calls::VOTE => self.inner.handle_vote(request).await,
+            _ => self.inner.handle_pre_vote(request).await,
+        };
+        respond(&mut channel, response.map(wire::VoteResponse::from)).await
+    }
+
+    async fn transfer_leader(&self, caller: NodeId, mut channel: Channel) -> Result<(), ServeError> {
+        let request: wire::TransferRequest = request(&mut channel).await?;
+        check_sender(caller, request.from.node)?;
+
+        match self.inner.raft.handle_transfer_leader(request.into()).await {
+            Ok(response) => respond(&mut channel, response).await,
+            Err(fatal) => respond(&mut channel, Err::<(), _>(fatal)).await,
         }
     }
 
     /// Checks that the caller may make Raft calls. The role in the replicated membership counts too, because a new
     /// standby has no Raft membership yet and a voter that was down for long has an outdated one.
     fn admit(&self, caller: Caller) -> Result<NodeId, ServeError> {
-        let known = |id: NodeId| {
+        let is_in_group = |id: NodeId| {
             let metrics = self.inner.raft.server_metrics().borrow_watched().clone();
             metrics.membership_config.get_node(&id).is_some()
         };
+
         match caller {
             Caller::Member(id, Role::Voter | Role::Standby) => Ok(id),
-            Caller::Member(id, Role::Worker) if known(id) => Ok(id),
+            Caller::Member(id, Role::Worker) if is_in_group(id) => Ok(id),
             Caller::Member(..) | Caller::Anonymous => Err(ServeError::NotInGroup),
         }
     }
@@ -148,7 +157,9 @@ impl RaftService {
     }
 
     async fn append(&self, caller: NodeId, channel: Channel) -> Result<(), ServeError> {
+        let (channel, _) = self.meter(caller, channel);
         let (mut receiver, mut sender) = channel.split();
+
         // A leader's heartbeats use their own channel, and get a response without waiting for pending disk writes.
         let first = loop {
             let Some(request) = next_append(caller, &mut receiver).await? else { return Ok(sender.finish().await?) };
@@ -156,31 +167,16 @@ impl RaftService {
             if !request.entries.is_empty() {
                 break request;
             }
+
             let term = request.vote.leader_id.term;
             let response = heartbeat::reply::respond(&self.inner.raft, request).await;
-            let arrive = self.inner.heartbeats.is_receiving_from(term);
-            sender.send(&reply(response.map(|response| if arrive { response.pulsed() } else { response }))).await?;
+            let receives_datagrams = self.inner.heartbeats.is_receiving_from(term);
+            let response = if receives_datagrams { response.map(wire::AppendResponse::pulsed) } else { response };
+            sender.send(&reply(response)).await?;
         };
-        let inner = self.inner.clone();
-        let requests = futures::stream::unfold((Some(first), receiver), move |(first, mut receiver)| {
-            let inner = inner.clone();
-            async move {
-                let request = match first {
-                    Some(first) => first,
-                    None => {
-                        let next = next_append(caller, &mut receiver).await;
-                        next.inspect_err(|error| debug!(%error, %caller, "append channel ended")).ok()??
-                    }
-                };
-                inner.contact.record();
-                inner.activity.record_remote();
-                // On an exhausted disk, drop the entries; the leader will resend them. The remaining space is needed
-                // for votes.
-                let taken = request.entries.is_empty() || !inner.log.is_exhausted();
-                taken.then_some((request, (None, receiver)))
-            }
-        });
-        let mut responses = Box::pin(self.inner.raft.stream_append(Box::pin(requests)));
+
+        let requests = AppendRequests { inner: self.inner.clone(), caller, first: Some(first), receiver };
+        let mut responses = Box::pin(self.inner.raft.stream_append(Box::pin(requests.into_stream())));
         while let Some(response) = responses.next().await {
             sender.send(&reply(response.map(wire::AppendResponse::from))).await?;
         }
@@ -192,18 +188,64 @@ impl RaftService {
         let header: wire::SnapshotHeader = request(&mut channel).await?;
         check_sender(caller, header.vote.node)?;
         let meta = convert::meta_from_wire(header.meta.clone()).map_err(ServeError::Invalid)?;
+
         let mut incoming = self.snapshots.receive(&header)?;
-        while let Some(piece) =
-            meter.unless_stalled(STALL_TIMEOUT, channel.receive()).await.ok_or(ServeError::TimedOut)??
-        {
+        loop {
+            let received = meter.unless_stalled(STALL_TIMEOUT, channel.receive()).await.ok_or(ServeError::TimedOut)?;
+            let Some(piece) = received? else { break };
             self.inner.contact.record();
-            let written = move |_: &Snapshots| incoming.write(&piece).map(|()| incoming);
-            incoming = self.snapshots.blocking(written).await?;
+
+            let write = move |_: &Snapshots| {
+                incoming.write(&piece)?;
+                Ok(incoming)
+            };
+            incoming = self.snapshots.blocking(write).await?;
         }
+
         let snapshot = self.snapshots.blocking(|_| incoming.finish()).await?;
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> { meta, snapshot };
         let response = self.inner.raft.install_full_snapshot(header.vote.into(), snapshot).await;
         respond(&mut channel, response.map(|response| wire::Vote::from(response.vote))).await
+    }
+}
+
+/// The requests on a leader's replication channel.
+struct AppendRequests {
+    inner: Arc<Inner>,
+    caller: NodeId,
+    /// The request that has already been read from `receiver`.
+    first: Option<AppendEntriesRequest<TypeConfig>>,
+    receiver: channel::Receiver,
+}
+
+impl AppendRequests {
+    fn into_stream(self) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
+        futures::stream::unfold(self, |mut requests| async move {
+            let request = requests.next().await?;
+            Some((request, requests))
+        })
+    }
+
+    async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
+        let request = match self.first.take() {
+            Some(first) => first,
+            None => self.receive().await?,
+        };
+        self.inner.contact.record();
+        self.inner.activity.record_remote();
+
+        // On an exhausted disk, drop the entries; the leader will resend them. The remaining space is needed for votes.
+        if !request.entries.is_empty() && self.inner.log.is_exhausted() {
+            return None;
+        }
+        Some(request)
+    }
+
+    async fn receive(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
+        next_append(self.caller, &mut self.receiver).await.unwrap_or_else(|error| {
+            debug!(%error, caller = %self.caller, "append channel ended");
+            None
+        })
     }
 }
 

@@ -48,8 +48,12 @@ pub(crate) struct Transfers {
 
 impl Default for Transfers {
     fn default() -> Self {
-        let (received, sending, replies) = Default::default();
-        Self { received, sending, replies, window: Semaphore::new(LARGE_WINDOW_BYTES) }
+        Self {
+            received: Mutex::default(),
+            sending: Mutex::default(),
+            replies: Mutex::default(),
+            window: Semaphore::new(LARGE_WINDOW_BYTES),
+        }
     }
 }
 
@@ -75,7 +79,8 @@ impl Transfers {
     }
 
     fn is_active(&self) -> bool {
-        self.last_received().max(*self.sending.lock()).is_some_and(|at| at.elapsed() < STALL_LIMIT)
+        let last_activity = self.last_received().max(*self.sending.lock());
+        last_activity.is_some_and(|at| at.elapsed() < STALL_LIMIT)
     }
 
     /// Waits until a command of this size may be sent. Small commands never wait.
@@ -101,42 +106,52 @@ impl Transfers {
 
 impl Inner {
     /// Runs `work` until the deadline, and past it for as long as replication makes progress. `None` on timeout.
-    pub(crate) async fn while_progressing<T>(&self, deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn while_progressing<T>(&self, mut deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
         let applied = || self.published.progress.borrow().index;
-        let (mut work, mut deadline, end) = (pin!(work), deadline, Instant::now() + MAX_WAIT);
+        let mut work = pin!(work);
+        let final_deadline = Instant::now() + MAX_WAIT;
+
         loop {
             let before = applied();
             if let Ok(result) = timeout_at(deadline, &mut work).await {
                 return Some(result);
             }
+
             let is_moving = applied() > before || self.transfers.is_active();
-            if !is_moving || self.is_leaderless() || Instant::now() >= end {
+            if !is_moving || self.is_leaderless() || Instant::now() >= final_deadline {
                 return None;
             }
-            deadline = end.min(Instant::now() + STALL_LIMIT + self.timers.slack());
+            deadline = final_deadline.min(Instant::now() + STALL_LIMIT + self.timers.slack());
         }
     }
 }
 
 /// Notices the bytes that arrive on a channel before their frame is complete.
 #[derive(Debug)]
-pub(crate) struct Meter(Arc<Mutex<Instant>>);
+pub(crate) struct Meter {
+    last_read: Arc<Mutex<Instant>>,
+}
 
 impl Meter {
     /// `on_partial` is called whenever a read leaves a frame incomplete.
     pub(crate) fn attach(channel: Channel, on_partial: impl Fn() + Send + Sync + Unpin + 'static) -> (Channel, Self) {
-        let ((reader, writer), last) = (channel.into_raw(), Arc::new(Mutex::new(Instant::now())));
-        (Channel::new(MeteredReader { reader, last: last.clone(), on_partial }, writer), Self(last))
+        let (reader, writer) = channel.into_raw();
+        let last_read = Arc::new(Mutex::new(Instant::now()));
+        let reader = MeteredReader { reader, last_read: last_read.clone(), on_partial };
+        (Channel::new(reader, writer), Self { last_read })
     }
 
     /// Runs `receive`, and gives up once no byte has arrived for `limit`.
     pub(crate) async fn unless_stalled<T>(&self, limit: Duration, receive: impl Future<Output = T>) -> Option<T> {
-        let (mut receive, mut deadline) = (pin!(receive), Instant::now() + limit);
+        let mut receive = pin!(receive);
+        let mut deadline = Instant::now() + limit;
+
         loop {
             if let Ok(frame) = timeout_at(deadline, &mut receive).await {
                 return Some(frame);
             }
-            deadline = *self.0.lock() + limit;
+
+            deadline = *self.last_read.lock() + limit;
             if deadline <= Instant::now() {
                 return None;
             }
@@ -146,7 +161,7 @@ impl Meter {
 
 struct MeteredReader<R, F> {
     reader: R,
-    last: Arc<Mutex<Instant>>,
+    last_read: Arc<Mutex<Instant>>,
     on_partial: F,
 }
 
@@ -154,9 +169,11 @@ impl<R: AsyncRead + Unpin, F: Fn() + Unpin> AsyncRead for MeteredReader<R, F> {
     fn poll_read(mut self: Pin<&mut Self>, task: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.remaining();
         ready!(Pin::new(&mut self.reader).poll_read(task, buffer))?;
+
         // A channel reads into a buffer of exactly the frame's size.
-        if (1..before).contains(&buffer.remaining()) {
-            *self.last.lock() = Instant::now();
+        let is_partial = buffer.remaining() < before && buffer.remaining() > 0;
+        if is_partial {
+            *self.last_read.lock() = Instant::now();
             (self.on_partial)();
         }
         Poll::Ready(Ok(()))

@@ -1,6 +1,5 @@
 //! Verifies this node's disk with its peers at startup, then keeps reporting its log position and persisting theirs.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use std::time::Duration;
 use net_cluster::{NodeId, Protocol, calls};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, info, warn};
 
 use super::{DiskState, save, verify, verify_lost_log};
@@ -41,29 +40,32 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const UNANSWERED: u32 = 3;
 
 /// Reads the log position from disk, before the node starts.
-pub(crate) async fn found(log: &LogStore, snapshots: &Snapshots) -> io::Result<DurablePosition> {
+pub(crate) async fn position_on_disk(log: &LogStore, snapshots: &Snapshots) -> io::Result<DurablePosition> {
     use openraft::RaftLogReader as _;
     use openraft::storage::RaftLogStorage as _;
+
     let mut log = log.clone();
     let term = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
     let last = log.get_log_state().await?.last_log_id.map_or(0, |id| id.index);
+
     // The log advances to the end of a received snapshot only with its next sync, which a power cut may have prevented.
     Ok(DurablePosition { term, index: last.max(snapshots.last()) })
 }
 
-/// Runs until this node stops. `found` is the position to verify, and `disk` is the current one.
-pub(crate) async fn run(inner: Arc<Inner>, found: DurablePosition, disk: DurablePosition) {
+/// Runs until this node stops. `startup` is the position to verify, and `disk` is the current one.
+pub(crate) async fn run(inner: Arc<Inner>, startup: DurablePosition, disk: DurablePosition) {
     let mut reporter = PositionReporter {
         inner,
-        found,
+        startup,
         disk,
-        position: DurablePosition { index: 0, ..found },
+        position: DurablePosition { index: 0, ..startup },
         reported_to: BTreeMap::new(),
         unanswered: BTreeMap::new(),
         calls: JoinSet::new(),
         calling: BTreeMap::new(),
     };
     reporter.verify_disk().await;
+
     // Report no later position until it is on disk that this node may vote. Otherwise it would look rolled back at its
     // next start.
     while !reporter.write().await {
@@ -82,7 +84,7 @@ pub(crate) async fn run(inner: Arc<Inner>, found: DurablePosition, disk: Durable
         // Repeat a learner's report. A delayed report from while it was rolled back may have overtaken the latest one,
         // and would block its promotion until the next write. A voter in that situation is demoted, which is itself a
         // write. Such a delay becomes ever less likely, so the pauses double.
-        let is_intact_learner = !reporter.votes() && reporter.inner.positions.may_vote();
+        let is_intact_learner = !reporter.is_voter() && reporter.inner.positions.may_vote();
         rounds_as_learner = if is_intact_learner { rounds_as_learner + 1 } else { 0 };
         if rounds_as_learner.is_power_of_two() {
             reporter.reported_to.clear();
@@ -93,7 +95,7 @@ pub(crate) async fn run(inner: Arc<Inner>, found: DurablePosition, disk: Durable
 struct PositionReporter {
     inner: Arc<Inner>,
     /// The position at startup, before this node could vote.
-    found: DurablePosition,
+    startup: DurablePosition,
     /// The position on disk. A leader may still truncate the end of the log.
     disk: DurablePosition,
     /// The position that can never be truncated.
@@ -104,81 +106,116 @@ struct PositionReporter {
     unanswered: BTreeMap<NodeId, u32>,
     /// At most one call per node.
     calls: JoinSet<(NodeId, Result<DurablePosition, CallError>)>,
-    /// What each call in flight reports: this node's position, and whether it may vote.
-    calling: BTreeMap<NodeId, (DurablePosition, bool)>,
+    /// The report that each call in flight carries.
+    calling: BTreeMap<NodeId, SentReport>,
+}
+
+struct SentReport {
+    position: DurablePosition,
+    /// Whether this node could vote when it sent the report.
+    could_vote: bool,
 }
 
 impl PositionReporter {
     /// Returns once it is known whether this node's disk was rolled back.
     async fn verify_disk(&mut self) {
         let mut responses = BTreeMap::new();
-        while self.inner.positions.own() == DiskState::Unverified {
-            let open: Vec<NodeId> =
-                witnesses(&self.inner).into_iter().filter(|id| !responses.contains_key(id)).collect();
-            responses.extend(self.exchange_positions(&open).await);
-            let mut holders = self.inner.positions.holders();
-            let memory = match holders.remove(&self.inner.id) && self.found == DurablePosition::default() {
-                true => verify_lost_log(&holders, &responses),
-                false => verify(self.inner.id, self.found, membership(&self.inner).get_joint_config(), &responses),
-            };
-            debug!(here = ?self.found, ?responses, ?memory, "comparing this node's log position with what its peers remember");
-            match memory {
-                Some(memory) => self.apply_verdict(memory).await,
+        while self.inner.positions.disk_state() == DiskState::Unverified {
+            let mut pending = witnesses(&self.inner);
+            pending.retain(|id| !responses.contains_key(id));
+            responses.extend(self.exchange_positions(pending).await);
+
+            let verdict = self.verdict(&responses);
+            debug!(
+                here = ?self.startup, ?responses, memory = ?verdict,
+                "comparing this node's log position with what its peers remember"
+            );
+            match verdict {
+                Some(verdict) => self.apply_verdict(verdict).await,
                 None => sleep(RETRY_PAUSE).await,
             }
         }
     }
 
-    async fn apply_verdict(&self, memory: DiskState) {
-        if let DiskState::RolledBack(known) = memory {
+    /// Returns the state of this node's disk, or `None` if too few peers have responded.
+    fn verdict(&self, responses: &BTreeMap<NodeId, DurablePosition>) -> Option<DiskState> {
+        let mut other_holders = self.inner.positions.holders();
+        let should_hold_log = other_holders.remove(&self.inner.id);
+        if should_hold_log && self.startup == DurablePosition::default() {
+            return verify_lost_log(&other_holders, responses);
+        }
+
+        verify(self.inner.id, self.startup, membership(&self.inner).get_joint_config(), responses)
+    }
+
+    async fn apply_verdict(&self, verdict: DiskState) {
+        if let DiskState::RolledBack(known) = verdict {
             warn!(
-                here = ?self.found, ?known,
+                here = ?self.startup, ?known,
                 "this node's log was lost, or its disk was rolled back to an older state: it does not vote \
                  until the leader has brought it up to date. If no leader is elected because other voters \
                  lost data too, run `mesh recover` on the one with the newest state"
             );
         }
-        self.inner.set_disk_state(memory);
+
+        self.inner.set_disk_state(verdict);
         elect_the_only_voter(&self.inner).await;
     }
 
     /// Reports this node's position to `peer_ids`, and returns the position that each of them knew before.
-    async fn exchange_positions(&mut self, peer_ids: &[NodeId]) -> BTreeMap<NodeId, DurablePosition> {
-        let rewound = matches!(self.inner.positions.own(), DiskState::RolledBack(_));
-        let request = codec::encode(&PositionReport { position: self.position, rewound });
-        for id in peer_ids.iter().copied() {
-            if let Entry::Vacant(vacant) = self.calling.entry(id) {
-                vacant.insert((self.position, self.inner.positions.may_vote()));
-                let (inner, request) = (self.inner.clone(), request.clone());
-                self.calls.spawn(async move { (id, call(&inner, id, &request).await) });
-            }
-        }
-        let (mut known, deadline) = (BTreeMap::new(), Instant::now() + ROUND_LIMIT);
+    async fn exchange_positions(&mut self, peer_ids: BTreeSet<NodeId>) -> BTreeMap<NodeId, DurablePosition> {
+        self.start_calls(peer_ids);
+
+        let mut remembered = BTreeMap::new();
+        let deadline = Instant::now() + ROUND_LIMIT;
         while let Ok(Some(Ok((id, response)))) = timeout_at(deadline, self.calls.join_next()).await {
-            let reported = self.calling.remove(&id);
-            let position = match response {
-                Ok(position) => {
-                    self.unanswered.remove(&id);
-                    position
-                }
-                // A peer that accepts the call and closes it cleanly does not know the method. One that is starting or
-                // stopping aborts it instead.
-                Err(CallError::NoResponse) => {
-                    *self.unanswered.entry(id).or_default() += 1;
-                    if !self.is_older(id) {
-                        continue;
-                    }
-                    DurablePosition::default()
-                }
-                Err(_) => continue,
-            };
-            known.insert(id, position);
+            let sent = self.calling.remove(&id);
+            let Some(position) = self.on_response(id, response) else { continue };
+            remembered.insert(id, position);
+
             // A report from a node that could not vote yet is repeated once it can.
-            if let Some((reported, true)) = reported {
-                self.reported_to.insert(id, reported);
+            if let Some(sent) = sent
+                && sent.could_vote
+            {
+                self.reported_to.insert(id, sent.position);
             }
         }
-        known
+        remembered
+    }
+
+    /// Sends a report to each of these peers, unless a call to it is still in flight.
+    fn start_calls(&mut self, peer_ids: BTreeSet<NodeId>) {
+        let rewound = matches!(self.inner.positions.disk_state(), DiskState::RolledBack(_));
+        let request = codec::encode(&PositionReport { position: self.position, rewound });
+
+        for id in peer_ids {
+            if self.calling.contains_key(&id) {
+                continue;
+            }
+            self.calling
+                .insert(id, SentReport { position: self.position, could_vote: self.inner.positions.may_vote() });
+
+            let inner = self.inner.clone();
+            let request = request.clone();
+            self.calls.spawn(async move { (id, call(&inner, id, &request).await) });
+        }
+    }
+
+    /// Returns the position that a peer remembers, or `None` if the call must be repeated.
+    fn on_response(&mut self, id: NodeId, response: Result<DurablePosition, CallError>) -> Option<DurablePosition> {
+        match response {
+            Ok(position) => {
+                self.unanswered.remove(&id);
+                Some(position)
+            }
+            // A peer that accepts the call and closes it cleanly does not know the method. One that is starting or
+            // stopping aborts it instead.
+            Err(CallError::NoResponse) => {
+                *self.unanswered.entry(id).or_default() += 1;
+                if self.is_older(id) { Some(DurablePosition::default()) } else { None }
+            }
+            Err(_) => None,
+        }
     }
 
     /// Returns whether a peer runs a release without this method.
@@ -188,53 +225,63 @@ impl PositionReporter {
 
     /// Reports this node's position to the peers that do not have it yet.
     async fn report(&mut self) {
-        if let Some(point) = self.inner.raft.watch_log_progress().get() {
-            self.disk.term = self.disk.term.max(point.vote.leader_id.term);
-            self.disk.index = point.last_log_id.map_or(self.disk.index, |id| id.index);
+        if let Some(durable) = self.inner.raft.watch_log_progress().get() {
+            self.disk.term = self.disk.term.max(durable.vote.leader_id.term);
+            self.disk.index = durable.last_log_id.map_or(self.disk.index, |id| id.index);
         }
+
         let applied = self.inner.published.progress.borrow().index;
-        self.position =
-            self.position.max(DurablePosition { term: self.disk.term, index: self.disk.index.min(applied) });
-        let (now, whole) = (self.position, self.inner.positions.may_vote());
-        let needs_report = |id: &NodeId| !whole || self.reported_to.get(id) != Some(&now);
-        let needs_report: Vec<_> = others(&self.inner).into_iter().filter(needs_report).collect();
-        self.exchange_positions(&needs_report).await;
+        let committed = DurablePosition { term: self.disk.term, index: self.disk.index.min(applied) };
+        self.position = self.position.max(committed);
+
+        let may_vote = self.inner.positions.may_vote();
+        let mut recipients = others(&self.inner);
+        if may_vote {
+            recipients.retain(|id| self.reported_to.get(id) != Some(&self.position));
+        }
+        self.exchange_positions(recipients).await;
     }
 
     /// Marks a rolled-back disk as intact once it has caught up to its former position and its node is not a voter. The
     /// node is then promoted like any other. A leader of an older release does not demote it, so that condition is
     /// waived.
     async fn clear_rollback(&self) {
-        let DiskState::RolledBack(known) = self.inner.positions.own() else { return };
-        if self.position.is_behind(known) {
+        let DiskState::RolledBack(former_position) = self.inner.positions.disk_state() else { return };
+        if self.position.is_behind(former_position) {
             return;
         }
+
         let leader = self.inner.leadership.borrow().leader;
-        let old_leader = leader.is_some_and(|leader| self.is_older(leader));
-        if !self.votes() || old_leader {
-            // Persist this before the node can be promoted.
-            self.inner.positions.clear_startup();
-            if self.write().await {
-                info!("this node's disk is up to date again");
-                self.inner.set_disk_state(DiskState::Intact);
-            }
+        let leader_is_older = leader.is_some_and(|leader| self.is_older(leader));
+        if self.is_voter() && !leader_is_older {
+            return;
+        }
+
+        // Persist this before the node can be promoted.
+        self.inner.positions.clear_startup();
+        if self.write().await {
+            info!("this node's disk is up to date again");
+            self.inner.set_disk_state(DiskState::Intact);
         }
     }
 
-    fn votes(&self) -> bool {
+    fn is_voter(&self) -> bool {
         membership(&self.inner).voter_ids().any(|id| id == self.inner.id)
     }
 
     /// Persists the known positions. Returns whether that succeeded.
     async fn write(&self) -> bool {
         self.inner.timers.retain(&others(&self.inner));
+
         let Some(store) = self.inner.positions.store.clone() else { return true };
         self.inner.positions.retain(&others(&self.inner));
         let bytes = self.inner.positions.record();
+
         let write = move || save(&*store, &bytes);
-        let written = match self.inner.blocks {
-            true => tokio::task::spawn_blocking(write).await.map_err(io::Error::other).flatten(),
-            false => write(),
+        let written = if self.inner.blocks {
+            tokio::task::spawn_blocking(write).await.map_err(io::Error::other).flatten()
+        } else {
+            write()
         };
         written.inspect_err(|error| warn!(%error, "failed to save the nodes' log positions")).is_ok()
     }
@@ -260,9 +307,10 @@ pub(crate) fn witnesses(inner: &Inner) -> BTreeSet<NodeId> {
 
 async fn call(inner: &Inner, to: NodeId, request: &[u8]) -> Result<DurablePosition, CallError> {
     let mut channel = peers::open(&*inner.dial, to, Protocol::Raft, calls::STANDING, peers::OPEN_TIMEOUT).await?;
+
     let sent = Instant::now();
-    let reply = timeout(RESPONSE_TIMEOUT, peers::exchange(&mut channel, request)).await;
-    let reply = reply.map_err(|_| CallError::TimedOut(RESPONSE_TIMEOUT))??;
+    let reply = peers::within(RESPONSE_TIMEOUT, peers::exchange(&mut channel, request)).await?;
+
     // The peer replies from memory, so this is the network's round trip, queueing included.
     inner.timers.record_round_trip(to, sent.elapsed());
     peers::unwrap_reply(&reply)
@@ -270,7 +318,7 @@ async fn call(inner: &Inner, to: NodeId, request: &[u8]) -> Result<DurablePositi
 
 impl Inner {
     /// Sets the state of this node's disk, which determines whether it takes part in elections.
-    pub(crate) fn set_disk_state(&self, memory: DiskState) {
-        self.positions.set_own(memory);
+    pub(crate) fn set_disk_state(&self, state: DiskState) {
+        self.positions.set_disk_state(state);
     }
 }

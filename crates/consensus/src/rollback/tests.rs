@@ -86,11 +86,11 @@ fn startup_position_counts_until_node_may_vote() {
     assert_eq!(start(at(3, 90)).0, at(3, 90));
     let (found, tracker) = start(at(4, 120)); // It accepted entries, and stopped before it was verified.
     assert_eq!(found, at(3, 90));
-    tracker.set_own(DiskState::RolledBack(at(4, 100)));
+    tracker.set_disk_state(DiskState::RolledBack(at(4, 100)));
     paper.write(&tracker.record()).unwrap();
     let (found, tracker) = start(at(5, 200));
     assert_eq!(found, at(3, 90), "caught up, but not yet marked intact");
-    tracker.set_own(DiskState::Intact);
+    tracker.set_disk_state(DiskState::Intact);
     paper.write(&tracker.record()).unwrap();
     assert_eq!(start(at(5, 200)).0, at(5, 200));
 }
@@ -108,7 +108,7 @@ async fn received_snapshot_counts_before_log_advances() {
             &Arc::new(crate::elections::timers::Timers::new(&Config::default())),
         )
         .unwrap();
-    assert_eq!(reporter::found(&log, &snapshots).await.unwrap(), at(0, 90));
+    assert_eq!(reporter::position_on_disk(&log, &snapshots).await.unwrap(), at(0, 90));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn node_without_log_votes_only_if_majority_confirms_no_promises() {
 
 #[test]
 fn only_advancing_positions_keep_the_outline() {
-    let of = |record: Record| outline(&codec::encode(&record));
+    let of = |record: (Option<DurablePosition>, Vec<(u64, DurablePosition)>)| outline(&codec::encode(&record));
     let stored = of((None, vec![(2, at(1, 5))]));
 
     assert_eq!(stored, of((None, vec![(2, at(2, 900))])));

@@ -17,8 +17,11 @@ const SMALL: i64 = 2 << 10;
 /// Once the quota is exceeded by 1/`MARGIN`, even small updates are rejected.
 const MARGIN: u64 = 16;
 
-/// Percentages of the quota at which the warning is raised and cleared.
-const ALARM: (u64, u64) = (80, 75);
+/// Percentage of the quota at which the warning is raised.
+const RAISE_PERCENT: u64 = 80;
+
+/// Percentage of the quota below which the warning is cleared.
+const CLEAR_PERCENT: u64 = 75;
 
 /// Returns why the quota rejects this command, if it does.
 pub(crate) fn quota_error(view: &View, command: &Command, limit: u64) -> Option<String> {
@@ -26,6 +29,7 @@ pub(crate) fn quota_error(view: &View, command: &Command, limit: u64) -> Option<
     if bytes < limit || concerns_membership(command) || admits(bytes, limit, view.growth(command)) {
         return None;
     }
+
     Some(format!(
         "the stored objects take {} MiB, and the limit is {} MiB (consensus.stateLimitBytes); delete some, or \
          raise it on every voter",
@@ -39,9 +43,14 @@ pub(crate) fn frees_space(view: &View, command: &Command) -> bool {
     command.ops.iter().any(|op| matches!(op, Op::Delete(_))) && view.growth(command).bytes < 0
 }
 
+/// Returns whether a command is accepted although the state has reached the quota.
 fn admits(bytes: u64, limit: u64, growth: Growth) -> bool {
-    let small = bytes < limit + limit / MARGIN && !growth.creates && growth.bytes <= SMALL;
-    growth.bytes <= 0 || small
+    if growth.bytes <= 0 {
+        return true;
+    }
+
+    let is_small_update = !growth.creates && growth.bytes <= SMALL;
+    is_small_update && bytes < limit + limit / MARGIN
 }
 
 fn concerns_membership(command: &Command) -> bool {
@@ -53,20 +62,22 @@ fn concerns_membership(command: &Command) -> bool {
 
 /// Whether the quota warning is active.
 #[derive(Debug, Default)]
-pub(crate) struct QuotaAlarm(bool);
+pub(crate) struct QuotaAlarm {
+    is_raised: bool,
+}
 
 impl QuotaAlarm {
     /// Logs once when the warning is raised and once when it is cleared.
     pub(crate) fn update(&mut self, bytes: u64, limit: u64) {
         let percent = bytes.saturating_mul(100) / limit.max(1);
-        match self.0 {
-            false if percent >= ALARM.0 => {
-                warn!(bytes, limit, "stored objects are approaching the storage quota: delete some, or raise the quota")
-            }
-            true if percent < ALARM.1 => info!(bytes, limit, "stored objects are well below the storage quota again"),
-            _ => return,
+
+        if !self.is_raised && percent >= RAISE_PERCENT {
+            warn!(bytes, limit, "stored objects are approaching the storage quota: delete some, or raise the quota");
+            self.is_raised = true;
+        } else if self.is_raised && percent < CLEAR_PERCENT {
+            info!(bytes, limit, "stored objects are well below the storage quota again");
+            self.is_raised = false;
         }
-        self.0 = !self.0;
     }
 }
 

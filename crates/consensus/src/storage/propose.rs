@@ -32,6 +32,11 @@ const FULL_LIMIT: Duration = Duration::from_secs(3);
 
 const NOT_COMMITTED: &str = "no quorum accepted the write in time";
 
+/// This node has had no contact with a leader or a quorum for this long.
+#[derive(Debug, thiserror::Error)]
+#[error("no quorum has been reached for {} s", .0.as_secs())]
+struct Partitioned(Duration);
+
 /// The result of one attempt to propose a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Attempt {
@@ -54,14 +59,16 @@ impl Inner {
             return Err(WriteError::Full(reason));
         }
         let bytes = store::wire::encode_command(command).map_err(|error| WriteError::NotAccepted(error.to_string()))?;
+
         let deadline = self.propose_deadline();
         let Ok(Ok(_permit)) = timeout_at(deadline, self.in_flight.acquire()).await else {
             return Err(WriteError::NotAccepted("too many proposals are in flight".into()));
         };
+
         let (index, outcome) = self.propose_until(bytes.into(), deadline).await?;
-        self.wait_applied(index).await.ok_or_else(|| {
-            WriteError::Unknown(format!("entry {index} is committed, but has not reached this node yet"))
-        })?;
+        if !self.wait_applied(index).await {
+            return Err(WriteError::Unknown(format!("entry {index} is committed, but has not reached this node yet")));
+        }
         Ok(outcome)
     }
 
@@ -69,12 +76,17 @@ impl Inner {
         Instant::now() + self.config.propose_timeout + self.timers.slack()
     }
 
+    /// Repeats attempts until one has a final result. Returns the entry's index and its outcome.
     async fn propose_until(&self, bytes: Bytes, deadline: Instant) -> Result<(u64, Outcome), WriteError> {
         let _activity = self.activity.begin();
         let mut leadership = self.leadership.subscribe();
-        let mut hint = None;
-        let mut uncertain = None;
         let full_until = Instant::now() + self.wait_for_space();
+
+        // The leader that the last attempt was redirected to.
+        let mut hint = None;
+        // Set once an attempt may have reached a log. From then on, a failure must be reported as unknown.
+        let mut uncertain = None;
+
         loop {
             let leader = hint.take().or(leadership.borrow_and_update().leader);
             match self.while_progressing(deadline, self.attempt(leader, bytes.clone())).await {
@@ -89,6 +101,7 @@ impl Inner {
                 Some(Attempt::NotLeader(next)) => hint = next.filter(|next| Some(*next) != leader),
                 None => uncertain = Some(NOT_COMMITTED.into()),
             }
+
             if Instant::now() >= deadline {
                 return Err(match uncertain {
                     Some(reason) => WriteError::Unknown(reason),
@@ -104,9 +117,9 @@ impl Inner {
     /// Returns how long a proposal waits for a leader whose disk has free space: another voter, or this one after
     /// compaction.
     fn wait_for_space(&self) -> Duration {
-        let others = self.raft.voter_ids().nth(1).is_some();
+        let has_other_voters = self.raft.voter_ids().nth(1).is_some();
         let can_compact = self.log.first() <= self.published.progress.borrow().index;
-        if others || can_compact {
+        if has_other_voters || can_compact {
             FULL_LIMIT.min(self.config.propose_timeout) + self.timers.slack()
         } else {
             Duration::ZERO
@@ -114,23 +127,26 @@ impl Inner {
     }
 
     async fn attempt(&self, leader: Option<NodeId>, bytes: Bytes) -> Attempt {
+        if leader == Some(self.id) {
+            return self.propose_here(bytes).await;
+        }
+        if let Err(partitioned) = self.check_connected() {
+            return Attempt::Refused(partitioned.to_string());
+        }
+
         match leader {
-            Some(leader) if leader == self.id => self.propose_here(bytes).await,
-            Some(leader) => match self.check_connected() {
-                Ok(()) => self.forward(leader, &bytes).await,
-                Err(reason) => Attempt::Refused(reason),
-            },
-            None => self.check_connected().map_or_else(Attempt::Refused, |()| Attempt::NotLeader(None)),
+            Some(leader) => self.forward(leader, &bytes).await,
+            None => Attempt::NotLeader(None),
         }
     }
 
     /// Rejects proposals on a partitioned node. A leader in a minority does not know that it was replaced, and what it
     /// accepts may be either applied or lost later.
-    fn check_connected(&self) -> Result<(), String> {
-        if !self.is_leaderless() {
-            return Ok(());
+    fn check_connected(&self) -> Result<(), Partitioned> {
+        if self.is_leaderless() {
+            return Err(Partitioned(self.contact.age(&self.raft)));
         }
-        Err(format!("no quorum has been reached for {} s", self.contact.age(&self.raft).as_secs()))
+        Ok(())
     }
 
     /// Proposes a command that another node forwarded to this one.
@@ -142,30 +158,48 @@ impl Inner {
     /// Proposes to this node's own Raft instance, which must be the leader.
     async fn propose_here(&self, bytes: Bytes) -> Attempt {
         let _window = self.transfers.admit(bytes.len()).await;
-        let full = || format!("no space is left on the disk of {}; free disk space on the voters", self.id);
+
         if self.log.is_full() {
             self.refused_full.notify_one();
-            // Deleting objects may be the only way to free space, so deletions may use the log's reserve.
-            let frees_space = |command| limits::frees_space(&self.published.view(), &command);
-            if self.log.is_exhausted() || !store::wire::decode_command(&bytes).is_ok_and(frees_space) {
-                return Attempt::Full(full());
+            if !self.may_use_reserve(&bytes) {
+                return Attempt::Full(self.disk_full_message());
             }
         }
-        if let Err(reason) = self.check_connected() {
-            return Attempt::Refused(reason);
+        if let Err(partitioned) = self.check_connected() {
+            return Attempt::Refused(partitioned.to_string());
         }
+
         // An entry appended without a quorum has an unknown outcome. One that waits can still be rejected cleanly.
         if self.raft.is_leader() && !self.has_quorum() {
             return Attempt::NotLeader(None);
         }
+
+        self.append_command(bytes).await
+    }
+
+    /// Deleting objects may be the only way to free space, so deletions may use the log's reserve.
+    fn may_use_reserve(&self, bytes: &[u8]) -> bool {
+        if self.log.is_exhausted() {
+            return false;
+        }
+        store::wire::decode_command(bytes).is_ok_and(|command| limits::frees_space(&self.published.view(), &command))
+    }
+
+    fn disk_full_message(&self) -> String {
+        format!("no space is left on the disk of {}; free disk space on the voters", self.id)
+    }
+
+    /// Appends a command to the log, and waits until it is applied or the disk fills up.
+    async fn append_command(&self, bytes: Bytes) -> Attempt {
         let mut write = pin!(self.leased(|| self.raft.client_write(Proposal(bytes.clone()))));
         let written = loop {
             match timeout(FULL_CHECK_PERIOD, &mut write).await {
                 Ok(written) => break written,
-                Err(_) if self.log.is_full() => return Attempt::Unknown(full()),
+                Err(_) if self.log.is_full() => return Attempt::Unknown(self.disk_full_message()),
                 Err(_) => {}
             }
         };
+
         match written {
             Ok(written) => match written.data.0 {
                 Some(outcome) => Attempt::Applied(written.log_id.index, outcome),
@@ -178,9 +212,11 @@ impl Inner {
 
     async fn forward(&self, leader: NodeId, bytes: &Bytes) -> Attempt {
         let mut replaced = pin!(self.leader_replaced(leader));
+
         let open = async {
             let window = self.transfers.admit(bytes.len()).await;
-            (window, peers::open(&*self.dial, leader, Protocol::Rpc, calls::PROPOSE, peers::OPEN_TIMEOUT).await)
+            let opened = peers::open(&*self.dial, leader, Protocol::Rpc, calls::PROPOSE, peers::OPEN_TIMEOUT).await;
+            (window, opened)
         };
         let (_window, opened) = tokio::select! {
             biased;
@@ -188,21 +224,23 @@ impl Inner {
             opened = open => opened,
         };
         let Ok(mut channel) = opened else { return Attempt::NotLeader(None) }; // Nothing was sent.
+
         let reply = tokio::select! {
             reply = self.transfers.upload(bytes.len(), peers::exchange(&mut channel, bytes)) => reply,
             () = replaced => return Attempt::Unknown(format!("{leader} is no longer the leader")),
         };
+
         match reply.and_then(|frame| Ok(codec::decode::<ProposeResponse>(&frame)?)) {
             Ok(response) => Attempt::from(response),
             Err(error) => Attempt::Unknown(error.to_string()),
         }
     }
 
-    /// Waits until this node has applied a committed entry. `None` on timeout.
-    pub(crate) async fn wait_applied(&self, index: u64) -> Option<()> {
+    /// Waits until this node has applied a committed entry. Returns `false` on timeout.
+    pub(crate) async fn wait_applied(&self, index: u64) -> bool {
         let mut progress = self.published.progress.subscribe();
         let reached = async { progress.wait_for(|progress| progress.index >= index).await.is_ok() };
-        self.while_progressing(Instant::now() + self.read_timeout(), reached).await?.then_some(())
+        self.while_progressing(Instant::now() + self.read_timeout(), reached).await.unwrap_or(false)
     }
 }
 

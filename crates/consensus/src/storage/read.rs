@@ -42,9 +42,16 @@ impl Inner {
     pub(crate) async fn linearize(self: &Arc<Self>) -> Result<(), ReadError> {
         let no_quorum = || ReadError::NoQuorum(self.config.read_timeout);
         let deadline = Instant::now() + self.read_timeout();
-        let index = self.join_round().ok_or_else(no_quorum)?;
-        let index = timeout_at(deadline, index).await.ok().and_then(Result::ok).ok_or_else(no_quorum)?;
-        self.wait_applied(index).await.ok_or_else(no_quorum)
+
+        let round = self.join_round().ok_or_else(no_quorum)?;
+        let Ok(Ok(index)) = timeout_at(deadline, round).await else {
+            return Err(no_quorum());
+        };
+
+        if !self.wait_applied(index).await {
+            return Err(no_quorum());
+        }
+        Ok(())
     }
 
     /// Returns the timeout of a read. It includes the slack twice, because a read may wait for the previous round.
@@ -52,14 +59,18 @@ impl Inner {
         self.config.read_timeout + self.timers.slack() * 2
     }
 
+    /// Returns a receiver for the next round's read index, or `None` if too many readers are waiting.
     fn join_round(self: &Arc<Self>) -> Option<oneshot::Receiver<u64>> {
         let mut waiting = self.reads.0.lock();
         if waiting.readers.len() >= WAITING_LIMIT {
             return None;
         }
+
         let (sender, receiver) = oneshot::channel();
         waiting.readers.push(sender);
-        if !std::mem::replace(&mut waiting.running, true) {
+
+        if !waiting.running {
+            waiting.running = true;
             tokio::spawn(self.clone().run_rounds());
         }
         Some(receiver)
@@ -76,6 +87,7 @@ impl Inner {
                 }
                 std::mem::take(&mut waiting.readers)
             };
+
             let deadline = Instant::now() + self.read_timeout();
             if let Ok(index) = timeout_at(deadline, self.round()).await {
                 for reader in readers {
@@ -90,6 +102,7 @@ impl Inner {
         let _activity = self.activity.begin();
         let mut leadership = self.leadership.subscribe();
         let mut hint = None;
+
         loop {
             let leader = hint.take().or(leadership.borrow_and_update().leader);
             let response = match leader {
@@ -103,6 +116,7 @@ impl Inner {
                 },
                 None => None,
             };
+
             match response {
                 Some(ReadIndexResponse::Index(index)) => return index,
                 Some(ReadIndexResponse::NotLeader(next)) => {
@@ -131,7 +145,8 @@ impl Inner {
 
     async fn request_read_index(&self, leader: NodeId) -> Option<ReadIndexResponse> {
         let opened = peers::open(&*self.dial, leader, Protocol::Rpc, calls::READ_INDEX, peers::OPEN_TIMEOUT).await;
-        let frame = peers::exchange(&mut opened.ok()?, &[]).await.ok()?;
+        let mut channel = opened.ok()?;
+        let frame = peers::exchange(&mut channel, &[]).await.ok()?;
         codec::decode(&frame).ok()
     }
 }

@@ -43,6 +43,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError
     if version != VERSION {
         return Err(DecodeError::Version(version));
     }
+
     match bincode::serde::decode_from_slice(rest, layout()) {
         Ok((message, read)) if read == rest.len() => Ok(message),
         Ok((_, read)) => Err(DecodeError::Malformed(format!("{} bytes too many", rest.len() - read))),

@@ -11,6 +11,9 @@ use crate::wire;
 type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
 type AppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
 
+/// The reason why openraft rejects a decoded membership.
+pub(crate) type InvalidMembership = openraft::errors::MembershipError<NodeId>;
+
 impl From<LogId> for wire::LogId {
     fn from(id: LogId) -> Self {
         Self { term: *id.leader_id, index: id.index }
@@ -43,10 +46,10 @@ pub(crate) fn membership_to_wire(membership: &Membership) -> wire::Membership {
     }
 }
 
-pub(crate) fn membership_from_wire(membership: wire::Membership) -> Result<Membership, String> {
+pub(crate) fn membership_from_wire(membership: wire::Membership) -> Result<Membership, InvalidMembership> {
     let voters = membership.voters.into_iter().map(|set| set.into_iter().map(NodeId).collect()).collect();
     let nodes = membership.nodes.into_iter().map(|id| (NodeId(id), ())).collect::<std::collections::BTreeMap<_, _>>();
-    Membership::new(voters, nodes).map_err(|error| error.to_string())
+    Membership::new(voters, nodes)
 }
 
 pub(crate) fn entry_to_wire(entry: Entry) -> wire::Entry {
@@ -58,7 +61,7 @@ pub(crate) fn entry_to_wire(entry: Entry) -> wire::Entry {
     wire::Entry { id: entry.log_id.into(), payload }
 }
 
-pub(crate) fn entry_from_wire(entry: wire::Entry) -> Result<Entry, String> {
+pub(crate) fn entry_from_wire(entry: wire::Entry) -> Result<Entry, InvalidMembership> {
     let payload = match entry.payload {
         wire::Payload::Blank => EntryPayload::Blank,
         wire::Payload::Command(command) => EntryPayload::Normal(Proposal(command)),
@@ -76,7 +79,9 @@ pub(crate) fn append_to_wire(request: AppendEntriesRequest<TypeConfig>) -> wire:
     }
 }
 
-pub(crate) fn append_from_wire(request: wire::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, String> {
+pub(crate) fn append_from_wire(
+    request: wire::AppendRequest,
+) -> Result<AppendEntriesRequest<TypeConfig>, InvalidMembership> {
     Ok(AppendEntriesRequest {
         vote: request.vote.into(),
         prev_log_id: request.previous.map(Into::into),
@@ -162,7 +167,7 @@ pub(crate) fn meta_to_wire(meta: &SnapshotMeta) -> wire::SnapshotMeta {
     }
 }
 
-pub(crate) fn meta_from_wire(meta: wire::SnapshotMeta) -> Result<SnapshotMeta, String> {
+pub(crate) fn meta_from_wire(meta: wire::SnapshotMeta) -> Result<SnapshotMeta, InvalidMembership> {
     let last_membership = match meta.membership {
         Some(membership) => {
             StoredMembership::new(meta.membership_at.map(Into::into), membership_from_wire(membership)?)

@@ -21,8 +21,14 @@ use crate::wire::{self, codec, convert};
 /// The reusable channel of a stream that ended with every response received.
 pub(super) type IdleChannel = Arc<Mutex<Option<(channel::Receiver, channel::Sender)>>>;
 
-/// The send time and size of each outstanding request.
-type InFlight = Arc<Mutex<VecDeque<(Instant, usize)>>>;
+/// The outstanding requests, oldest first.
+type InFlight = Arc<Mutex<VecDeque<SentRequest>>>;
+
+#[derive(Clone, Copy)]
+struct SentRequest {
+    sent: Instant,
+    bytes: usize,
+}
 
 type AppendResult = Result<wire::AppendResponse, RPCError<TypeConfig>>;
 
@@ -36,13 +42,18 @@ pub(super) fn responses<S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    let (follower, transfers, idle_channel) = (peer.id, peer.shared.transfers.clone(), peer.idle_channel.clone());
     let in_flight = InFlight::default();
-    let pump = Pump { task: tokio::spawn(pump(input, sender, in_flight.clone())), ended: false, sender: None };
-    futures::stream::unfold(
-        Some(Exchange { follower, transfers, receiver, in_flight, pump, idle_channel }),
-        next_response,
-    )
+    let task = tokio::spawn(pump(input, sender, in_flight.clone()));
+
+    let exchange = Exchange {
+        follower: peer.id,
+        transfers: peer.shared.transfers.clone(),
+        receiver,
+        in_flight,
+        pump: Pump { task, ended: false, sender: None },
+        idle_channel: peer.idle_channel.clone(),
+    };
+    futures::stream::unfold(Some(exchange), next_response)
 }
 
 /// The sending task, which is aborted with the response stream.
@@ -75,7 +86,7 @@ async fn pump(
 ) -> Option<channel::Sender> {
     while let Some(request) = input.next().await {
         let frame = codec::encode(&convert::append_to_wire(request));
-        in_flight.lock().push_back((Instant::now(), frame.len()));
+        in_flight.lock().push_back(SentRequest { sent: Instant::now(), bytes: frame.len() });
         sender.send(&frame).await.ok()?;
     }
     Some(sender)
@@ -90,6 +101,7 @@ struct Exchange {
     idle_channel: IdleChannel,
 }
 
+/// Returns the next response, and the exchange if it continues. It ends after a rejection or an error.
 async fn next_response(state: Option<Exchange>) -> Option<(AppendResult, Option<Exchange>)> {
     let mut exchange = state?;
     match exchange.receive().await {
@@ -121,13 +133,15 @@ impl Exchange {
             if pump.sender.is_some() && in_flight.lock().is_empty() {
                 return Ok(None);
             }
+
             tokio::select! {
                 frame = timeout(REPORT_PERIOD, &mut frame) => if let Ok(frame) = frame {
                     break frame?;
                 },
                 () = pump.end(), if !pump.ended => {}
             }
-            let Some((sent, bytes)) = in_flight.lock().front().copied() else { continue };
+
+            let Some(SentRequest { sent, bytes }) = in_flight.lock().front().copied() else { continue };
             let last_activity = transfers.last_reply(*follower).map_or(sent, |reply| reply.max(sent));
             if last_activity.elapsed() >= STALL_LIMIT {
                 return Err(CallError::TimedOut(STALL_LIMIT));
@@ -136,6 +150,7 @@ impl Exchange {
                 transfers.record_sending();
             }
         };
+
         // If the peer closed the channel, the outstanding requests stay unacknowledged.
         let Some(frame) = frame else { return Ok(None) };
         in_flight.lock().pop_front();
@@ -145,7 +160,10 @@ impl Exchange {
 
     /// Saves the channel for the next stream, unless requests are still outstanding.
     fn save_channel(mut self) {
-        let sender = self.pump.sender.take().filter(|_| self.in_flight.lock().is_empty());
-        *self.idle_channel.lock() = sender.map(|sender| (self.receiver, sender));
+        let reusable = match self.pump.sender.take() {
+            Some(sender) if self.in_flight.lock().is_empty() => Some((self.receiver, sender)),
+            _ => None,
+        };
+        *self.idle_channel.lock() = reusable;
     }
 }
