@@ -1,6 +1,7 @@
 //! The control endpoint: one UDP socket on which this node dials and serves other members.
 
 pub(crate) mod accept;
+pub(crate) mod connect;
 pub mod dial_back;
 pub(crate) mod driver;
 pub mod pool;
@@ -21,7 +22,7 @@ use tokio::time::timeout;
 
 use self::accept::Acceptor;
 use self::driver::Driver;
-use self::pool::{Pool, Traffic};
+use self::pool::{Pool, Traffic, VerifyError};
 pub use crate::crypto::tls::TlsError;
 use crate::crypto::tls::{self, Credentials};
 use crate::duplicate::{Detector, Duplicate, Search};
@@ -134,13 +135,12 @@ impl Endpoint {
         let credentials = Credentials::new(vec![config.certificate, config.authority], config.identity.key())?;
         let mut server = quinn::ServerConfig::with_crypto(Arc::new(tls::server(credentials.clone(), tls::CONTROL)?));
         server.transport_config(transport::accepting());
+
         let hints = Hints::new(config.peers.clone());
-        let router = socket
-            .local_addr()
-            .and_then(|local| {
-                Router::start(&config.identity, credentials.clone(), config.peers.clone(), socket.clone(), local)
-            })
+        let local = socket.local_addr().map_err(EndpointError::Socket)?;
+        let router = Router::start(&config.identity, credentials.clone(), config.peers.clone(), socket.clone(), local)
             .map_err(EndpointError::Socket)?;
+
         let duplicates = Detector::new(&config.identity, credentials.clone(), config.peers.clone());
         let monitor = Monitor::new(config.identity.id(), config.peers.clone(), router.clone());
         let acceptor = Arc::new(Acceptor::new(
@@ -151,13 +151,11 @@ impl Endpoint {
             duplicates,
             monitor.clone(),
         ));
+
         let announcements = broadcast::Sender::new(ANNOUNCEMENTS);
-        let (heartbeats, announced) = (acceptor.clone(), announcements.clone());
-        let on_datagram = move |datagram: &[u8], source: SocketAddr| match Announcement::parse(datagram) {
-            Some(announcement) => drop(announced.send((announcement, source.ip()))),
-            None => heartbeats.on_heartbeat(datagram),
-        };
+        let on_datagram = datagram_handler(acceptor.clone(), announcements.clone());
         let socket = DemuxSocket::new(socket, router.clone(), on_datagram);
+
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             transport::endpoint_config(&config.identity),
             Some(server),
@@ -165,6 +163,7 @@ impl Endpoint {
             Arc::new(Driver(Handle::current())),
         )
         .map_err(EndpointError::Socket)?;
+
         let pool = Arc::new(Pool::new(
             endpoint.clone(),
             socket.clone(),
@@ -279,7 +278,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// Returns the first address that fails, with the reason. Also fails if called too often for the same member.
-    pub async fn verify_addresses(&self, member: NodeId, addresses: &[SocketAddr]) -> Result<(), String> {
+    pub async fn verify_addresses(&self, member: NodeId, addresses: &[SocketAddr]) -> Result<(), VerifyError> {
         self.shared.pool.verify(member, addresses).await
     }
 
@@ -317,13 +316,31 @@ impl Dial for Endpoint {
     }
 }
 
+/// Returns the handler for datagrams that belong neither to QUIC nor to the router.
+fn datagram_handler(
+    acceptor: Arc<Acceptor>,
+    announcements: broadcast::Sender<(Announcement, IpAddr)>,
+) -> impl Fn(&[u8], SocketAddr) {
+    move |datagram, source| match Announcement::parse(datagram) {
+        Some(announcement) => {
+            // This fails if discovery is not running.
+            let _ = announcements.send((announcement, source.ip()));
+        }
+        None => acceptor.on_heartbeat(datagram),
+    }
+}
+
 /// Drops the connections to members that were removed, and to addresses that a member's record no longer has.
 fn follow_members(peers: Arc<PeerTable>, pool: Arc<Pool>, hints: Arc<Hints>) -> impl Future<Output = ()> {
-    let (mut changes, mut before) = (peers.changes(), peers.load());
+    // Subscribe before the task first runs, so that it misses no change.
+    let mut changes = peers.changes();
+    let mut before = peers.load();
+
     async move {
         while changes.changed().await.is_ok() {
             pool.sweep();
             hints.sweep();
+
             let now = peers.load();
             for (old, new) in now.moved_since(&before) {
                 // A record without addresses says nothing about where the member is.

@@ -6,8 +6,8 @@ use crate::join::{admit, wire};
 /// Decodes a join request and runs the stateless checks. Returns whether it is valid.
 pub fn join_request(bytes: &[u8]) -> bool {
     let Ok(request) = wire::decode_request(bytes) else { return false };
-    let shown = ca::csr_fingerprint(&request.csr).unwrap_or_else(|| key::of_spki(&[]));
-    admit::check(&request, shown).is_ok()
+    let handshake_key = ca::csr_fingerprint(&request.csr).unwrap_or_else(|| key::of_spki(&[]));
+    admit::check(&request, handshake_key).is_ok()
 }
 
 /// Returns whether a join response can be decoded.
@@ -22,8 +22,11 @@ pub fn certificate(der: &[u8]) -> bool {
 
 /// A datagram from the local subnet. Returns whether it is a valid announcement of a made-up member.
 pub fn announcement(bytes: &[u8]) -> bool {
-    let (key, source) = (crate::KeyFingerprint([1; 32]), std::net::Ipv4Addr::new(192, 0, 2, 1).into());
-    crate::hints::discovery::Announcement::parse(bytes).is_some_and(|one| one.verify("c", key, source).is_some())
+    let Some(announcement) = crate::hints::discovery::Announcement::parse(bytes) else { return false };
+
+    let key = crate::KeyFingerprint([1; 32]);
+    let source = std::net::Ipv4Addr::new(192, 0, 2, 1).into();
+    announcement.verify("c", key, source).is_some()
 }
 
 /// A datagram for the router, or a frame of its TCP transport. Returns whether it is well formed.
@@ -33,7 +36,9 @@ pub fn routed(bytes: &[u8]) -> bool {
 
 /// The optional second frame of a join request or response. Returns whether it is valid as either.
 pub fn join_details(bytes: &[u8]) -> bool {
-    serde_json::from_slice::<wire::JoinDetails>(bytes).is_ok() | serde_json::from_slice::<wire::Barriers>(bytes).is_ok()
+    let is_request = serde_json::from_slice::<wire::JoinDetails>(bytes).is_ok();
+    let is_response = serde_json::from_slice::<wire::Barriers>(bytes).is_ok();
+    is_request || is_response
 }
 
 /// A stored gossip record, with a field that this release does not know.

@@ -111,7 +111,7 @@ impl Gossip {
         }
 
         self.records.send_if_modified(|records| {
-            let is_newer = records.get(&record.member()).is_none_or(|known| known.version() < record.version());
+            let is_newer = records.get(&record.member()).is_none_or(|stored| stored.version() < record.version());
             if is_newer {
                 records.insert(record.member(), record.clone());
             }
@@ -125,8 +125,8 @@ impl Gossip {
         let mut outcome = Ok(());
 
         self.records.send_if_modified(|records| {
-            let version = records.get(&id).map_or(0, |own| own.version());
-            let before = records.get(&id).map(|own| own.sections()).unwrap_or_default();
+            let version = records.get(&id).map_or(0, |record| record.version());
+            let before = records.get(&id).map(|record| record.sections()).unwrap_or_default();
 
             let mut sections = before.clone();
             edit(&mut sections);
@@ -134,8 +134,12 @@ impl Gossip {
                 return false;
             }
 
-            let signed = Record::sign(&self.identity, version.max(min_version), sections);
-            outcome = signed.map(|record| drop(records.insert(id, Arc::new(record))));
+            match Record::sign(&self.identity, version.max(min_version), sections) {
+                Ok(record) => {
+                    records.insert(id, Arc::new(record));
+                }
+                Err(error) => outcome = Err(error),
+            }
             outcome.is_ok()
         });
         outcome

@@ -84,7 +84,9 @@ impl Hints {
     fn is_valid(&self, address: SocketAddr) -> bool {
         // Only voters' records count: a worker must not be able to aim others at their own loopback.
         let peers = self.peers.load();
-        let allow_loopback = peers.voters().flat_map(|voter| &voter.addresses).any(|one| one.ip().is_loopback());
+        let allow_loopback =
+            peers.voters().flat_map(|voter| &voter.addresses).any(|recorded| recorded.ip().is_loopback());
+
         AddressPolicy { reserved: &self.state.lock().reserved, allow_loopback }.check(address).is_ok()
     }
 
@@ -96,15 +98,19 @@ impl Hints {
         if addresses.is_empty() {
             return;
         }
+
         let mut state = self.state.lock();
         let slots = state.members.entry(node).or_default();
-        let blocks = |slot: &Slot| slot.addresses == addresses || slot.changed.elapsed() < CHANGE_INTERVAL;
-        if slots.iter().any(|slot| slot.source == source && blocks(slot)) {
+        if let Some(slot) = slots.iter().find(|slot| slot.source == source)
+            && (slot.addresses == addresses || slot.changed.elapsed() < CHANGE_INTERVAL)
+        {
             return;
         }
+
         slots.retain(|slot| slot.source != source);
         slots.insert(0, Slot { source, addresses, changed: Instant::now() });
         drop(state);
+
         self.changes.send_replace(());
     }
 

@@ -10,8 +10,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use futures::FutureExt;
 use futures::future::select_ok;
-use futures::{FutureExt, TryFutureExt};
 use membership::features;
 use membership::ranges::host::HostNetwork;
 use rand::RngExt;
@@ -23,7 +23,7 @@ use self::wire::{Barriers, JoinDetails, JoinRejection, JoinRequest, JoinResponse
 use crate::crypto::ca::{self, CaError, is_signed_by};
 use crate::crypto::key::{self, KeyError};
 use crate::crypto::tls::{self, Credentials, Expect, TlsError};
-use crate::endpoint::pool::{client_config, connect, connect_any};
+use crate::endpoint::connect::{Unreachable, client_config, connect, connect_any};
 use crate::hints::canonical;
 use crate::os::host;
 use crate::os::socket::Adapter;
@@ -149,26 +149,38 @@ pub async fn join(
     request.node = identity.id();
     request.csr = ca::csr(identity.key())?;
     let credentials = Credentials::new(vec![ca::self_signed(identity.key(), now)?], identity.key())?;
-    let (deadline, mut has_warned) = (Instant::now() + time_limit, false);
-    let (mut addresses, mut was_redirected) = (addresses.to_vec(), false);
+
+    let deadline = Instant::now() + time_limit;
+    let mut addresses = addresses.to_vec();
+    let mut was_redirected = false;
+    let mut has_warned = false;
+
     loop {
-        let attempt = send_request(&credentials, token, &addresses, request.clone(), networks).await;
-        let error = match attempt.and_then(|reply| reply.map_err(JoinError::Refused)) {
-            Ok(joined) => return verify_response(identity, token, &joined.response).map(|()| joined),
+        let error = match send_request(&credentials, token, &addresses, request.clone(), networks).await {
+            Ok(joined) => {
+                verify_response(identity, token, &joined.response)?;
+                return Ok(joined);
+            }
             Err(error) => error,
         };
+
+        // Only the first redirect is followed without a pause, so that a cycle of redirects cannot spin.
         if let Some(voters) = error.voters() {
             addresses = voters;
-            if !std::mem::replace(&mut was_redirected, true) {
+            if !was_redirected {
+                was_redirected = true;
                 continue;
             }
         }
+
         let Some(pause) = error.retry_after() else { return Err(error) };
         let wait = pause + Duration::from_millis(rand::rng().random_range(0..JITTER_MS));
         if Instant::now() + wait >= deadline {
             return Err(error);
         }
-        if !std::mem::replace(&mut has_warned, true) {
+
+        if !has_warned {
+            has_warned = true;
             tracing::warn!(%error, "cannot join yet, retrying for up to {} s", time_limit.as_secs());
         }
         sleep(wait).await;
@@ -199,66 +211,105 @@ async fn send_request(
     addresses: &[SocketAddr],
     request: JoinRequest,
     networks: &[HostNetwork],
-) -> Result<Result<Joined, JoinRejection>, JoinError> {
-    let found = Arc::new(Mutex::new(None));
-    let expect = Expect::Authority(token.ca, found.clone());
-    let config = client_config(credentials.clone(), Protocol::Join, expect.clone())?;
-    let endpoint = client_endpoint(addresses).map_err(JoinError::Socket)?;
-    let over_udp = || {
-        connect_any(&endpoint, &config, addresses).map_ok(|connection| {
-            let dialed = canonical(connection.remote_address());
-            let details = JoinDetails {
-                features: features::NEWEST,
-                dialed,
-                source: host::source_towards(dialed.ip()),
-                networks: Vec::new(),
-            };
-            Entry { endpoint: endpoint.clone(), connection, details }
-        })
-    };
-    let over_tcp = async {
-        sleep(TCP_DELAY).await;
-        let started = Instant::now();
-        let attempt = |to: &SocketAddr| connect_over_tcp(*to, credentials, &expect, &config).boxed();
-        let attempts: Vec<_> = addresses.iter().map(attempt).collect();
-        let (entry, _) = (!attempts.is_empty()).then(|| select_ok(attempts))?.await.ok()?;
-        // Joining over TCP marks the node as closed, so rule out that the member was only starting or busy.
-        let again = timeout(started.elapsed().max(UDP_RECHECK), over_udp()).await;
-        Some(again.ok().and_then(Result::ok).unwrap_or(entry))
-    };
-    let Entry { endpoint, connection, details } = first_success(over_udp(), over_tcp).await.map_err(|reason| {
-        let addresses = addresses.to_vec();
-        match *found.lock().unwrap_or_else(PoisonError::into_inner) {
-            Some(hash) if hash != token.ca => {
-                JoinError::WrongCluster { addresses, expected: token.ca, found: Some(hash) }
-            }
-            _ => JoinError::Unreachable { addresses, reason },
-        }
-    })?;
+) -> Result<Joined, JoinError> {
+    let Entry { endpoint, connection, mut details } = connect_to_cluster(credentials, token, addresses).await?;
+    details.networks = networks.iter().take(NETWORKS_MAX).cloned().collect();
 
-    let details = JoinDetails { networks: networks.iter().take(NETWORKS_MAX).cloned().collect(), ..details };
-    let attempt = timeout(RESPONSE_TIMEOUT, async {
-        let (mut writer, reader) = connection.open_bi().await.map_err(std::io::Error::from).map_err(broken)?;
-        writer.write_all(&JOIN.0.to_le_bytes()).await.map_err(std::io::Error::from).map_err(broken)?;
-        let mut channel = Channel::new(reader, writer);
+    let exchange = async {
+        let mut channel = open_channel(&connection).await.map_err(ChannelError::from)?;
         channel.send(&wire::encode_request(request)).await?;
         finish_with(&mut channel, &details).await?;
         receive_pair::<Barriers>(&mut channel, wire::REPLY_LIMIT).await?.ok_or(JoinError::NoResponse)
-    });
-    let (frame, barriers) = attempt.await.map_err(|_| JoinError::NoResponse)??;
-    let (entry, barriers) = (tls::peer_key(connection.peer_identity()), barriers.unwrap_or_default());
+    };
+    let (frame, barriers) = timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| JoinError::NoResponse)??;
+
+    let entry = tls::peer_key(connection.peer_identity());
     connection.close(quinn::VarInt::from_u32(0), b"thank you");
     let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
-    wire::decode_reply(&frame)
-        .map(|reply| reply.map(|response| Joined { response, barriers, entry, dialed: details.dialed }))
-        .map_err(|_| JoinError::BadResponse("it is malformed; check whether the cluster runs another version of mesh"))
+
+    let Ok(reply) = wire::decode_reply(&frame) else {
+        return Err(JoinError::BadResponse("it is malformed; check whether the cluster runs another version of mesh"));
+    };
+    let response = reply.map_err(JoinError::Refused)?;
+    Ok(Joined { response, barriers: barriers.unwrap_or_default(), entry, dialed: details.dialed })
+}
+
+async fn open_channel(connection: &quinn::Connection) -> std::io::Result<Channel> {
+    let (mut writer, reader) = connection.open_bi().await?;
+    writer.write_all(&JOIN.0.to_le_bytes()).await?;
+    Ok(Channel::new(reader, writer))
+}
+
+/// Connects to a member whose CA matches the token, over UDP if possible.
+async fn connect_to_cluster(
+    credentials: &Arc<Credentials>,
+    token: &Token,
+    addresses: &[SocketAddr],
+) -> Result<Entry, JoinError> {
+    let presented_ca = Arc::new(Mutex::new(None));
+    let expect = Expect::Authority(token.ca, presented_ca.clone());
+    let config = client_config(credentials.clone(), Protocol::Join, expect.clone())?;
+    let endpoint = client_endpoint(addresses).map_err(JoinError::Socket)?;
+
+    let connector = Connector { credentials, expect, config, endpoint, addresses };
+    let unreachable = match first_success(connector.over_udp(), connector.fall_back_to_tcp()).await {
+        Ok(entry) => return Ok(entry),
+        Err(unreachable) => unreachable,
+    };
+
+    let addresses = addresses.to_vec();
+    let presented_ca = *presented_ca.lock().unwrap_or_else(PoisonError::into_inner);
+    if presented_ca.is_some_and(|hash| hash != token.ca) {
+        return Err(JoinError::WrongCluster { addresses, expected: token.ca, found: presented_ca });
+    }
+    Err(JoinError::Unreachable { addresses, reason: unreachable.to_string() })
+}
+
+/// The two ways to connect to any of `addresses`.
+struct Connector<'a> {
+    credentials: &'a Arc<Credentials>,
+    expect: Expect,
+    config: quinn::ClientConfig,
+    endpoint: quinn::Endpoint,
+    addresses: &'a [SocketAddr],
+}
+
+impl Connector<'_> {
+    async fn over_udp(&self) -> Result<Entry, Unreachable> {
+        let connection = connect_any(&self.endpoint, &self.config, self.addresses).await?;
+
+        let dialed = canonical(connection.remote_address());
+        let source = host::source_towards(dialed.ip());
+        let details = JoinDetails { features: features::NEWEST, dialed, source, networks: Vec::new() };
+        Ok(Entry { endpoint: self.endpoint.clone(), connection, details })
+    }
+
+    async fn fall_back_to_tcp(&self) -> Option<Entry> {
+        sleep(TCP_DELAY).await;
+        if self.addresses.is_empty() {
+            return None;
+        }
+
+        let started = Instant::now();
+        let mut attempts = Vec::new();
+        for &address in self.addresses {
+            attempts.push(connect_over_tcp(address, self.credentials, &self.expect, &self.config).boxed());
+        }
+        let (over_tcp, _) = select_ok(attempts).await.ok()?;
+
+        // Joining over TCP marks the node as closed, so rule out that the member was only starting or busy.
+        match timeout(started.elapsed().max(UDP_RECHECK), self.over_udp()).await {
+            Ok(Ok(over_udp)) => Some(over_udp),
+            _ => Some(over_tcp),
+        }
+    }
 }
 
 /// Returns whichever connection succeeds first, or else the reason why UDP failed.
 async fn first_success(
-    over_udp: impl Future<Output = Result<Entry, String>>,
+    over_udp: impl Future<Output = Result<Entry, Unreachable>>,
     over_tcp: impl Future<Output = Option<Entry>>,
-) -> Result<Entry, String> {
+) -> Result<Entry, Unreachable> {
     tokio::pin!(over_udp, over_tcp);
     tokio::select! {
         outcome = &mut over_udp => match outcome {
@@ -282,24 +333,24 @@ pub(crate) async fn connect_over_tcp(
     let address = stream.address;
     let details =
         JoinDetails { features: features::NEWEST, dialed: to, source: Some(stream.local.ip()), networks: Vec::new() };
-    let (socket, runtime) = (Arc::new(Adapter(Arc::new(stream))), Arc::new(quinn::TokioRuntime));
+
+    let socket = Arc::new(Adapter(Arc::new(stream)));
+    let runtime = Arc::new(quinn::TokioRuntime);
     let endpoint = quinn::Endpoint::new_with_abstract_socket(quinn::EndpointConfig::default(), None, socket, runtime)?;
+
     let connection = connect(&endpoint, config, address).await.map_err(std::io::Error::other)?;
     Ok(Entry { endpoint, connection, details })
-}
-
-fn broken(error: std::io::Error) -> JoinError {
-    JoinError::Broken(error.into())
 }
 
 /// Opens a socket for the addresses' IP families. An IPv6 socket also reaches IPv4. Falls back to IPv4 if the system
 /// has no IPv6.
 pub(crate) fn client_endpoint(addresses: &[SocketAddr]) -> std::io::Result<quinn::Endpoint> {
-    let v4 = || quinn::Endpoint::client((Ipv4Addr::UNSPECIFIED, 0).into());
-    match addresses.iter().all(SocketAddr::is_ipv4) {
-        true => v4(),
-        false => quinn::Endpoint::client((Ipv6Addr::UNSPECIFIED, 0).into()).or_else(|_| v4()),
+    if addresses.iter().any(SocketAddr::is_ipv6)
+        && let Ok(endpoint) = quinn::Endpoint::client((Ipv6Addr::UNSPECIFIED, 0).into())
+    {
+        return Ok(endpoint);
     }
+    quinn::Endpoint::client((Ipv4Addr::UNSPECIFIED, 0).into())
 }
 
 /// Verifies that the response certifies our key under the CA that the token pins.

@@ -93,7 +93,9 @@ impl Monitor {
     /// Starts sending heartbeats.
     pub(crate) fn set_serving(&self) {
         self.is_serving.store(true, Ordering::Relaxed);
-        self.members.lock().values_mut().for_each(|state| state.pair.request_heartbeat());
+        for state in self.members.lock().values_mut() {
+            state.pair.request_heartbeat();
+        }
     }
 
     /// Monitors a connection until it closes. `legacy_sealer` makes heartbeats that release 0.2.0 understands.
@@ -172,7 +174,11 @@ impl Monitor {
             is_responsive || !state.connections.is_empty()
         });
 
-        self.responsive.send_if_modified(|published| std::mem::replace(published, responsive) != *published);
+        self.responsive.send_if_modified(|published| {
+            let has_changed = *published != responsive;
+            *published = responsive;
+            has_changed
+        });
     }
 
     fn intervals(&self, peers: &Peers, member: NodeId, is_legacy: bool) -> Intervals {
@@ -205,7 +211,10 @@ impl MemberState {
         let digest = self.connections.iter().map(|monitored| monitored.id).reduce(u64::wrapping_add).map(Digest);
         let plan = self.pair.poll(intervals, digest, now);
 
-        if let Some((socket, digest)) = socket.zip(digest).filter(|_| plan.send_heartbeat) {
+        if plan.send_heartbeat
+            && let Some(socket) = socket
+            && let Some(digest) = digest
+        {
             self.send_heartbeat(socket, digest);
         }
         for monitored in &mut self.connections {

@@ -126,19 +126,15 @@ impl Peers {
         })
     }
 
-    /// Returns the snapshot after a full update.
-    fn next(&self, members: Vec<Peer>, removed: &[Removed]) -> (Self, Vec<RejectedPeer>) {
-        let next = Self {
-            removed_ids: self.removed_ids.iter().copied().chain(removed.iter().map(|gone| gone.id)).collect(),
-            removed_keys: self.removed_keys.iter().copied().chain(removed.iter().map(|gone| gone.key)).collect(),
-            ..Self::default()
-        };
-        next.with(members, self)
-    }
-
-    fn with(mut self, members: Vec<Peer>, before: &Self) -> (Self, Vec<RejectedPeer>) {
-        let refused = members.into_iter().filter_map(|peer| self.admit(peer, before).err()).collect();
-        (self, refused)
+    /// Returns a snapshot without members, which has this one's removals and those in `removed`.
+    fn with_only_removals(&self, removed: &[Removed]) -> Self {
+        let mut next =
+            Self { removed_ids: self.removed_ids.clone(), removed_keys: self.removed_keys.clone(), ..Self::default() };
+        for former in removed {
+            next.removed_ids.insert(former.id);
+            next.removed_keys.insert(former.key);
+        }
+        next
     }
 
     fn admit(&mut self, peer: Peer, before: &Self) -> Result<(), RejectedPeer> {
@@ -150,19 +146,18 @@ impl Peers {
         {
             return Err(RejectedPeer::KeyTaken(peer.id, *holder));
         }
-        let known = self.get(peer.id).or_else(|| before.get(peer.id)).cloned();
-        match known.filter(|known| known.key != peer.key) {
+
+        let existing = self.get(peer.id).or_else(|| before.get(peer.id)).cloned();
+        if let Some(existing) = existing
+            && existing.key != peer.key
+        {
             // Keep the old entry, so that a conflicting update cannot erase the binding.
-            Some(known) => {
-                let changed = RejectedPeer::KeyChanged(peer.id);
-                self.insert(known);
-                Err(changed)
-            }
-            None => {
-                self.insert(Arc::new(peer));
-                Ok(())
-            }
+            self.insert(existing);
+            return Err(RejectedPeer::KeyChanged(peer.id));
         }
+
+        self.insert(Arc::new(peer));
+        Ok(())
     }
 
     fn insert(&mut self, peer: Arc<Peer>) {
@@ -204,19 +199,28 @@ impl PeerTable {
     ///
     /// Returns the rejected entries. An ID whose key differs keeps its old entry.
     pub fn replace(&self, members: Vec<Peer>, removed: &[Removed]) -> Vec<RejectedPeer> {
-        self.put(self.peers.load().next(members, removed))
+        let before = self.load();
+        self.update(&before, before.with_only_removals(removed), members)
     }
 
     /// Like [`PeerTable::replace`], but only adds or updates the given members.
     pub fn amend(&self, changed: Vec<Peer>) -> Vec<RejectedPeer> {
         let before = self.load();
-        self.put(Peers::clone(&before).with(changed, &before))
+        self.update(&before, Peers::clone(&before), changed)
     }
 
-    fn put(&self, (next, refused): (Peers, Vec<RejectedPeer>)) -> Vec<RejectedPeer> {
+    /// Adds `members` to `next` and publishes it. Returns the rejected entries.
+    fn update(&self, before: &Peers, mut next: Peers, members: Vec<Peer>) -> Vec<RejectedPeer> {
+        let mut rejected = Vec::new();
+        for peer in members {
+            if let Err(rejection) = next.admit(peer, before) {
+                rejected.push(rejection);
+            }
+        }
+
         self.peers.store(Arc::new(next));
         self.changes.send_modify(|count| *count += 1);
-        refused
+        rejected
     }
 
     /// Signals every update.

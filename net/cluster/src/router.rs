@@ -36,6 +36,7 @@ use std::time::{Duration, Instant};
 
 pub use address::is_virtual;
 use arc_swap::ArcSwap;
+use futures::FutureExt;
 use handshake::{HandshakeSocket, Handshakes};
 use ipnet::IpNet;
 pub use last_direct::DirectPaths;
@@ -105,6 +106,12 @@ mod micros {
     }
 }
 
+#[derive(Debug)]
+struct CachedNetworks {
+    listed_at: Instant,
+    networks: Arc<[IpNet]>,
+}
+
 /// The router of one endpoint. It runs until [`Router::stop`].
 #[derive(Debug)]
 pub struct Router {
@@ -123,7 +130,7 @@ pub struct Router {
     updating: Mutex<()>,
     handshakes: Arc<Handshakes>,
     streams: Arc<Streams>,
-    networks: Mutex<Option<(Instant, Arc<[IpNet]>)>>,
+    networks: Mutex<Option<CachedNetworks>>,
     runtime: Handle,
     stopped: watch::Sender<bool>,
 }
@@ -143,6 +150,7 @@ impl Router {
         let crypto = tls::server(credentials.clone(), &[Protocol::Link]).map_err(io::Error::other)?;
         let mut server = quinn::ServerConfig::with_crypto(Arc::new(crypto));
         server.transport_config(transport::accepting()).migration(false);
+
         let router = Arc::new_cyclic(|router| Self {
             me: identity.id(),
             local,
@@ -161,13 +169,16 @@ impl Router {
             runtime: Handle::current(),
             stopped: watch::Sender::new(false),
         });
+
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             transport::endpoint_config(identity),
             Some(server),
             Arc::new(HandshakeSocket(Arc::downgrade(&router.handshakes))),
             Arc::new(Driver(Handle::current())),
         )?;
-        router.spawn(router.clone().accept(router.handshakes.endpoint.get_or_init(|| endpoint).clone()));
+        let endpoint = router.handshakes.endpoint.get_or_init(|| endpoint).clone();
+
+        router.spawn(router.clone().accept(endpoint));
         router.spawn(router.clone().supervise());
         Ok(router)
     }
@@ -192,24 +203,35 @@ impl Router {
 
     /// Returns the addresses at which to dial a member, in order of preference, given its recorded ones and any hints.
     pub fn addresses(self: &Arc<Self>, peer: NodeId, recorded: &[SocketAddr], hints: &[SocketAddr]) -> Vec<SocketAddr> {
-        let (topology, known) = (self.topology.load(), recorded.iter().chain(hints).copied());
+        let topology = self.topology.load();
+        let mut addresses = [recorded, hints].concat();
+
         if topology.separates(self.me, peer) {
             // A plain connection through a NAT would not survive the loss of its mapping.
             let networks = self.local_networks();
-            let on_link = known.filter(|address| is_on_link(*address, &networks));
-            return on_link.chain(self.link(peer).map(|link| link.address)).collect();
+            addresses.retain(|address| is_on_link(*address, &networks));
+            if let Some(link) = self.link(peer) {
+                addresses.push(link.address);
+            }
+            return addresses;
         }
-        let mut addresses: Vec<SocketAddr> = known.collect();
+
         // A peer that has set up a link knows of a barrier that this node has not learned of yet.
-        let links = self.links.load();
-        addresses.extend(links.by_peer.get(&peer).filter(|link| link.route.load().is_some()).map(|link| link.address));
+        if let Some(link) = self.links.load().by_peer.get(&peer)
+            && link.route.load().is_some()
+        {
+            addresses.push(link.address);
+        }
         addresses
     }
 
     /// Returns the address at which to dial a relay if it does not respond over plain UDP. That link falls back to TCP,
     /// which lets an open node that has lost UDP record that it is now closed.
     pub(crate) fn last_resort(self: &Arc<Self>, peer: NodeId) -> Option<SocketAddr> {
-        self.topology.load().relays.contains_key(&peer).then(|| self.link(peer)).flatten().map(|link| link.address)
+        if !self.topology.load().relays.contains_key(&peer) {
+            return None;
+        }
+        self.link(peer).map(|link| link.address)
     }
 
     /// Waits until a link has moved to TCP. A move since the last call counts too.
@@ -235,13 +257,20 @@ impl Router {
     /// Returns the path to each member whose link is up.
     pub fn paths(&self) -> BTreeMap<NodeId, Path> {
         let now = Instant::now();
-        let path = |link: &Arc<Link>| {
+        let mut paths = BTreeMap::new();
+
+        for link in self.links.load().by_peer.values() {
             let state = link.state.lock();
-            let via = state.paths.active()?.via;
-            let (round_trip, punch_failed) = (state.paths.round_trip(via, now), state.punch.has_failed(now));
-            Some((link.peer, Path { via: self.shown(via), round_trip, punch_failed }))
-        };
-        self.links.load().by_peer.values().filter_map(path).collect()
+            let Some(route) = state.paths.active() else { continue };
+
+            let path = Path {
+                via: self.with_real_address(route.via),
+                round_trip: state.paths.round_trip(route.via, now),
+                punch_failed: state.punch.has_failed(now),
+            };
+            paths.insert(link.peer, path);
+        }
+        paths
     }
 
     /// Returns where the datagrams from an address of the endpoint really come from, if that is known.
@@ -253,28 +282,46 @@ impl Router {
         if !is_virtual(address) {
             return Some(Via::Direct(address));
         }
-        self.links.load().by_address.get(&address)?.route.load().as_deref().map(|route| self.shown(route.via))
+
+        let route = self.links.load().by_address.get(&address)?.active_route()?;
+        Some(self.with_real_address(route.via))
     }
 
     /// Returns this node's address as each peer with a direct path sees it.
     pub fn observations(&self, now: Instant) -> Vec<(NodeId, SocketAddr)> {
-        let links = self.links.load();
-        links.by_peer.values().filter_map(|link| Some((link.peer, link.state.lock().observed(now)?))).collect()
+        let mut observations = Vec::new();
+        for link in self.links.load().by_peer.values() {
+            if let Some(address) = link.state.lock().observed(now) {
+                observations.push((link.peer, address));
+            }
+        }
+        observations
     }
 
     /// Returns the machine's addresses with their prefix lengths.
     pub fn local_networks(&self) -> Arc<[IpNet]> {
         let mut cached = self.networks.lock();
-        cached.take_if(|(at, _)| at.elapsed() >= NETWORKS_TTL);
-        cached.get_or_insert_with(|| (Instant::now(), self.socket.local_networks().into())).1.clone()
+        if let Some(cached) = &*cached
+            && cached.listed_at.elapsed() < NETWORKS_TTL
+        {
+            return cached.networks.clone();
+        }
+
+        let fresh = CachedNetworks { listed_at: Instant::now(), networks: self.socket.local_networks().into() };
+        cached.insert(fresh).networks.clone()
     }
 
     /// Replaces the virtual address of a TCP connection with the real one.
-    fn shown(&self, via: Via) -> Via {
+    fn with_real_address(&self, via: Via) -> Via {
         match via {
             Via::Tcp(stream) => Via::Tcp(self.streams.peer_address(stream).unwrap_or(stream)),
             other => other,
         }
+    }
+
+    /// Returns whether the socket can send to this address. An IPv6 socket also reaches IPv4.
+    fn supports_family(&self, address: SocketAddr) -> bool {
+        self.local.is_ipv6() || address.is_ipv4()
     }
 
     /// Returns an address in the form that the socket's family uses.
@@ -287,17 +334,23 @@ impl Router {
         if let Some(link) = self.links.load().by_peer.get(&peer) {
             return Some(link.clone());
         }
-        self.peers.load().get(peer).filter(|_| peer != self.me)?;
+        if peer == self.me || self.peers.load().get(peer).is_none() {
+            return None;
+        }
+
         let (link, is_new) = self.update_links(|links| {
+            // Another thread may have added it since the check above.
             if let Some(link) = links.by_peer.get(&peer) {
                 return (link.clone(), false);
             }
+
             let link = Arc::new(Link::new(peer, address::of_member(links.links_added)));
             links.links_added = links.links_added.wrapping_add(1);
             links.by_peer.insert(peer, link.clone());
             links.by_address.insert(link.address, link.clone());
             (link, true)
         });
+
         if is_new {
             self.spawn(self.clone().maintain(link.clone()));
         }
@@ -314,8 +367,9 @@ impl Router {
 
     /// Runs a task until the router stops.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let (mut stopped, task): (_, futures::future::BoxFuture<'static, ()>) =
-            (self.stopped.subscribe(), Box::pin(task));
+        let mut stopped = self.stopped.subscribe();
+        let task = task.boxed();
+
         self.runtime.spawn(async move {
             tokio::select! {
                 () = task => {}

@@ -30,6 +30,10 @@ pub const BACKDATE: Duration = Duration::from_secs(3600);
 /// How far [`Ca::issue_short_lived`] backdates, as upstream.
 const SHORT_BACKDATE: Duration = Duration::from_secs(300);
 
+/// The length of a serial number, in bytes, and of one whose certificate is backdated by [`SHORT_BACKDATE`].
+const SERIAL_BYTES: usize = 16;
+const SHORT_LIVED_SERIAL_BYTES: usize = 17;
+
 /// A CA is valid for 10 years, so that rotation is planned and not forced by expiry.
 pub const CA_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
@@ -159,10 +163,12 @@ impl Ca {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CaError> {
         let Stored::V1 { kind, certificate, key } =
             codec::decode::<_, STORED_LIMIT>(bytes).map_err(|_| CaError::Stored)?;
+
         let key = KeyPairP256::from_pkcs8(&key).map_err(|_| CaError::Stored)?;
         if key::of_certificate(&certificate) != Some(key.fingerprint()) {
             return Err(CaError::Stored);
         }
+
         Self::assemble(kind, certificate.into(), key.into_inner())
     }
 
@@ -261,9 +267,11 @@ impl Ca {
         if profile.authority() != self.kind {
             return Err(CaError::WrongAuthority(self.kind));
         }
+
         let mut params = profile.params()?;
         set_validity_and_serial(&mut params, now, validity, backdate)?;
         let signed = params.signed_by(key, &self.issuer)?.der().to_vec();
+
         match profile {
             Profile::Client { user, groups } if groups.len() > 1 => {
                 subject::replace(&signed, user, groups, self.issuer.key())
@@ -287,6 +295,7 @@ fn key_of_csr(csr: &[u8]) -> Result<rcgen::PublicKey, CaError> {
     if csr.len() > CSR_LIMIT {
         return Err(CaError::Request("longer than 16 KiB".into()));
     }
+
     let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(csr));
     Ok(request.map_err(|error| CaError::Request(Box::new(error)))?.public_key)
 }
@@ -300,10 +309,13 @@ fn set_validity_and_serial(
     validity: Duration,
     backdate: Duration,
 ) -> Result<(), CaError> {
-    let mut serial = vec![0; if backdate == SHORT_BACKDATE { 17 } else { 16 }];
+    let mut serial = vec![0; if backdate == SHORT_BACKDATE { SHORT_LIVED_SERIAL_BYTES } else { SERIAL_BYTES }];
     SystemRandom::new().fill(&mut serial).map_err(|_| KeyError::from(rcgen::Error::RingUnspecified))?;
-    serial[0] = serial[0] & 0x7f | 0x40;
+
+    // Start with the bits 01, so that the number is positive and DER keeps its length.
+    serial[0] = (serial[0] & 0x7f) | 0x40;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
+
     // rustls cannot parse a date before 1970.
     params.not_before = (now - backdate).max(SystemTime::UNIX_EPOCH).into();
     params.not_after = (now + validity).into();
@@ -329,7 +341,8 @@ pub(crate) fn self_signed(key: &KeyPairP256, now: SystemTime) -> Result<Vec<u8>,
 
 /// Returns whether `authority` is a CA certificate whose key signed `certificate`. Does not check validity periods.
 pub(crate) fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
-    let (Some(leaf), Some(ca)) = (parse_certificate(certificate), parse_certificate(authority)) else { return false };
+    let Some(leaf) = parse_certificate(certificate) else { return false };
+    let Some(ca) = parse_certificate(authority) else { return false };
     ca.is_ca() && !leaf.is_ca() && leaf.verify_signature(Some(ca.public_key())).is_ok()
 }
 
@@ -337,6 +350,7 @@ pub(crate) fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
 pub fn csr_fingerprint(csr: &[u8]) -> Option<KeyFingerprint> {
     use x509_parser::certification_request::X509CertificationRequest;
     use x509_parser::prelude::FromDer;
+
     match X509CertificationRequest::from_der(csr) {
         Ok(([], csr)) => Some(key::of_spki(csr.certification_request_info.subject_pki.raw)),
         _ => None,

@@ -13,6 +13,9 @@ pub const HEADER: usize = 12;
 /// Authentication tag size in bytes.
 const TAG: usize = 16;
 
+/// Key size in bytes.
+const KEY_BYTES: usize = 16;
+
 /// Bytes added to each packet.
 pub const OVERHEAD: usize = HEADER + TAG;
 
@@ -58,8 +61,12 @@ pub fn is_quic(datagram: &[u8]) -> bool {
 impl Header {
     /// Parses the header, or returns `None` if the datagram is too short or of an unknown kind.
     pub fn read(datagram: &[u8]) -> Option<Self> {
-        let header = datagram.first_chunk::<HEADER>().filter(|_| datagram.len() >= OVERHEAD)?;
-        let kind = match header[0] {
+        if datagram.len() < OVERHEAD {
+            return None;
+        }
+
+        let [kind, id_high, id_middle, id_low, counter @ ..] = *datagram.first_chunk::<HEADER>()?;
+        let kind = match kind {
             4 => Kind::Packet,
             5 => Kind::Partial,
             6 => Kind::Probe,
@@ -68,14 +75,14 @@ impl Header {
             13 => Kind::Signal,
             _ => return None,
         };
-        let [_, a, b, c, counter @ ..] = *header;
-        Some(Self { kind, id: u32::from_be_bytes([0, a, b, c]), counter: u64::from_be_bytes(counter) })
+        let id = u32::from_be_bytes([0, id_high, id_middle, id_low]);
+        Some(Self { kind, id, counter: u64::from_be_bytes(counter) })
     }
 
     fn to_bytes(self) -> [u8; HEADER] {
         let mut bytes = [0; HEADER];
-        bytes[..4].copy_from_slice(&self.id.to_be_bytes());
         bytes[0] = self.kind as u8;
+        bytes[1..4].copy_from_slice(&self.id.to_be_bytes()[1..]);
         bytes[4..].copy_from_slice(&self.counter.to_be_bytes());
         bytes
     }
@@ -97,14 +104,14 @@ impl std::fmt::Debug for Key {
 impl Key {
     /// Derives the key from the connection's TLS exporter. A different layout or cipher must use a different label.
     pub fn export(connection: &Connection, label: &[u8], context: &[u8]) -> Option<Self> {
-        let mut secret = [0; 16 + NONCE_LEN];
+        let mut secret = [0; KEY_BYTES + NONCE_LEN];
         connection.export_keying_material(&mut secret, label, context).ok()?;
         Self::new(&secret)
     }
 
     /// `secret` is the key followed by the salt.
-    pub fn new(secret: &[u8; 16 + NONCE_LEN]) -> Option<Self> {
-        let (key, salt) = secret.split_first_chunk::<16>()?;
+    pub fn new(secret: &[u8; KEY_BYTES + NONCE_LEN]) -> Option<Self> {
+        let (key, salt) = secret.split_first_chunk::<KEY_BYTES>()?;
         let key = LessSafeKey::new(UnboundKey::new(&AES_128_GCM, key).ok()?);
         Some(Self { key, salt: salt.try_into().ok()? })
     }
@@ -112,17 +119,20 @@ impl Key {
     /// Builds the nonce as TLS 1.3 does (RFC 8446 §5.3).
     fn nonce(&self, counter: u64) -> Nonce {
         let mut nonce = self.salt;
-        nonce[4..].iter_mut().zip(counter.to_be_bytes()).for_each(|(byte, with)| *byte ^= with);
+        for (byte, counter_byte) in nonce[4..].iter_mut().zip(counter.to_be_bytes()) {
+            *byte ^= counter_byte;
+        }
         Nonce::assume_unique_for_key(nonce)
     }
 
     /// Encrypts the packet in place. `datagram` must include space for the header and tag. The counter must not be
     /// reused.
     pub fn seal(&self, header: Header, datagram: &mut [u8]) {
-        let (start, rest) = datagram.split_at_mut(HEADER);
+        let (header_bytes, rest) = datagram.split_at_mut(HEADER);
         let (packet, tag) = rest.split_at_mut(rest.len() - TAG);
-        start.copy_from_slice(&header.to_bytes());
-        let sealed = self.key.seal_in_place_separate_tag(self.nonce(header.counter), Aad::from(&*start), packet);
+        header_bytes.copy_from_slice(&header.to_bytes());
+
+        let sealed = self.key.seal_in_place_separate_tag(self.nonce(header.counter), Aad::from(&*header_bytes), packet);
         match sealed {
             Ok(sealed) => tag.copy_from_slice(sealed.as_ref()),
             // Fails only above 64 GiB. Zero the packet so that no plaintext is sent.
@@ -140,8 +150,8 @@ impl Key {
     /// Decrypts in place and returns the packet's length, or `None` if authentication fails. The packet starts at
     /// [`HEADER`].
     pub fn open(&self, header: Header, datagram: &mut [u8]) -> Option<usize> {
-        let (start, rest) = datagram.split_at_mut_checked(HEADER)?;
-        let opened = self.key.open_in_place(self.nonce(header.counter), Aad::from(&*start), rest);
+        let (header_bytes, rest) = datagram.split_at_mut_checked(HEADER)?;
+        let opened = self.key.open_in_place(self.nonce(header.counter), Aad::from(&*header_bytes), rest);
         opened.ok().map(|packet| packet.len())
     }
 }

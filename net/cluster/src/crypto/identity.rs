@@ -115,10 +115,13 @@ impl Identity {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(IdentityError::Io { doing: "read", path, source }),
         };
+
         let mode = file.metadata().map_err(io_error("read", &path))?.permissions().mode() & 0o777;
-        if mode & 0o077 != 0 {
+        let is_open_to_others = mode & 0o077 != 0;
+        if is_open_to_others {
             return Err(IdentityError::Exposed { path, mode });
         }
+
         let mut text = Vec::new();
         file.take(FILE_LIMIT + 1).read_to_end(&mut text).map_err(io_error("read", &path))?;
         parse(&text, path).map(Some)
@@ -150,15 +153,16 @@ impl Identity {
 
     fn create(dir: &Path, rng: &mut (impl Rng + ?Sized)) -> Result<Self, IdentityError> {
         let path = dir.join(IDENTITY_FILE);
-        let builder = |path: &Path| fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-        builder(dir).map_err(io_error("create", dir))?;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(io_error("create", dir))?;
         let identity = Self::ephemeral(rng).map_err(|source| IdentityError::Key { path: path.clone(), source })?;
+
         // Write a temporary file and hard-link it into place. This is atomic and never overwrites an existing identity.
         let temp_path = dir.join(format!(".{IDENTITY_FILE}.{}", identity.id));
         let written = write_durably(&temp_path, format(&identity).as_bytes())
             .and_then(|()| fs::hard_link(&temp_path, &path))
             .and_then(|()| File::open(dir)?.sync_all());
         let _ = fs::remove_file(&temp_path);
+
         written.map_err(io_error("write", &path))?;
         Ok(identity)
     }
@@ -191,16 +195,25 @@ fn parse(text: &[u8], path: PathBuf) -> Result<Identity, IdentityError> {
         let newer = version.is_some_and(u8::is_ascii_digit);
         return Err(if newer { IdentityError::Newer { path } } else { IdentityError::Foreign { path } });
     };
+
     parse_body(rest).map_err(|what| IdentityError::Damaged { path, what })
 }
 
+/// Splits the line that starts with `prefix` from the text. Returns the line's value and the remaining text.
+fn split_field<'a>(text: &'a str, prefix: &str) -> Option<(&'a str, &'a str)> {
+    text.strip_prefix(prefix)?.split_once('\n')
+}
+
+/// Parses what follows the header. An error names the invalid part.
 fn parse_body(rest: &[u8]) -> Result<Identity, &'static str> {
     if rest.len() as u64 > FILE_LIMIT {
         return Err("too long");
     }
+
     let text = std::str::from_utf8(rest).map_err(|_| "not text")?;
-    let (id, rest) = text.strip_prefix("\nid: ").and_then(|rest| rest.split_once('\n')).ok_or("no id")?;
-    let (check, pem) = rest.strip_prefix("check: ").and_then(|rest| rest.split_once('\n')).ok_or("no checksum")?;
+    let (id, rest) = split_field(text, "\nid: ").ok_or("no id")?;
+    let (check, pem) = split_field(rest, "check: ").ok_or("no checksum")?;
+
     let id: NodeId = id.parse().map_err(|_| "id")?;
     let key = KeyPairP256::from_pem(pem).map_err(|_| "key")?;
     if checksum(id, &key).to_string() != check {

@@ -17,6 +17,9 @@ use yasna::models::ObjectIdentifier;
 /// The object identifier of the curve P-256 (RFC 5480 §2.1.1.1).
 const P256: [u64; 7] = [1, 2, 840, 10045, 3, 1, 7];
 
+/// The version of an `ECPrivateKey` (RFC 5915 §3).
+const SEC1_VERSION: u8 = 1;
+
 /// Returns the fingerprint of a DER SubjectPublicKeyInfo.
 pub fn of_spki(spki: &[u8]) -> KeyFingerprint {
     KeyFingerprint(sha256(&[spki]))
@@ -45,7 +48,9 @@ pub(crate) fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
 /// Returns the SHA-256 of the concatenated parts.
 pub fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     let mut context = digest::Context::new(&digest::SHA256);
-    parts.iter().for_each(|part| context.update(part));
+    for part in parts {
+        context.update(part);
+    }
     context.finish().as_ref().try_into().expect("SHA-256 gives 32 bytes")
 }
 
@@ -106,13 +111,13 @@ impl KeyPairP256 {
     pub fn to_sec1(&self) -> Result<Vec<u8>, KeyError> {
         let scalar = private_scalar(&self.to_pkcs8()).map_err(|error| KeyError(Box::new(error)))?;
         let point = self.0.public_key_raw();
+        let curve = ObjectIdentifier::from_slice(&P256);
+
         Ok(yasna::construct_der(|writer| {
             writer.write_sequence(|fields| {
-                fields.next().write_u8(1);
+                fields.next().write_u8(SEC1_VERSION);
                 fields.next().write_bytes(&scalar);
-                fields
-                    .next()
-                    .write_tagged(Tag::context(0), |curve| curve.write_oid(&ObjectIdentifier::from_slice(&P256)));
+                fields.next().write_tagged(Tag::context(0), |parameters| parameters.write_oid(&curve));
                 fields.next().write_tagged(Tag::context(1), |public| public.write_bitvec_bytes(point, point.len() * 8));
             });
         }))
@@ -137,13 +142,16 @@ impl KeyPairP256 {
 fn private_scalar(pkcs8: &[u8]) -> yasna::ASN1Result<Vec<u8>> {
     let key = yasna::parse_der(pkcs8, |reader| {
         reader.read_sequence(|fields| {
-            let (_version, _algorithm) = (fields.next().read_u8()?, fields.next().read_der()?);
+            let _version = fields.next().read_u8()?;
+            let _algorithm = fields.next().read_der()?;
             fields.next().read_bytes()
         })
     })?;
+
     yasna::parse_der(&key, |reader| {
         reader.read_sequence(|fields| {
-            let (_version, scalar) = (fields.next().read_u8()?, fields.next().read_bytes()?);
+            let _version = fields.next().read_u8()?;
+            let scalar = fields.next().read_bytes()?;
             let _public_key = fields.next().read_der()?;
             Ok(scalar)
         })

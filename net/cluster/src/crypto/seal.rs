@@ -75,18 +75,22 @@ impl SealKey {
 
     /// Returns whichever of this key and its successor decrypts `sealed`, as a key of its own.
     pub fn that_opens(&self, context: &str, sealed: &[u8]) -> Option<Self> {
-        let alone = [Some(self.succeeded_by(None)), self.successor()];
-        alone.into_iter().flatten().find(|key| key.open(context, sealed).is_ok())
+        if self.open_alone(context, sealed).is_ok() {
+            return Some(self.succeeded_by(None));
+        }
+        self.successor().filter(|successor| successor.open_alone(context, sealed).is_ok())
     }
 
     /// Encrypts `secret`, bound to `context`.
     pub fn seal(&self, context: &str, secret: &[u8], rng: &mut (impl CryptoRng + ?Sized)) -> Vec<u8> {
         let mut nonce = [0; NONCE_LEN];
         rng.fill_bytes(&mut nonce);
+
         let mut body = secret.to_vec();
         self.aead()
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(context), &mut body)
             .expect("a secret in memory is below the cipher's limit of 64 GiB");
+
         [&[VERSION], nonce.as_slice(), &body].concat()
     }
 
@@ -96,10 +100,12 @@ impl SealKey {
     /// See [`OpenError`].
     pub fn open(&self, context: &str, sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
         let opened = self.open_alone(context, sealed);
-        match self.successor().filter(|_| opened.is_err()) {
-            Some(successor) => successor.open_alone(context, sealed),
-            None => opened,
+        if opened.is_err()
+            && let Some(successor) = self.successor()
+        {
+            return successor.open_alone(context, sealed);
         }
+        opened
     }
 
     fn open_alone(&self, context: &str, sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
@@ -108,9 +114,11 @@ impl SealKey {
         if *version != VERSION {
             return Err(OpenError::Version { context: context.into(), version: *version });
         }
+
         let (nonce, body) = rest.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
         let mut body = body.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
+
         let length = self.aead().open_in_place(nonce, Aad::from(context), &mut body).map_err(|_| damaged())?.len();
         body.truncate(length);
         Ok(body)

@@ -95,6 +95,7 @@ impl Credentials {
 fn certified(chain: Vec<Vec<u8>>, key: &KeyPairP256) -> Result<CertifiedKey, TlsError> {
     let key = PrivateKeyDer::Pkcs8(key.to_pkcs8().into());
     let key = ring::sign::any_ecdsa_type(&key).map_err(TlsError::new)?;
+
     let certified = CertifiedKey::new(chain.into_iter().map(CertificateDer::from).collect(), key);
     certified.keys_match().map_err(TlsError::new)?;
     Ok(certified)
@@ -129,11 +130,12 @@ impl Expect {
     fn is_met(&self, leaf: &[u8], others: &[CertificateDer<'_>]) -> bool {
         match self {
             Self::Key(key) => key::of_certificate(leaf) == Some(*key),
-            Self::Authority(hash, found) => {
+            Self::Authority(expected, presented_cell) => {
                 let authority = others.first().map_or(&[][..], |der| der.as_ref());
-                let shown = key::of_certificate(authority).map(|key| CaHash::of(&key));
-                *found.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = shown;
-                shown == Some(*hash) && is_signed_by(leaf, authority)
+                let presented = key::of_certificate(authority).map(|key| CaHash::of(&key));
+                *presented_cell.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = presented;
+
+                presented == Some(*expected) && is_signed_by(leaf, authority)
             }
         }
     }
@@ -156,10 +158,10 @@ impl ServerCertVerifier for ServerCheck {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.0.is_met(leaf, others) {
-            true => Ok(ServerCertVerified::assertion()),
-            false => Err(CertificateError::ApplicationVerificationFailure.into()),
+        if !self.0.is_met(leaf, others) {
+            return Err(CertificateError::ApplicationVerificationFailure.into());
         }
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -245,6 +247,7 @@ pub(crate) fn client_over_tcp(
         // AES-256 would cost a fifth of the throughput. The server follows the client's preference.
         provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     }
+
     let provider = Arc::new(provider);
     let mut config = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])
@@ -252,9 +255,10 @@ pub(crate) fn client_over_tcp(
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(ServerCheck(expect, provider)))
         .with_client_cert_resolver(credentials);
+
     config.resumption = Resumption::disabled();
     config.alpn_protocols =
-        ALPN.iter().filter(|(known, _)| *known == protocol).map(|(_, alpn)| alpn.to_vec()).collect();
+        ALPN.iter().filter(|(listed, _)| *listed == protocol).map(|(_, alpn)| alpn.to_vec()).collect();
     Ok(config)
 }
 
@@ -282,6 +286,7 @@ pub(crate) fn server_over_tcp(credentials: Arc<Credentials>, offered: &[Protocol
         .map_err(TlsError::new)?
         .with_client_cert_verifier(Arc::new(ClientCheck(provider)))
         .with_cert_resolver(credentials);
+
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.alpn_protocols = alpn_ids(offered);
@@ -303,14 +308,21 @@ pub(crate) fn is_monitored(handshake: Option<Box<dyn Any>>) -> bool {
 impl Credentials {
     /// Returns whether this node's CA also signed the peer's certificate.
     pub(crate) fn shares_ca_with(&self, identity: Option<Box<dyn Any>>) -> bool {
-        let chain = identity.and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok());
-        let (own, leaf) = (self.0.load(), chain.as_ref().and_then(|chain| chain.first()));
-        own.cert.get(1).zip(leaf).is_some_and(|(authority, leaf)| is_signed_by(leaf, authority))
+        let Some(peer_chain) = peer_chain(identity) else { return false };
+        let Some(peer_leaf) = peer_chain.first() else { return false };
+
+        match self.0.load().cert.as_slice() {
+            [_leaf, authority, ..] => is_signed_by(peer_leaf, authority),
+            _ => false,
+        }
     }
 }
 
 /// Returns the peer's authenticated key after a completed handshake.
 pub fn peer_key(identity: Option<Box<dyn Any>>) -> Option<KeyFingerprint> {
-    let chain = identity?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    key::of_certificate(chain.first()?)
+    key::of_certificate(peer_chain(identity)?.first()?)
+}
+
+fn peer_chain(identity: Option<Box<dyn Any>>) -> Option<Vec<CertificateDer<'static>>> {
+    identity?.downcast().ok().map(|chain| *chain)
 }

@@ -4,6 +4,11 @@
 /// few milliseconds.
 const WORDS: usize = 128;
 
+const WORD_BITS: u64 = u64::BITS as u64;
+
+/// How many counters the window always covers. The newest word is only partly in use.
+const WIDTH: u64 = (WORDS as u64 - 1) * WORD_BITS;
+
 /// The replay window.
 #[derive(Debug)]
 pub struct ReplayWindow {
@@ -26,8 +31,15 @@ impl ReplayWindow {
 
     /// Returns whether this counter is new. Call this before decrypting, which costs more.
     pub fn is_new(&self, counter: u64) -> bool {
+        if counter > self.top {
+            return true;
+        }
+        if self.top - counter >= WIDTH {
+            return false;
+        }
+
         let (word, bit) = bit_position(counter);
-        counter > self.top || self.top - counter < (WORDS as u64 - 1) * 64 && self.seen[word] & bit == 0
+        self.seen[word] & bit == 0
     }
 
     /// Records the counter of an authenticated packet. Returns whether it was new.
@@ -36,18 +48,31 @@ impl ReplayWindow {
             return false;
         }
         if counter > self.top {
-            let (from, to) = (self.top / 64, counter / 64);
-            (1..=(to - from).min(WORDS as u64)).for_each(|step| self.seen[((from + step) % WORDS as u64) as usize] = 0);
-            self.top = counter;
+            self.advance_to(counter);
         }
+
         let (word, bit) = bit_position(counter);
         self.seen[word] |= bit;
         true
     }
+
+    /// Moves the window forward, and clears the words that it reuses.
+    fn advance_to(&mut self, counter: u64) {
+        let top_word = self.top / WORD_BITS;
+        let new_words = counter / WORD_BITS - top_word;
+        for step in 1..=new_words.min(WORDS as u64) {
+            let word = (top_word + step) % WORDS as u64;
+            self.seen[word as usize] = 0;
+        }
+
+        self.top = counter;
+    }
 }
 
+/// Returns the index of a counter's word, and the mask of its bit.
 fn bit_position(counter: u64) -> (usize, u64) {
-    ((counter / 64 % WORDS as u64) as usize, 1 << (counter % 64))
+    let word = counter / WORD_BITS % WORDS as u64;
+    (word as usize, 1 << (counter % WORD_BITS))
 }
 
 #[cfg(test)]

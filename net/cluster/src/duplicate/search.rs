@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::Detector;
 use super::challenge::{self, FRAME_MAX, Nonce, Responder};
 use crate::crypto::tls::Expect;
-use crate::endpoint::pool::{client_config, connect_any};
+use crate::endpoint::connect::{client_config, connect_any};
 use crate::join::{client_endpoint, connect_over_tcp};
 use crate::os::host;
 use crate::router::Topology;

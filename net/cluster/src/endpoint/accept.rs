@@ -159,11 +159,13 @@ impl Acceptor {
     }
 
     fn receive(self: &Arc<Self>, incoming: Incoming, connections: &mut JoinSet<()>) {
-        let busy = self.handshakes.available_permits() < HANDSHAKES - HANDSHAKES_UNVALIDATED;
+        let in_progress = HANDSHAKES - self.handshakes.available_permits();
+        let busy = in_progress > HANDSHAKES_UNVALIDATED;
         if busy && !incoming.remote_address_validated() && incoming.may_retry() {
             let _ = incoming.retry();
             return;
         }
+
         match self.handshakes.clone().try_acquire_owned() {
             Ok(permit) => {
                 connections.spawn(self.clone().connection(incoming, permit));
@@ -184,11 +186,13 @@ impl Acceptor {
             Err(_) => return debug!(%address, "handshake timed out"),
         };
         drop(permit);
+
         let protocol = tls::negotiated_protocol(connection.handshake_data());
         let key = tls::peer_key(connection.peer_identity());
         let (Some(protocol), Some(key)) = (protocol, key) else {
             return connection.close(code::REFUSED, b"no protocol or no key");
         };
+
         match protocol {
             Protocol::Join => self.serve_join(connection, key).await,
             _ => self.serve_member(connection, protocol, key).await,
@@ -208,6 +212,7 @@ impl Acceptor {
             Some(Via::Tcp(address)) => (address, true),
             _ => return connection.close(code::REFUSED, b"joins are not relayed"),
         };
+
         let served = timeout(JOIN_TIMEOUT, async {
             let Ok((writer, mut reader)) = connection.accept_bi().await else { return };
             let method = read_method(&mut reader).await;
@@ -221,42 +226,32 @@ impl Acceptor {
         }
     }
 
+    /// Serves a connection's streams. The caller is authorized again whenever the peer table changes.
     async fn serve_member(self: Arc<Self>, connection: Connection, protocol: Protocol, key: KeyFingerprint) {
-        let Some(_use) = self.members.take(key) else {
+        let Some(_permit) = self.members.take(key) else {
             return connection.close(code::BUSY, b"too many connections of this node");
         };
+
         let _heartbeats =
             protocol.has_heartbeats().then(|| self.monitor.openers.add(&connection, Purpose::Protocol(protocol), key));
         let mut changes = self.table.changes();
         let mut exchanges = JoinSet::new();
-        let mut granted = 0;
+        let mut granted_streams = 0;
+
         loop {
-            let caller = self.table.load().caller(&key);
-            if self.table.load().is_removed_key(&key) {
-                return connection.close(code::REMOVED, b"removed from the cluster");
+            let Some(caller) = self.authorize(&connection, protocol, key) else { return };
+
+            let is_first_authorization = granted_streams == 0;
+            if is_first_authorization {
+                self.on_authorized(&connection, protocol, key, caller);
             }
-            if !may_connect(protocol, caller) {
-                debug!(address = %connection.remote_address(), ?protocol, ?caller, %key, "caller rejected");
-                if caller == Caller::Anonymous && self.credentials.shares_ca_with(connection.peer_identity()) {
-                    self.certified_non_members.send_replace(Some(key));
-                }
-                return connection.close(code::REFUSED, b"not a member in a role for this");
+
+            let limit = stream_limit(exchanges.len());
+            if granted_streams < limit {
+                connection.set_max_concurrent_bi_streams(VarInt::from_u32(limit));
+                granted_streams = limit;
             }
-            if granted == 0 {
-                connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW));
-                if let Caller::Member(id, _) = caller
-                    && tls::is_monitored(connection.handshake_data())
-                {
-                    self.monitor.add(id, key, &connection, protocol, None);
-                }
-            }
-            // Raise the stream limit to twice the current use before it is exhausted.
-            let in_use = u32::try_from(exchanges.len()).unwrap_or(STREAMS);
-            let stream_limit = in_use.saturating_mul(2).next_power_of_two().clamp(INITIAL_STREAMS, STREAMS);
-            if granted < stream_limit {
-                connection.set_max_concurrent_bi_streams(VarInt::from_u32(stream_limit));
-                granted = stream_limit;
-            }
+
             tokio::select! {
                 // The table's sender lives as long as `self`.
                 _ = changes.changed() => {}
@@ -273,14 +268,46 @@ impl Acceptor {
                 Some(result) = exchanges.join_next() => report_panic(result),
             }
         }
-        let _ = timeout(EXCHANGE_GRACE, async {
+
+        let finish_exchanges = async {
             while let Some(result) = exchanges.join_next().await {
                 report_panic(result);
             }
-        })
-        .await;
+        };
+        let _ = timeout(EXCHANGE_GRACE, finish_exchanges).await;
     }
 
+    /// Returns the caller with this key if it may use the protocol, and otherwise closes the connection.
+    fn authorize(&self, connection: &Connection, protocol: Protocol, key: KeyFingerprint) -> Option<Caller> {
+        let caller = self.table.load().caller(&key);
+        if self.table.load().is_removed_key(&key) {
+            connection.close(code::REMOVED, b"removed from the cluster");
+            return None;
+        }
+        if may_connect(protocol, caller) {
+            return Some(caller);
+        }
+
+        debug!(address = %connection.remote_address(), ?protocol, ?caller, %key, "caller rejected");
+        if caller == Caller::Anonymous && self.credentials.shares_ca_with(connection.peer_identity()) {
+            self.certified_non_members.send_replace(Some(key));
+        }
+        connection.close(code::REFUSED, b"not a member in a role for this");
+        None
+    }
+
+    /// Widens a member's receive window, and starts monitoring its connection.
+    fn on_authorized(&self, connection: &Connection, protocol: Protocol, key: KeyFingerprint, caller: Caller) {
+        connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW));
+
+        if let Caller::Member(id, _) = caller
+            && tls::is_monitored(connection.handshake_data())
+        {
+            self.monitor.add(id, key, connection, protocol, None);
+        }
+    }
+
+    /// Authorizes one stream and serves it. The endpoint handles a few calls itself.
     async fn exchange(
         self: Arc<Self>,
         protocol: Protocol,
@@ -289,21 +316,20 @@ impl Acceptor {
         writer: SendStream,
         mut reader: RecvStream,
     ) {
-        let refuse = |mut writer: SendStream, mut reader: RecvStream, code| {
-            let _ = writer.reset(code);
-            let _ = reader.stop(code);
-        };
-        let Some(method) = read_method(&mut reader).await else { return refuse(writer, reader, code::TIMEOUT) };
+        let Some(method) = read_method(&mut reader).await else { return reject_stream(writer, reader, code::TIMEOUT) };
         let caller = self.table.load().caller(&key);
         if !allowed(protocol, method, caller) {
             warn!(%address, ?protocol, method = method.0, ?caller, "call rejected");
-            return refuse(writer, reader, code::REFUSED);
+            return reject_stream(writer, reader, code::REFUSED);
         }
 
-        if (protocol, method) == (Protocol::Rpc, CHALLENGE) {
+        let is_call = |call: Method| protocol == Protocol::Rpc && method == call;
+        if is_call(CHALLENGE) {
             return self.duplicates.respond(Channel::new(reader, writer)).await;
         }
-        if let (Protocol::Rpc, FORWARD_CHALLENGE, Caller::Member(id, _)) = (protocol, method, caller) {
+        if is_call(FORWARD_CHALLENGE)
+            && let Caller::Member(id, _) = caller
+        {
             return self.duplicates.forward(id, key, Channel::new(reader, writer)).await;
         }
 
@@ -314,20 +340,37 @@ impl Acceptor {
             self.hints.add(id, Source::Observed, &[address]);
         }
 
-        if let (Protocol::Rpc, FORWARD_JOIN, Caller::Member(id, _)) = (protocol, method, caller) {
-            let Some(gate) = self.admission.load_full() else { return refuse(writer, reader, code::NOT_SERVED) };
+        if is_call(FORWARD_JOIN)
+            && let Caller::Member(id, _) = caller
+        {
+            let Some(gate) = self.admission.load_full() else { return reject_stream(writer, reader, code::NOT_SERVED) };
             return gate.handle_forwarded(Channel::new(reader, writer), id).await;
         }
+
         // The only call that depends on the caller's address.
-        if let (Protocol::Rpc, DIAL_BACK, Caller::Member(id, _)) = (protocol, method, caller) {
+        if is_call(DIAL_BACK)
+            && let Caller::Member(id, _) = caller
+        {
             let Some(peer) = self.table.load().get(id).cloned() else { return };
             return self.dial_back.serve(&peer, address, Channel::new(reader, writer)).await;
         }
+
         match self.handlers.load().get(&protocol).cloned() {
             Some(handler) => handler.serve(caller, method, Channel::new(reader, writer)).await,
-            None => refuse(writer, reader, code::NOT_SERVED),
+            None => reject_stream(writer, reader, code::NOT_SERVED),
         }
     }
+}
+
+/// Returns a limit of at least twice the streams in use, so that it is raised before it is exhausted.
+fn stream_limit(in_use: usize) -> u32 {
+    let in_use = u32::try_from(in_use).unwrap_or(STREAMS);
+    in_use.saturating_mul(2).next_power_of_two().clamp(INITIAL_STREAMS, STREAMS)
+}
+
+fn reject_stream(mut writer: SendStream, mut reader: RecvStream, code: VarInt) {
+    let _ = writer.reset(code);
+    let _ = reader.stop(code);
 }
 
 async fn read_method(reader: &mut RecvStream) -> Option<Method> {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use crate::crypto::tls::{Credentials, Expect};
-use crate::endpoint::pool::{client_config, connect};
+use crate::endpoint::connect::{client_config, connect};
 use crate::join::client_endpoint;
 use crate::router::{Router, Via, is_on_link};
 use crate::rpc::calls::DIAL_BACK;
@@ -46,7 +46,9 @@ pub async fn call(endpoint: &Endpoint, to: NodeId) -> Option<Outcome> {
     let exchange = async {
         let mut channel = endpoint.open(to, Protocol::Rpc, DIAL_BACK).await.ok()?;
         channel.finish().await.ok()?;
-        serde_json::from_slice(&channel.receive_within(RESPONSE_MAX).await.ok()??).ok()
+
+        let response = channel.receive_within(RESPONSE_MAX).await.ok()??;
+        serde_json::from_slice(&response).ok()
     };
     timeout(CALL_TIMEOUT, exchange).await.ok().flatten()
 }
@@ -67,11 +69,14 @@ impl DialBack {
     pub(crate) async fn serve(&self, caller: &Peer, from: SocketAddr, mut channel: Channel) {
         let Some(_permit) = self.callers.take(caller.key) else { return };
         let Some(outcome) = self.dial(caller, from).await else { return };
+
         if let Ok(response) = serde_json::to_vec(&outcome)
             && channel.send(&response).await.is_ok()
         {
             let _ = channel.finish().await;
         }
+
+        // The permit is still held, which limits the caller's rate.
         sleep(INTERVAL).await;
     }
 
@@ -80,13 +85,16 @@ impl DialBack {
             Via::Direct(address) | Via::Tcp(address) => Some(address),
             Via::Relay(_) => None,
         };
-        let is_own = |address: SocketAddr| caller.addresses.iter().any(|own| own.ip() == address.ip());
-        if observed.is_some_and(|address| is_own(address) && is_on_link(address, &self.router.local_networks())) {
+
+        let is_recorded = |address: SocketAddr| caller.addresses.iter().any(|recorded| recorded.ip() == address.ip());
+        if observed.is_some_and(|address| is_recorded(address) && is_on_link(address, &self.router.local_networks())) {
             return Some(Outcome { observed, is_neighbor: true, reached: Vec::new() });
         }
+
         let targets = targets(&caller.addresses, observed, self.router.is_verified(caller.id));
         let endpoint = client_endpoint(&targets).ok()?;
         let config = client_config(self.credentials.clone(), Protocol::Rpc, Expect::Key(caller.key)).ok()?;
+
         let dial = async |address: SocketAddr| connect(&endpoint, &config, address).await.is_ok().then_some(address);
         let reached = join_all(targets.into_iter().map(dial)).await.into_iter().flatten().collect();
         Some(Outcome { observed, is_neighbor: false, reached })
@@ -95,9 +103,19 @@ impl DialBack {
 
 /// Returns the addresses to dial. `is_verified` says whether members dial the recorded ones anyway.
 fn targets(recorded: &[SocketAddr], observed: Option<SocketAddr>, is_verified: bool) -> Vec<SocketAddr> {
-    let mapped = observed.zip(recorded.first()).map(|(observed, own)| SocketAddr::new(observed.ip(), own.port()));
-    let is_allowed = |address: &SocketAddr| Some(*address) != mapped && (is_verified || is_private(address.ip()));
-    recorded.iter().copied().filter(is_allowed).chain(mapped).collect()
+    // Where the caller would be if its NAT forwarded the control port.
+    let mapped = match (observed, recorded.first()) {
+        (Some(observed), Some(preferred)) => Some(SocketAddr::new(observed.ip(), preferred.port())),
+        _ => None,
+    };
+
+    let mut targets = recorded.to_vec();
+    targets.retain(|address| is_verified || is_private(address.ip()));
+    if let Some(mapped) = mapped {
+        targets.retain(|address| *address != mapped);
+        targets.push(mapped);
+    }
+    targets
 }
 
 #[cfg(test)]

@@ -85,14 +85,21 @@ impl Future for Task {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let Self { future, wake_state, waker } = self.get_mut();
         wake_state.task.register(context.waker());
+
         for _ in 0..2 {
             // Use a swap so that the waker's earlier writes are visible.
             wake_state.state.swap(RUNNING, Ordering::AcqRel);
             let polled = future.as_mut().poll(&mut Context::from_waker(waker));
-            if polled.is_ready() || wake_state.state.swap(WAITING, Ordering::AcqRel) == RUNNING {
+            if polled.is_ready() {
                 return polled;
             }
+
+            let was_woken = wake_state.state.swap(WAITING, Ordering::AcqRel) != RUNNING;
+            if !was_woken {
+                return Poll::Pending;
+            }
         }
+
         context.waker().wake_by_ref();
         Poll::Pending
     }
@@ -106,9 +113,10 @@ struct Timer(Pin<Box<Sleep>>);
 impl AsyncTimer for Timer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
         let at = tokio::time::Instant::from_std(at);
-        match at > self.0.deadline() + FAR_POSTPONEMENT {
-            true => self.0.set(sleep_until(at)),
-            false => self.0.as_mut().reset(at),
+        if at > self.0.deadline() + FAR_POSTPONEMENT {
+            self.0.set(sleep_until(at));
+        } else {
+            self.0.as_mut().reset(at);
         }
     }
 

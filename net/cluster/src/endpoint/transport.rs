@@ -77,6 +77,7 @@ fn config(peer_streams: u32, window: u32) -> TransportConfig {
     // ends again.
     let mut acknowledgements = AckFrequencyConfig::default();
     acknowledgements.ack_eliciting_threshold(VarInt::from_u32(0));
+
     let mut config = TransportConfig::default();
     config
         .ack_frequency_config(Some(acknowledgements))
@@ -99,6 +100,7 @@ pub fn endpoint_config(identity: &Identity) -> quinn::EndpointConfig {
     let seed = sha256(&[b"mesh quic stateless reset 1", &identity.key().to_pkcs8()]);
     let mut config = quinn::EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &seed)));
     config.cid_generator(|| Box::new(RandomIds));
+
     // Peers must keep the fixed bit set, because it distinguishes QUIC packets from our encrypted datagrams.
     config.grease_quic_bit(false);
     config
@@ -124,12 +126,15 @@ impl quinn::ConnectionIdGenerator for RandomIds {
 
 /// Sets a socket's send and receive buffer sizes, as far as the kernel allows.
 pub fn set_buffer_size(socket: &std::net::UdpSocket, bytes: usize) -> nix::Result<()> {
+    // Exceeding the system's limit needs CAP_NET_ADMIN.
     let forced = setsockopt(socket, sockopt::RcvBufForce, &bytes)
         .and_then(|()| setsockopt(socket, sockopt::SndBufForce, &bytes));
-    forced.or_else(|_| {
-        setsockopt(socket, sockopt::RcvBuf, &bytes)?;
-        setsockopt(socket, sockopt::SndBuf, &bytes)
-    })
+    if forced.is_ok() {
+        return Ok(());
+    }
+
+    setsockopt(socket, sockopt::RcvBuf, &bytes)?;
+    setsockopt(socket, sockopt::SndBuf, &bytes)
 }
 
 /// An error from binding a UDP port.

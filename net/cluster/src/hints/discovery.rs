@@ -8,6 +8,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
+use std::ops::Range;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -23,6 +24,11 @@ use crate::{Endpoint, KeyFingerprint, NodeId, Role};
 
 /// The first byte. It continues the numbering of the encrypted datagram kinds and does not have QUIC's fixed bit set.
 const KIND: u8 = 9;
+
+/// The positions of the fields that follow the kind.
+const FLAGS: usize = 1;
+const PORT: Range<usize> = 2..4;
+const NODE: Range<usize> = 4..HEADER;
 
 /// Bytes before the tag.
 const HEADER: usize = 12;
@@ -50,11 +56,13 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 pub(crate) struct Announcement([u8; LENGTH]);
 
 impl Announcement {
-    fn new(cluster: &str, (node, key): (NodeId, KeyFingerprint), from: SocketAddr, flags: u8) -> Self {
+    fn new(cluster: &str, node: NodeId, key: KeyFingerprint, from: SocketAddr, flags: u8) -> Self {
         let mut bytes = [0; LENGTH];
-        bytes[..2].copy_from_slice(&[KIND, flags]);
-        bytes[2..4].copy_from_slice(&from.port().to_be_bytes());
-        bytes[4..HEADER].copy_from_slice(&node.0.to_be_bytes());
+        bytes[0] = KIND;
+        bytes[FLAGS] = flags;
+        bytes[PORT].copy_from_slice(&from.port().to_be_bytes());
+        bytes[NODE].copy_from_slice(&node.0.to_be_bytes());
+
         let secret = sha256(&[b"mesh announcement 1", &key.0, cluster.as_bytes()]);
         let mut tag = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &secret));
         tag.update(&bytes[..HEADER]);
@@ -62,23 +70,33 @@ impl Announcement {
             IpAddr::V4(ip) => tag.update(&ip.octets()),
             IpAddr::V6(ip) => tag.update(&ip.octets()),
         }
+
         bytes[HEADER..].copy_from_slice(&tag.sign().as_ref()[..LENGTH - HEADER]);
         Self(bytes)
     }
 
     pub(crate) fn parse(datagram: &[u8]) -> Option<Self> {
-        datagram.try_into().ok().map(Self).filter(|announcement| announcement.0[0] == KIND)
+        let bytes: [u8; LENGTH] = datagram.try_into().ok()?;
+        (bytes[0] == KIND).then_some(Self(bytes))
     }
 
     pub(crate) fn node(&self) -> NodeId {
-        let [_, _, _, _, a, b, c, d, e, f, g, h, ..] = self.0;
-        NodeId(u64::from_be_bytes([a, b, c, d, e, f, g, h]))
+        NodeId(u64::from_be_bytes(self.0[NODE].try_into().expect("the field has 8 bytes")))
+    }
+
+    fn port(&self) -> u16 {
+        u16::from_be_bytes(self.0[PORT].try_into().expect("the field has 2 bytes"))
+    }
+
+    fn wants_reply(&self) -> bool {
+        self.0[FLAGS] & WANTS_REPLY != 0
     }
 
     /// Returns the sender's control address, if the member with this key made the announcement for this source IP.
     pub(crate) fn verify(&self, cluster: &str, key: KeyFingerprint, source: IpAddr) -> Option<SocketAddr> {
-        let from = SocketAddr::new(source.to_canonical(), u16::from_be_bytes([self.0[2], self.0[3]]));
-        (Self::new(cluster, (self.node(), key), from, self.0[1]) == *self).then_some(from)
+        let from = SocketAddr::new(source.to_canonical(), self.port());
+        let expected = Self::new(cluster, self.node(), key, from, self.0[FLAGS]);
+        (expected == *self).then_some(from)
     }
 }
 
@@ -97,22 +115,26 @@ impl Discovery {
 
     /// Announces this node on the subnet of each of its control addresses. Addresses that are not on a broadcast
     /// interface of this machine are skipped.
-    pub fn announce(&self, own: &[SocketAddr]) {
+    pub fn announce(&self, control_addresses: &[SocketAddr]) {
         let peers = self.endpoint.hints().peers.load();
         let ports: BTreeSet<u16> = peers.iter().flat_map(|peer| &peer.addresses).map(SocketAddr::port).collect();
+
         for local in host::local_addresses() {
-            let Some(from) = own.iter().find(|address| address.ip() == local.network.addr()) else { continue };
+            let Some(from) = control_addresses.iter().find(|address| address.ip() == local.network.addr()) else {
+                continue;
+            };
             for to in ports.iter().take(PORTS_MAX).filter_map(|port| link_broadcast_address(&local, *port)) {
                 self.send(*from, to, WANTS_REPLY);
             }
         }
     }
 
-    /// Turns other members' announcements into hints and replies to them, for as long as the endpoint exists. `own`
-    /// returns this node's control addresses.
-    pub async fn listen(&self, own: impl Fn() -> Vec<SocketAddr>) {
+    /// Turns other members' announcements into hints and replies to them, for as long as the endpoint exists.
+    /// `control_addresses` returns those of this node.
+    pub async fn listen(&self, control_addresses: impl Fn() -> Vec<SocketAddr>) {
         let mut announcements = self.endpoint.announcements();
         let mut replied: HashMap<NodeId, Instant> = HashMap::new();
+
         loop {
             let (announcement, source) = match announcements.recv().await {
                 Ok(received) => received,
@@ -120,12 +142,14 @@ impl Discovery {
                 Err(RecvError::Closed) => return,
             };
             let Some(sender) = self.accept(&announcement, source) else { continue };
+
             replied.retain(|_, at| at.elapsed() < REPLY_INTERVAL);
-            if announcement.0[1] & WANTS_REPLY == 0 || !self.replies() || replied.contains_key(&announcement.node()) {
+            if !announcement.wants_reply() || !self.replies() || replied.contains_key(&announcement.node()) {
                 continue;
             }
             replied.insert(announcement.node(), Instant::now());
-            if let Some(from) = own().into_iter().find(|address| address.is_ipv4() == sender.is_ipv4()) {
+
+            if let Some(from) = control_addresses().into_iter().find(|address| address.is_ipv4() == sender.is_ipv4()) {
                 self.send(from, sender, 0);
             }
         }
@@ -134,20 +158,31 @@ impl Discovery {
     /// Adds the hint of a valid announcement, and returns its sender's control address.
     fn accept(&self, announcement: &Announcement, source: IpAddr) -> Option<SocketAddr> {
         let hints = self.endpoint.hints();
-        let peer = hints.peers.load().get(announcement.node()).filter(|peer| peer.id != self.endpoint.id()).cloned()?;
-        let sender = announcement.verify(&self.cluster, peer.key, source).filter(|sender| hints.is_valid(*sender))?;
+        let peer = hints.peers.load().get(announcement.node()).cloned()?;
+        if peer.id == self.endpoint.id() {
+            return None;
+        }
+
+        let sender = announcement.verify(&self.cluster, peer.key, source)?;
+        if !hints.is_valid(sender) {
+            return None;
+        }
+
         hints.add(peer.id, Source::Announced, &[sender]);
         Some(sender)
     }
 
     fn replies(&self) -> bool {
         let peers = self.endpoint.hints().peers.load();
-        peers.count() <= ALL_REPLY_MAX || peers.get(self.endpoint.id()).is_some_and(|own| own.role == Role::Voter)
+        peers.count() <= ALL_REPLY_MAX || peers.get(self.endpoint.id()).is_some_and(|local| local.role == Role::Voter)
     }
 
     fn send(&self, from: SocketAddr, to: SocketAddr, flags: u8) {
-        let Some(key) = self.endpoint.hints().peers.load().get(self.endpoint.id()).map(|own| own.key) else { return };
-        let announcement = Announcement::new(&self.cluster, (self.endpoint.id(), key), from, flags);
+        let Some(key) = self.endpoint.hints().peers.load().get(self.endpoint.id()).map(|local| local.key) else {
+            return;
+        };
+        let announcement = Announcement::new(&self.cluster, self.endpoint.id(), key, from, flags);
+
         // Not the control socket: with SO_BROADCAST on it, a hint could make this node dial a whole subnet.
         let send = || -> io::Result<usize> {
             let socket = UdpSocket::bind((from.ip(), 0))?;
@@ -166,7 +201,8 @@ fn link_broadcast_address(local: &LocalAddress, port: u16) -> Option<SocketAddr>
     let index = local.broadcast_interface?;
     match local.network {
         // A /31 or /32 has no broadcast address (RFC 3021).
-        IpNet::V4(network) => (network.prefix_len() < 31).then(|| (network.broadcast(), port).into()),
+        IpNet::V4(network) if network.prefix_len() >= 31 => None,
+        IpNet::V4(network) => Some((network.broadcast(), port).into()),
         IpNet::V6(_) => Some(SocketAddrV6::new(ALL_NODES, port, 0, index).into()),
     }
 }
@@ -180,7 +216,7 @@ mod tests {
     #[test]
     fn announcement_is_bound_to_cluster_key_and_source() {
         let from: SocketAddr = "10.0.0.7:7443".parse().unwrap();
-        let announcement = Announcement::new("c1", MEMBER, from, WANTS_REPLY);
+        let announcement = Announcement::new("c1", MEMBER.0, MEMBER.1, from, WANTS_REPLY);
         assert_eq!(announcement.0[..HEADER], [9, 1, 0x1d, 0x13, 0, 0, 0, 0, 0, 0, 0, 7]);
         assert!(!crate::crypto::cipher::is_quic(&announcement.0));
         let rows = [

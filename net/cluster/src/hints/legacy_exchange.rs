@@ -64,10 +64,12 @@ pub async fn call(endpoint: &Endpoint, to: NodeId, request: &HintRequest) -> Res
         let mut channel = endpoint.open(to, Protocol::Rpc, HINTS).await?;
         channel.send(&serde_json::to_vec(request)?).await?;
         channel.finish().await?;
+
         let frame = channel.receive_within(FRAME_MAX).await?.unwrap_or_default();
         Ok::<HintResponse, ExchangeError>(serde_json::from_slice(&frame)?)
     };
     let response = timeout(CALL_TIMEOUT, exchange).await.map_err(|_| ExchangeError::Timeout)??;
+
     for (node, addresses) in response.members.iter().filter(|(node, _)| request.wanted.contains(node)) {
         endpoint.hints().add(*node, Source::Reported, addresses);
     }
@@ -81,19 +83,25 @@ pub async fn call(endpoint: &Endpoint, to: NodeId, request: &HintRequest) -> Res
 pub async fn serve(endpoint: &Endpoint, from: NodeId, mut channel: Channel) -> Result<(), ExchangeError> {
     let frame = channel.receive_within(FRAME_MAX).await?.unwrap_or_default();
     let request: HintRequest = serde_json::from_slice(&frame)?;
-    let (hints, peers) = (endpoint.hints(), endpoint.hints().peers.load());
+
+    let hints = endpoint.hints();
+    let peers = hints.peers.load();
     hints.add(from, Source::Claimed, &request.addresses);
     if request.moved {
         endpoint.disconnect_except(from, &request.addresses);
     }
-    let locate = |node: &NodeId| {
+
+    let mut members = Vec::new();
+    for &node in request.wanted.iter().take(WANTED_MAX) {
+        let Some(peer) = peers.get(node) else { continue };
+
         // The record may be newer than the caller's, so it goes ahead of all hints except the newest.
-        let mut addresses = hints.of(*node);
-        let at = addresses.len().min(1);
-        addresses.splice(at..at, peers.get(*node)?.addresses.iter().copied());
-        Some((*node, addresses))
-    };
-    let members = request.wanted.iter().take(WANTED_MAX).filter_map(locate).collect();
+        let mut addresses = hints.of(node);
+        let after_newest = addresses.len().min(1);
+        addresses.splice(after_newest..after_newest, peer.addresses.iter().copied());
+        members.push((node, addresses));
+    }
+
     channel.send(&serde_json::to_vec(&HintResponse { members })?).await?;
     Ok(channel.finish().await?)
 }

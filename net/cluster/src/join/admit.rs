@@ -101,13 +101,16 @@ impl Gate {
             Ok((response, barriers)) => (Ok(response), barriers),
             Err(rejection) => (Err(rejection), Barriers::new()),
         };
+
         match &reply {
             Ok(response) => info!(%from, %key, already = response.already, "node joined"),
-            Err(refusal) => info!(%from, %key, reason = %refusal, "join request rejected"),
+            Err(rejection) => info!(%from, %key, reason = %rejection, "join request rejected"),
         }
+
         if let Err(error) = channel.send(&wire::encode_reply(reply)).await {
             warn!(%from, %error, "cannot send join response");
         }
+
         // An older release has closed the connection by now.
         let _ = finish_with(&mut channel, &barriers).await;
     }
@@ -119,10 +122,12 @@ impl Gate {
                 "the join request is malformed; check whether the joining node runs another version of mesh".into(),
             )
         })?;
+
         check(&request, key)?;
         if self.table.load().is_removed(request.node, &key) {
             return Err(JoinRejection::Removed(request.node));
         }
+
         let busy = |_| JoinRejection::Busy { retry_after_ms: RETRY_AFTER_MS };
         let _permit = timeout(QUEUE_TIMEOUT, self.permits.acquire()).await.map_err(busy)?;
         timeout(DECISION_TIMEOUT, self.admission.admit(request, arrival, entry)).await.map_err(busy)?
@@ -135,8 +140,10 @@ pub async fn forward(dial: &dyn Dial, voter: NodeId, request: JoinRequest, arriv
     let mut channel = dial.open(voter, Protocol::Rpc, FORWARD_JOIN).await.ok()?;
     channel.send(&wire::encode_request(request)).await.ok()?;
     finish_with(&mut channel, arrival).await.ok()?;
+
     let (frame, barriers) = receive_pair(&mut channel, wire::REPLY_LIMIT).await.ok()??;
-    Some(wire::decode_reply(&frame).ok()?.map(|response| (response, barriers.unwrap_or_default())))
+    let reply = wire::decode_reply(&frame).ok()?;
+    Some(reply.map(|response| (response, barriers.unwrap_or_default())))
 }
 
 /// Sends the JSON frame that follows a request or response, and ends the stream.
@@ -152,18 +159,21 @@ pub(crate) async fn receive_pair<T: DeserializeOwned>(
 ) -> Result<Option<(Bytes, Option<T>)>, ChannelError> {
     let Some(first) = channel.receive_within(limit).await? else { return Ok(None) };
     let second = channel.receive_within(limit).await?;
-    Ok(Some((first, second.and_then(|json| serde_json::from_slice(&json).ok()))))
+    let details = second.and_then(|json| serde_json::from_slice(&json).ok());
+    Ok(Some((first, details)))
 }
 
 /// Runs the checks that do not depend on cluster state.
 pub(crate) fn check(request: &JoinRequest, key: KeyFingerprint) -> Result<(), JoinRejection> {
     let invalid = |text: String| Err(JoinRejection::Invalid(text));
+
     if WIRE.agree(request.wire).is_none() {
         return Err(JoinRejection::Version { ours: WIRE, theirs: request.wire });
     }
     if csr_fingerprint(&request.csr) != Some(key) {
         return invalid("the certificate request does not match the key used in the handshake".into());
     }
+
     if !is_node_name(&request.name) {
         let shown: String = request.name.chars().take(NAME_LIMIT).collect();
         return invalid(format!(
@@ -171,6 +181,7 @@ pub(crate) fn check(request: &JoinRequest, key: KeyFingerprint) -> Result<(), Jo
              and set the name with --name"
         ));
     }
+
     if request.addresses.is_empty() || request.addresses.len() > ADDRESSES_LIMIT {
         return invalid(format!("got {} addresses, expected 1 to {ADDRESSES_LIMIT}", request.addresses.len()));
     }
@@ -182,8 +193,12 @@ pub(crate) fn check(request: &JoinRequest, key: KeyFingerprint) -> Result<(), Jo
 
 /// Returns whether `name` is a DNS subdomain (RFC 1123): labels of letters, digits and inner hyphens.
 fn is_node_name(name: &str) -> bool {
-    let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    let part =
-        |part: &str| !part.is_empty() && !part.starts_with('-') && !part.ends_with('-') && part.bytes().all(inner);
-    name.len() <= NAME_LIMIT && name.split('.').all(part)
+    name.len() <= NAME_LIMIT && name.split('.').all(is_dns_label)
+}
+
+fn is_dns_label(label: &str) -> bool {
+    if label.is_empty() || label.starts_with('-') || label.ends_with('-') {
+        return false;
+    }
+    label.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
 }

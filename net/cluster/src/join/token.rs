@@ -115,10 +115,12 @@ impl FromStr for Token {
         if text.len() > TEXT_LIMIT {
             return Err(TokenError::TooLong);
         }
+
         let parts: Vec<&str> = text.split('.').collect();
         if parts[0] != PREFIX {
             return Err(TokenError::Prefix);
         }
+
         let [_, ca, id, secret] = parts[..] else { return Err(TokenError::Parts(parts.len())) };
         Ok(Self {
             ca: CaHash(base32::decode(ca).ok_or(TokenError::Part("CA key hash"))?),

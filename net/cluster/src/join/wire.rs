@@ -42,15 +42,17 @@ impl WireRange {
     /// Returns the newest version in both ranges.
     pub fn agree(self, other: Self) -> Option<u16> {
         let newest = self.newest.min(other.newest);
-        (newest >= self.oldest.max(other.oldest)).then_some(newest)
+        let oldest = self.oldest.max(other.oldest);
+        (oldest <= newest).then_some(newest)
     }
 }
 
 impl fmt::Display for WireRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.oldest == self.newest {
-            true => write!(f, "{}", self.newest),
-            false => write!(f, "{} to {}", self.oldest, self.newest),
+        if self.oldest == self.newest {
+            write!(f, "{}", self.newest)
+        } else {
+            write!(f, "{} to {}", self.oldest, self.newest)
         }
     }
 }

@@ -111,9 +111,14 @@ struct Opener {
 impl Opener {
     fn open(&self, header: Header, mut datagram: [u8; LENGTH]) -> Option<ReceivedHeartbeat> {
         self.key.open(header, &mut datagram)?;
-        let is_new = self.newest.fetch_max(header.counter, Ordering::Relaxed) < header.counter;
+
+        let newest = self.newest.fetch_max(header.counter, Ordering::Relaxed);
+        if header.counter <= newest {
+            return None;
+        }
+
         let payload = u64::from_be_bytes(*datagram[HEADER..].first_chunk()?);
-        is_new.then_some(ReceivedHeartbeat { from: self.from, purpose: self.purpose, payload })
+        Some(ReceivedHeartbeat { from: self.from, purpose: self.purpose, payload })
     }
 }
 
@@ -123,17 +128,20 @@ pub(crate) struct Openers(Mutex<HashMap<u32, Vec<Arc<Opener>>>>);
 
 /// Unregisters an opener when dropped.
 #[derive(Debug)]
-pub(crate) struct OpenerGuard(Arc<Openers>, u32, Arc<Opener>);
+pub(crate) struct OpenerGuard {
+    openers: Arc<Openers>,
+    id: u32,
+    opener: Arc<Opener>,
+}
 
 impl Drop for OpenerGuard {
     fn drop(&mut self) {
-        let mut openers = self.0.0.lock();
-        let others = openers.get_mut(&self.1).map_or(0, |same| {
-            same.retain(|opener| !Arc::ptr_eq(opener, &self.2));
-            same.len()
-        });
-        if others == 0 {
-            openers.remove(&self.1);
+        let mut openers = self.openers.0.lock();
+        let Some(with_same_id) = openers.get_mut(&self.id) else { return };
+
+        with_same_id.retain(|opener| !Arc::ptr_eq(opener, &self.opener));
+        if with_same_id.is_empty() {
+            openers.remove(&self.id);
         }
     }
 }
@@ -149,7 +157,7 @@ impl Openers {
         let (id, key) = exported(connection, purpose, !connection.side())?;
         let opener = Arc::new(Opener { key, newest: AtomicU64::new(0), from, purpose });
         self.0.lock().entry(id).or_default().push(opener.clone());
-        Some(OpenerGuard(self.clone(), id, opener))
+        Some(OpenerGuard { openers: self.clone(), id, opener })
     }
 
     /// Decrypts a non-QUIC datagram. Returns `None` if it is not authentic or is a replay.

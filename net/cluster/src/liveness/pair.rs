@@ -198,7 +198,11 @@ impl Progress {
         }
 
         self.idle += TICK;
-        self.waiting = self.waiting.map(|waiting| waiting + TICK).or(has_sent.then_some(Duration::ZERO));
+        if let Some(waiting) = &mut self.waiting {
+            *waiting += TICK;
+        } else if has_sent {
+            self.waiting = Some(Duration::ZERO);
+        }
     }
 
     pub(super) fn decide(&mut self, wants_probe: bool, round_trip: Duration) -> Verdict {

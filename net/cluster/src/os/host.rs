@@ -22,6 +22,9 @@ const GROUPS: u32 = 0x10 | 0x40 | 0x100 | 0x400;
 /// Maximum notifications read at once, so that a routing daemon cannot keep the thread busy.
 const BATCH: usize = 4096;
 
+/// Any port serves for a route lookup.
+const DISCARD_PORT: u16 = 9;
+
 /// An address that is assigned to an interface.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LocalAddress {
@@ -32,16 +35,25 @@ pub(crate) struct LocalAddress {
 }
 
 pub(crate) fn local_addresses() -> Vec<LocalAddress> {
-    let ip = |address: SockaddrStorage| {
-        let v4 = address.as_sockaddr_in().map(|address| IpAddr::from(address.ip()));
-        v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::from(address.ip())))
-    };
-    let read = |one: InterfaceAddress| {
-        let network = IpNet::with_netmask(ip(one.address?)?, ip(one.netmask?)?).ok()?;
-        let name = Some(one.interface_name.as_str()).filter(|_| one.flags.contains(InterfaceFlags::IFF_BROADCAST));
-        Some(LocalAddress { network, broadcast_interface: name.and_then(|name| if_nametoindex(name).ok()) })
-    };
-    getifaddrs().into_iter().flatten().filter_map(read).collect()
+    let Ok(entries) = getifaddrs() else { return Vec::new() };
+    entries.filter_map(local_address).collect()
+}
+
+fn local_address(entry: InterfaceAddress) -> Option<LocalAddress> {
+    let ip = ip_of(entry.address?)?;
+    let netmask = ip_of(entry.netmask?)?;
+    let network = IpNet::with_netmask(ip, netmask).ok()?;
+
+    let can_broadcast = entry.flags.contains(InterfaceFlags::IFF_BROADCAST);
+    let broadcast_interface = if can_broadcast { if_nametoindex(entry.interface_name.as_str()).ok() } else { None };
+    Some(LocalAddress { network, broadcast_interface })
+}
+
+fn ip_of(address: SockaddrStorage) -> Option<IpAddr> {
+    if let Some(v4) = address.as_sockaddr_in() {
+        return Some(v4.ip().into());
+    }
+    address.as_sockaddr_in6().map(|v6| v6.ip().into())
 }
 
 /// Returns the machine's addresses with their prefix lengths.
@@ -60,7 +72,7 @@ pub fn is_local(ip: IpAddr) -> bool {
 pub fn source_towards(destination: IpAddr) -> Option<IpAddr> {
     let any: IpAddr = if destination.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect((destination, 9)).ok()?;
+    socket.connect((destination, DISCARD_PORT)).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
 
@@ -86,21 +98,28 @@ impl AddressMonitor {
     pub async fn changed(&self) -> io::Result<()> {
         loop {
             let mut ready = self.0.readable().await?;
-            for count in 0..BATCH {
-                // The caller reads the current state, so the content is not needed. ENOBUFS reports lost notifications.
-                match recv(self.0.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT) {
-                    Ok(_) | Err(Errno::ENOBUFS | Errno::EINTR) if count + 1 == BATCH => return Ok(()),
-                    Ok(_) | Err(Errno::ENOBUFS | Errno::EINTR) => {}
-                    Err(Errno::EAGAIN) => {
-                        ready.clear_ready();
-                        if count > 0 {
-                            return Ok(());
-                        }
-                        break;
-                    }
-                    Err(error) => return Err(error.into()),
-                }
+            let count = self.discard_notifications()?;
+
+            let is_drained = count < BATCH;
+            if is_drained {
+                ready.clear_ready();
+            }
+            if count > 0 {
+                return Ok(());
             }
         }
+    }
+
+    /// Reads up to [`BATCH`] notifications, and returns how many there were.
+    fn discard_notifications(&self) -> io::Result<usize> {
+        for count in 0..BATCH {
+            // The caller reads the current state, so the content is not needed. ENOBUFS reports lost notifications.
+            match recv(self.0.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT) {
+                Ok(_) | Err(Errno::ENOBUFS | Errno::EINTR) => {}
+                Err(Errno::EAGAIN) => return Ok(count),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(BATCH)
     }
 }

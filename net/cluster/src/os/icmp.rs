@@ -20,8 +20,14 @@ const PAYLOAD: usize = 56;
 /// Receive buffer size in bytes. Fits an IPv4 header with options, the ICMP header and the payload.
 const REPLY_LIMIT: usize = 256;
 
-/// The ICMP types of echo request and echo reply.
-const TYPES: fn(bool) -> (u8, u8) = |ipv4| if ipv4 { (8, 0) } else { (128, 129) };
+/// ICMP message types.
+const ECHO_REQUEST_V4: u8 = 8;
+const ECHO_REPLY_V4: u8 = 0;
+const ECHO_REQUEST_V6: u8 = 128;
+const ECHO_REPLY_V6: u8 = 129;
+
+/// A reply repeats its request from this offset on, after the type, code and checksum.
+const ECHOED_FROM: usize = 4;
 
 /// Pings `to` and returns the round-trip time. Blocks the calling thread.
 ///
@@ -33,11 +39,14 @@ pub fn echo(to: IpAddr, limit: Duration) -> io::Result<Duration> {
         IpAddr::V6(_) => (AddressFamily::Inet6, SockProtocol::IcmpV6),
     };
     let socket = socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)?;
+
     // Connecting makes the kernel deliver only packets from that address.
     connect(socket.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(to, 0)))?;
+
     let request = request(to.is_ipv4(), rand::random(), rand::random());
     let sent_at = Instant::now();
     send(socket.as_raw_fd(), &request, MsgFlags::empty())?;
+
     loop {
         let left = limit.saturating_sub(sent_at.elapsed());
         let micros = i64::try_from(left.as_micros()).unwrap_or(i64::MAX);
@@ -45,6 +54,7 @@ pub fn echo(to: IpAddr, limit: Duration) -> io::Result<Duration> {
             return Err(io::ErrorKind::TimedOut.into());
         }
         setsockopt(&socket, ReceiveTimeout, &TimeVal::microseconds(micros))?;
+
         let mut packet = [0; REPLY_LIMIT];
         match recv(socket.as_raw_fd(), &mut packet, MsgFlags::empty()) {
             Ok(length) if is_reply(to.is_ipv4(), &packet[..length], &request) => return Ok(sent_at.elapsed()),
@@ -57,9 +67,11 @@ pub fn echo(to: IpAddr, limit: Duration) -> io::Result<Duration> {
 
 /// Builds an echo request: type, code, checksum, identifier, sequence number, payload.
 fn request(ipv4: bool, identifier: [u8; 4], payload: [u8; PAYLOAD]) -> Vec<u8> {
-    let mut request = vec![TYPES(ipv4).0, 0, 0, 0];
+    let kind = if ipv4 { ECHO_REQUEST_V4 } else { ECHO_REQUEST_V6 };
+    let mut request = vec![kind, 0, 0, 0];
     request.extend(identifier);
     request.extend(payload);
+
     if ipv4 {
         // The ICMPv6 checksum also covers the addresses, and the kernel computes it.
         let sum = checksum(&request).to_be_bytes();
@@ -70,17 +82,26 @@ fn request(ipv4: bool, identifier: [u8; 4], payload: [u8; PAYLOAD]) -> Vec<u8> {
 
 /// Returns whether `packet` is the reply to `request`. A raw IPv4 socket includes the IP header.
 fn is_reply(ipv4: bool, packet: &[u8], request: &[u8]) -> bool {
-    let header = if ipv4 { packet.first().map_or(0, |first| usize::from(first & 0xf) * 4) } else { 0 };
-    let Some(reply) = packet.get(header..) else { return false };
-    reply.first() == Some(&TYPES(ipv4).1) && reply.get(4..) == request.get(4..)
+    let Some(first) = packet.first() else { return false };
+
+    // The low four bits count the IPv4 header's 32-bit words.
+    let header_size = if ipv4 { usize::from(first & 0xf) * 4 } else { 0 };
+    let Some(reply) = packet.get(header_size..) else { return false };
+
+    let kind = if ipv4 { ECHO_REPLY_V4 } else { ECHO_REPLY_V6 };
+    reply.first() == Some(&kind) && reply.get(ECHOED_FROM..) == request.get(ECHOED_FROM..)
 }
 
 /// Computes the Internet checksum (RFC 1071).
 fn checksum(bytes: &[u8]) -> u16 {
-    let words = bytes.chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(pair.get(1).copied().unwrap_or(0)));
-    let sum: u32 = words.sum();
-    let folded = (sum >> 16) + (sum & 0xffff);
+    let mut sum = 0_u32;
+    for pair in bytes.chunks(2) {
+        let low = pair.get(1).copied().unwrap_or(0);
+        sum += u32::from(u16::from_be_bytes([pair[0], low]));
+    }
+
     // After folding twice, the sum fits in 16 bits.
+    let folded = (sum >> 16) + (sum & 0xffff);
     let sum = (folded + (folded >> 16)) as u16;
     !sum
 }

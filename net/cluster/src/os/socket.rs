@@ -5,7 +5,7 @@ use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use ipnet::IpNet;
 use quinn::udp::{RecvMeta, Transmit};
@@ -69,10 +69,10 @@ impl AsyncUdpSocket for Adapter {
         let (Some(buffer), Some(meta)) = (buffers.first_mut(), meta.first_mut()) else {
             return Poll::Ready(Ok(0));
         };
-        self.0.poll_receive(context, buffer).map_ok(|(length, from)| {
-            *meta = RecvMeta { addr: from, len: length, stride: length, ..RecvMeta::default() };
-            1
-        })
+
+        let (length, from) = ready!(self.0.poll_receive(context, buffer))?;
+        *meta = RecvMeta { addr: from, len: length, stride: length, ..RecvMeta::default() };
+        Poll::Ready(Ok(1))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

@@ -31,7 +31,7 @@ pub(super) fn of_stream(index: u32) -> SocketAddr {
 }
 
 pub(super) fn is_stream(address: SocketAddr) -> bool {
-    matches!(address.ip().to_canonical(), IpAddr::V4(ip) if ip.to_bits() >> 23 == 1)
+    matches!(address.ip().to_canonical(), IpAddr::V4(ip) if (STREAM..2 * STREAM).contains(&ip.to_bits()))
 }
 
 /// Returns the address at which a handshake reaches `peer` through one particular relay.
@@ -43,8 +43,14 @@ pub(super) fn through_relay(peer: NodeId, relay: NodeId) -> SocketAddr {
 /// Returns the peer and the relay of a [`through_relay`] address.
 pub(super) fn peer_and_relay(address: SocketAddr) -> Option<(NodeId, NodeId)> {
     let SocketAddr::V6(address) = address else { return None };
+    if address.scope_id() != RELAYED {
+        return None;
+    }
+
     let bits = address.ip().to_bits();
-    (address.scope_id() == RELAYED).then_some((NodeId((bits >> 64) as u64), NodeId(bits as u64)))
+    let peer = NodeId((bits >> 64) as u64);
+    let relay = NodeId(bits as u64);
+    Some((peer, relay))
 }
 
 /// Returns the form in which an IPv6 socket reports an address.

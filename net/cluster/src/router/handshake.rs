@@ -20,7 +20,7 @@ use super::session::Session;
 use super::wire::HANDSHAKE;
 use super::{Router, address};
 use crate::crypto::tls::{self, Expect};
-use crate::endpoint::pool::client_config;
+use crate::endpoint::connect::client_config;
 use crate::hints::canonical;
 use crate::os::socket::AlwaysWritable;
 use crate::{Caller, NodeId, Protocol};
@@ -36,6 +36,25 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The limit where nothing needs retransmitting, or the peer decides when to start again. It allows for a busy machine.
 const LONG_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why an outgoing handshake failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HandshakeError {
+    #[error("it is not a member")]
+    NotMember,
+    #[error("not started")]
+    NotStarted,
+    #[error("no response")]
+    TimedOut,
+    #[error(transparent)]
+    Tcp(#[from] io::Error),
+    #[error(transparent)]
+    Tls(#[from] tls::TlsError),
+    #[error(transparent)]
+    Start(#[from] quinn::ConnectError),
+    #[error(transparent)]
+    Connection(#[from] quinn::ConnectionError),
+}
 
 /// The QUIC endpoint for handshakes, and its socket, which stands for all paths.
 #[derive(Debug)]
@@ -54,10 +73,9 @@ impl Handshakes {
 
     /// Passes a packet to the endpoint. `origin` is set if it came through a relay.
     pub(super) fn enqueue(&self, route: Route, origin: Option<NodeId>, packet: &[u8]) {
-        let (addr, len) = (address_of(origin.unwrap_or_default(), route.via), packet.len());
-        let _ = self
-            .queue
-            .try_send((packet.to_vec(), RecvMeta { addr, len, stride: len, ecn: None, dst_ip: route.source }));
+        let addr = address_of(origin.unwrap_or_default(), route.via);
+        let meta = RecvMeta { addr, len: packet.len(), stride: packet.len(), ecn: None, dst_ip: route.source };
+        let _ = self.queue.try_send((packet.to_vec(), meta));
     }
 }
 
@@ -104,11 +122,13 @@ impl AsyncUdpSocket for HandshakeSocket {
     ) -> Poll<io::Result<usize>> {
         let Some(handshakes) = self.0.upgrade() else { return Poll::Pending };
         let mut packets = Vec::new();
-        ready!(handshakes.arrived.lock().poll_recv_many(context, &mut packets, buffers.len().min(meta.len())));
-        for ((packet, from), (buffer, meta)) in packets.iter().zip(buffers.iter_mut().zip(meta)) {
-            let len = packet.len().min(buffer.len());
-            buffer[..len].copy_from_slice(&packet[..len]);
-            *meta = RecvMeta { len, ..*from };
+        let limit = buffers.len().min(meta.len());
+        ready!(handshakes.arrived.lock().poll_recv_many(context, &mut packets, limit));
+
+        for (index, (packet, packet_meta)) in packets.iter().enumerate() {
+            let len = packet.len().min(buffers[index].len());
+            buffers[index][..len].copy_from_slice(&packet[..len]);
+            meta[index] = RecvMeta { len, ..*packet_meta };
         }
         Poll::Ready(Ok(packets.len()))
     }
@@ -120,19 +140,20 @@ impl AsyncUdpSocket for HandshakeSocket {
 
 impl Router {
     /// Makes a handshake on one path. `Via::Tcp` names the address to connect to.
-    pub(super) async fn shake_hands(self: &Arc<Self>, link: &Arc<Link>, via: Via) -> Result<(), String> {
-        let key = self.peers.load().get(link.peer).ok_or("it is not a member")?.key;
+    pub(super) async fn shake_hands(self: &Arc<Self>, link: &Arc<Link>, via: Via) -> Result<(), HandshakeError> {
+        let key = self.peers.load().get(link.peer).ok_or(HandshakeError::NotMember)?.key;
         let via = match via {
-            Via::Tcp(address) => Via::Tcp(self.connect_stream(address, key).await.map_err(|error| error.to_string())?),
+            Via::Tcp(address) => Via::Tcp(self.connect_stream(address, key).await?),
             other => other,
         };
-        let config = client_config(self.credentials.clone(), Protocol::Link, Expect::Key(key));
-        let (config, endpoint) = (config.map_err(|error| error.to_string())?, self.handshakes.endpoint.get());
-        let connecting =
-            endpoint.ok_or("not started")?.connect_with(config, address_of(link.peer, via), tls::SERVER_NAME);
+
+        let config = client_config(self.credentials.clone(), Protocol::Link, Expect::Key(key))?;
+        let endpoint = self.handshakes.endpoint.get().ok_or(HandshakeError::NotStarted)?;
+        let connecting = endpoint.connect_with(config, address_of(link.peer, via), tls::SERVER_NAME)?;
+
         let limit = if matches!(via, Via::Tcp(_)) { LONG_TIMEOUT } else { TIMEOUT };
-        let connected = timeout(limit, connecting.map_err(|error| error.to_string())?).await;
-        self.install(link, connected.map_err(|_| "no response")?.map_err(|error| error.to_string())?);
+        let connection = timeout(limit, connecting).await.map_err(|_| HandshakeError::TimedOut)??;
+        self.install(link, connection);
         Ok(())
     }
 
@@ -140,10 +161,8 @@ impl Router {
     pub(super) async fn accept(self: Arc<Self>, endpoint: quinn::Endpoint) {
         let permits = Arc::new(Semaphore::new(HANDSHAKES));
         while let Some(incoming) = endpoint.accept().await {
-            if permits.available_permits() < HANDSHAKES / 2
-                && !incoming.remote_address_validated()
-                && incoming.may_retry()
-            {
+            let is_busy = permits.available_permits() < HANDSHAKES / 2;
+            if is_busy && !incoming.remote_address_validated() && incoming.may_retry() {
                 let _ = incoming.retry();
             } else if let Ok(permit) = permits.clone().try_acquire_owned() {
                 let router = self.clone();
@@ -155,27 +174,39 @@ impl Router {
         }
     }
 
-    async fn authorize(self: &Arc<Self>, incoming: Incoming) -> Option<()> {
-        let connection = timeout(LONG_TIMEOUT, incoming.accept().ok()?).await.ok()?.ok()?;
-        let Caller::Member(peer, _) = self.peers.load().caller(&tls::peer_key(connection.peer_identity())?) else {
-            return None;
-        };
-        let link =
-            self.link(peer).filter(|_| path_at(connection.remote_address()).0.is_none_or(|named| named == peer))?;
+    /// Completes an incoming handshake, and installs its keys if the peer is a member.
+    async fn authorize(self: &Arc<Self>, incoming: Incoming) {
+        let Ok(connecting) = incoming.accept() else { return };
+        let Ok(Ok(connection)) = timeout(LONG_TIMEOUT, connecting).await else { return };
+
+        let Some(key) = tls::peer_key(connection.peer_identity()) else { return };
+        let Caller::Member(peer, _) = self.peers.load().caller(&key) else { return };
+        let Some(link) = self.link(peer) else { return };
+
+        // The origin that a relay names must be the member that proved its key.
+        let (named_origin, _) = path_at(connection.remote_address());
+        if named_origin.is_some_and(|origin| origin != peer) {
+            return;
+        }
+
         link.state.lock().peer_used_at = Some(Instant::now());
         self.install(&link, connection);
-        Some(())
     }
 
     /// Starts using the keys of a completed handshake, and probes its path.
     fn install(&self, link: &Arc<Link>, connection: Connection) {
         let Some(session) = Session::of(&connection).map(Arc::new) else { return };
-        if self.update_links(|links| links.add_session(link, session.clone())) {
+
+        let is_added = self.update_links(|links| links.add_session(link, session.clone()));
+        if is_added {
             link.session.store(Some(session));
-            let route = Route { via: path_at(connection.remote_address()).1, source: connection.local_ip() };
+
+            let (_, via) = path_at(connection.remote_address());
+            let route = Route { via, source: connection.local_ip() };
             link.state.lock().paths.learn(route, Instant::now());
             link.wake.notify_one();
         }
+
         self.linger(connection);
     }
 }

@@ -61,7 +61,8 @@ impl Router {
 
         let address = *self.last_direct.borrow().get(&link.peer)?;
         let is_usable = self.needs_punching(link.peer) && self.topology.load().may_probe(address);
-        Some(Via::Direct(address)).filter(|via| is_usable && !standing.contains(via))
+        let via = Via::Direct(address);
+        (is_usable && !standing.contains(&via)).then_some(via)
     }
 
     /// A relay is dialed at its recorded address, so a link to or from one needs no remembered path.

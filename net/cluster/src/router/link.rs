@@ -40,8 +40,15 @@ pub(super) struct Link {
     /// Wakes the link's task.
     pub(super) wake: Notify,
     pub(super) state: Mutex<State>,
-    /// Limits what this node relays from the peer, with the time of the last warning about that.
-    pub(super) relay_budget: Mutex<(TokenBucket, Option<Instant>)>,
+    pub(super) relay_budget: Mutex<RelayBudget>,
+}
+
+/// Limits what this node relays from one peer.
+#[derive(Debug, Default)]
+pub(super) struct RelayBudget {
+    pub(super) bucket: TokenBucket,
+    /// When this node last warned that the peer exceeds the limit.
+    pub(super) warned_at: Option<Instant>,
 }
 
 /// The parts of a link that the packet path does not need.
@@ -76,24 +83,42 @@ impl State {
 
     /// Returns this node's address as the peer sees it now.
     pub(super) fn observed(&self, now: Instant) -> Option<SocketAddr> {
-        self.observed.filter(|_| matches!(self.paths.working(now), Some(Via::Direct(_))))
+        match self.paths.working(now) {
+            Some(Via::Direct(_)) => self.observed,
+            _ => None,
+        }
     }
 }
 
 impl Link {
     pub(super) fn new(peer: NodeId, address: SocketAddr) -> Self {
-        let (session, route, used, wake, state, relay_budget) = Default::default();
-        Self { peer, address, session, route, used, wake, state, relay_budget }
+        Self {
+            peer,
+            address,
+            session: ArcSwapOption::empty(),
+            route: ArcSwapOption::empty(),
+            used: AtomicBool::new(false),
+            wake: Notify::new(),
+            state: Mutex::default(),
+            relay_budget: Mutex::default(),
+        }
+    }
+
+    /// Returns the path in use, without locking.
+    pub(super) fn active_route(&self) -> Option<Route> {
+        self.route.load().as_deref().copied()
     }
 
     /// Records a use, which brings the link up and keeps it up.
     pub(super) fn touch(&self) {
-        if !self.used.load(Ordering::Relaxed) {
-            self.used.store(true, Ordering::Relaxed);
-            // A link that is needed has a timer running.
-            if !self.state.lock().is_used(Instant::now()) {
-                self.wake.notify_one();
-            }
+        if self.used.load(Ordering::Relaxed) {
+            return;
+        }
+        self.used.store(true, Ordering::Relaxed);
+
+        // A link that is needed has a timer running.
+        if !self.state.lock().is_used(Instant::now()) {
+            self.wake.notify_one();
         }
     }
 
@@ -129,20 +154,28 @@ impl Link {
     }
 }
 
+#[derive(Clone, Debug)]
+struct SessionEntry {
+    link: Arc<Link>,
+    session: Arc<Session>,
+    /// Higher for sessions that were added later.
+    sequence: u64,
+}
+
 /// All links and sessions. The packet path reads snapshots of it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Links {
     pub(super) by_peer: HashMap<NodeId, Arc<Link>>,
     pub(super) by_address: HashMap<SocketAddr, Arc<Link>>,
-    /// By incoming key ID, each with the order in which it was added.
-    sessions: HashMap<u32, (Arc<Link>, Arc<Session>, u64)>,
+    /// By incoming key ID.
+    sessions: HashMap<u32, SessionEntry>,
     sessions_added: u64,
     pub(super) links_added: u32,
 }
 
 impl Links {
     pub(super) fn session(&self, id: u32) -> Option<(&Arc<Link>, &Arc<Session>)> {
-        self.sessions.get(&id).map(|(link, session, _)| (link, session))
+        self.sessions.get(&id).map(|entry| (&entry.link, &entry.session))
     }
 
     /// Adds a session unless its ID is taken. The link's oldest session may make room for it.
@@ -150,19 +183,23 @@ impl Links {
         if self.sessions.contains_key(&session.id()) {
             return false;
         }
-        let own = self.sessions.iter().filter(|(_, (owner, ..))| Arc::ptr_eq(owner, link));
-        let own: Vec<(u64, u32)> = own.map(|(id, (.., order))| (*order, *id)).collect();
-        if let Some((_, oldest)) = own.iter().min().filter(|_| own.len() >= SESSIONS_MAX) {
-            self.sessions.remove(oldest);
+
+        let of_link: Vec<_> = self.sessions.values().filter(|entry| Arc::ptr_eq(&entry.link, link)).collect();
+        if of_link.len() >= SESSIONS_MAX
+            && let Some(oldest) = of_link.iter().min_by_key(|entry| entry.sequence)
+        {
+            let id = oldest.session.id();
+            self.sessions.remove(&id);
         }
+
         self.sessions_added += 1;
-        self.sessions.insert(session.id(), (link.clone(), session, self.sessions_added));
+        self.sessions.insert(session.id(), SessionEntry { link: link.clone(), session, sequence: self.sessions_added });
         true
     }
 
     pub(super) fn remove(&mut self, link: &Link) {
         self.by_peer.remove(&link.peer);
         self.by_address.remove(&link.address);
-        self.sessions.retain(|_, (owner, ..)| owner.peer != link.peer);
+        self.sessions.retain(|_, entry| entry.link.peer != link.peer);
     }
 }

@@ -46,9 +46,12 @@ pub enum Audience {
 impl Router {
     /// Listens on the TCP port that has the number of the UDP port.
     pub fn listen(self: &Arc<Self>, audience: Audience) {
-        let (router, mut changes) = (self.clone(), self.topology_changed.subscribe());
+        let router = self.clone();
+        let mut changes = self.topology_changed.subscribe();
+
         self.spawn(async move {
             let is_wanted = || audience == Audience::Joiners || router.topology.load().relays.contains_key(&router.me);
+
             // `router` holds the sender, so waiting cannot fail.
             while changes.wait_for(|()| is_wanted()).await.is_ok() {
                 let unwanted = async { changes.wait_for(|()| !is_wanted()).await.map(drop) };
@@ -66,6 +69,7 @@ impl Router {
             warn!("cannot configure TLS; nodes whose network blocks UDP cannot connect");
             return std::future::pending().await;
         };
+
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let members = PerKeyLimit::new(PER_MEMBER);
         let budget = Budget::new(SHARE);
@@ -87,7 +91,8 @@ impl Router {
         loop {
             match TcpListener::bind(self.local).await {
                 Ok(listener) => return listener,
-                Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                Err(error) if !has_warned => {
+                    has_warned = true;
                     warn!(address = %self.local, %error, "cannot listen on TCP; nodes whose network blocks UDP cannot connect");
                 }
                 Err(_) => {}
@@ -96,6 +101,7 @@ impl Router {
         }
     }
 
+    /// Authenticates a connection, and serves it until it closes or its peer loses access.
     async fn serve_stream(
         &self,
         stream: TcpStream,
@@ -104,7 +110,9 @@ impl Router {
         members: &Arc<PerKeyLimit>,
         permit: Permit,
     ) -> Option<()> {
-        let from: SocketAddr = canonical(tcp::configure(&stream).and_then(|()| stream.peer_addr()).ok()?);
+        tcp::configure(&stream).ok()?;
+        let from: SocketAddr = canonical(stream.peer_addr().ok()?);
+
         let handshake = async {
             stream.readable().await?;
             let _buffers = permit.charge(Cost::TLS_HANDSHAKE);
@@ -112,12 +120,18 @@ impl Router {
         };
         let accepted = permit.until_shed(pin!(timeout(CONNECT_TIMEOUT, handshake))).await?.ok()?;
         let stream = accepted.inspect_err(|error| debug!(%from, %error, "TLS handshake failed")).ok()?;
-        let key = key::of_certificate(stream.get_ref().1.peer_certificates()?.first()?)?;
+
+        let (_, session) = stream.get_ref();
+        let key = key::of_certificate(session.peer_certificates()?.first()?)?;
 
         let mut changes = self.peers.changes();
         let is_member = || self.peers.load().caller(&key) != Caller::Anonymous;
         if !is_member() {
-            let (_, serve) = (audience == Audience::Joiners).then(|| self.streams.add(stream, from))?;
+            if audience != Audience::Joiners {
+                return None;
+            }
+
+            let (_, serve) = self.streams.add(stream, from);
             let _joining = permit.busy(JOINER);
             return permit.until_shed(pin!(timeout(JOIN_TIMEOUT, serve))).await?.ok();
         }
@@ -126,9 +140,10 @@ impl Router {
         let _member_permit = members.take(key)?;
         drop(permit);
 
+        let (_, serve) = self.streams.add(stream, from);
         let removed = async { changes.wait_for(|_| !is_member()).await.map(drop).ok() };
         tokio::select! {
-            () = self.streams.add(stream, from).1 => Some(()),
+            () = serve => Some(()),
             removed = removed => removed,
         }
     }

@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,6 +20,9 @@ use crate::hints::canonical;
 
 /// Maximum bytes in one system call: the largest UDP payload over IPv6.
 pub(super) const BATCH_BYTES: usize = 65_487;
+
+/// Maximum datagrams in one frame on a TCP connection.
+const DATAGRAMS_PER_FRAME: usize = 64;
 
 /// A member may exceed its relay rate for this many seconds' worth of traffic.
 const RELAY_BURST_SECONDS: f64 = 0.1;
@@ -65,6 +67,7 @@ impl Router {
         }
     }
 
+    /// Splits a buffer into runs of datagrams with the same [`Action`], and handles each run.
     pub(super) fn receive_on(
         self: &Arc<Self>,
         route: Route,
@@ -74,37 +77,56 @@ impl Router {
     ) {
         let links = self.links.load_full();
         let stride = meta.stride.max(1);
+
+        let mut run_action = Action::Done;
+        let mut run_start = 0;
+        for start in (0..buffer.len()).step_by(stride) {
+            let end = buffer.len().min(start + stride);
+            let action = self.classify(&links, route, &mut buffer[start..end]);
+            if action != run_action {
+                self.handle_run(&links, route, run_action, &mut buffer[run_start..start], meta, deliver);
+                run_action = action;
+                run_start = start;
+            }
+        }
+
+        self.handle_run(&links, route, run_action, &mut buffer[run_start..], meta, deliver);
+    }
+
+    fn handle_run(
+        self: &Arc<Self>,
+        links: &Links,
+        route: Route,
+        action: Action,
+        run: &mut [u8],
+        meta: &RecvMeta,
+        deliver: &mut dyn FnMut(&mut [u8], RecvMeta),
+    ) {
+        let stride = meta.stride.max(1);
         let on_received = |peer: NodeId, route: Route| {
             if let Some(link) = links.by_peer.get(&peer) {
                 link.on_received(route);
             }
         };
 
-        let mut finish = |buffer: &mut [u8], (action, run): (Action, Range<usize>)| match action {
-            Action::Pass => deliver(&mut buffer[run.clone()], RecvMeta { len: run.len(), ..*meta }),
+        match action {
+            Action::Pass => {
+                let meta = RecvMeta { len: run.len(), ..*meta };
+                deliver(run, meta);
+            }
             Action::Deliver { origin, sender } => {
                 on_received(sender, route);
                 if origin != sender {
                     on_received(origin, Via::Relay(sender).into());
                 }
-                self.unwrap(origin, &mut buffer[run], stride, deliver);
+                self.unwrap(origin, run, stride, deliver);
             }
             Action::Relay { from, to } => {
                 on_received(from, route);
-                self.relay(&links, from, to, &mut buffer[run], stride);
+                self.relay(links, from, to, run, stride);
             }
             Action::Done => {}
-        };
-        let mut run = (Action::Done, 0..0);
-        for start in (0..buffer.len()).step_by(stride) {
-            let end = buffer.len().min(start + stride);
-            let action = self.classify(&links, route, &mut buffer[start..end]);
-            if action != run.0 {
-                finish(buffer, std::mem::replace(&mut run, (action, start..start)));
-            }
-            run.1.end = end;
         }
-        finish(buffer, run);
     }
 
     fn classify(self: &Arc<Self>, links: &Links, route: Route, datagram: &mut [u8]) -> Action {
@@ -115,11 +137,14 @@ impl Router {
             self.handle_own(links, route, None, datagram);
             return Action::Done;
         };
-        let Some((sender, _)) = links.session(envelope.key).filter(|(_, session)| session.verify(envelope, datagram))
-        else {
+
+        let Some((sender, session)) = links.session(envelope.key) else { return Action::Done };
+        if !session.verify(envelope, datagram) {
             return Action::Done;
-        };
-        let (origin, enclosed) = (envelope.member, &mut datagram[ENVELOPE..]);
+        }
+
+        let origin = envelope.member;
+        let enclosed = &mut datagram[ENVELOPE..];
         match envelope.direction {
             Direction::To => Action::Relay { from: sender.peer, to: envelope.member },
             Direction::From if wire::is_routed(enclosed) => {
@@ -147,12 +172,14 @@ impl Router {
     /// Removes the envelopes in place.
     fn unwrap(&self, from: NodeId, run: &mut [u8], stride: usize, deliver: &mut dyn FnMut(&mut [u8], RecvMeta)) {
         let Some(link) = self.links.load().by_peer.get(&from).cloned() else { return };
+
         let mut len = 0;
         for start in (0..run.len()).step_by(stride) {
             let enclosed = start + ENVELOPE..run.len().min(start + stride);
             run.copy_within(enclosed.clone(), len);
             len += enclosed.len();
         }
+
         let meta =
             RecvMeta { addr: self.for_socket(link.address), len, stride: stride - ENVELOPE, ..RecvMeta::default() };
         deliver(&mut run[..len], meta);
@@ -161,29 +188,43 @@ impl Router {
     /// Replaces the envelopes in place and sends the run on, for one hop only.
     fn relay(self: &Arc<Self>, links: &Links, from: NodeId, to: NodeId, run: &mut [u8], stride: usize) {
         let topology = self.topology.load();
-        let is_allowed = topology.relays.contains_key(&self.me)
-            && topology.separates(from, to)
-            && links.by_peer.get(&from).is_some_and(|sender| is_within_rate(sender, run.len(), topology.relay_rate));
-        let Some(link) = is_allowed.then(|| self.link(to)).flatten() else { return };
-        link.touch();
-        if let Some((session, route)) = adjacent(&link) {
-            run.chunks_mut(stride).for_each(|datagram| session.stamp(Direction::From, from, datagram));
-            link.on_sent();
-            self.transmit(route, run, stride);
+        if !topology.relays.contains_key(&self.me) || !topology.separates(from, to) {
+            return;
         }
+
+        let Some(sender) = links.by_peer.get(&from) else { return };
+        if !is_within_rate(sender, run.len(), topology.relay_rate) {
+            return;
+        }
+
+        let Some(link) = self.link(to) else { return };
+        link.touch();
+        let Some((session, route)) = adjacent(&link) else { return };
+
+        for datagram in run.chunks_mut(stride) {
+            session.stamp(Direction::From, from, datagram);
+        }
+        link.on_sent();
+        self.transmit(route, run, stride);
     }
 
     /// Sends datagrams of `stride` bytes to a virtual address. The last may be shorter. Like UDP, it may drop them.
     pub fn send(&self, to: SocketAddr, datagrams: &[u8], stride: usize) {
-        let (to, stride) = (canonical(to), stride.max(1));
+        let to = canonical(to);
+        let stride = stride.max(1);
         if address::is_stream(to) {
             return self.streams.send(to, datagrams, stride);
         }
+
         let links = self.links.load();
         let Some(link) = links.by_address.get(&to) else { return };
         link.touch();
-        let Some(route) = link.route.load().as_deref().copied() else {
-            return datagrams.chunks(stride).for_each(|datagram| link.hold(datagram));
+
+        let Some(route) = link.active_route() else {
+            for datagram in datagrams.chunks(stride) {
+                link.hold(datagram);
+            }
+            return;
         };
 
         // `send_wrapped` records only the first hop.
@@ -202,12 +243,13 @@ impl Router {
     }
 
     fn send_wrapped(&self, peer: NodeId, via: Via, datagrams: &[u8], stride: usize) {
-        let (next, direction, member) = match via {
+        let (next_hop, direction, member) = match via {
             Via::Relay(relay) => (relay, Direction::To, peer),
             Via::Direct(_) | Via::Tcp(_) => (peer, Direction::From, self.me),
         };
+
         let links = self.links.load();
-        let Some(link) = links.by_peer.get(&next) else { return };
+        let Some(link) = links.by_peer.get(&next_hop) else { return };
         let Some((session, route)) = adjacent(link) else { return };
 
         link.on_sent();
@@ -225,12 +267,13 @@ impl Router {
 
     /// Sends on a path of one hop.
     pub(super) fn transmit(&self, route: Route, datagrams: &[u8], stride: usize) {
-        let per_call = |segments: usize| (BATCH_BYTES / stride).clamp(1, segments) * stride;
+        let batch_bytes = |segments: usize| (BATCH_BYTES / stride).clamp(1, segments) * stride;
+
         match route.via {
             Via::Direct(to) => {
-                for contents in datagrams.chunks(per_call(self.socket.max_segments())) {
-                    let (destination, segment_size) =
-                        (self.for_socket(to), (contents.len() > stride).then_some(stride));
+                for contents in datagrams.chunks(batch_bytes(self.socket.max_segments())) {
+                    let destination = self.for_socket(to);
+                    let segment_size = (contents.len() > stride).then_some(stride);
                     self.socket.send(&Transmit {
                         destination,
                         ecn: None,
@@ -241,7 +284,9 @@ impl Router {
                 }
             }
             Via::Tcp(stream) => {
-                datagrams.chunks(per_call(64)).for_each(|batch| self.streams.send(stream, batch, stride));
+                for batch in datagrams.chunks(batch_bytes(DATAGRAMS_PER_FRAME)) {
+                    self.streams.send(stream, batch, stride);
+                }
             }
             Via::Relay(_) => {}
         }
@@ -250,18 +295,27 @@ impl Router {
 
 /// Returns the session and path of a link that does not go through a relay itself.
 fn adjacent(link: &Link) -> Option<(Arc<Session>, Route)> {
-    let route = link.route.load().as_deref().copied().filter(|route| !route.via.is_relayed())?;
+    let route = link.active_route()?;
+    if route.via.is_relayed() {
+        return None;
+    }
     Some((link.session.load_full()?, route))
 }
 
 /// Charges relayed bytes to their sender, and returns whether they fit its rate in bytes per second.
 fn is_within_rate(sender: &Link, bytes: usize, rate: u64) -> bool {
-    let (rate, now) = (rate as f64, Instant::now());
-    let (bucket, warned_at) = &mut *sender.relay_budget.lock();
-    let fits = bucket.take(bytes, rate, (rate * RELAY_BURST_SECONDS).max(2.0 * BATCH_BYTES as f64), now);
-    if !fits && warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL) {
-        *warned_at = Some(now);
+    let rate = rate as f64;
+    let burst = (rate * RELAY_BURST_SECONDS).max(2.0 * BATCH_BYTES as f64);
+    let now = Instant::now();
+
+    let mut budget = sender.relay_budget.lock();
+    if budget.bucket.take(bytes, rate, burst, now) {
+        return true;
+    }
+
+    if budget.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL) {
+        budget.warned_at = Some(now);
         warn!(member = %sender.peer, "dropping relayed packets above relay.maxMegabitsPerMember");
     }
-    fits
+    false
 }

@@ -28,6 +28,9 @@ const UPGRADE_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval between probes after one was not answered.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A pause between retries doubles at most this often, so that it cannot overflow.
+pub(super) const MAX_DOUBLINGS: u32 = 12;
+
 /// A path is dead after this many unanswered probes, once the last one is overdue.
 const MISSES: u32 = 5;
 
@@ -94,6 +97,12 @@ impl From<Via> for Route {
 }
 
 #[derive(Debug)]
+struct SentProbe {
+    nonce: [u8; 8],
+    sent: Instant,
+}
+
+#[derive(Debug)]
 struct Candidate {
     route: Route,
     /// Whether it follows from the topology. Otherwise it was learned, and is dropped when it fails.
@@ -101,7 +110,7 @@ struct Candidate {
     /// The smoothed round trip, once a probe was answered.
     round_trip: Option<Duration>,
     /// The recent unanswered probes, oldest first.
-    probes: VecDeque<([u8; 8], Instant)>,
+    probes: VecDeque<SentProbe>,
     misses: u32,
     last_probe: Option<Instant>,
     /// When the last of [`MISSES`] consecutive probes is overdue.
@@ -138,21 +147,41 @@ impl Candidate {
     /// Returns when the next probe is due, if any, or when an exhausted path is dropped.
     fn due(&self, link: LinkStatus, now: Instant) -> Option<Instant> {
         let Some(last_probe) = self.last_probe else { return Some(now) };
-        let round_trip = self.round_trip.unwrap_or_default();
-        let is_active = link.working == Some(self.route.via);
 
-        let pause = match self.misses {
-            _ if self.is_exhausted() => LINGER,
-            0 if is_active && self.needs_recheck => ACTIVE_INTERVAL,
-            0 if is_active => ACTIVE_INTERVAL.max(self.usage.probe_due(last_probe, round_trip, link.pace) - last_probe),
-            0 => self.needs_recheck.then_some(STANDBY_INTERVAL)?,
-            1 => RETRY_INTERVAL.max(round_trip * 3 / 2),
-            misses => {
-                let backoff = RETRY_INTERVAL * (1 << misses.saturating_sub(MISSES - 1).min(12));
-                backoff.min(self.longest_backoff(link)?)
-            }
+        let pause = if self.is_exhausted() {
+            LINGER
+        } else if self.misses == 0 {
+            self.pause_after_response(link, last_probe)?
+        } else {
+            self.pause_after_miss(link)?
         };
         Some(last_probe + pause)
+    }
+
+    /// Returns the pause after an answered probe, or `None` if the path needs no more probes for now.
+    fn pause_after_response(&self, link: LinkStatus, last_probe: Instant) -> Option<Duration> {
+        let is_active = link.working == Some(self.route.via);
+        if self.needs_recheck {
+            return Some(if is_active { ACTIVE_INTERVAL } else { STANDBY_INTERVAL });
+        }
+        if !is_active {
+            return None;
+        }
+
+        let due = self.usage.probe_due(last_probe, self.round_trip.unwrap_or_default(), link.pace);
+        Some(ACTIVE_INTERVAL.max(due - last_probe))
+    }
+
+    /// Returns the pause after an unanswered probe, or `None` if the path is not worth another.
+    fn pause_after_miss(&self, link: LinkStatus) -> Option<Duration> {
+        // The response to the first probe may still be on its way.
+        if self.misses == 1 {
+            return Some(RETRY_INTERVAL.max(self.round_trip.unwrap_or_default() * 3 / 2));
+        }
+
+        let doublings = self.misses.saturating_sub(MISSES - 1).min(MAX_DOUBLINGS);
+        let backoff = RETRY_INTERVAL * (1 << doublings);
+        Some(backoff.min(self.longest_backoff(link)?))
     }
 
     /// Returns the longest pause between unanswered probes, or `None` if the path is not worth any more of them.
@@ -167,7 +196,8 @@ impl Candidate {
             return Some(STANDBY_INTERVAL);
         }
 
-        (self.route.via.cost() < working.cost()).then_some(UPGRADE_INTERVAL)
+        let would_be_better = self.route.via.cost() < working.cost();
+        would_be_better.then_some(UPGRADE_INTERVAL)
     }
 
     fn probe(&mut self, now: Instant) -> [u8; 8] {
@@ -175,7 +205,7 @@ impl Candidate {
         if self.probes.len() > TCP_MISSES as usize {
             self.probes.pop_front();
         }
-        self.probes.push_back((nonce, now));
+        self.probes.push_back(SentProbe { nonce, sent: now });
 
         self.needs_recheck = false;
         self.last_probe = Some(now);
@@ -184,6 +214,23 @@ impl Candidate {
             self.dead_at = Some(now + RETRY_INTERVAL + self.round_trip.unwrap_or_default());
         }
         nonce
+    }
+
+    /// Removes the probe with this nonce and all older ones. Returns when it was sent.
+    fn take_probe(&mut self, nonce: [u8; 8]) -> Option<Instant> {
+        let index = self.probes.iter().position(|probe| probe.nonce == nonce)?;
+        let sent = self.probes[index].sent;
+        self.probes.drain(..=index);
+        Some(sent)
+    }
+
+    /// Makes a failed path untested again, so that a probe is due at once.
+    fn restart(&mut self, route: Route) {
+        self.route = route;
+        self.round_trip = None;
+        self.misses = 0;
+        self.last_probe = None;
+        self.dead_at = None;
     }
 }
 
@@ -211,7 +258,10 @@ pub(super) struct Paths {
 impl Paths {
     /// Sets the paths that follow from the topology.
     pub(super) fn set_standing(&mut self, standing: &[Via]) {
-        self.candidates.iter_mut().for_each(|one| one.is_standing = standing.contains(&one.route.via));
+        for path in &mut self.candidates {
+            path.is_standing = standing.contains(&path.route.via);
+        }
+
         for via in standing {
             if self.find(*via).is_none() {
                 self.candidates.push(Candidate::new((*via).into(), true));
@@ -226,18 +276,17 @@ impl Paths {
 
     /// Adds a path that may work, or probes a failed one again at once. Returns whether a probe is now due.
     pub(super) fn learn(&mut self, route: Route, now: Instant) -> bool {
-        let known = self.find(route.via);
-        if known.is_some_and(|at| self.candidates[at].is_alive(now))
-            || known.is_none() && self.candidates.len() >= PATHS_MAX
-            || !self.may_learn(now)
-        {
+        let existing = self.find(route.via);
+        let is_wanted = match existing {
+            Some(index) => !self.candidates[index].is_alive(now),
+            None => self.candidates.len() < PATHS_MAX,
+        };
+        if !is_wanted || !self.may_learn(now) {
             return false;
         }
-        match known.map(|at| &mut self.candidates[at]) {
-            Some(known) => {
-                (known.route, known.round_trip, known.misses) = (route, None, 0);
-                (known.last_probe, known.dead_at) = (None, None);
-            }
+
+        match existing {
+            Some(index) => self.candidates[index].restart(route),
             None => self.candidates.push(Candidate::new(route, false)),
         }
         true
@@ -245,8 +294,8 @@ impl Paths {
 
     /// Records traffic on the path in use.
     pub(super) fn on_sent(&mut self, now: Instant) {
-        let Some(at) = self.active.and_then(|route| self.find(route.via)) else { return };
-        self.candidates[at].usage.on_sent(now);
+        let Some(index) = self.active.and_then(|route| self.find(route.via)) else { return };
+        self.candidates[index].usage.on_sent(now);
 
         self.sends_since_recheck += 1;
         if self.sends_since_recheck >= RECHECK_AFTER_SENDS {
@@ -257,17 +306,17 @@ impl Paths {
     /// Records authenticated traffic. It never proves a path, because its source address can be forged. Returns whether
     /// a probe is now due, as when the peer's NAT has mapped it to another port.
     pub(super) fn on_received(&mut self, route: Route, now: Instant) -> bool {
-        let Some(at) = self.find(route.via) else {
+        let Some(index) = self.find(route.via) else {
             return matches!(route.via, Via::Direct(_)) && self.learn(route, now);
         };
 
-        self.candidates[at].usage.on_received(now);
+        self.candidates[index].usage.on_received(now);
         false
     }
 
     /// Handles a ping. Returns whether a probe is now due.
     pub(super) fn on_ping(&mut self, route: Route, now: Instant) -> bool {
-        let is_retry = self.find(route.via).is_some_and(|at| self.candidates[at].usage.on_ping(now));
+        let is_retry = self.find(route.via).is_some_and(|index| self.candidates[index].usage.on_ping(now));
         if is_retry {
             self.recheck();
         }
@@ -278,8 +327,7 @@ impl Paths {
     /// Handles a pong. Returns the path that it proves, and whether that path did not work before.
     pub(super) fn on_pong(&mut self, nonce: [u8; 8], now: Instant) -> Option<(Via, bool)> {
         let (path, sent) = self.candidates.iter_mut().find_map(|path| {
-            let at = path.probes.iter().position(|(sent, _)| *sent == nonce)?;
-            let (_, sent) = path.probes.drain(..=at).next_back()?;
+            let sent = path.take_probe(nonce)?;
             Some((path, sent))
         })?;
         let via = path.route.via;
@@ -302,7 +350,11 @@ impl Paths {
     pub(super) fn poll(&mut self, now: Instant) -> Vec<(Route, [u8; 8])> {
         self.select(now);
         let link = self.status(now);
-        self.down_since = link.working.is_none().then(|| self.down_since.unwrap_or(now));
+        if link.working.is_some() {
+            self.down_since = None;
+        } else {
+            self.down_since.get_or_insert(now);
+        }
 
         // The other paths may not have been tested for hours, and one of them is about to be needed.
         if self.candidates.iter().any(|path| Some(path.route.via) == link.working && path.misses > 1) {
@@ -314,10 +366,17 @@ impl Paths {
         self.candidates.retain(|path| {
             // An idle TCP connection closes by itself.
             let is_superseded = has_udp && matches!(path.route.via, Via::Tcp(_));
-            !(is_superseded || path.is_exhausted() && is_due(path))
+            let is_expired = path.is_exhausted() && is_due(path);
+            !is_superseded && !is_expired
         });
 
-        self.candidates.iter_mut().filter(|path| is_due(path)).map(|path| (path.route, path.probe(now))).collect()
+        let mut probes = Vec::new();
+        for path in &mut self.candidates {
+            if is_due(path) {
+                probes.push((path.route, path.probe(now)));
+            }
+        }
+        probes
     }
 
     /// Returns when to poll again. Traffic can bring that time forward.
@@ -338,17 +397,22 @@ impl Paths {
 
     fn recheck(&mut self) {
         self.sends_since_recheck = 0;
-        self.candidates.iter_mut().for_each(|path| path.needs_recheck = true);
+        for path in &mut self.candidates {
+            path.needs_recheck = true;
+        }
     }
 
+    /// Moves the traffic to the best path that works: the cheapest kind, and then the shortest round trip.
     fn select(&mut self, now: Instant) {
-        let rank = |one: &&Candidate| {
-            let is_active = self.active.is_some_and(|active| active.via == one.route.via);
+        let rank = |path: &&Candidate| {
+            let is_active = self.active.is_some_and(|active| active.via == path.route.via);
             let handicap = if is_active { Duration::ZERO } else { BETTER_BY };
-            (one.route.via.cost(), one.round_trip.unwrap_or_default() + handicap)
+            (path.route.via.cost(), path.round_trip.unwrap_or_default() + handicap)
         };
-        let best = self.candidates.iter().filter(|one| one.is_alive(now)).min_by_key(rank);
-        self.active = best.map(|best| best.route).or(self.active);
+
+        if let Some(best) = self.candidates.iter().filter(|path| path.is_alive(now)).min_by_key(rank) {
+            self.active = Some(best.route);
+        }
     }
 
     pub(super) fn active(&self) -> Option<Route> {
@@ -357,7 +421,8 @@ impl Paths {
 
     /// Returns the path in use, unless the peer has been unreachable for long.
     pub(super) fn for_traffic(&self, now: Instant) -> Option<Route> {
-        self.active.filter(|_| self.down_since.is_none_or(|since| now < since + ABANDON_AFTER))
+        let is_abandoned = self.down_since.is_some_and(|since| now >= since + ABANDON_AFTER);
+        if is_abandoned { None } else { self.active }
     }
 
     /// Returns the path in use if it works.
@@ -367,16 +432,18 @@ impl Paths {
 
     /// Returns the round trip of a path that works.
     pub(super) fn round_trip(&self, via: Via, now: Instant) -> Option<Duration> {
-        self.find(via).map(|at| &self.candidates[at]).filter(|one| one.is_alive(now))?.round_trip
+        let path = &self.candidates[self.find(via)?];
+        if path.is_alive(now) { path.round_trip } else { None }
     }
 
     /// Forgets all paths, but not how much of its budget the peer has used.
     pub(super) fn clear(&mut self) {
-        (self.candidates, self.active) = (Vec::new(), None);
+        self.candidates = Vec::new();
+        self.active = None;
     }
 
     fn find(&self, via: Via) -> Option<usize> {
-        self.candidates.iter().position(|one| one.route.via == via)
+        self.candidates.iter().position(|path| path.route.via == via)
     }
 }
 

@@ -16,6 +16,9 @@ const FIRST_PAUSE: Duration = Duration::from_secs(35);
 /// The pause doubles up to this limit.
 const LONGEST_PAUSE: Duration = Duration::from_secs(280);
 
+/// The doublings that reach that limit.
+const MAX_DOUBLINGS: u32 = 3;
+
 /// An attempt has failed if it has found no path after this long.
 const FAILED_AFTER: Duration = Duration::from_secs(3);
 
@@ -35,11 +38,14 @@ impl Punch {
         if candidates.iter().any(|address| !self.candidates.contains(address)) {
             *self = Self { candidates: candidates.to_vec(), ..Self::default() };
         }
+
         if self.next_offer.is_some_and(|at| now < at) {
             return None;
         }
         self.next_offer = Some(now + OFFER_INTERVAL);
-        Some(2 + (self.attempts % 2) as u8)
+
+        let routers_to_pass = if self.attempts.is_multiple_of(2) { 1 } else { 2 };
+        Some(routers_to_pass + 1)
     }
 
     /// Records that this node has started to probe, whichever side made the offer.
@@ -49,7 +55,10 @@ impl Punch {
             self.attempts += 1;
         }
         self.first_attempt.get_or_insert(now);
-        self.next_offer = Some(now + (FIRST_PAUSE * (1 << self.attempts.saturating_sub(1).min(3))).min(LONGEST_PAUSE));
+
+        let doublings = self.attempts.saturating_sub(1).min(MAX_DOUBLINGS);
+        let pause = FIRST_PAUSE * (1 << doublings);
+        self.next_offer = Some(now + pause.min(LONGEST_PAUSE));
     }
 
     pub(super) fn has_failed(&self, now: Instant) -> bool {

@@ -12,8 +12,10 @@ pub(super) struct TokenBucket {
 impl TokenBucket {
     /// Takes `amount` tokens if that many are left. The bucket holds `burst` and gains `per_second`.
     pub(super) fn take(&mut self, amount: usize, per_second: f64, burst: f64, now: Instant) -> bool {
-        let passed = self.updated.replace(now).map(|then| now.saturating_duration_since(then)).unwrap_or_default();
-        self.spent = (self.spent - passed.as_secs_f64() * per_second).max(0.0);
+        let elapsed = now.saturating_duration_since(self.updated.unwrap_or(now));
+        self.spent = (self.spent - elapsed.as_secs_f64() * per_second).max(0.0);
+        self.updated = Some(now);
+
         let fits = self.spent + amount as f64 <= burst;
         if fits {
             self.spent += amount as f64;

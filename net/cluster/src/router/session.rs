@@ -16,32 +16,43 @@ const LABEL: &[u8] = b"EXPORTER-mesh-link-1";
 /// Authenticates envelopes and encrypts signals. Both use the same counter, so no nonce repeats.
 #[derive(Debug)]
 pub(super) struct Session {
-    outgoing: (u32, Key),
-    incoming: (u32, Key),
+    outgoing: SessionKey,
+    incoming: SessionKey,
     sent: AtomicU64,
     window: Mutex<ReplayWindow>,
 }
 
+/// The key of one direction.
+#[derive(Debug)]
+struct SessionKey {
+    id: u32,
+    key: Key,
+}
+
 /// Derives the ID and key that `sender` uses.
-fn exported(connection: &Connection, sender: Side) -> Option<(u32, Key)> {
+fn exported(connection: &Connection, sender: Side) -> Option<SessionKey> {
     let side = if sender.is_client() { "dialer" } else { "listener" };
+
     let mut id = [0; 4];
     connection.export_keying_material(&mut id[1..], LABEL, format!("{side} id").as_bytes()).ok()?;
-    Some((u32::from_be_bytes(id), Key::export(connection, LABEL, format!("{side} key").as_bytes())?))
+    let key = Key::export(connection, LABEL, format!("{side} key").as_bytes())?;
+    Some(SessionKey { id: u32::from_be_bytes(id), key })
 }
 
 impl Session {
     pub(super) fn of(connection: &Connection) -> Option<Self> {
-        Some(Self::new(exported(connection, connection.side())?, exported(connection, !connection.side())?))
+        let outgoing = exported(connection, connection.side())?;
+        let incoming = exported(connection, !connection.side())?;
+        Some(Self::new(outgoing, incoming))
     }
 
-    fn new(outgoing: (u32, Key), incoming: (u32, Key)) -> Self {
+    fn new(outgoing: SessionKey, incoming: SessionKey) -> Self {
         Self { outgoing, incoming, sent: AtomicU64::new(0), window: Mutex::new(ReplayWindow::new()) }
     }
 
     /// Returns the key ID in the datagrams that the peer sends.
     pub(super) fn id(&self) -> u32 {
-        self.incoming.0
+        self.incoming.id
     }
 
     fn next_counter(&self) -> u64 {
@@ -50,15 +61,18 @@ impl Session {
 
     /// Writes an envelope over the first [`ENVELOPE`] bytes of `datagram`.
     pub(super) fn stamp(&self, direction: Direction, member: NodeId, datagram: &mut [u8]) {
-        let (key, counter) = (self.outgoing.0, self.next_counter());
-        let header = Envelope { direction, key, counter, member }.to_bytes();
+        let counter = self.next_counter();
+        let header = Envelope { direction, key: self.outgoing.id, counter, member }.to_bytes();
+        let tag = self.outgoing.key.tag(counter, &header);
+
         datagram[..AUTHENTICATED].copy_from_slice(&header);
-        datagram[AUTHENTICATED..ENVELOPE].copy_from_slice(&self.outgoing.1.tag(counter, &header)[..TAG]);
+        datagram[AUTHENTICATED..ENVELOPE].copy_from_slice(&tag[..TAG]);
     }
 
     /// Returns whether the envelope at the start of `datagram` is authentic and not a replay.
     pub(super) fn verify(&self, envelope: Envelope, datagram: &[u8]) -> bool {
-        let expected = self.incoming.1.tag(envelope.counter, &datagram[..AUTHENTICATED]);
+        let expected = self.incoming.key.tag(envelope.counter, &datagram[..AUTHENTICATED]);
+
         // No early exit, so that the time does not reveal how many bytes match.
         let difference = expected.iter().zip(&datagram[AUTHENTICATED..ENVELOPE]).fold(0, |all, (a, b)| all | (a ^ b));
         std::hint::black_box(difference) == 0 && self.window.lock().record(envelope.counter)
@@ -68,14 +82,20 @@ impl Session {
         let encoded = signal.encode();
         let mut datagram = vec![0; OVERHEAD + encoded.len()];
         datagram[HEADER..][..encoded.len()].copy_from_slice(&encoded);
-        let header = Header { kind: Kind::Signal, id: self.outgoing.0, counter: self.next_counter() };
-        self.outgoing.1.seal(header, &mut datagram);
+
+        let header = Header { kind: Kind::Signal, id: self.outgoing.id, counter: self.next_counter() };
+        self.outgoing.key.seal(header, &mut datagram);
         datagram
     }
 
     /// Decrypts a signal in place. Returns `None` if it is forged, replayed or malformed.
     pub(super) fn open(&self, header: Header, datagram: &mut [u8]) -> Option<Signal> {
-        let length = self.incoming.1.open(header, datagram).filter(|_| self.window.lock().record(header.counter))?;
+        let length = self.incoming.key.open(header, datagram)?;
+        let is_new = self.window.lock().record(header.counter);
+        if !is_new {
+            return None;
+        }
+
         Signal::decode(&datagram[HEADER..][..length]).ok()
     }
 }
@@ -86,7 +106,7 @@ mod tests {
 
     #[test]
     fn rejects_modified_replayed_and_reflected_datagrams() {
-        let key = |byte| (u32::from(byte), Key::new(&[byte; 28]).unwrap());
+        let key = |byte| SessionKey { id: u32::from(byte), key: Key::new(&[byte; 28]).unwrap() };
         let (near, far) = (Session::new(key(1), key(2)), Session::new(key(2), key(1)));
         let accepts = |session: &Session, datagram: &[u8]| {
             Envelope::read(datagram).is_some_and(|envelope| session.verify(envelope, datagram))

@@ -4,13 +4,40 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use super::Router;
-use super::link::Link;
+use super::link::{Link, State};
 use super::paths::{Route, Via};
 use super::wire::{CANDIDATES_MAX, Signal, Step};
 use crate::hints::canonical;
 
 /// Packets that open a NAT must pass this node's router, and should not reach the peer's.
 const HOPS: std::ops::RangeInclusive<u8> = 2..=4;
+
+impl State {
+    /// Records a ping. Returns whether the link's task must run.
+    fn on_ping(&mut self, route: Route, peer_uses_link: bool, now: Instant) -> bool {
+        let was_needed = self.is_needed(now);
+        if peer_uses_link {
+            self.peer_used_at = Some(now);
+        }
+        if !self.is_needed(now) {
+            return false;
+        }
+
+        let is_probe_due = self.paths.on_ping(route, now);
+        is_probe_due || !was_needed
+    }
+
+    /// Records a pong. Returns whether it proves a path that did not work before.
+    fn on_pong(&mut self, nonce: [u8; 8], observed: Option<SocketAddr>, now: Instant) -> bool {
+        let Some((via, is_new)) = self.paths.on_pong(nonce, now) else { return false };
+
+        let may_carry_traffic = is_new || self.paths.active().is_none_or(|active| active.via == via);
+        if may_carry_traffic && let Some(observed) = observed {
+            self.observed = Some(canonical(observed));
+        }
+        is_new
+    }
+}
 
 impl Router {
     pub(super) fn send_signal(&self, link: &Link, route: Route, signal: &Signal) {
@@ -26,74 +53,96 @@ impl Router {
             Signal::Ping { nonce, in_use, .. } => {
                 let observed = if let Via::Direct(address) = route.via { Some(address) } else { None };
                 self.send_signal(link, route, &Signal::Pong { nonce, observed });
-                let mut state = link.state.lock();
-                let was_needed = state.is_needed(now);
-                state.peer_used_at = in_use.then_some(now).or(state.peer_used_at);
-                state.is_needed(now) && (state.paths.on_ping(route, now) || !was_needed)
+                link.state.lock().on_ping(route, in_use, now)
             }
-            Signal::Pong { nonce, observed } => {
-                let mut state = link.state.lock();
-                let Some((via, is_new)) = state.paths.on_pong(nonce, now) else { return };
-                if state.paths.active().is_none_or(|active| active.via == via || is_new) && observed.is_some() {
-                    state.observed = observed.map(canonical);
-                }
-                is_new
-            }
+            Signal::Pong { nonce, observed } => link.state.lock().on_pong(nonce, observed, now),
             Signal::Punch { step, candidates } => {
                 self.on_punch(link, route, step, candidates, now);
                 true
             }
         };
+
         if has_changed {
             link.wake.notify_one();
         }
     }
 
-    fn on_punch(&self, link: &Link, route: Route, step: Step, mut theirs: Vec<SocketAddr>, now: Instant) {
+    fn on_punch(&self, link: &Link, route: Route, step: Step, mut peer_candidates: Vec<SocketAddr>, now: Instant) {
         let topology = self.topology.load();
-        theirs.iter_mut().for_each(|address| *address = canonical(*address));
-        theirs.retain(|address| topology.may_probe(*address) && (self.local.is_ipv6() || address.is_ipv4()));
-        let reply = |step| self.send_signal(link, route, &Signal::Punch { step, candidates: self.candidates(now) });
-        if let Step::Offer { hops } = step {
-            for address in theirs.into_iter().filter(|_| link.state.lock().paths.may_learn(now)) {
-                self.socket.send_with_hop_limit(self.for_socket(address), hops.clamp(*HOPS.start(), *HOPS.end()));
-            }
-            return reply(Step::Answer);
+        for address in &mut peer_candidates {
+            *address = canonical(*address);
         }
-        // Send the first probes before the confirmation, which tells the peer that they have opened this NAT.
-        let probes = {
-            let mut state = link.state.lock();
-            state.punch.on_attempt(now);
-            theirs.into_iter().for_each(|address| _ = state.paths.learn(Via::Direct(address).into(), now));
-            state.paths.poll(now)
-        };
-        probes.into_iter().for_each(|(route, nonce)| self.send_signal(link, route, &Signal::ping(nonce, false)));
-        if step == Step::Answer {
-            reply(Step::Confirm);
+        peer_candidates.retain(|address| topology.may_probe(*address) && self.supports_family(*address));
+
+        let reply = |step| self.send_signal(link, route, &Signal::Punch { step, candidates: self.candidates(now) });
+        match step {
+            Step::Offer { hops } => {
+                self.open_nat(link, &peer_candidates, hops, now);
+                reply(Step::Answer);
+            }
+            Step::Answer => {
+                // Send the first probes before the confirmation, which tells the peer that they have opened this NAT.
+                self.probe_candidates(link, &peer_candidates, now);
+                reply(Step::Confirm);
+            }
+            Step::Confirm => self.probe_candidates(link, &peer_candidates, now),
+        }
+    }
+
+    fn open_nat(&self, link: &Link, candidates: &[SocketAddr], hops: u8, now: Instant) {
+        let hops = hops.clamp(*HOPS.start(), *HOPS.end());
+        for &address in candidates {
+            let is_within_budget = link.state.lock().paths.may_learn(now);
+            if is_within_budget {
+                self.socket.send_with_hop_limit(self.for_socket(address), hops);
+            }
+        }
+    }
+
+    fn probe_candidates(&self, link: &Link, candidates: &[SocketAddr], now: Instant) {
+        let mut state = link.state.lock();
+        state.punch.on_attempt(now);
+        for &address in candidates {
+            state.paths.learn(Via::Direct(address).into(), now);
+        }
+        let probes = state.paths.poll(now);
+        drop(state);
+
+        for (route, nonce) in probes {
+            self.send_signal(link, route, &Signal::ping(nonce, false));
         }
     }
 
     /// Returns the addresses at which a peer may be able to reach this node: as others see it, and as it sees itself.
     pub(super) fn candidates(&self, now: Instant) -> Vec<SocketAddr> {
         let topology = self.topology.load();
-        let mapped = topology.mapped.get(&self.me).into_iter().flatten().copied();
+        let mut candidates = Vec::new();
+        let mut add = |address: SocketAddr, limit: usize| {
+            if topology.may_probe(address) && candidates.len() < limit && !candidates.contains(&address) {
+                candidates.push(address);
+            }
+        };
+
+        // External addresses leave half of the list to the local ones.
+        let external_limit = CANDIDATES_MAX / 2;
+        for &address in topology.mapped.get(&self.me).into_iter().flatten() {
+            add(address, external_limit);
+        }
+
         // A relay's view is worth most: it is outside this node's network.
         let mut observed = self.observations(now);
         observed.sort_by_key(|(peer, _)| (!topology.relays.contains_key(peer), *peer));
-        let networks = self.local_networks();
-        let is_bound = |ip: &std::net::IpAddr| self.local.ip().is_unspecified() || self.local.ip() == *ip;
-        let own = networks.iter().map(|network| network.addr()).filter(|ip| self.local.is_ipv6() || ip.is_ipv4());
-        let own = own.filter(is_bound).map(|ip| SocketAddr::new(ip, self.local.port()));
-        let mut candidates = Vec::new();
-        let mut add = |addresses: &mut dyn Iterator<Item = SocketAddr>, limit: usize| {
-            for address in addresses.filter(|address| topology.may_probe(*address)) {
-                if candidates.len() < limit && !candidates.contains(&address) {
-                    candidates.push(address);
-                }
+        for (_, address) in observed {
+            add(address, external_limit);
+        }
+
+        for network in self.local_networks().iter() {
+            let address = SocketAddr::new(network.addr(), self.local.port());
+            let is_bound = self.local.ip().is_unspecified() || self.local.ip() == address.ip();
+            if is_bound && self.supports_family(address) {
+                add(address, CANDIDATES_MAX);
             }
-        };
-        add(&mut mapped.chain(observed.into_iter().map(|(_, address)| address)), CANDIDATES_MAX / 2);
-        add(&mut { own }, CANDIDATES_MAX);
+        }
         candidates
     }
 }

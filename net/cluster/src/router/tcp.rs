@@ -76,11 +76,23 @@ pub(super) struct Streams {
 }
 
 /// Unregisters a connection when dropped.
-struct Registration(Arc<Streams>, SocketAddr);
+struct Registration {
+    streams: Arc<Streams>,
+    address: SocketAddr,
+}
+
+impl Registration {
+    /// Passes frames to the endpoint until the connection fails or goes idle.
+    async fn read_frames(&self, reader: &mut (impl AsyncRead + Unpin)) {
+        while let Ok(Ok((datagrams, stride))) = timeout(IDLE_TIMEOUT, read_frame(reader)).await {
+            let _ = self.streams.arrived.send(Batch { from: self.address, stride, datagrams }).await;
+        }
+    }
+}
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.0.open.lock().remove(&self.1);
+        self.streams.open.lock().remove(&self.address);
     }
 }
 
@@ -98,7 +110,9 @@ impl Streams {
     pub(super) fn send(&self, stream: SocketAddr, datagrams: &[u8], stride: usize) {
         let open = self.open.lock();
         let Some(Stream { queue, queued_bytes, .. }) = open.get(&stream) else { return };
-        let (Ok(length), Ok(stride)) = (u16::try_from(datagrams.len()), u16::try_from(stride)) else { return };
+        let Ok(length) = u16::try_from(datagrams.len()) else { return };
+        let Ok(stride) = u16::try_from(stride) else { return };
+
         let fits = datagrams.len() <= SMALL || queued_bytes.load(Ordering::Relaxed) < SEND_QUEUE_BYTES;
         if fits && let Ok(permit) = queue.try_reserve() {
             let frame = [&length.to_be_bytes(), &stride.to_be_bytes(), datagrams].concat();
@@ -122,39 +136,43 @@ impl Streams {
         let (queue, mut frames) = mpsc::channel(SEND_QUEUE);
         let queued_bytes = Arc::<AtomicUsize>::default();
         self.open.lock().insert(address, Stream { peer, queue, queued_bytes: queued_bytes.clone() });
-        let registration = Registration(self.clone(), address);
+        let registration = Registration { streams: self.clone(), address };
+
         let serve = async move {
             let (mut reader, mut writer) = tokio::io::split(stream);
-            let reading = async {
-                while let Ok(Ok((datagrams, stride))) = timeout(IDLE_TIMEOUT, read_frame(&mut reader)).await {
-                    let _ = registration.0.arrived.send(Batch { from: address, stride, datagrams }).await;
-                }
-            };
-            let writing = async {
-                while let Some(frame) = frames.recv().await {
-                    writer.write_all(&frame).await?;
-                    writer.flush().await?;
-                    queued_bytes.fetch_sub(frame.len(), Ordering::Relaxed);
-                }
-                io::Result::Ok(())
-            };
             tokio::select! {
-                () = reading => {}
-                _ = writing => {}
+                () = registration.read_frames(&mut reader) => {}
+                _ = write_frames(&mut writer, &mut frames, &queued_bytes) => {}
             }
         };
         (address, serve)
     }
 }
 
+async fn write_frames(
+    writer: &mut (impl AsyncWrite + Unpin),
+    frames: &mut mpsc::Receiver<Vec<u8>>,
+    queued_bytes: &AtomicUsize,
+) -> io::Result<()> {
+    while let Some(frame) = frames.recv().await {
+        writer.write_all(&frame).await?;
+        writer.flush().await?;
+        queued_bytes.fetch_sub(frame.len(), Ordering::Relaxed);
+    }
+    Ok(())
+}
+
 /// Returns a batch and the size of its datagrams.
 pub(super) async fn read_frame(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<(Vec<u8>, usize)> {
     /// The most datagrams that the kernel sends or receives at once.
     const SEGMENTS_MAX: usize = 128;
-    let (length, stride) = (usize::from(reader.read_u16().await?), usize::from(reader.read_u16().await?));
+
+    let length = usize::from(reader.read_u16().await?);
+    let stride = usize::from(reader.read_u16().await?);
     if length == 0 || length > stride * SEGMENTS_MAX {
         return Err(ErrorKind::InvalidData.into());
     }
+
     let mut datagrams = vec![0; length];
     reader.read_exact(&mut datagrams).await?;
     Ok((datagrams, stride))
@@ -173,6 +191,7 @@ pub(super) async fn connect(
 ) -> io::Result<TlsStream<TcpStream>> {
     let config = tls::client_over_tcp(credentials, Protocol::Link, expect).map_err(io::Error::other)?;
     let name = ServerName::try_from(tls::SERVER_NAME).map_err(io::Error::other)?;
+
     let connecting = async {
         let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         limit_segment_size(&socket)?;
@@ -187,7 +206,8 @@ pub(super) async fn connect(
 impl Router {
     /// Connects to a member's TCP port, and returns the connection's virtual address.
     pub(super) async fn connect_stream(&self, to: SocketAddr, key: KeyFingerprint) -> io::Result<SocketAddr> {
-        let (address, serve) = self.streams.add(connect(to, self.credentials.clone(), Expect::Key(key)).await?, to);
+        let stream = connect(to, self.credentials.clone(), Expect::Key(key)).await?;
+        let (address, serve) = self.streams.add(stream, to);
         self.spawn(serve);
         Ok(address)
     }
@@ -200,7 +220,8 @@ impl Router {
 
     /// Like [`Router::receive`], for datagrams from a TCP connection.
     pub fn receive_batch(self: &Arc<Self>, mut batch: Batch, deliver: &mut dyn FnMut(&mut [u8], RecvMeta)) {
-        let (addr, len) = (self.for_socket(batch.from), batch.datagrams.len());
+        let addr = self.for_socket(batch.from);
+        let len = batch.datagrams.len();
         let meta = RecvMeta { addr, len, stride: batch.stride, ..RecvMeta::default() };
         self.receive_on(Via::Tcp(batch.from).into(), &mut batch.datagrams, &meta, deliver);
     }
@@ -221,11 +242,15 @@ pub(crate) struct JoinStream {
 
 impl JoinStream {
     pub(crate) async fn connect(to: SocketAddr, credentials: Arc<Credentials>, expect: Expect) -> io::Result<Self> {
-        let (stream, streams, mut task) =
-            (connect(to, credentials, expect).await?, Streams::new(), tokio::task::JoinSet::new());
-        let local = stream.get_ref().0.local_addr()?;
+        let stream = connect(to, credentials, expect).await?;
+        let (socket, _) = stream.get_ref();
+        let local = socket.local_addr()?;
+
+        let streams = Streams::new();
         let (address, serve) = streams.add(stream, to);
+        let mut task = tokio::task::JoinSet::new();
         task.spawn(serve);
+
         Ok(Self { streams, address, local, unread: Mutex::default(), _task: task })
     }
 }
@@ -244,6 +269,7 @@ impl crate::os::socket::Datagrams for JoinStream {
                 buffer[..length].copy_from_slice(&datagram[..length]);
                 return Poll::Ready(Ok((length, self.address)));
             }
+
             let batch = ready!(self.streams.poll_receive(context));
             unread.extend(batch.datagrams.chunks(batch.stride).map(<[u8]>::to_vec));
         }

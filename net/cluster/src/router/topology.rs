@@ -41,8 +41,8 @@ impl Topology {
     }
 
     /// Returns whether traffic between two members may need a relay.
-    pub(super) fn separates(&self, one: NodeId, other: NodeId) -> bool {
-        self.is_translated(one) || self.is_translated(other)
+    pub(super) fn separates(&self, member: NodeId, other: NodeId) -> bool {
+        self.is_translated(member) || self.is_translated(other)
     }
 
     /// A member with a mapped address counts too: its address can change, and its router may admit only some hosts.
@@ -56,10 +56,14 @@ impl Topology {
         if !self.is_translated(member) {
             return Vec::new();
         }
-        let mut relays: Vec<_> =
-            self.relays.iter().map(|(id, is_public)| (!is_public, weight(member, *id), *id)).collect();
-        relays.sort_unstable();
-        relays.into_iter().map(|(_, _, id)| id).collect()
+
+        // Relays with a public address come first.
+        let mut relays: Vec<NodeId> = self.relays.keys().copied().collect();
+        relays.sort_by_cached_key(|relay| {
+            let is_public = self.relays[relay];
+            (!is_public, weight(member, *relay), *relay)
+        });
+        relays
     }
 
     /// Returns the addresses at which to dial a member directly, given those in its record.
@@ -68,6 +72,7 @@ impl Topology {
     pub(crate) fn direct_addresses(&self, member: NodeId, recorded: &[SocketAddr], local: &[IpNet]) -> Vec<SocketAddr> {
         let mapped = self.mapped.get(&member).map(Vec::as_slice).unwrap_or_default();
         let is_verified = !self.is_translated(member);
+
         let (near, far): (Vec<_>, Vec<_>) = recorded.iter().copied().partition(|address| is_on_link(*address, local));
         let far = far.into_iter().filter(|address| is_verified || is_private(address.ip()));
         near.into_iter().chain(mapped.iter().copied()).chain(far).collect()

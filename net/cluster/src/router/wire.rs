@@ -67,17 +67,23 @@ pub(super) struct Envelope {
 impl Envelope {
     /// Parses the start of a datagram that encloses at least one byte.
     pub(super) fn read(datagram: &[u8]) -> Option<Self> {
-        let (&[first, a, b, c], rest) = datagram.split_first_chunk().filter(|_| datagram.len() > ENVELOPE)?;
-        let direction = [Direction::To, Direction::From].into_iter().find(|one| *one as u8 == first)?;
+        if datagram.len() <= ENVELOPE {
+            return None;
+        }
+
+        let (&[first, key_high, key_middle, key_low], rest) = datagram.split_first_chunk()?;
+        let direction = [Direction::To, Direction::From].into_iter().find(|direction| *direction as u8 == first)?;
+        let key = u32::from_be_bytes([0, key_high, key_middle, key_low]);
+
         let (counter, rest) = rest.split_first_chunk()?;
         let member = NodeId(u64::from_be_bytes(*rest.first_chunk()?));
-        Some(Self { direction, key: u32::from_be_bytes([0, a, b, c]), counter: u64::from_be_bytes(*counter), member })
+        Some(Self { direction, key, counter: u64::from_be_bytes(*counter), member })
     }
 
     pub(super) fn to_bytes(self) -> [u8; AUTHENTICATED] {
         let mut bytes = [0; AUTHENTICATED];
-        bytes[..4].copy_from_slice(&self.key.to_be_bytes());
         bytes[0] = self.direction as u8;
+        bytes[1..4].copy_from_slice(&self.key.to_be_bytes()[1..]);
         bytes[4..12].copy_from_slice(&self.counter.to_be_bytes());
         bytes[12..].copy_from_slice(&self.member.0.to_be_bytes());
         bytes

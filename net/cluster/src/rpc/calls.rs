@@ -18,9 +18,9 @@ pub struct Call {
 }
 
 macro_rules! calls {
-    ($($protocol:ident $number:literal $name:ident: $asked:literal => $answer:literal;)*) => {
+    ($($protocol:ident $number:literal $name:ident: $request:literal => $response:literal;)*) => {
         $(
-            #[doc = concat!("Request: ", $asked, ". Response: ", $answer, ".")]
+            #[doc = concat!("Request: ", $request, ". Response: ", $response, ".")]
             pub const $name: Method = Method($number);
         )*
 

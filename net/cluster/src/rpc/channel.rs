@@ -15,6 +15,9 @@ use crate::{Caller, NodeId, Pace};
 /// Maximum frame size in bytes. Fits a full batch of log entries. Larger payloads are sent in chunks.
 pub const FRAME_LIMIT: usize = 16 << 20;
 
+/// Size of the length that precedes a frame.
+const PREFIX_BYTES: usize = size_of::<u32>();
+
 /// Batched frames are written once the buffer reaches this size.
 const WRITE_BYTES: usize = 64 << 10;
 
@@ -174,6 +177,7 @@ impl Sender {
                 self.0.write_all_buf(&mut buffer).await?;
             }
         }
+
         self.0.write_all(&buffer).await?;
         Ok(self.0.flush().await?)
     }
@@ -191,7 +195,8 @@ fn append_frame(buffer: &mut BytesMut, frame: &[u8]) -> Result<(), ChannelError>
     if frame.len() > FRAME_LIMIT {
         return Err(ChannelError::TooLarge(frame.len()));
     }
-    buffer.reserve(4 + frame.len());
+
+    buffer.reserve(PREFIX_BYTES + frame.len());
     buffer.extend_from_slice(&(frame.len() as u32).to_le_bytes());
     buffer.extend_from_slice(frame);
     Ok(())
@@ -205,15 +210,18 @@ async fn send_frame(writer: &mut (impl AsyncWrite + Unpin), frame: &[u8]) -> Res
 }
 
 async fn receive_frame(reader: &mut (impl AsyncRead + Unpin), limit: usize) -> Result<Option<Bytes>, ChannelError> {
-    let mut length = [0; 4];
+    // The stream may end cleanly only before the first byte.
+    let mut length = [0; PREFIX_BYTES];
     if reader.read(&mut length[..1]).await? == 0 {
         return Ok(None);
     }
     reader.read_exact(&mut length[1..]).await?;
+
     let length = u32::from_le_bytes(length) as usize;
     if length > limit {
         return Err(ChannelError::TooLarge(length));
     }
+
     let mut frame = BytesMut::zeroed(length);
     reader.read_exact(&mut frame).await?;
     Ok(Some(frame.freeze()))

@@ -34,6 +34,7 @@ impl<K: Copy + Eq + Hash> PerKeyLimit<K> {
         if *count >= self.limit {
             return None;
         }
+
         *count += 1;
         Some(Permit { limiter: self.clone(), key })
     }

@@ -67,9 +67,11 @@ impl PipeListener {
     pub async fn run(self: Arc<Self>, listener: TcpListener) {
         let slots = Arc::new(Semaphore::new(PIPES));
         let mut pipes = JoinSet::new();
+
         loop {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             while pipes.try_join_next().is_some() {}
+
             match listener.accept().await {
                 Ok((stream, _)) => {
                     let pipe = self.clone().pipe(stream);
@@ -92,6 +94,7 @@ impl PipeListener {
         let Some(mut voter) = self.connect().await else {
             return warn!("no voter accepts this node's API connections");
         };
+
         if let Err(error) = copy_bidirectional_with_sizes(&mut client, &mut voter, BUFFER, BUFFER).await {
             debug!(%error, "forwarded API connection failed");
         }
@@ -190,11 +193,13 @@ impl Serve for PipeServer {
     fn serve(self: Arc<Self>, caller: Caller, _: Method, channel: Channel) -> BoxFuture<'static, ()> {
         async move {
             let Caller::Member(from, _) = caller else { return };
+
             // At the limit, close the stream without acknowledging it. The other side tries the next voter.
             let Ok(_slot) = self.slots.try_acquire() else { return };
             if !self.acceptor.is_open() {
                 return;
             }
+
             let mut stream = PipeStream::new(channel);
             if stream.write_u8(READY).await.is_ok() && stream.flush().await.is_ok() {
                 self.acceptor.accept(from, stream).await;

@@ -68,32 +68,46 @@ impl Profile {
     /// Returns all certificate parameters except the validity period and the key.
     pub(super) fn params(&self) -> Result<CertificateParams, CaError> {
         use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-        let (user, groups, sans, uses) = match self {
-            Self::Node { cluster, id, name } => {
-                let uri = SanType::URI(ascii(&format!("spiffe://{cluster}/node/{id}"))?);
-                (format!("system:node:{name}"), vec!["system:nodes".into()], vec![uri], vec![ServerAuth, ClientAuth])
-            }
-            Self::Client { user, groups } => (user.clone(), groups.clone(), vec![], vec![ClientAuth]),
-            Self::Server { name, sans } => {
-                let sans = sans.iter().map(San::encode).collect::<Result<_, _>>()?;
-                (name.clone(), vec![], sans, vec![ServerAuth])
-            }
-            Self::FrontProxy { user } => (user.clone(), vec![], vec![], vec![ClientAuth]),
-        };
+
         let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, checked(&user)?);
-        if groups.len() > GROUPS_LIMIT {
-            return Err(CaError::Groups(groups.len()));
-        }
-        for group in &groups {
-            // rcgen keeps only the last value of each attribute. The `subject` module handles multiple groups.
-            params.distinguished_name.push(DnType::OrganizationName, checked(group)?);
-        }
-        params.subject_alt_names = sans;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = uses;
+
+        match self {
+            Self::Node { cluster, id, name } => {
+                let uri = ascii(&format!("spiffe://{cluster}/node/{id}"))?;
+                params.subject_alt_names = vec![SanType::URI(uri)];
+                params.extended_key_usages = vec![ServerAuth, ClientAuth];
+                set_subject(&mut params, &format!("system:node:{name}"), &["system:nodes".into()])?;
+            }
+            Self::Client { user, groups } => {
+                params.extended_key_usages = vec![ClientAuth];
+                set_subject(&mut params, user, groups)?;
+            }
+            Self::Server { name, sans } => {
+                params.subject_alt_names = sans.iter().map(San::encode).collect::<Result<_, _>>()?;
+                params.extended_key_usages = vec![ServerAuth];
+                set_subject(&mut params, name, &[])?;
+            }
+            Self::FrontProxy { user } => {
+                params.extended_key_usages = vec![ClientAuth];
+                set_subject(&mut params, user, &[])?;
+            }
+        }
         Ok(params)
     }
+}
+
+fn set_subject(params: &mut CertificateParams, common_name: &str, groups: &[String]) -> Result<(), CaError> {
+    params.distinguished_name.push(DnType::CommonName, checked(common_name)?);
+
+    if groups.len() > GROUPS_LIMIT {
+        return Err(CaError::Groups(groups.len()));
+    }
+    for group in groups {
+        // rcgen keeps only the last value of each attribute. The `subject` module handles multiple groups.
+        params.distinguished_name.push(DnType::OrganizationName, checked(group)?);
+    }
+    Ok(())
 }
 
 impl San {

@@ -41,6 +41,7 @@ impl Outbound {
         while self.tasks.try_join_next().is_some() {}
         // A task exits when its peer is no longer a member.
         self.queues.retain(|_, queue| !queue.is_closed());
+
         let queue = self.queues.entry(to).or_insert_with(|| {
             let (queue, messages) = mpsc::channel(QUEUE);
             self.tasks.spawn(feed(self.dial.clone(), to, messages));
@@ -64,6 +65,7 @@ async fn feed(dial: Arc<dyn Dial>, to: NodeId, mut messages: mpsc::Receiver<Byte
                 }
             },
         };
+
         if let Ok(Ok(())) = timeout(SEND_TIMEOUT, open.send(&message)).await {
             channel = Some(open);
         }

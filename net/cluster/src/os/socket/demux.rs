@@ -50,17 +50,22 @@ impl DemuxSocket {
 
     /// Moves queued packets to quinn's buffers, and returns how many it filled.
     fn dequeue(&self, buffers: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> usize {
-        let (mut unwrapped, mut count) = (self.unwrapped.lock(), 0);
+        let mut unwrapped = self.unwrapped.lock();
+        let mut count = 0;
+
         for (buffer, meta) in buffers.iter_mut().zip(meta) {
-            let Some((mut datagrams, of)) = unwrapped.pop_front() else { break };
+            let Some((mut datagrams, queued_meta)) = unwrapped.pop_front() else { break };
+
             // Without GRO, a buffer holds only one datagram.
-            let fits = (buffer.len() / of.stride).max(1) * of.stride;
-            if datagrams.len() > fits {
-                unwrapped.push_front((datagrams.split_off(fits), of));
+            let capacity = (buffer.len() / queued_meta.stride).max(1) * queued_meta.stride;
+            if datagrams.len() > capacity {
+                unwrapped.push_front((datagrams.split_off(capacity), queued_meta));
             }
+
             let len = datagrams.len().min(buffer.len());
             buffer[..len].copy_from_slice(&datagrams[..len]);
-            (*meta, count) = (RecvMeta { len, ..of }, count + 1);
+            *meta = RecvMeta { len, ..queued_meta };
+            count += 1;
         }
         count
     }
@@ -68,9 +73,11 @@ impl DemuxSocket {
 
 /// Passes the non-QUIC datagrams of a GRO batch to `other` and compacts the rest. Returns the remaining length.
 fn demux(datagrams: &mut [u8], stride: usize, other: impl Fn(&[u8])) -> usize {
+    let stride = stride.max(1);
     let mut retained = 0;
-    for start in (0..datagrams.len()).step_by(stride.max(1)) {
-        let end = datagrams.len().min(start + stride.max(1));
+
+    for start in (0..datagrams.len()).step_by(stride) {
+        let end = datagrams.len().min(start + stride);
         if is_quic(&datagrams[start..end]) {
             datagrams.copy_within(start..end, retained);
             retained += end - start;
@@ -96,6 +103,7 @@ impl AsyncUdpSocket for DemuxSocket {
         if !is_virtual(transmit.destination) {
             return self.socket.try_send(transmit);
         }
+
         let stride = transmit.segment_size.unwrap_or(transmit.contents.len());
         self.router.send(transmit.destination, transmit.contents, stride);
         Ok(())
@@ -107,9 +115,11 @@ impl AsyncUdpSocket for DemuxSocket {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        if let count @ 1.. = self.dequeue(buffers, meta) {
-            return Poll::Ready(Ok(count));
+        let dequeued = self.dequeue(buffers, meta);
+        if dequeued > 0 {
+            return Poll::Ready(Ok(dequeued));
         }
+
         let enqueue = &mut |datagrams: &mut [u8], meta| self.enqueue(datagrams, meta);
         let mut batches = 0;
         while batches < BATCHES_PER_POLL
@@ -118,18 +128,21 @@ impl AsyncUdpSocket for DemuxSocket {
             self.router.receive_batch(batch, enqueue);
             batches += 1;
         }
+
         let Poll::Ready(count) = self.socket.poll_recv(context, buffers, meta)? else {
             // Quinn polls again after any `Ready`.
             return if batches > 0 { Poll::Ready(Ok(0)) } else { Poll::Pending };
         };
+
         for (buffer, meta) in buffers.iter_mut().zip(meta).take(count) {
             let buffer = &mut buffer[..meta.len];
-            meta.len = if Router::claims(buffer, meta) {
+            if Router::claims(buffer, meta) {
+                // Quinn gets its share from the queue, at the next poll.
                 self.router.receive(buffer, meta, enqueue);
-                0
+                meta.len = 0;
             } else {
-                demux(buffer, meta.stride, |datagram| (self.other)(datagram, meta.addr))
-            };
+                meta.len = demux(buffer, meta.stride, |datagram| (self.other)(datagram, meta.addr));
+            }
         }
         Poll::Ready(Ok(count))
     }

@@ -52,11 +52,11 @@ impl SendState {
     /// Sends one byte that no receiver accepts, with a TTL of `hops`. Errors count as loss.
     pub fn send_with_hop_limit(&self, to: SocketAddr, hops: u8) {
         let hops = i32::from(hops);
+
         // An IPv6 socket sends to a mapped address with its IPv4 settings.
-        let limit = match to.ip().to_canonical().is_ipv4() {
-            true => ControlMessage::Ipv4Ttl(&hops),
-            false => ControlMessage::Ipv6HopLimit(&hops),
-        };
+        let is_ipv4 = to.ip().to_canonical().is_ipv4();
+        let limit = if is_ipv4 { ControlMessage::Ipv4Ttl(&hops) } else { ControlMessage::Ipv6HopLimit(&hops) };
+
         let to = SockaddrStorage::from(to);
         let _ = sendmsg(self.as_raw_fd(), &[IoSlice::new(&[0])], &[limit], MsgFlags::MSG_DONTWAIT, Some(&to));
     }
@@ -100,7 +100,8 @@ impl AsyncUdpSocket for Udp {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.socket.get_ref().record(self.state.send(self.socket().into(), transmit))
+        let sent = self.state.send(self.socket().into(), transmit);
+        self.socket.get_ref().record(sent)
     }
 
     fn poll_recv(
@@ -111,9 +112,8 @@ impl AsyncUdpSocket for Udp {
     ) -> Poll<io::Result<usize>> {
         loop {
             let mut guard = ready!(self.socket.poll_read_ready(context))?;
-            if let Ok(received) =
-                guard.try_io(|socket| self.state.recv((&socket.get_ref().socket).into(), buffers, meta))
-            {
+            let attempt = guard.try_io(|_| self.state.recv(self.socket().into(), buffers, meta));
+            if let Ok(received) = attempt {
                 return Poll::Ready(received);
             }
         }
@@ -174,9 +174,11 @@ impl UdpPoller for Writable {
         if self.waiting.is_none() && !self.send_state.full.load(Ordering::Relaxed) {
             return Poll::Ready(Ok(()));
         }
+
         let send_state = self.send_state.clone();
         let waiting = self.waiting.get_or_insert_with(|| Box::pin(async move { send_state.writable().await }));
         let result = ready!(waiting.as_mut().poll(context));
+
         self.waiting = None;
         Poll::Ready(result)
     }
