@@ -13,8 +13,17 @@ use serde::{Deserialize, Serialize};
 /// Maximum size of a frame, in bytes. The largest holds a block of a file.
 const FRAME_BYTES_MAX: usize = 4 << 20;
 
-/// Seconds and nanoseconds since the Unix epoch.
-pub(crate) type Time = (i64, u32);
+/// A time since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Time {
+    pub(crate) seconds: i64,
+    pub(crate) nanos: u32,
+}
+
+impl Time {
+    /// Later than every change.
+    pub(crate) const NEVER: Self = Self { seconds: i64::MAX, nanos: 0 };
+}
 
 /// One file or directory. A tree is a sequence of entries in depth-first order, with names sorted bytewise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +69,7 @@ pub(crate) struct Stamp {
 /// The identity of a file, which its hard links share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct FileId {
-    device: u64,
+    pub(crate) device: u64,
     inode: u64,
 }
 
@@ -74,8 +83,8 @@ impl Stamp {
             device: metadata.dev(),
             inode: metadata.ino(),
             size: metadata.size(),
-            modified: (metadata.mtime(), metadata.mtime_nsec() as u32),
-            changed: (metadata.ctime(), metadata.ctime_nsec() as u32),
+            modified: Time { seconds: metadata.mtime(), nanos: metadata.mtime_nsec() as u32 },
+            changed: Time { seconds: metadata.ctime(), nanos: metadata.ctime_nsec() as u32 },
         }
     }
 }
@@ -86,8 +95,9 @@ impl Entry {
     }
 
     /// Returns the identity that this file shares with its other hard links, if it has any.
-    pub(crate) fn link_group(&self) -> Option<(u64, u64)> {
-        (self.kind == Kind::File && self.links > 1).then_some((self.stamp.device, self.stamp.inode))
+    pub(crate) fn link_group(&self) -> Option<FileId> {
+        let has_other_links = self.kind == Kind::File && self.links > 1;
+        has_other_links.then_some(self.stamp.file_id())
     }
 }
 
@@ -106,6 +116,7 @@ pub(crate) fn write_frame(to: &mut impl Write, value: &impl Serialize) -> io::Re
     if bytes.len() > FRAME_BYTES_MAX {
         return Err(io::Error::other("a file's extended attributes exceed 4 MiB"));
     }
+
     to.write_all(&(bytes.len() as u32).to_le_bytes())?;
     to.write_all(&bytes)
 }
@@ -117,10 +128,12 @@ pub(crate) fn read_frame<T: DeserializeOwned>(from: &mut impl Read) -> io::Resul
     if length > FRAME_BYTES_MAX {
         return Err(io::Error::other(format!("a frame of {length} bytes exceeds the limit")));
     }
+
     let mut bytes = vec![0; length];
     from.read_exact(&mut bytes)?;
-    match bincode::serde::decode_from_slice(&bytes, bincode::config::standard().with_limit::<{ 2 * FRAME_BYTES_MAX }>())
-    {
+
+    let config = bincode::config::standard().with_limit::<{ 2 * FRAME_BYTES_MAX }>();
+    match bincode::serde::decode_from_slice(&bytes, config) {
         Ok((value, used)) if used == length => Ok(value),
         Ok(_) => Err(io::Error::other("a frame has trailing bytes")),
         Err(error) => Err(io::Error::other(error)),

@@ -64,13 +64,17 @@ impl Job {
         if self.0.bytes_per_second == 0 {
             return self.check();
         }
+
         let deadline = self.reserve(bytes, Instant::now());
         self.wait_until(deadline)
     }
 
+    /// Charges these bytes to the job, and returns when they will have been paid for.
     fn reserve(&self, bytes: usize, now: Instant) -> Instant {
-        let (mut paid_at, earliest) = (self.0.paid_at.lock(), now.checked_sub(BURST).unwrap_or(now));
+        let earliest = now.checked_sub(BURST).unwrap_or(now);
         let cost = Duration::from_secs_f64(bytes as f64 / self.0.bytes_per_second as f64);
+
+        let mut paid_at = self.0.paid_at.lock();
         let start = paid_at.map_or(earliest, |at| at.max(earliest));
         *paid_at.insert(start + cost)
     }
@@ -82,21 +86,30 @@ impl Job {
 /// Returns the error of `work`. A panic is also an error, because rustic has some on damaged repositories.
 pub fn run<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let _buffers = malloc_tuning::BufferReuse::start();
-    let lowered = || {
+
+    let at_low_priority = || {
         // New threads inherit both settings. A container may forbid them, and the job works without them.
         let _ = rustix::process::nice(NICENESS);
         let _ = restrict_cpus();
-        rayon::ThreadPoolBuilder::new().num_threads(CPUS).build().map_err(io::Error::other)?.install(work)
+
+        let pool = rayon::ThreadPoolBuilder::new().num_threads(CPUS).build().map_err(io::Error::other)?;
+        pool.install(work)
     };
+
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("volume-job".into()).spawn_scoped(scope, lowered)?;
+        let thread = std::thread::Builder::new().name("volume-job".into()).spawn_scoped(scope, at_low_priority)?;
         thread.join().map_err(|_| io::Error::other("internal error; see the node's log"))?
     })
 }
 
 fn restrict_cpus() -> rustix::io::Result<()> {
-    let (allowed, mut chosen) = (sched_getaffinity(None)?, CpuSet::new());
-    (0..CpuSet::MAX_CPU).rev().filter(|cpu| allowed.is_set(*cpu)).take(CPUS).for_each(|cpu| chosen.set(cpu));
+    let allowed = sched_getaffinity(None)?;
+    let highest_first = (0..CpuSet::MAX_CPU).rev().filter(|cpu| allowed.is_set(*cpu));
+
+    let mut chosen = CpuSet::new();
+    for cpu in highest_first.take(CPUS) {
+        chosen.set(cpu);
+    }
     sched_setaffinity(None, &chosen)
 }
 

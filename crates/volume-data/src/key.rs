@@ -22,6 +22,7 @@ const MAX_PIECES: usize = 4;
 /// The scrypt parameters of a key file. They are low, because a random 256-bit password cannot be guessed anyway.
 const SCRYPT_LOG_N: u8 = 10;
 const SCRYPT_R: u32 = 8;
+const SCRYPT_P: u32 = 1;
 
 /// The secret that decrypts the backups of one cluster. Its text form is `mesh-recovery-<cluster ID>-<64 hex digits>`.
 #[derive(Clone, PartialEq, Eq)]
@@ -108,8 +109,7 @@ impl RecoveryKey {
     /// Returns the secret text, which is also the password for restic.
     #[must_use]
     pub fn expose(&self) -> String {
-        let digits: String = self.secret.iter().map(|byte| format!("{byte:02x}")).collect();
-        format!("{PREFIX}{}-{digits}", self.cluster)
+        format!("{PREFIX}{}-{}", self.cluster, hex::encode(self.secret))
     }
 
     /// Returns a public value that identifies the key.
@@ -131,8 +131,13 @@ impl RecoveryKey {
     /// Fails only if the cryptographic libraries reject their fixed parameters.
     pub fn for_repository(&self, name: &str) -> io::Result<RepositoryKey> {
         let bytes = self.derive(&format!("repository/{name}"));
-        let [encrypt, k, r] = [&bytes[..32], &bytes[32..48], &bytes[48..]].map(|part| STANDARD.encode(part));
+
+        // restic's master key is an AES-256 key and the two halves of a Poly1305-AES key.
+        let encrypt = STANDARD.encode(&bytes[..32]);
+        let k = STANDARD.encode(&bytes[32..48]);
+        let r = STANDARD.encode(&bytes[48..]);
         let master = json!({ "mac": { "k": k, "r": r }, "encrypt": encrypt }).to_string();
+
         Ok(RepositoryKey { file: self.key_file(&master)?, master })
     }
 
@@ -143,16 +148,29 @@ impl RecoveryKey {
     /// See <https://restic.readthedocs.io/en/stable/100_references.html#keys-encryption-and-mac>. rustic's own function
     /// needs the password on the node that creates the repository, and 128 MiB of memory.
     fn key_file(&self, master: &str) -> io::Result<String> {
-        let (salt, nonce, mut key) = (rand::random::<[u8; 64]>(), rand::random::<[u8; 16]>(), [0; 64]);
-        let failed = |error: &dyn std::fmt::Display| io::Error::other(format!("cannot create a key file: {error}"));
-        let parameters = scrypt::Params::new(SCRYPT_LOG_N, SCRYPT_R, 1).map_err(|error| failed(&error))?;
-        scrypt::scrypt(self.expose().as_bytes(), &salt, &parameters, &mut key).map_err(|error| failed(&error))?;
+        let salt: [u8; 64] = rand::random();
+        let parameters = scrypt::Params::new(SCRYPT_LOG_N, SCRYPT_R, SCRYPT_P).map_err(key_file_error)?;
+        let mut key = [0; 64];
+        scrypt::scrypt(self.expose().as_bytes(), &salt, &parameters, &mut key).map_err(key_file_error)?;
+
+        let nonce: [u8; 16] = rand::random();
         let cipher = Aes256CtrPoly1305Aes::new(key[..].into());
-        let sealed = cipher.encrypt(nonce[..].into(), master.as_bytes()).map_err(|error| failed(&error))?;
-        let (data, salt) = (STANDARD.encode([&nonce[..], &sealed].concat()), STANDARD.encode(salt));
-        Ok(json!({ "kdf": "scrypt", "N": 1 << SCRYPT_LOG_N, "r": SCRYPT_R, "p": 1, "salt": salt, "data": data })
-            .to_string())
+        let encrypted = cipher.encrypt(nonce[..].into(), master.as_bytes()).map_err(key_file_error)?;
+
+        let file = json!({
+            "kdf": "scrypt",
+            "N": 1 << SCRYPT_LOG_N,
+            "r": SCRYPT_R,
+            "p": SCRYPT_P,
+            "salt": STANDARD.encode(salt),
+            "data": STANDARD.encode([&nonce[..], &encrypted].concat()),
+        });
+        Ok(file.to_string())
     }
+}
+
+fn key_file_error(cause: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("cannot create a key file: {cause}"))
 }
 
 /// The key of one repository.

@@ -73,11 +73,14 @@ impl Repository {
             _ => error,
         })?;
 
-        let (backend, closed, credentials) = connect(store, key, job)?;
-        let wrong = || {
+        let backend = Arc::new(Backend::new(store, job.clone()));
+        let closed = closed(&backend)?;
+        let credentials = credentials(key)?;
+
+        let wrong_key = || {
             io::Error::other("cannot decrypt the repository: the recovery key is wrong, or its config file is damaged")
         };
-        let inner = closed.open(&credentials).map_err(|_| backend.take_failure().unwrap_or_else(wrong))?;
+        let inner = closed.open(&credentials).map_err(|_| backend.take_failure().unwrap_or_else(wrong_key))?;
         Ok(Self { backend, credentials, inner })
     }
 
@@ -99,7 +102,10 @@ impl Repository {
         let id = hex::encode(digest(&SHA256, key.file.as_bytes()));
         store.write(&format!("keys/{id}"), Bytes::from(key.file.clone()))?;
 
-        let (backend, closed, credentials) = connect(store, key, job)?;
+        let backend = Arc::new(Backend::new(store, job.clone()));
+        let closed = closed(&backend)?;
+        let credentials = credentials(key)?;
+
         let mut config = ConfigOptions::default();
         config.set_chunker = (chunking == Chunking::Fixed).then_some(Chunker::FixedSize);
         config.set_datapack_size = PACK_BYTES.to_string().parse().ok();
@@ -142,15 +148,17 @@ impl Repository {
         let subset = if reads_all { ReadSubsetOption::All } else { ReadSubsetOption::Size(SAMPLE_BYTES) };
         let check = || self.inner.check(CheckOptions::default().read_data(true).read_data_subset(subset));
         let results = self.run(index_race::guard(check))?;
+
         // A check reports a failed read as damage.
         if let Some(failure) = self.backend.take_failure() {
             return Err(failure);
         }
 
-        let first = results.0.iter().find(|(level, _)| format!("{level:?}") == "Error");
-        results.is_ok().map_err(|error| {
-            backend::damaged(first.map_or_else(|| error.display_log(), |(_, error)| error.to_string()))
-        })
+        let Err(summary) = results.is_ok() else { return Ok(()) };
+        match results.0.iter().find(|(level, _)| format!("{level:?}") == "Error") {
+            Some((_, first_error)) => Err(backend::damaged(first_error)),
+            None => Err(backend::damaged(summary.display_log())),
+        }
     }
 
     /// Returns another handle, because loading the index consumes one.
@@ -163,13 +171,9 @@ impl Repository {
     }
 }
 
-fn connect(
-    store: Arc<dyn Store>,
-    key: &RepositoryKey,
-    job: &Job,
-) -> io::Result<(Arc<Backend>, rustic_core::Repository<()>, Credentials)> {
-    let backend = Arc::new(Backend::new(store, job.clone()));
-    Ok((backend.clone(), closed(&backend)?, Credentials::Masterkey(serde_json::from_str::<MasterKey>(&key.master)?)))
+fn credentials(key: &RepositoryKey) -> io::Result<Credentials> {
+    let master: MasterKey = serde_json::from_str(&key.master)?;
+    Ok(Credentials::Masterkey(master))
 }
 
 fn closed(backend: &Arc<Backend>) -> io::Result<rustic_core::Repository<()>> {

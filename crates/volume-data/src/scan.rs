@@ -21,6 +21,9 @@ pub(crate) const DEPTH_MAX: usize = 256;
 /// Linux's limit on an attribute's value and on the list of names, in bytes.
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
+/// The unit of `st_blocks`, on every file system.
+const STAT_BLOCK_BYTES: u64 = 512;
+
 /// A change that is this many seconds old has settled. It covers coarse timestamps, and a `write` that has updated the
 /// timestamps but is still copying its data.
 pub(crate) const SETTLE_SECONDS: i64 = 2;
@@ -33,9 +36,9 @@ pub(crate) type Visit<'a> = dyn FnMut(&Entry, &File, u64) -> io::Result<()> + 'a
 /// A write through `mmap` updates timestamps only if its page is clean, so this first writes back all dirty pages.
 /// `work` is a directory on the volume's file system.
 pub(crate) fn settle(work: &Path) -> io::Result<Time> {
-    let (seconds, nanos) = file_system_time(work)?;
+    let now = file_system_time(work)?;
     rustix::fs::syncfs(File::open(work)?)?;
-    Ok((seconds - SETTLE_SECONDS, nanos))
+    Ok(Time { seconds: now.seconds - SETTLE_SECONDS, ..now })
 }
 
 /// Returns the timestamp that a change in this directory would get now.
@@ -59,9 +62,14 @@ pub(crate) fn scan(root: &File, settled: Time, job: &Job, visit: &mut Visit<'_>)
 /// # Errors
 /// Fails if the tree cannot be read.
 pub fn disk_usage(root: &Path, job: &Job) -> io::Result<u64> {
-    let (mut total, mut linked) = (0, HashSet::new());
+    let mut total = 0;
+    let mut counted_links = HashSet::new();
+
     scan(&File::open(root)?, Time::default(), job, &mut |entry, _, bytes| {
-        total += if entry.link_group().is_none_or(|group| linked.insert(group)) { bytes } else { 0 };
+        let is_first_link = entry.link_group().is_none_or(|group| counted_links.insert(group));
+        if is_first_link {
+            total += bytes;
+        }
         Ok(())
     })?;
     Ok(total)
@@ -98,6 +106,7 @@ pub(crate) fn names(dir: &File) -> io::Result<Vec<CString>> {
     let listed = Dir::read_from(dir)?.map(|entry| Ok(entry?.file_name().to_owned()));
     let mut names = listed.collect::<io::Result<Vec<CString>>>()?;
     names.retain(|name| !matches!(name.to_bytes(), b"." | b".."));
+
     names.sort_unstable();
     // A concurrent rename can make a name appear twice.
     names.dedup();
@@ -121,8 +130,9 @@ struct Walk<'a, 'v> {
 impl Walk<'_, '_> {
     fn entry(&mut self, parent: &File, name: &OsStr, path: Vec<u8>, depth: usize) -> io::Result<()> {
         self.job.check()?;
+
         let (entry, bytes) = match self.read(parent, name, path.clone()) {
-            Ok(Some(found)) => found,
+            Ok(Some(read)) => read,
             Ok(None) => return Ok(()),
             // The entry was removed, or a symlink was replaced.
             Err(Errno::NOENT | Errno::INVAL | Errno::NODATA) => {
@@ -131,6 +141,7 @@ impl Walk<'_, '_> {
             }
             Err(error) => return Err(context(error.into(), format_args!("{:?}", as_path(&path)))),
         };
+
         self.is_quiet &= !entry.is_recent;
         (self.visit)(&entry, parent, bytes)?;
         if entry.kind == Kind::Directory { self.children(parent, name, &entry, depth) } else { Ok(()) }
@@ -140,9 +151,12 @@ impl Walk<'_, '_> {
         if depth >= DEPTH_MAX {
             return Err(io::Error::other(format!("directories are nested more than {DEPTH_MAX} deep")));
         }
-        let (flags, resolve) = (OFlags::DIRECTORY | OFlags::CLOEXEC, ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV);
+
+        let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let resolve = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
         let dir = match rustix::fs::openat2(parent, name, flags, Mode::empty(), resolve) {
             Ok(dir) => File::from(dir),
+            // It is a mount point.
             Err(Errno::XDEV) => return Ok(()),
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {
                 self.is_quiet = false;
@@ -150,17 +164,22 @@ impl Walk<'_, '_> {
             }
             Err(error) => return Err(context(error.into(), format_args!("{:?}", entry.path()))),
         };
+
         for child in names(&dir)? {
-            self.entry(&dir, OsStr::from_bytes(child.to_bytes()), join(&entry.path, child.to_bytes()), depth + 1)?;
+            let name = child.to_bytes();
+            self.entry(&dir, OsStr::from_bytes(name), join(&entry.path, name), depth + 1)?;
         }
+
         self.is_quiet &= Stamp::of(&dir.metadata()?) == entry.stamp;
         Ok(())
     }
 
+    /// Returns an entry and the bytes that it occupies on disk, or `None` if its type is not copied.
     fn read(&mut self, parent: &File, name: &OsStr, path: Vec<u8>) -> rustix::io::Result<Option<(Entry, u64)>> {
         // The attributes are read first, so that the stamp shows any change to them.
         let attributes = self.attributes(&proc_path(parent).join(name))?;
         let stat = rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
+
         let kind = match FileType::from_raw_mode(stat.st_mode) {
             FileType::RegularFile => Kind::File,
             FileType::Directory => Kind::Directory,
@@ -170,10 +189,12 @@ impl Walk<'_, '_> {
             FileType::BlockDevice => Kind::BlockDevice(stat.st_rdev),
             FileType::Socket | FileType::Unknown => return Ok(None),
         };
+
         let (stamp, links) = stamp_and_links(&stat);
-        let (mode, is_recent) = (stat.st_mode & 0o7777, stamp.changed >= self.settled);
+        let mode = stat.st_mode & 0o7777;
+        let is_recent = stamp.changed >= self.settled;
         let entry = Entry { path, kind, mode, uid: stat.st_uid, gid: stat.st_gid, links, stamp, attributes, is_recent };
-        Ok(Some((entry, stat.st_blocks as u64 * 512)))
+        Ok(Some((entry, stat.st_blocks as u64 * STAT_BLOCK_BYTES)))
     }
 
     fn attributes(&mut self, path: &Path) -> rustix::io::Result<Vec<(String, Vec<u8>)>> {
@@ -181,14 +202,17 @@ impl Walk<'_, '_> {
         if matches!(rustix::fs::llistxattr_query(path), Ok(0) | Err(Errno::NOTSUP)) {
             return Ok(Vec::new());
         }
+
         let length = rustix::fs::llistxattr(path, &mut self.buffer[..])?;
         let mut names = attribute_names(&self.buffer[..length]);
         names.sort_unstable();
-        let read = |name: String| {
+
+        let mut attributes = Vec::new();
+        for name in names {
             let length = rustix::fs::lgetxattr(path, &name, &mut self.buffer[..])?;
-            Ok((name, self.buffer[..length].to_vec()))
-        };
-        names.into_iter().map(read).collect()
+            attributes.push((name, self.buffer[..length].to_vec()));
+        }
+        Ok(attributes)
     }
 }
 
@@ -198,8 +222,8 @@ fn stamp_and_links(stat: &Stat) -> (Stamp, u64) {
         device: stat.st_dev as u64,
         inode: stat.st_ino as u64,
         size: stat.st_size as u64,
-        modified: (stat.st_mtime as i64, stat.st_mtime_nsec as u32),
-        changed: (stat.st_ctime as i64, stat.st_ctime_nsec as u32),
+        modified: Time { seconds: stat.st_mtime as i64, nanos: stat.st_mtime_nsec as u32 },
+        changed: Time { seconds: stat.st_ctime as i64, nanos: stat.st_ctime_nsec as u32 },
     };
     (stamp, stat.st_nlink as u64)
 }

@@ -12,11 +12,13 @@ const RESERVE_MAX: u64 = 5 << 30;
 /// Checks that `bytes` can be written to the file system of an open file.
 pub(crate) fn ensure(file: impl AsFd, bytes: u64) -> io::Result<()> {
     let stat = rustix::fs::fstatvfs(file)?;
-    let (free, reserve) =
-        (stat.f_bavail * stat.f_frsize, (stat.f_blocks * stat.f_frsize / RESERVE_DIVISOR).min(RESERVE_MAX));
+    let free = stat.f_bavail * stat.f_frsize;
+    let capacity = stat.f_blocks * stat.f_frsize;
+    let reserve = (capacity / RESERVE_DIVISOR).min(RESERVE_MAX);
     if free >= reserve.saturating_add(bytes) {
         return Ok(());
     }
+
     let message =
         format!("the disk is full: {} MiB are free, and {} MiB are reserved for the node", free >> 20, reserve >> 20);
     Err(io::Error::new(io::ErrorKind::StorageFull, message))

@@ -57,7 +57,9 @@ pub trait Store: Send + Sync + 'static {
     /// Fails if the store is unavailable.
     fn destroy(&self) -> io::Result<()> {
         for directory in DIRECTORIES {
-            self.list(directory)?.iter().try_for_each(|(path, _)| self.remove(path))?;
+            for (path, _) in self.list(directory)? {
+                self.remove(&path)?;
+            }
         }
         self.remove(CONFIG)
     }
@@ -66,7 +68,7 @@ pub trait Store: Send + Sync + 'static {
 /// Returns the name under which a repository stores this content.
 #[must_use]
 pub fn file_name(content: &[u8]) -> String {
-    digest(&SHA256, content).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest(&SHA256, content))
 }
 
 /// Adds the backups of one repository to another one with the same key, which need not exist yet.
@@ -78,7 +80,8 @@ pub fn file_name(content: &[u8]) -> String {
 pub fn merge(from: &dyn Store, into: &dyn Store, job: &Job) -> io::Result<()> {
     match into.read(CONFIG, None) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => into.write(CONFIG, from.read(CONFIG, None)?)?,
-        existing => drop(existing?),
+        Err(error) => return Err(error),
+        Ok(_) => {}
     }
 
     // Snapshots are listed first and written last, so that their data always precedes them.
@@ -118,15 +121,18 @@ pub struct Directory(pub PathBuf);
 
 impl Directory {
     fn locate(&self, path: &str) -> io::Result<PathBuf> {
-        let invalid = || io::Error::other(format!("{path:?} is not a file of a repository"));
-        is_repository_path(path).then(|| self.0.join(path)).ok_or_else(invalid)
+        if !is_repository_path(path) {
+            return Err(io::Error::other(format!("{path:?} is not a file of a repository")));
+        }
+        Ok(self.0.join(path))
     }
 
-    fn collect(&self, directory: &Path, found: &mut Vec<(String, u64)>) -> io::Result<()> {
+    fn collect(&self, directory: &Path, files: &mut Vec<(String, u64)>) -> io::Result<()> {
         let entries = match fs::read_dir(self.0.join(directory)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
         };
+
         for entry in entries {
             let entry = entry?;
             let metadata = match entry.metadata() {
@@ -134,11 +140,14 @@ impl Directory {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 metadata => metadata?,
             };
+
             let path = directory.join(entry.file_name());
-            match path.to_str() {
-                _ if metadata.is_dir() => self.collect(&path, found)?,
-                Some(path) if is_repository_path(path) => found.push((path.to_owned(), metadata.len())),
-                _ => {}
+            if metadata.is_dir() {
+                self.collect(&path, files)?;
+            } else if let Some(path) = path.to_str()
+                && is_repository_path(path)
+            {
+                files.push((path.to_owned(), metadata.len()));
             }
         }
         Ok(())
@@ -158,17 +167,20 @@ impl Store for Directory {
         if !DIRECTORIES.contains(&directory) {
             return Err(io::Error::other(format!("{directory:?} is not a directory of a repository")));
         }
-        let mut found = Vec::new();
-        self.collect(Path::new(directory), &mut found)?;
-        Ok(found)
+
+        let mut files = Vec::new();
+        self.collect(Path::new(directory), &mut files)?;
+        Ok(files)
     }
 
     fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
-        let (mut file, range) = (File::open(self.locate(path)?)?, range.unwrap_or(0..u64::MAX));
+        let mut file = File::open(self.locate(path)?)?;
+        let range = range.unwrap_or(0..u64::MAX);
         let length = range.end.min(file.metadata()?.len()).saturating_sub(range.start);
         if length > FILE_BYTES_MAX as u64 {
             return Err(io::Error::other(format!("{path} is larger than {} MiB", FILE_BYTES_MAX >> 20)));
         }
+
         let mut content = vec![0; length as usize];
         file.seek(SeekFrom::Start(range.start))?;
         file.read_exact(&mut content)?;
@@ -176,15 +188,18 @@ impl Store for Directory {
     }
 
     fn write(&self, path: &str, content: Bytes) -> io::Result<()> {
-        let (target, unfinished) = (self.locate(path)?, self.0.join("tmp"));
+        let target = self.locate(path)?;
+        let unfinished = self.0.join("tmp");
         let parent = target.parent().unwrap_or(&self.0);
         create_private(&unfinished)?;
         create_private(parent)?;
+
         let mut file = tempfile::NamedTempFile::new_in(unfinished)?;
         // Indexes and tiny packs may use the reserve, because a prune starts with writing them.
         if path.starts_with("data/") && content.len() > TINY_PACK_BYTES {
             space::ensure(&file, content.len() as u64)?;
         }
+
         file.write_all(&content)?;
         file.as_file().sync_all()?;
         file.persist(&target)?;
@@ -197,8 +212,14 @@ impl Store for Directory {
             return Ok(());
         }
         remove(&target)?;
+
         // A snapshot or index must not reappear after the data that it refers to is removed.
-        target.parent().filter(|_| !path.starts_with("data/")).map_or(Ok(()), sync)
+        if !path.starts_with("data/")
+            && let Some(parent) = target.parent()
+        {
+            sync(parent)?;
+        }
+        Ok(())
     }
 
     fn destroy(&self) -> io::Result<()> {

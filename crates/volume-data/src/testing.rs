@@ -12,7 +12,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt, SeedableRng};
 use ring::digest::{SHA256, digest};
 
-use crate::entry::{Entry, Kind};
+use crate::entry::{Entry, Kind, Time};
 
 pub(crate) fn entry(path: &str, kind: Kind) -> Entry {
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
@@ -91,8 +91,10 @@ pub(crate) fn change(root: &Path, rng: &mut StdRng) {
 
 /// Waits until everything that was written so far has settled.
 pub(crate) fn wait_until_settled(work: &Path) {
-    let (now, job) = (crate::scan::settle(work).unwrap(), crate::job::Job::default());
-    while crate::scan::settle(work).unwrap() <= (now.0 + crate::scan::SETTLE_SECONDS, now.1) {
+    let start = crate::scan::settle(work).unwrap();
+    let now = Time { seconds: start.seconds + crate::scan::SETTLE_SECONDS, ..start };
+    let job = crate::job::Job::default();
+    while crate::scan::settle(work).unwrap() <= now {
         job.wait_until(std::time::Instant::now() + std::time::Duration::from_millis(250)).unwrap();
     }
 }

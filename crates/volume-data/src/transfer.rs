@@ -6,7 +6,6 @@
 //! **Stable wire format**, version 1: a version byte, then the frames of `Change` one way and of `Reply` the other.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry as Slot;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::iter::Peekable;
@@ -16,7 +15,7 @@ use std::path::{Path, PathBuf};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::entry::{Entry, Kind, Time, read_frame, write_frame};
+use crate::entry::{Entry, FileId, Kind, Time, read_frame, write_frame};
 use crate::job::Job;
 use crate::manifest::{self, ManifestWriter};
 use crate::scan::{open_file, scan, settle};
@@ -84,12 +83,16 @@ pub struct Pass<'a> {
 /// # Errors
 /// Fails if either side fails. The pass can be repeated.
 pub fn send(pass: Pass<'_>, from: impl Read, to: impl Write, job: &Job) -> io::Result<u64> {
+    // A missing or damaged manifest only causes more files to be sent.
     let previous = File::open(pass.manifest).ok().into_iter().flat_map(manifest::read).map_while(Result::ok);
+
     // After an interrupted pass, the receiver's tree no longer matches the manifest.
     crate::volume_dir::remove(pass.manifest)?;
+
     let work = pass.manifest.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    let settled = if pass.is_last { (i64::MAX, 0) } else { settle(work)? };
+    let settled = if pass.is_last { Time::NEVER } else { settle(work)? };
     let (file, temporary) = tempfile::NamedTempFile::new_in(work)?.into_parts();
+
     let mut sender = Sender {
         from: BufReader::new(from),
         to: BufWriter::with_capacity(BUFFER_BYTES, to),
@@ -102,6 +105,7 @@ pub fn send(pass: Pass<'_>, from: impl Read, to: impl Write, job: &Job) -> io::R
     };
     sender.send_tree(&File::open(pass.root)?, settled)?;
     sender.next.finish()?;
+
     // The last pass does not know which files are recent, so its manifest cannot be trusted later.
     if !pass.is_last {
         fs::rename(temporary.keep()?, pass.manifest)?;
@@ -127,7 +131,7 @@ struct Sender<'a, R, W: Write, P: Iterator> {
     previous: Peekable<P>,
     next: ManifestWriter,
     /// The first path of each file with several hard links.
-    links: HashMap<(u64, u64), Vec<u8>>,
+    links: HashMap<FileId, Vec<u8>>,
     job: &'a Job,
     is_last: bool,
     sent: u64,
@@ -140,6 +144,7 @@ impl<R: Read, W: Write, P: Iterator<Item = Entry>> Sender<'_, R, W, P> {
         if self.is_last && !is_quiet {
             return Err(still_written());
         }
+
         self.send(&Change::End)?;
         match self.reply()? {
             Reply::Done => Ok(()),
@@ -148,42 +153,60 @@ impl<R: Read, W: Write, P: Iterator<Item = Entry>> Sender<'_, R, W, P> {
     }
 
     fn send_entry(&mut self, entry: &Entry, dir: &File) -> io::Result<()> {
-        while self.previous.next_if(|old| old.path() < entry.path()).is_some() {}
-        let is_unchanged = self.previous.peek().is_some_and(|old| old == entry && !old.is_recent);
+        let is_unchanged = self.is_unchanged(entry);
         let first_link = entry.link_group().and_then(|group| self.links.get(&group)).cloned();
-        match (&entry.kind, first_link) {
-            (_, Some(to)) => self.send(&Change::Link { path: entry.path.clone(), to })?,
-            (kind, _) if is_unchanged && *kind != Kind::Directory => self.send(&Change::Keep(entry.path.clone()))?,
-            (Kind::File, _) => match open_file(dir, Path::new(entry.path().file_name().unwrap_or_default()))? {
+
+        if let Some(to) = first_link {
+            self.send(&Change::Link { path: entry.path.clone(), to })?;
+        } else if is_unchanged && entry.kind != Kind::Directory {
+            self.send(&Change::Keep(entry.path.clone()))?;
+        } else if entry.kind == Kind::File {
+            let name = Path::new(entry.path().file_name().unwrap_or_default());
+            match open_file(dir, name)? {
                 Some(file) => self.send_file(entry, &file)?,
                 None if self.is_last => return Err(still_written()),
                 None => return Ok(()),
-            },
-            _ => self.send(&Change::Create(entry.clone()))?,
+            }
+        } else {
+            self.send(&Change::Create(entry.clone()))?;
         }
-        if let Some(Slot::Vacant(slot)) = entry.link_group().map(|group| self.links.entry(group)) {
-            slot.insert(entry.path.clone());
+
+        if let Some(group) = entry.link_group() {
+            self.links.entry(group).or_insert_with(|| entry.path.clone());
         }
         self.next.push(entry)
     }
 
+    /// Returns whether the previous pass sent this entry as it is now. It must be called in the order of a scan.
+    fn is_unchanged(&mut self, entry: &Entry) -> bool {
+        while self.previous.next_if(|old| old.path() < entry.path()).is_some() {}
+        self.previous.peek().is_some_and(|old| old == entry && !old.is_recent)
+    }
+
     fn send_file(&mut self, entry: &Entry, file: &File) -> io::Result<()> {
-        let (size, compare) = (entry.stamp.size, entry.stamp.size >= COMPARE_BYTES_MIN);
+        let size = entry.stamp.size;
+        let compare = size >= COMPARE_BYTES_MIN;
         self.send(&Change::File { entry: entry.clone(), compare })?;
+
         // All hashes are read before any block is sent. Otherwise both sides could wait for the other to read.
         let differs = if compare { self.compare(file, size)? } else { Vec::new() };
         for (index, offset) in (0..size).step_by(BLOCK as usize).enumerate() {
-            if differs.get(index) == Some(&false) {
+            let receiver_has_block = index < differs.len();
+            if receiver_has_block && !differs[index] {
                 continue;
             }
+
             self.job.check()?;
             let bytes = read_block(file, offset, size)?;
-            if index < differs.len() || !is_zero(&bytes) {
+
+            // A block that the receiver lacks is a hole, which already reads as zeros.
+            if receiver_has_block || !is_zero(&bytes) {
                 self.job.throttle(bytes.len())?;
                 self.sent += bytes.len() as u64;
                 self.send(&Change::Block { offset, bytes })?;
             }
         }
+
         self.send(&Change::End)
     }
 
@@ -193,15 +216,17 @@ impl<R: Read, W: Write, P: Iterator<Item = Entry>> Sender<'_, R, W, P> {
             Reply::Blocks(count) if count <= size.div_ceil(BLOCK) => count,
             other => return Err(unexpected(&other)),
         };
-        let differs = |index: u64| {
+
+        let mut differs = Vec::new();
+        for index in 0..count {
             self.job.check()?;
-            let own = digest(&SHA256, &read_block(file, index * BLOCK, size)?);
+            let local_hash = digest(&SHA256, &read_block(file, index * BLOCK, size)?);
             match self.reply()? {
-                Reply::Hash(hash) => Ok(hash != own.as_ref()),
-                other => Err(unexpected(&other)),
+                Reply::Hash(hash) => differs.push(hash != local_hash.as_ref()),
+                other => return Err(unexpected(&other)),
             }
-        };
-        (0..count).map(differs).collect()
+        }
+        Ok(differs)
     }
 
     fn send(&mut self, change: &Change) -> io::Result<()> {
@@ -218,6 +243,7 @@ impl<R: Read, W: Write, P: Iterator<Item = Entry>> Sender<'_, R, W, P> {
         if error.kind() == io::ErrorKind::Other {
             return error;
         }
+
         match read_frame(&mut self.from) {
             Ok(reply @ Reply::Failed(_)) => unexpected(&reply),
             _ => crate::context(error, "sending to the receiving node"),
@@ -231,14 +257,15 @@ fn still_written() -> io::Error {
 
 fn unexpected(reply: &Reply) -> io::Error {
     match reply {
-        Reply::Failed(why) => io::Error::other(format!("the receiving node failed: {why}")),
+        Reply::Failed(reason) => io::Error::other(format!("the receiving node failed: {reason}")),
         _ => io::Error::other("the receiving node sent an unexpected reply"),
     }
 }
 
 /// Reads the block at `offset` of a file of `size` bytes. It is shorter if the file has shrunk.
 fn read_block(file: &File, offset: u64, size: u64) -> io::Result<Vec<u8>> {
-    let (mut bytes, mut length) = (vec![0; BLOCK.min(size - offset) as usize], 0);
+    let mut bytes = vec![0; BLOCK.min(size - offset) as usize];
+    let mut length = 0;
     while length < bytes.len() {
         match file.read_at(&mut bytes[length..], offset + length as u64)? {
             0 => bytes.truncate(length),
@@ -260,8 +287,13 @@ pub fn receive(
 ) -> io::Result<()> {
     let mut from = BufReader::with_capacity(BUFFER_BYTES, from);
     let result = root.and_then(|root| receive_tree(&root, &mut from, &mut to)).and_then(|()| complete());
-    let reply = result.as_ref().map_or_else(|error| Reply::Failed(error.to_string()), |()| Reply::Done);
-    result.and(reply_with(&mut to, &reply))
+
+    let reply = match &result {
+        Ok(()) => Reply::Done,
+        Err(error) => Reply::Failed(error.to_string()),
+    };
+    let replied = reply_with(&mut to, &reply);
+    result.and(replied)
 }
 
 fn reply_with(to: &mut impl Write, reply: &Reply) -> io::Result<()> {
@@ -277,6 +309,7 @@ fn receive_tree(root: &Path, from: &mut impl Read, to: &mut impl Write) -> io::R
     if version != [VERSION] {
         return Err(io::Error::other(format!("transfer version {} is not supported; upgrade this node", version[0])));
     }
+
     let Change::Create(entry) = read_frame(from)? else { return Err(out_of_order()) };
     let mut writer = TreeWriter::new(root, entry)?;
     loop {
@@ -299,6 +332,7 @@ fn receive_file(file: OpenFile, compare: bool, from: &mut impl Read, to: &mut im
             reply_with(to, &Reply::Hash(hash.as_ref().to_vec()))?;
         }
     }
+
     loop {
         match read_frame(from)? {
             Change::Block { offset, bytes } => file.write_at(offset, &bytes)?,

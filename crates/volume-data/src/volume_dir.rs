@@ -35,6 +35,12 @@ const FINISHED: &str = "finished";
 /// The file that names the claim, for an operator who finds the data without its record.
 const CLAIM: &str = "claim";
 
+/// A copy or a marker in the work directory, with the operation that made it.
+struct Numbered {
+    operation: u64,
+    path: PathBuf,
+}
+
 /// The directories of one volume. The caller ensures that only one thread uses them at a time.
 #[derive(Clone, Debug)]
 pub struct VolumeDir {
@@ -64,7 +70,7 @@ impl VolumeDir {
     /// Returns whether the node has the volume's data, even if it is detached.
     #[must_use]
     pub fn exists(&self) -> bool {
-        self.live().is_dir() || self.numbered(OUTGOING).is_ok_and(|found| !found.is_empty())
+        self.live().is_dir() || self.numbered(OUTGOING).is_ok_and(|copies| !copies.is_empty())
     }
 
     /// Prepares a pass of a move, and returns the tree to send and its manifest. A volume that no pod has used yet has
@@ -98,12 +104,16 @@ impl VolumeDir {
     /// # Errors
     /// Fails on an I/O error.
     pub fn reattach(&self, operation: u64) -> io::Result<Vec<PathBuf>> {
-        if self.finished()? >= operation {
+        if self.is_finished(operation)? {
             return Ok(Vec::new());
         }
+
         // An operation that replaced an unfinished move also inherits its detached directory.
-        let outgoing = self.numbered(OUTGOING)?.pop().filter(|(number, _)| *number <= operation);
-        let set_aside = outgoing.map_or(Ok(Vec::new()), |(_, path)| self.replace_live(&path, operation))?;
+        let set_aside = match self.numbered(OUTGOING)?.pop() {
+            Some(newest) if newest.operation <= operation => self.replace_live(&newest.path, operation)?,
+            _ => Vec::new(),
+        };
+
         self.finish(operation)?;
         Ok(set_aside)
     }
@@ -115,14 +125,18 @@ impl VolumeDir {
     /// Fails if the operation is over.
     pub fn incoming(&self, operation: u64, is_limited: bool) -> io::Result<PathBuf> {
         self.begin(operation)?;
+
         let path = self.path(INCOMING, operation);
         if self.path(COMPLETE, operation).exists() {
             if !path.exists() {
                 return Err(io::Error::other("the copy is already installed"));
             }
+
+            // The copy is about to change, so it must no longer count as complete.
             remove(&self.path(COMPLETE, operation))?;
             sync(&self.work())?;
         }
+
         create_private(&path)?;
         if is_limited {
             // The limit itself is set later, so that a volume that outgrew it elsewhere still arrives.
@@ -145,7 +159,7 @@ impl VolumeDir {
     /// # Errors
     /// Fails if there is no complete copy.
     pub fn install(&self, operation: u64) -> io::Result<Vec<PathBuf>> {
-        if self.finished()? >= operation {
+        if self.is_finished(operation)? {
             return Ok(Vec::new());
         }
         if !self.path(COMPLETE, operation).exists() {
@@ -157,6 +171,7 @@ impl VolumeDir {
         if incoming.exists() {
             set_aside.extend(self.replace_live(&incoming, operation)?);
         }
+
         self.finish(operation)?;
         Ok(set_aside)
     }
@@ -167,17 +182,18 @@ impl VolumeDir {
     /// Fails on an I/O error.
     pub fn finish(&self, operation: u64) -> io::Result<()> {
         create_private(&self.work())?;
-        if self.finished()? < operation {
+
+        if !self.is_finished(operation)? {
             let mut file = tempfile::NamedTempFile::new_in(self.work())?;
             writeln!(file, "{operation}")?;
             file.as_file().sync_all()?;
             rename(&file.into_temp_path().keep()?, &self.work().join(FINISHED))?;
         }
+
         for kind in [INCOMING, COMPLETE, SENT] {
-            self.numbered(kind)?
-                .iter()
-                .filter(|(number, _)| *number <= operation)
-                .try_for_each(|(_, path)| remove(path))?;
+            for path in self.paths_up_to(kind, operation)? {
+                remove(&path)?;
+            }
         }
         Ok(())
     }
@@ -193,8 +209,8 @@ impl VolumeDir {
 
         let mut set_aside = self.set_aside_outgoing(operation)?;
         set_aside.extend(self.set_aside(&self.live(), operation)?);
-        for (_, path) in self.numbered(INCOMING)?.iter().filter(|(number, _)| *number <= operation) {
-            set_aside.extend(self.set_aside_as(path, &format!("{operation}-unfinished"))?);
+        for path in self.paths_up_to(INCOMING, operation)? {
+            set_aside.extend(self.set_aside_as(&path, &format!("{operation}-unfinished"))?);
         }
 
         remove(&self.staging())?;
@@ -259,7 +275,7 @@ impl VolumeDir {
         }
 
         let target = self.live().join(name);
-        if fs::symlink_metadata(&target).is_ok_and(|found| !found.is_dir()) {
+        if fs::symlink_metadata(&target).is_ok_and(|metadata| !metadata.is_dir()) {
             return Err(io::Error::other(format!("the volume has a file or symlink {name}; rename it")));
         }
         create_private(&target)?;
@@ -281,7 +297,7 @@ impl VolumeDir {
     /// # Errors
     /// Fails on an I/O error.
     pub fn detached(&self) -> io::Result<Vec<PathBuf>> {
-        Ok(self.numbered(OUTGOING)?.into_iter().map(|(_, path)| path).collect())
+        Ok(self.numbered(OUTGOING)?.into_iter().map(|copy| copy.path).collect())
     }
 
     /// Returns the claim that [`Self::note_claim`] stored.
@@ -319,30 +335,43 @@ impl VolumeDir {
     }
 
     /// Returns the paths of one kind with their operations, oldest first.
-    fn numbered(&self, kind: &str) -> io::Result<Vec<(u64, PathBuf)>> {
-        let names = match fs::read_dir(self.work()) {
+    fn numbered(&self, kind: &str) -> io::Result<Vec<Numbered>> {
+        let entries = match fs::read_dir(self.work()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?,
+            entries => entries?,
         };
-        let numbers =
-            names.iter().filter_map(|name| name.to_str()?.strip_prefix(kind)?.strip_prefix('-')?.parse().ok());
-        let mut found: Vec<(u64, PathBuf)> = numbers.map(|number| (number, self.path(kind, number))).collect();
-        found.sort();
-        Ok(found)
+
+        let prefix = format!("{kind}-");
+        let mut numbered = Vec::new();
+        for entry in entries {
+            let name = entry?.file_name();
+            let Some(digits) = name.to_str().and_then(|name| name.strip_prefix(&prefix)) else { continue };
+            let Ok(operation) = digits.parse() else { continue };
+            numbered.push(Numbered { operation, path: self.path(kind, operation) });
+        }
+
+        numbered.sort_by_key(|item| item.operation);
+        Ok(numbered)
+    }
+
+    /// Returns the paths of one kind that belong to this operation or an earlier one, oldest first.
+    fn paths_up_to(&self, kind: &str, operation: u64) -> io::Result<Vec<PathBuf>> {
+        let numbered = self.numbered(kind)?.into_iter();
+        Ok(numbered.filter(|item| item.operation <= operation).map(|item| item.path).collect())
     }
 
     fn finished(&self) -> io::Result<u64> {
         let path = self.work().join(FINISHED);
-        match fs::read_to_string(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
-            text => {
-                text?.trim().parse().map_err(|_| io::Error::other(format!("{} is damaged; delete it", path.display())))
-            }
-        }
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+            text => text?,
+        };
+
+        text.trim().parse().map_err(|_| io::Error::other(format!("{} is damaged; delete it", path.display())))
     }
 
     fn begin(&self, operation: u64) -> io::Result<()> {
-        if self.finished()? >= operation {
+        if self.is_finished(operation)? {
             return Err(io::Error::other("this operation is already over"));
         }
         create_private(&self.work())
@@ -355,8 +384,11 @@ impl VolumeDir {
     }
 
     fn set_aside_outgoing(&self, operation: u64) -> io::Result<Vec<PathBuf>> {
-        let older = self.numbered(OUTGOING)?.into_iter().filter(|(number, _)| *number <= operation);
-        older.filter_map(|(_, path)| self.set_aside(&path, operation).transpose()).collect()
+        let mut set_aside = Vec::new();
+        for path in self.paths_up_to(OUTGOING, operation)? {
+            set_aside.extend(self.set_aside(&path, operation)?);
+        }
+        Ok(set_aside)
     }
 
     fn set_aside(&self, path: &Path, operation: u64) -> io::Result<Option<PathBuf>> {
@@ -367,8 +399,10 @@ impl VolumeDir {
         if !path.exists() {
             return Ok(None);
         }
+
         let dir = self.volumes.join(SET_ASIDE);
         create_private(&dir)?;
+
         let mut names = (1_u32..).map(|count| dir.join(format!("{}.{label}.{count}", self.handle)));
         let to = names.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
         rename(path, &to)?;
@@ -390,7 +424,11 @@ pub fn remove(path: &Path) -> io::Result<()> {
 
 /// Creates a directory and its missing parents, durably and for their owner only.
 pub(crate) fn create_private(path: &Path) -> io::Result<()> {
-    let Some(parent) = path.parent().filter(|_| !path.is_dir()) else { return Ok(()) };
+    let Some(parent) = path.parent() else { return Ok(()) };
+    if path.is_dir() {
+        return Ok(());
+    }
+
     create_private(parent)?;
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     sync(parent)
@@ -400,7 +438,14 @@ pub(crate) fn sync(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+/// Renames durably.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to).map_err(|error| crate::context(error, format_args!("renaming {}", from.display())))?;
-    [to, from].iter().filter_map(|path| path.parent()).try_for_each(sync)
+
+    for path in [to, from] {
+        if let Some(parent) = path.parent() {
+            sync(parent)?;
+        }
+    }
+    Ok(())
 }

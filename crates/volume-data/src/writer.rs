@@ -47,8 +47,10 @@ impl TreeWriter {
         if !entry.path.is_empty() || entry.kind != Kind::Directory {
             return Err(io::Error::other("the tree does not start with its root directory"));
         }
+
         let root = File::open(root)?;
-        Ok(Self { open: vec![OpenDirectory { file: root.try_clone()?, entry, children: HashSet::new() }], root })
+        let directory = OpenDirectory { file: root.try_clone()?, entry, children: HashSet::new() };
+        Ok(Self { root, open: vec![directory] })
     }
 
     /// Keeps an existing file as it is.
@@ -58,44 +60,60 @@ impl TreeWriter {
 
     /// Creates anything except a regular file.
     pub(crate) fn create(&mut self, entry: Entry) -> io::Result<()> {
+        if entry.kind == Kind::Directory { self.create_directory(entry) } else { self.create_special(&entry) }
+    }
+
+    /// Creates a directory unless it exists, and opens it for its children. Its metadata is set when it is closed.
+    fn create_directory(&mut self, entry: Entry) -> io::Result<()> {
         let (dir, name) = self.locate(&entry.path)?;
-        let (path, private) = (proc_path(dir).join(name), Mode::RUSR | Mode::WUSR);
-        let is_kept = entry.kind == Kind::Directory && fs::symlink_metadata(&path).is_ok_and(|old| old.is_dir());
-        if !is_kept {
+        let path = proc_path(dir).join(name);
+
+        let exists = fs::symlink_metadata(&path).is_ok_and(|old| old.is_dir());
+        if !exists {
             volume_dir::remove(&path)?;
+            rustix::fs::mkdirat(dir, name, Mode::RWXU)?;
         }
+
+        let file = open_beneath(dir, Path::new(name), OFlags::DIRECTORY)?.ok_or(io::ErrorKind::NotFound)?;
+        if self.open.len() >= DEPTH_MAX {
+            return Err(io::Error::other(format!("directories are nested more than {DEPTH_MAX} deep")));
+        }
+        self.open.push(OpenDirectory { file, entry, children: HashSet::new() });
+        Ok(())
+    }
+
+    /// Creates a symlink, a FIFO or a device.
+    fn create_special(&mut self, entry: &Entry) -> io::Result<()> {
+        let (dir, name) = self.locate(&entry.path)?;
+        let path = proc_path(dir).join(name);
+        volume_dir::remove(&path)?;
+
+        let private = Mode::RUSR | Mode::WUSR;
         match &entry.kind {
-            Kind::Directory => {
-                if !is_kept {
-                    rustix::fs::mkdirat(dir, name, Mode::RWXU)?;
-                }
-                let file = open_beneath(dir, Path::new(name), OFlags::DIRECTORY)?.ok_or(io::ErrorKind::NotFound)?;
-                if self.open.len() >= DEPTH_MAX {
-                    return Err(io::Error::other(format!("directories are nested more than {DEPTH_MAX} deep")));
-                }
-                self.open.push(OpenDirectory { file, entry, children: HashSet::new() });
-                return Ok(());
-            }
             Kind::Symlink(target) => rustix::fs::symlinkat(as_path(target), dir, name)?,
             Kind::Fifo => rustix::fs::mknodat(dir, name, FileType::Fifo, private, 0)?,
             Kind::CharDevice(device) => rustix::fs::mknodat(dir, name, FileType::CharacterDevice, private, *device)?,
             Kind::BlockDevice(device) => rustix::fs::mknodat(dir, name, FileType::BlockDevice, private, *device)?,
             Kind::File => return Err(io::Error::other("a regular file has no content")),
+            Kind::Directory => unreachable!("`create` handles directories"),
         }
+
         lchown(&path, Some(entry.uid), Some(entry.gid))?;
         // chmod follows a symlink, and symlinks have no mode.
         if !matches!(entry.kind, Kind::Symlink(_)) {
             rustix::fs::chmod(&path, Mode::from_raw_mode(entry.mode))?;
         }
-        Ok(rustix::fs::utimensat(CWD, &path, &times(&entry), AtFlags::SYMLINK_NOFOLLOW)?)
+        Ok(rustix::fs::utimensat(CWD, &path, &times(entry), AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
     /// Creates a hard link to an earlier entry.
     pub(crate) fn link(&mut self, path: &[u8], to: &[u8]) -> io::Result<()> {
         let (to_parent, to_name) = split(to)?;
         let to_dir = open_beneath(&self.root, &Path::new(".").join(as_path(to_parent)), OFlags::DIRECTORY)?;
-        let to_dir =
-            to_dir.ok_or_else(|| io::Error::other(format!("a hard link's target {:?} is missing", as_path(to))))?;
+        let Some(to_dir) = to_dir else {
+            return Err(io::Error::other(format!("a hard link's target {:?} is missing", as_path(to))));
+        };
+
         let (dir, name) = self.locate(path)?;
         volume_dir::remove(&proc_path(dir).join(name))?;
         Ok(rustix::fs::linkat(&to_dir, to_name, dir, name, AtFlags::empty())?)
@@ -105,15 +123,20 @@ impl TreeWriter {
     pub(crate) fn file(&mut self, entry: Entry, keeps_content: bool) -> io::Result<OpenFile> {
         let (dir, name) = self.locate(&entry.path)?;
         let path = proc_path(dir).join(name);
+
         // Updating a file that has other names would change those too.
-        let old = fs::symlink_metadata(&path).ok().filter(|old| keeps_content && old.is_file() && old.nlink() == 1);
-        if old.is_none() {
-            volume_dir::remove(&path)?;
-        }
+        let kept = match fs::symlink_metadata(&path) {
+            Ok(old) if keeps_content && old.is_file() && old.nlink() == 1 => old.len().min(entry.stamp.size),
+            _ => {
+                volume_dir::remove(&path)?;
+                0
+            }
+        };
+
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let file = File::from(rustix::fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR)?);
         file.set_len(entry.stamp.size)?;
-        Ok(OpenFile { file, kept: old.map_or(0, |old| old.len().min(entry.stamp.size)), entry })
+        Ok(OpenFile { file, kept, entry })
     }
 
     /// Completes the tree and syncs it to disk.
@@ -127,12 +150,16 @@ impl TreeWriter {
     /// Closes the directories that are complete, and returns the parent and the name of an entry.
     fn locate<'a>(&mut self, path: &'a [u8]) -> io::Result<(&File, &'a OsStr)> {
         let (parent, name) = split(path)?;
+
+        // The root, whose path is empty, stays open until the end.
         while let Some(dir) = self.open.pop_if(|dir| !dir.entry.path.is_empty() && dir.entry.path != parent) {
             dir.close()?;
         }
-        let dir = self.open.last_mut().filter(|dir| dir.entry.path == parent);
-        let dir =
-            dir.ok_or_else(|| io::Error::other(format!("{:?} is not inside the preceding directory", as_path(path))))?;
+
+        let dir = match self.open.last_mut() {
+            Some(dir) if dir.entry.path == parent => dir,
+            _ => return Err(io::Error::other(format!("{:?} is not inside the preceding directory", as_path(path)))),
+        };
         if !dir.children.insert(name.as_bytes().to_vec()) {
             return Err(io::Error::other(format!("{:?} is listed twice", as_path(path))));
         }
@@ -141,19 +168,21 @@ impl TreeWriter {
 }
 
 impl OpenDirectory {
+    /// Removes the files that the tree does not list, checks that all others exist, and sets the metadata.
     fn close(mut self) -> io::Result<()> {
         for name in names(&self.file)? {
-            if !self.children.remove(name.to_bytes()) {
+            let is_listed = self.children.remove(name.to_bytes());
+            if !is_listed {
                 volume_dir::remove(&proc_path(&self.file).join(as_path(name.to_bytes())))?;
             }
         }
-        match self.children.iter().next() {
-            Some(name) => Err(io::Error::other(format!(
-                "{:?} was copied earlier, but is gone",
-                self.entry.path().join(as_path(name))
-            ))),
-            None => set_metadata(&self.file, &self.entry),
+
+        if let Some(missing) = self.children.iter().next() {
+            let path = self.entry.path().join(as_path(missing));
+            return Err(io::Error::other(format!("{path:?} was copied earlier, but is gone")));
         }
+
+        set_metadata(&self.file, &self.entry)
     }
 }
 
@@ -163,10 +192,13 @@ impl OpenFile {
         if offset.saturating_add(bytes.len() as u64) > self.entry.stamp.size {
             return Err(io::Error::other(format!("{:?} has more content than its size", self.entry.path())));
         }
+
         space::ensure(&self.file, bytes.len() as u64)?;
-        for (part, at) in bytes.chunks(HOLE_BYTES).zip((offset..).step_by(HOLE_BYTES)) {
-            if at < self.kept || !is_zero(part) {
-                self.file.write_all_at(part, at)?;
+        for (index, part) in bytes.chunks(HOLE_BYTES).enumerate() {
+            let part_offset = offset + (index * HOLE_BYTES) as u64;
+            let replaces_content = part_offset < self.kept;
+            if replaces_content || !is_zero(part) {
+                self.file.write_all_at(part, part_offset)?;
             }
         }
         Ok(())
@@ -178,13 +210,17 @@ impl OpenFile {
 }
 
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
-    bytes.chunks(4096).all(|part| part == &[0; 4096][..part.len()])
+    static ZEROS: [u8; 4096] = [0; 4096];
+    bytes.chunks(ZEROS.len()).all(|part| part == &ZEROS[..part.len()])
 }
 
 /// Splits a path into its parent and a name that stays within the parent.
 fn split(path: &[u8]) -> io::Result<(&[u8], &OsStr)> {
-    let (parent, name) =
-        path.iter().rposition(|byte| *byte == b'/').map_or((&[][..], path), |at| (&path[..at], &path[at + 1..]));
+    let (parent, name) = match path.iter().rposition(|byte| *byte == b'/') {
+        Some(slash) => (&path[..slash], &path[slash + 1..]),
+        None => (&[][..], path),
+    };
+
     match name {
         b"" | b"." | b".." => Err(io::Error::other(format!("{:?} is not a valid path", as_path(path)))),
         name => Ok((parent, OsStr::from_bytes(name))),
@@ -195,24 +231,33 @@ fn split(path: &[u8]) -> io::Result<(&[u8], &OsStr)> {
 fn set_metadata(file: &File, entry: &Entry) -> io::Result<()> {
     let set = || -> io::Result<()> {
         std::os::unix::fs::fchown(file, Some(entry.uid), Some(entry.gid))?;
-        // The file may have attributes from an earlier pass, or an ACL inherited from its directory.
-        let mut list = vec![0; rustix::fs::flistxattr_query(file).unwrap_or(0)];
-        if !list.is_empty() {
-            rustix::fs::flistxattr(file, &mut list[..])?;
-            attribute_names(&list).iter().try_for_each(|name| rustix::fs::fremovexattr(file, name))?;
-        }
-        for (name, value) in &entry.attributes {
-            let set = rustix::fs::fsetxattr(file, name, value, XattrFlags::empty());
-            set.map_err(|error| context(error.into(), format_args!("setting the extended attribute {name}")))?;
-        }
+        replace_attributes(file, &entry.attributes)?;
         rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode))?;
         Ok(rustix::fs::futimens(file, &times(entry))?)
     };
     set().map_err(|error| context(error, format_args!("{:?}", entry.path())))
 }
 
+fn replace_attributes(file: &File, attributes: &[(String, Vec<u8>)]) -> io::Result<()> {
+    // The file may have attributes from an earlier pass, or an ACL inherited from its directory.
+    let mut list = vec![0; rustix::fs::flistxattr_query(file).unwrap_or(0)];
+    if !list.is_empty() {
+        rustix::fs::flistxattr(file, &mut list[..])?;
+        for name in attribute_names(&list) {
+            rustix::fs::fremovexattr(file, &name)?;
+        }
+    }
+
+    for (name, value) in attributes {
+        rustix::fs::fsetxattr(file, name, value, XattrFlags::empty())
+            .map_err(|error| context(error.into(), format_args!("setting the extended attribute {name}")))?;
+    }
+    Ok(())
+}
+
 fn times(entry: &Entry) -> Timestamps {
-    let time = Timespec { tv_sec: entry.stamp.modified.0, tv_nsec: entry.stamp.modified.1.into() };
+    let modified = entry.stamp.modified;
+    let time = Timespec { tv_sec: modified.seconds, tv_nsec: modified.nanos.into() };
     Timestamps { last_access: time, last_modification: time }
 }
 

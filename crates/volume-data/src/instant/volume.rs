@@ -1,6 +1,6 @@
 //! Makes one pass over one volume: lists its files, and copies those that the repository lacks.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, hash_map};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -95,10 +95,12 @@ impl<'a> Volume<'a> {
 
         let mut listing = self.walk(limits, &mut |entry, directory, _| {
             let id = entry.stamp.file_id();
-            if !copies.contains_key(&id) {
+            if let hash_map::Entry::Vacant(slot) = copies.entry(id) {
                 let copy = self.staging.copy(directory, entry, self.copies.get(&id), limits);
                 let copy = copy.map_err(|error| context(error, format_args!("copying {:?}", entry.path())))?;
-                copies.extend(copy.map(|copy| (id, copy)));
+                if let Some(copy) = copy {
+                    slot.insert(copy);
+                }
             }
 
             is_exact &= copies.get(&id).is_some_and(|copy: &StagedFile| copy.stamp == Some(entry.stamp));
@@ -211,14 +213,14 @@ struct ClockReading {
 
 impl ClockReading {
     fn take(directory: &Path) -> io::Result<Self> {
-        let (seconds, _) = file_system_time(directory)?;
+        let seconds = file_system_time(directory)?.seconds;
         Ok(Self { seconds, taken_at: Instant::now() })
     }
 
     /// Fails if the clock has been set back, because new changes would then look as if they had settled.
     fn check(&self, directory: &Path) -> io::Result<()> {
         let expected = self.seconds + self.taken_at.elapsed().as_secs().cast_signed();
-        let (seconds, _) = file_system_time(directory)?;
+        let seconds = file_system_time(directory)?.seconds;
         if seconds <= expected - SETTLE_SECONDS {
             return Err(CaptureError::ClockSetBack.into());
         }

@@ -39,7 +39,10 @@ impl Repository {
 
         let indexed = self.run(self.reopen()?.to_indexed_ids())?;
         let draft = self.run(indexed.archive(&options, &source, label.template()?, &[Path::new("/").join(ROOT)]))?;
-        self.backend.take_failure().map_or(Ok(draft), Err)
+        match self.backend.take_failure() {
+            Some(failure) => Err(failure),
+            None => Ok(draft),
+        }
     }
 }
 

@@ -99,6 +99,7 @@ impl Backend {
         result.map_err(|error| self.take_failure().unwrap_or_else(|| damaged(error.display_log())))
     }
 
+    /// Calls the store once the rate limit allows `bytes`, and records any failure.
     fn call<T>(&self, bytes: usize, call: impl FnOnce() -> io::Result<T>) -> RusticResult<T> {
         self.job.throttle(bytes).and_then(|()| call()).map_err(|error| self.fail(error))
     }
@@ -125,13 +126,15 @@ impl Backend {
             _ => error,
         };
         let content = self.call(0, || self.store.read(&path, range).map_err(missing))?;
+
+        // The size is known only now, so the rate limit applies afterwards.
         self.call(content.len(), || Ok(content))
     }
 }
 
-pub(super) fn damaged(why: impl Display) -> io::Error {
-    let why = why.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
-    io::Error::new(io::ErrorKind::InvalidData, format!("the repository is damaged: {why:.400}"))
+pub(super) fn damaged(cause: impl Display) -> io::Error {
+    let cause = cause.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+    io::Error::new(io::ErrorKind::InvalidData, format!("the repository is damaged: {cause:.400}"))
 }
 
 fn path(kind: FileType, id: &Id) -> String {
@@ -155,14 +158,21 @@ impl ReadBackend for Backend {
                 config => Ok(vec![(Id::default(), config?.len() as u32)]),
             });
         }
-        let parse =
-            |(path, size): (String, u64)| Some((path.rsplit('/').next()?.parse().ok()?, u32::try_from(size).ok()?));
-        let mut found: BTreeMap<Id, u32> =
-            self.call(0, || self.store.list(kind.dirname()))?.into_iter().filter_map(parse).collect();
-        if kind == FileType::Snapshot {
-            found.extend(self.drafts.lock().iter().map(|(id, content)| (*id, content.len() as u32)));
+
+        let mut sizes = BTreeMap::new();
+        for (path, size) in self.call(0, || self.store.list(kind.dirname()))? {
+            let name = path.rsplit('/').next().unwrap_or_default();
+            if let Ok(id) = name.parse::<Id>()
+                && let Ok(size) = u32::try_from(size)
+            {
+                sizes.insert(id, size);
+            }
         }
-        Ok(found.into_iter().collect())
+
+        if kind == FileType::Snapshot {
+            sizes.extend(self.drafts.lock().iter().map(|(id, content)| (*id, content.len() as u32)));
+        }
+        Ok(sizes.into_iter().collect())
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
@@ -171,14 +181,17 @@ impl ReadBackend for Backend {
         }
 
         let draft = self.drafts.lock().get(id).cloned();
-        draft.map_or_else(|| self.read(kind, id, None), Ok)
+        match draft {
+            Some(draft) => Ok(draft),
+            None => self.read(kind, id, None),
+        }
     }
 
     fn read_partial(&self, kind: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
         let range = u64::from(offset)..u64::from(offset) + u64::from(length);
         // The lock is held during the request, so that concurrent readers do not fetch the same window.
-        let found = self.read_ahead.lock().read(id, range, |window| self.read(kind, id, Some(window)))?;
-        found.ok_or_else(|| self.fail(damaged(format_args!("{} is truncated", path(kind, id)))))
+        let content = self.read_ahead.lock().read(id, range, |window| self.read(kind, id, Some(window)))?;
+        content.ok_or_else(|| self.fail(damaged(format_args!("{} is truncated", path(kind, id)))))
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {
@@ -191,6 +204,7 @@ impl WriteBackend for Backend {
         if content.size() > FILE_BYTES_MAX {
             return Err(self.fail(io::Error::other("a directory has too many files to be backed up")));
         }
+
         let content = Bytes::from(content.into_vec().concat());
         if kind == FileType::Snapshot {
             self.drafts.lock().insert(*id, content);

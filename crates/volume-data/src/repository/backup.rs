@@ -13,7 +13,7 @@ use rustic_core::repofile::SnapshotFile;
 
 use super::archive::{Opener, source_entry};
 use super::{Label, Repository, Snapshot};
-use crate::entry::{Entry, Kind, Stamp};
+use crate::entry::{Entry, Kind, Stamp, Time};
 use crate::instant::{self, Capturer, Listing, Pause, Source, Uploaded, Volume};
 use crate::scan::SETTLE_SECONDS;
 
@@ -210,7 +210,7 @@ impl Repository {
     }
 
     fn store_stream(&self, name: &str, size: u64, content: Opener, label: &Label) -> io::Result<Snapshot> {
-        let stamp = Stamp { size, modified: (label.time, 0), ..Stamp::default() };
+        let stamp = Stamp { size, modified: Time { seconds: label.time, nanos: 0 }, ..Stamp::default() };
         let root = Entry { kind: Kind::Directory, mode: 0o700, stamp, ..Entry::default() };
         let file = Entry { path: name.into(), mode: 0o600, links: 1, stamp, ..Entry::default() };
         let entries = [source_entry(&root, None), source_entry(&file, Some(content))];

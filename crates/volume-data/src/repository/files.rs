@@ -68,8 +68,11 @@ impl Files {
             None => open_file(&self.listing.root, entry.path()),
         };
 
-        let file = opened.map_err(|error| self.fail(&entry, error))?.ok_or_else(|| self.skip(&entry))?;
-        Ok(CheckedReader { file, is_copy, entry, files: self })
+        match opened {
+            Ok(Some(file)) => Ok(CheckedReader { file, is_copy, entry, files: self }),
+            Ok(None) => Err(self.skip(&entry)),
+            Err(error) => Err(self.fail(&entry, error)),
+        }
     }
 
     /// Fails the whole backup.

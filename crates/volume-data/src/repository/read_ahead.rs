@@ -23,6 +23,23 @@ struct Window {
     used: u64,
 }
 
+impl Window {
+    fn covers(&self, range: &Range<u64>) -> bool {
+        self.range.start <= range.start && range.end <= self.range.end
+    }
+
+    /// Returns a range of the pack, or `None` if this window lacks a part of it.
+    fn slice(&self, range: &Range<u64>) -> Option<Bytes> {
+        if !self.covers(range) {
+            return None;
+        }
+
+        let start = (range.start - self.range.start) as usize;
+        let end = (range.end - self.range.start) as usize;
+        Some(self.bytes.slice(start..end))
+    }
+}
+
 /// The cached windows, with the most recently used one last.
 #[derive(Default)]
 pub(super) struct ReadAhead(Vec<Window>);
@@ -35,39 +52,46 @@ impl ReadAhead {
         range: Range<u64>,
         fetch: impl FnOnce(Range<u64>) -> Result<Bytes, E>,
     ) -> Result<Option<Bytes>, E> {
-        let covers = |one: &Window| one.pack == *pack && one.range.start <= range.start && range.end <= one.range.end;
-        let mut window = match self.0.iter().rposition(covers) {
+        let cached = self.0.iter().rposition(|window| window.pack == *pack && window.covers(&range));
+        let mut window = match cached {
             Some(index) => self.0.remove(index),
             None => {
                 let end = self.window_end(pack, &range);
-                self.make_room(end - range.start);
+                self.evict_for(end - range.start);
                 let bytes = fetch(range.start..end)?;
                 Window { pack: *pack, range: range.start..range.start + bytes.len() as u64, bytes, used: 0 }
             }
         };
-        let within = |offset: u64| (offset - window.range.start) as usize;
-        let found = covers(&window).then(|| window.bytes.slice(within(range.start)..within(range.end)));
+
+        let content = window.slice(&range);
         window.used += range.end - range.start;
         self.0.push(window);
-        Ok(found)
+        Ok(content)
     }
 
     /// Returns where a new window for this range ends.
     fn window_end(&self, pack: &Id, range: &Range<u64>) -> u64 {
         let windows = || self.0.iter().filter(|window| window.pack == *pack);
-        let size = (2 * windows().map(|window| window.used).sum::<u64>()).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+        let used: u64 = windows().map(|window| window.used).sum();
+        let size = (2 * used).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+
         // The blobs of a large file usually have one length, and half a blob would be fetched again.
         let length = (range.end - range.start).max(1);
-        let later = windows().map(|window| window.range.start).filter(|start| *start >= range.end);
-        later.fold(range.start + size.next_multiple_of(length), u64::min)
+        let end = range.start + size.next_multiple_of(length);
+
+        let next_cached = windows().map(|window| window.range.start).filter(|start| *start >= range.end).min();
+        next_cached.map_or(end, |start| end.min(start))
     }
 
-    fn make_room(&mut self, bytes: u64) {
+    /// Evicts the least recently used windows until a new one of this size fits.
+    fn evict_for(&mut self, bytes: u64) {
         let mut total = bytes;
-        let newest_evicted = self.0.iter().rposition(|window| {
+        for (index, window) in self.0.iter().enumerate().rev() {
             total += WINDOW_BYTES_MIN.max(window.bytes.len() as u64);
-            total > CACHE_BYTES
-        });
-        self.0.drain(..newest_evicted.map_or(0, |index| index + 1));
+            if total > CACHE_BYTES {
+                self.0.drain(..=index);
+                return;
+            }
+        }
     }
 }

@@ -11,7 +11,7 @@ use super::backend::damaged;
 use super::blobs::{Blob, Blobs};
 use super::node::{ROOT, to_entry};
 use super::{Repository, Snapshot};
-use crate::entry::{Entry, Kind, join};
+use crate::entry::{Entry, FileId, Kind, join};
 use crate::writer::{OpenFile, TreeWriter};
 
 impl Repository {
@@ -84,7 +84,7 @@ struct Restore<'a> {
     blobs: Blobs<'a>,
     writer: TreeWriter,
     /// The first path of each file with several hard links.
-    links: HashMap<(u64, u64), Vec<u8>>,
+    links: HashMap<FileId, Vec<u8>>,
 }
 
 impl Restore<'_> {
@@ -92,6 +92,7 @@ impl Restore<'_> {
     fn children(&mut self, directory: &Node, path: &[u8]) -> io::Result<()> {
         for node in read_directory(&self.blobs, directory)? {
             self.repository.backend.job.check()?;
+
             let Some(entry) = to_entry(&node, join(path, node.name().as_bytes())) else { continue };
             match entry.kind {
                 Kind::File => self.file(&node, entry)?,

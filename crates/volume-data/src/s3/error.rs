@@ -80,7 +80,11 @@ impl Rejection {
     pub(super) fn new(response: &Response<Bytes>, bucket: &str) -> Self {
         // The body need not be well-formed, because any proxy on the path can write it.
         let body = String::from_utf8_lossy(response.body());
-        let element = |tag: &str| Some(body.split_once(tag)?.1.split_once('<')?.0);
+        let element = |tag: &str| {
+            let (_, after_tag) = body.split_once(tag)?;
+            let (text, _) = after_tag.split_once('<')?;
+            Some(text)
+        };
 
         Self {
             status: response.status(),

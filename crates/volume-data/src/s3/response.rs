@@ -97,5 +97,7 @@ fn parse_content_range(value: &HeaderValue) -> Option<Range<u64>> {
     let (range, _size) = value.to_str().ok()?.strip_prefix("bytes ")?.split_once('/')?;
     let (first, last) = range.split_once('-')?;
 
-    Some(first.parse().ok()?..last.parse::<u64>().ok()?.checked_add(1)?)
+    let first: u64 = first.parse().ok()?;
+    let last: u64 = last.parse().ok()?;
+    Some(first..last.checked_add(1)?)
 }
