@@ -14,26 +14,30 @@ const PODS: usize = 30_000;
 const APPS: usize = 1000;
 const NAMESPACES: usize = 20;
 
-fn node(at: usize) -> Node {
-    let (name, zone) = (format!("node-{at}"), format!("zone-{}", at % 3));
+fn node(index: usize) -> Node {
+    let name = format!("node-{index}");
+    let zone = format!("zone-{}", index % 3);
     let labels = json!({ "kubernetes.io/hostname": name, "topology.kubernetes.io/zone": zone });
     let allocatable = json!({ "cpu": "64", "memory": "256Gi", "pods": "110" });
+
     let object = json!({ "metadata": { "name": name, "labels": labels }, "status": { "allocatable": allocatable } });
     Node::read(&object).expect("a node")
 }
 
-fn pod(at: usize, affinity: bool) -> Pod {
-    let app = format!("app-{}", at % APPS);
+fn pod(index: usize, affinity: bool) -> Pod {
+    let app = format!("app-{}", index % APPS);
     let owner = json!({ "uid": app, "controller": true });
     let requests = json!({ "cpu": "100m", "memory": "128Mi" });
+
     let term = json!({ "weight": 10, "podAffinityTerm": {
         "labelSelector": { "matchLabels": { "app": app } }, "topologyKey": "kubernetes.io/hostname" } });
     let preferred = json!({ "preferredDuringSchedulingIgnoredDuringExecution": [term] });
     let spread = json!({ "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": { "matchLabels": { "app": app } }, "topologyKey": "topology.kubernetes.io/zone" });
+
     let object = json!({
-        "metadata": { "name": format!("p{at}"), "namespace": format!("n{}", at % NAMESPACES), "uid": at.to_string(),
-                      "labels": { "app": app }, "ownerReferences": [owner] },
+        "metadata": { "name": format!("p{index}"), "namespace": format!("n{}", index % NAMESPACES),
+                      "uid": index.to_string(), "labels": { "app": app }, "ownerReferences": [owner] },
         "spec": { "containers": [{ "image": "reg/app:1", "resources": { "requests": requests } }],
                   "topologySpreadConstraints": if affinity { json!([spread]) } else { json!([]) },
                   "affinity": if affinity { json!({ "podAntiAffinity": preferred }) } else { json!({}) } },
@@ -43,13 +47,18 @@ fn pod(at: usize, affinity: bool) -> Pod {
 
 fn run(affinity: bool) {
     let mut snapshot = ClusterSnapshot::default();
-    (0..NODES).for_each(|at| _ = snapshot.set_node(node(at)));
-    let pods: Vec<Arc<Pod>> = (0..PODS).map(|at| Arc::new(pod(at, affinity))).collect();
-    let (start, cpu) = (Instant::now(), cpu_nanoseconds());
+    for index in 0..NODES {
+        snapshot.set_node(node(index));
+    }
+    let pods: Vec<Arc<Pod>> = (0..PODS).map(|index| Arc::new(pod(index, affinity))).collect();
+
+    let start = Instant::now();
+    let cpu = cpu_nanoseconds();
     for pod in pods {
         let placed = place(&pod, &snapshot).expect("the cluster has capacity for all pods");
         snapshot.assume(pod, &placed.node);
     }
+
     let rate = PODS as f64 / start.elapsed().as_secs_f64();
     let cpu = (cpu_nanoseconds() - cpu) / PODS as f64 / 1e3;
     println!(

@@ -67,14 +67,15 @@ impl Amounts {
         maximum != *other
     }
 
-    fn combine(&mut self, other: &Self, with: fn(i64, i64) -> i64) {
-        self.milli_cpu = with(self.milli_cpu, other.milli_cpu);
-        self.memory = with(self.memory, other.memory);
-        self.ephemeral_storage = with(self.ephemeral_storage, other.ephemeral_storage);
+    fn combine(&mut self, other: &Self, operation: fn(i64, i64) -> i64) {
+        self.milli_cpu = operation(self.milli_cpu, other.milli_cpu);
+        self.memory = operation(self.memory, other.memory);
+        self.ephemeral_storage = operation(self.ephemeral_storage, other.ephemeral_storage);
+
         for (name, amount) in &other.extended {
             match self.extended.get_mut(name) {
-                Some(own) => *own = with(*own, *amount),
-                None => _ = self.extended.insert(name.clone(), with(0, *amount)),
+                Some(total) => *total = operation(*total, *amount),
+                None => _ = self.extended.insert(name.clone(), operation(0, *amount)),
             }
         }
     }

@@ -13,6 +13,7 @@ use serde::Deserialize;
 
 mod capacity;
 mod claim;
+mod error;
 mod extended;
 mod pod_claims;
 mod pool;
@@ -23,11 +24,14 @@ mod slice;
 
 use capacity::Consumed;
 use claim::{Allocation, Claim};
+pub use error::BindingFailure;
 pub(crate) use extended::ExtendedRequest;
 pub use extended::GeneratedClaim;
 pub(crate) use pod_claims::PodClaims;
 use pool::Pools;
 use slice::Slice;
+
+use crate::delta::Delta;
 
 /// The scheduler's cache of ResourceSlices, DeviceClasses, ResourceClaims and allocations.
 #[derive(Clone, Debug, Default)]
@@ -82,7 +86,7 @@ struct AllocatedDevices(HashMap<String, DeviceUsage>);
 #[derive(Clone, Debug, Default)]
 struct DeviceUsage {
     /// The number of exclusive allocations. More than one occurs only if another client wrote them.
-    whole: usize,
+    exclusive: usize,
     /// The number of shared allocations.
     shares: usize,
     consumed: Consumed,
@@ -105,14 +109,20 @@ impl Devices {
     /// Adds, updates or removes a ResourceClaim. `key` is its namespace and name.
     pub fn set_claim(&mut self, key: &str, claim: Option<Value>) {
         let claim = claim.and_then(Claim::read);
+
         // The assumed allocation is now stored, or never will be.
         if claim.as_ref().is_none_or(|claim| claim.allocation.is_some()) {
             self.forget(key);
         }
-        let before = self.claims.remove(key).and_then(|claim| claim.allocation);
-        before.iter().for_each(|old| self.taken.count(old, false));
+
+        if let Some(old) = self.claims.remove(key).and_then(|claim| claim.allocation) {
+            self.taken.count(&old, Delta::Remove);
+        }
+
         let Some(claim) = claim else { return };
-        claim.allocation.iter().for_each(|new| self.taken.count(new, true));
+        if let Some(new) = &claim.allocation {
+            self.taken.count(new, Delta::Add);
+        }
         self.claims.insert(key.to_owned(), claim);
     }
 
@@ -124,18 +134,18 @@ impl Devices {
 
     /// Treats the grant's devices as allocated until the claim update is observed or [`Devices::forget`] is called.
     pub fn assume(&mut self, grant: &Grant) {
-        let allocation = grant.allocation.as_ref().and_then(|one| Allocation::deserialize(one).ok());
-        if let Some(allocation) = allocation {
-            self.forget(&grant.claim);
-            self.taken.count(&allocation, true);
-            self.assumed.insert(grant.claim.clone(), allocation);
-        }
+        let Some(allocation) = &grant.allocation else { return };
+        let Ok(allocation) = Allocation::deserialize(allocation) else { return };
+
+        self.forget(&grant.claim);
+        self.taken.count(&allocation, Delta::Add);
+        self.assumed.insert(grant.claim.clone(), allocation);
     }
 
     /// Drops a claim's assumed allocation.
     pub fn forget(&mut self, claim: &str) {
         if let Some(allocation) = self.assumed.remove(claim) {
-            self.taken.count(&allocation, false);
+            self.taken.count(&allocation, Delta::Remove);
         }
     }
 
@@ -143,25 +153,26 @@ impl Devices {
     ///
     /// # Errors
     /// Fails if a driver reports a binding failure.
-    pub fn is_ready(&self, claim: &str, pod: &str) -> Result<bool, String> {
+    pub fn is_ready(&self, claim: &str, pod: &str) -> Result<bool, BindingFailure> {
         let Some(claim) = self.claims.get(claim).filter(|claim| claim.is_reserved_for(pod)) else { return Ok(false) };
         claim.is_bound()
     }
 }
 
 impl AllocatedDevices {
-    fn count(&mut self, allocation: &Allocation, add: bool) {
-        let step = |count: usize| if add { count + 1 } else { count.saturating_sub(1) };
+    fn count(&mut self, allocation: &Allocation, delta: Delta) {
         // Admin access does not consume the device.
-        for one in allocation.devices.results.iter().filter(|one| !one.admin_access) {
-            let id = one.id();
+        for device in allocation.devices.results.iter().filter(|device| !device.admin_access) {
+            let id = device.id();
             let usage = self.0.entry(id.clone()).or_default();
-            match one.share_id.is_some() {
-                true => usage.shares = step(usage.shares),
-                false => usage.whole = step(usage.whole),
+            if device.share_id.is_some() {
+                usage.shares = delta.apply(usage.shares);
+            } else {
+                usage.exclusive = delta.apply(usage.exclusive);
             }
-            capacity::add(&mut usage.consumed, &one.consumed(), add);
-            if usage.whole + usage.shares == 0 {
+            capacity::update(&mut usage.consumed, &device.consumed(), delta);
+
+            if usage.exclusive + usage.shares == 0 {
                 self.0.remove(&id);
             }
         }

@@ -43,6 +43,11 @@ impl Rejection {
         Self { reasons: vec![reason.to_owned()], unresolvable: false }
     }
 
+    /// For a filter that passes when it is asked to explain.
+    fn unexplained() -> Self {
+        Self { reasons: Vec::new(), unresolvable: true }
+    }
+
     fn unresolvable(reason: &str) -> Self {
         Self { unresolvable: true, ..Self::resolvable(reason) }
     }

@@ -11,6 +11,7 @@
 //! The caller's queue orders pending pods by priority.
 
 mod amounts;
+mod delta;
 mod devices;
 mod filters;
 mod labels;
@@ -26,7 +27,7 @@ mod terms;
 mod unschedulable;
 
 pub use amounts::Amounts;
-pub use devices::{Devices, GeneratedClaim, Grant};
+pub use devices::{BindingFailure, Devices, GeneratedClaim, Grant};
 pub use labels::Labels;
 pub use node::{Node, NodeError, Taint};
 pub use place::{Placement, place, reaches};

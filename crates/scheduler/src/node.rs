@@ -38,16 +38,9 @@ pub struct Node {
 }
 
 /// An error from parsing a Node.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot parse the node: {0}")]
 pub struct NodeError(serde_json::Error);
-
-impl std::fmt::Display for NodeError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "cannot parse the node: {}", self.0)
-    }
-}
-
-impl std::error::Error for NodeError {}
 
 impl Node {
     /// Parses a Node object.
@@ -57,10 +50,13 @@ impl Node {
     pub fn read(object: &Value) -> Result<Self, NodeError> {
         let raw = raw::Node::deserialize(object).map_err(NodeError)?;
         let taint = |raw: raw::Taint| Taint { key: raw.key, value: raw.value, effect: raw.effect };
+
+        // `Self::image` searches them by name.
         let names = |image: raw::Image| image.names.into_iter().map(move |name| (name, image.size_bytes));
         let mut images: Vec<(String, i64)> = raw.status.images.into_iter().flat_map(names).collect();
         images.sort();
-        images.dedup_by(|one, other| one.0 == other.0);
+        images.dedup_by(|(name, _), (previous, _)| name == previous);
+
         Ok(Self {
             name: raw.metadata.name,
             labels: sorted(raw.metadata.labels),
@@ -83,7 +79,8 @@ impl Node {
 
     /// Returns an image's size in bytes, if the node has it.
     pub(crate) fn image(&self, name: &str) -> Option<i64> {
-        let found = self.images.binary_search_by(|(own, _)| own.as_str().cmp(name)).ok()?;
-        Some(self.images[found].1)
+        let index = self.images.binary_search_by(|(image, _)| image.as_str().cmp(name)).ok()?;
+        let (_, bytes) = self.images[index];
+        Some(bytes)
     }
 }

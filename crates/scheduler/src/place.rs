@@ -15,6 +15,10 @@ use crate::snapshot::{ClusterSnapshot, NodeState};
 use crate::storage::{Choice, PodVolumes};
 use crate::unschedulable::{NO_VICTIMS, NOT_HELPFUL, PreemptionStatus, Unschedulable};
 
+/// The parameters of the 64-bit FNV hash.
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x0100_0000_01b3;
+
 /// The result of scheduling a pod.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Placement {
@@ -60,21 +64,26 @@ pub fn place(pod: &Pod, snapshot: &ClusterSnapshot) -> Result<Placement, Box<Uns
     if snapshot.is_empty() {
         return Err(Unschedulable::no_nodes().into());
     }
-    let storage = PodVolumes::of(pod, snapshot)
-        .map_err(|why| Unschedulable::everywhere(snapshot.len(), pod, "VolumeBinding", why))?;
-    let devices = devices::PodClaims::of(pod, snapshot)
-        .map_err(|why| Unschedulable::everywhere(snapshot.len(), pod, "DynamicResources", why))?;
+
+    let reject_all = |filter, reason| Unschedulable::everywhere(snapshot.len(), pod, filter, reason);
+    let storage = PodVolumes::of(pod, snapshot).map_err(|error| reject_all("VolumeBinding", error.to_string()))?;
+    let devices =
+        devices::PodClaims::of(pod, snapshot).map_err(|error| reject_all("DynamicResources", error.to_string()))?;
     let cycle = Cycle::new(pod, snapshot, storage, devices);
+
     // Try the nominated node first, because pods were preempted there for this one.
     let nominated = snapshot.nominated(&pod.key()).and_then(|node| cycle.candidate(node));
-    if let Some(nominated) = nominated.filter(|one| cycle.fits(one)) {
+    if let Some(nominated) = nominated.filter(|candidate| cycle.fits(candidate)) {
         return Ok(cycle.placement(&nominated, 0, 1));
     }
-    let feasible: Vec<Candidate<'_>> = cycle.candidates().filter(|one| cycle.fits(one)).collect();
+
+    let feasible: Vec<Candidate<'_>> = cycle.candidates().filter(|candidate| cycle.fits(candidate)).collect();
+
     // Using another node would hide a broken selector.
-    if let Some(why) = cycle.devices.error() {
-        return Err(Unschedulable::everywhere(snapshot.len(), pod, "DynamicResources", why.clone()).into());
+    if let Some(error) = cycle.devices.error() {
+        return Err(reject_all("DynamicResources", error.to_string()).into());
     }
+
     match feasible.as_slice() {
         [] => Err(cycle.explain().into()),
         [only] => Ok(cycle.placement(only, 0, 1)),
@@ -85,16 +94,18 @@ pub fn place(pod: &Pod, snapshot: &ClusterSnapshot) -> Result<Placement, Box<Uns
 /// Returns whether a node can access all the volumes bound to a pod's claims.
 #[must_use]
 pub fn reaches(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
-    let node = snapshot.node(node);
-    PodVolumes::of(pod, snapshot).is_ok_and(|wants| node.is_some_and(|node| wants.on(node).is_ok()))
+    let Some(node) = snapshot.node(node) else { return false };
+    PodVolumes::of(pod, snapshot).is_ok_and(|volumes| volumes.on(node).is_ok())
 }
 
 fn best(cycle: &Cycle<'_>, feasible: &[Candidate<'_>]) -> Placement {
     let totals = scores::totals(cycle, feasible);
     let top = totals.iter().max();
-    let equals = totals.iter().zip(feasible).filter(|(score, _)| Some(*score) == top);
-    let mixed = mixer(&cycle.pod.uid);
-    let (score, best) = equals.max_by_key(|(_, one)| mixed(&one.node.name)).expect("there are several nodes");
+    let tied = totals.iter().zip(feasible).filter(|(score, _)| Some(*score) == top);
+
+    let tie_breaker = mixer(&cycle.pod.uid);
+    let (score, best) =
+        tied.max_by_key(|(_, candidate)| tie_breaker(&candidate.node.name)).expect("there are several nodes");
     cycle.placement(best, *score, feasible.len())
 }
 
@@ -105,8 +116,8 @@ pub(crate) fn mix(uid: &str, node: &str) -> u64 {
 
 /// Like [`mix`], with the UID hashed once for many nodes.
 fn mixer(uid: &str) -> impl Fn(&str) -> u64 {
-    let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let of_pod = uid.bytes().chain([0]).fold(0xcbf2_9ce4_8422_2325, add);
+    let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+    let of_pod = uid.bytes().chain([0]).fold(FNV_OFFSET_BASIS, add);
     move |node| node.bytes().fold(of_pod, add)
 }
 
@@ -133,9 +144,9 @@ impl<'a> Cycle<'a> {
     }
 
     pub(crate) fn candidates(&self) -> impl Iterator<Item = Candidate<'a>> + use<'_, 'a> {
-        let named = |node: &Node| self.only.as_ref().is_none_or(|only| only.contains(node.name.as_str()));
-        let all = self.snapshot.nodes().map(|(state, node)| Candidate { state, node });
-        all.filter(move |one| named(one.node))
+        let is_allowed = |node: &Node| self.only.as_ref().is_none_or(|only| only.contains(node.name.as_str()));
+        let nodes = self.snapshot.nodes().map(|(state, node)| Candidate { state, node });
+        nodes.filter(move |candidate| is_allowed(candidate.node))
     }
 
     /// Looks up a node by name.
@@ -168,6 +179,7 @@ impl<'a> Cycle<'a> {
         let mut why = Unschedulable { nodes: self.snapshot.len(), ..Unschedulable::default() };
         let mut preemption = BTreeMap::new();
         let mut evaluated = 0;
+
         for candidate in self.candidates() {
             let Some((filter, rejection)) = self.rejection(&candidate) else { continue };
             evaluated += 1;
@@ -184,15 +196,19 @@ impl<'a> Cycle<'a> {
             }
 
             why.rejected_by.insert(filter);
-            rejection.reasons.into_iter().for_each(|reason| *why.reasons.entry(reason).or_default() += 1);
+            for reason in rejection.reasons {
+                *why.reasons.entry(reason).or_default() += 1;
+            }
         }
 
+        // The remaining nodes were not candidates, because the pod's affinity lists others by name.
         let others = why.nodes - evaluated;
         if others > 0 {
             why.rejected_by.insert("NodeAffinity");
             why.reasons.insert("node(s) didn't satisfy plugin(s) [NodeAffinity]".to_owned(), others);
             *preemption.entry(NOT_HELPFUL.to_owned()).or_default() += others;
         }
+
         why.preemption = PreemptionStatus::of(self.pod, preemption);
         why.claims_devices = !self.pod.device_claims.is_empty();
         why
@@ -202,6 +218,13 @@ impl<'a> Cycle<'a> {
 /// Returns the nodes that the required node affinity lists by name, if every term does so.
 fn named(pod: &Pod) -> Option<BTreeSet<&str>> {
     let terms = pod.node_terms.as_ref()?;
-    let lists: Option<Vec<BTreeSet<&str>>> = terms.iter().map(|term| term.named()).collect();
-    Some(lists?.into_iter().flatten().collect()).filter(|_| !terms.is_empty())
+    if terms.is_empty() {
+        return None;
+    }
+
+    let mut names = BTreeSet::new();
+    for term in terms {
+        names.append(&mut term.named()?);
+    }
+    Some(names)
 }

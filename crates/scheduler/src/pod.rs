@@ -117,33 +117,30 @@ pub struct HostPort {
 }
 
 /// An error from parsing a Pod.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot parse the pod: {0}")]
 pub struct PodError(serde_json::Error);
-
-impl std::fmt::Display for PodError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "cannot parse the pod: {}", self.0)
-    }
-}
-
-impl std::error::Error for PodError {}
 
 impl HostPort {
     /// The wildcard address.
     const ANY: &'static str = "0.0.0.0";
 
     fn of(raw: &raw::Port) -> Option<Self> {
-        let or = |value: &str, other: &str| if value.is_empty() { other.to_owned() } else { value.to_owned() };
-        let port =
-            Self { port: raw.host_port, protocol: or(&raw.protocol, "TCP"), address: or(&raw.host_ip, Self::ANY) };
-        (raw.host_port > 0).then_some(port)
+        if raw.host_port == 0 {
+            return None;
+        }
+
+        let protocol = if raw.protocol.is_empty() { "TCP" } else { &raw.protocol };
+        let address = if raw.host_ip.is_empty() { Self::ANY } else { &raw.host_ip };
+        Some(Self { port: raw.host_port, protocol: protocol.to_owned(), address: address.to_owned() })
     }
 
     /// Returns whether the two ports conflict.
     #[must_use]
     pub fn clashes(&self, other: &Self) -> bool {
-        let addresses = self.address == other.address || self.address == Self::ANY || other.address == Self::ANY;
-        addresses && self.port == other.port && self.protocol == other.protocol
+        let addresses_overlap =
+            self.address == other.address || self.address == Self::ANY || other.address == Self::ANY;
+        addresses_overlap && self.port == other.port && self.protocol == other.protocol
     }
 }
 
@@ -157,11 +154,13 @@ impl Pod {
         if let Cow::Owned(spec) = reserved_spec(object) {
             raw.spec = raw::PodSpec::deserialize(&spec).map_err(PodError)?;
         }
+
         let mut pod = Self::of(raw);
         pod.required_features = features::required_to_run(object);
 
         if let Some(affinity) = api_views::Pod::of(object).spec().affinity_opt() {
-            let rules = [affinity.pod_affinity().to_string(), affinity.pod_anti_affinity().to_string()];
+            let rules =
+                [affinity.pod_affinity().as_value().to_string(), affinity.pod_anti_affinity().as_value().to_string()];
             pod.affinity_key = rules.join(" ");
         }
         Ok(pod)
@@ -170,45 +169,47 @@ impl Pod {
     fn of(raw: raw::Pod) -> Self {
         let raw::Pod { metadata, spec, status } = raw;
         let labels = sorted(metadata.labels);
-        let running = || spec.containers.iter().chain(spec.init_containers.iter().filter(|one| one.is_sidecar()));
+        let controller = metadata.owner_references.iter().find(|owner| owner.controller);
+        let deleting = metadata.deletion_timestamp.is_some();
+
         let affinity = &spec.affinity;
-        let term = |raw: &raw::AffinityTerm| PodTerm::of(raw, &metadata.namespace, &labels);
-        let liked = |list: &[raw::PreferredPods], sign: i64| {
-            list.iter()
-                .map(|raw| Preference { weight: sign * raw.weight, term: term(&raw.pod_affinity_term) })
-                .collect()
-        };
-        let (mut preferred_pods, avoided): (Vec<_>, Vec<_>) =
-            (liked(&affinity.pod_affinity.preferred, 1), liked(&affinity.pod_anti_affinity.preferred, -1));
-        preferred_pods.extend(avoided);
         let node_terms = affinity.node_affinity.required.as_ref();
-        let device_claims = spec.resource_claims.iter().filter_map(|one| one.read(&status.resource_claim_statuses));
-        let device_claims: Vec<DeviceClaim> = device_claims.collect();
-        let liked_node =
-            |raw: &raw::PreferredNode| Preference { weight: raw.weight, term: NodeTerm::of(&raw.preference) };
+        let term = |raw: &raw::AffinityTerm| PodTerm::of(raw, &metadata.namespace, &labels);
+
+        let preferences = affinity.pod_affinity.preferred.len() + affinity.pod_anti_affinity.preferred.len();
+        let mut preferred_pods = Vec::with_capacity(preferences);
+        for preferred in &affinity.pod_affinity.preferred {
+            preferred_pods.push(Preference { weight: preferred.weight, term: term(&preferred.pod_affinity_term) });
+        }
+        for avoided in &affinity.pod_anti_affinity.preferred {
+            preferred_pods.push(Preference { weight: -avoided.weight, term: term(&avoided.pod_affinity_term) });
+        }
+
+        let device_claims: Vec<DeviceClaim> =
+            spec.resource_claims.iter().filter_map(|claim| claim.read(&status.resource_claim_statuses)).collect();
+
         Self {
-            controller: metadata
-                .owner_references
-                .iter()
-                .find(|one| one.controller)
-                .map(|one| one.uid.clone())
-                .unwrap_or_default(),
+            controller: controller.map(|owner| owner.uid.clone()).unwrap_or_default(),
             preempts: spec.preemption_policy != "Never",
             finished: matches!(status.phase.as_str(), "Succeeded" | "Failed"),
-            deleting: metadata.deletion_timestamp.is_some(),
-            preempted: metadata.deletion_timestamp.is_some()
-                && status.conditions.iter().any(raw::Condition::is_preemption),
+            deleting,
+            preempted: deleting && status.conditions.iter().any(raw::Condition::is_preemption),
             nominated: status.nominated_node_name,
             started: status.start_time,
-            gated: !spec.scheduling_gates.is_empty() || device_claims.iter().any(|one| one.claim.is_none()),
+            gated: !spec.scheduling_gates.is_empty() || device_claims.iter().any(|reference| reference.claim.is_none()),
             device_claims,
             extended: spec.extended(),
             requests: spec.requests(0, 0),
             scoring_requests: spec.requests(DEFAULT_MILLI_CPU, DEFAULT_MEMORY),
-            ports: running().flat_map(|container| &container.ports).filter_map(HostPort::of).collect(),
-            images: spec.init_containers.iter().chain(&spec.containers).map(|one| tagged(&one.image)).collect(),
+            ports: spec.host_ports(),
+            images: spec
+                .init_containers
+                .iter()
+                .chain(&spec.containers)
+                .map(|container| tagged(&container.image))
+                .collect(),
             node_terms: node_terms.map(|terms| terms.node_selector_terms.iter().map(NodeTerm::of).collect()),
-            preferred_nodes: affinity.node_affinity.preferred.iter().map(liked_node).collect(),
+            preferred_nodes: affinity.node_affinity.preferred.iter().map(raw::PreferredNode::read).collect(),
             pod_affinity: affinity.pod_affinity.required.iter().map(term).collect(),
             pod_anti_affinity: affinity.pod_anti_affinity.required.iter().map(term).collect(),
             preferred_pods,
@@ -261,24 +262,37 @@ impl raw::Condition {
     }
 }
 
+impl raw::PreferredNode {
+    fn read(&self) -> Preference<NodeTerm> {
+        Preference { weight: self.weight, term: NodeTerm::of(&self.preference) }
+    }
+}
+
 impl raw::ClaimOfPod {
     /// Returns `None` if the status says that no claim is needed.
-    fn read(&self, made: &[raw::MadeClaim]) -> Option<DeviceClaim> {
+    fn read(&self, statuses: &[raw::ClaimStatus]) -> Option<DeviceClaim> {
         if let Some(name) = &self.resource_claim_name {
             return Some(DeviceClaim { claim: Some(name.clone()), is_generated: false });
         }
-        let made = made.iter().find(|one| one.name == self.name).map(|one| &one.resource_claim_name);
-        if made.is_some_and(Option::is_none) {
-            return None;
-        }
-        Some(DeviceClaim { claim: made.cloned().flatten(), is_generated: true })
+
+        let Some(status) = statuses.iter().find(|status| status.name == self.name) else {
+            return Some(DeviceClaim { claim: None, is_generated: true });
+        };
+        let name = status.resource_claim_name.clone()?;
+        Some(DeviceClaim { claim: Some(name), is_generated: true })
     }
 }
 
 impl raw::Volume {
+    /// Returns the name of the volume's PVC, and whether it is ephemeral.
     fn claim(&self, pod: &str) -> Option<(String, bool)> {
-        let made = || self.ephemeral.as_ref().map(|_| (ephemeral_claim(pod, &self.name), true));
-        self.persistent_volume_claim.as_ref().map(|one| (one.claim_name.clone(), false)).or_else(made)
+        if let Some(source) = &self.persistent_volume_claim {
+            return Some((source.claim_name.clone(), false));
+        }
+        if self.ephemeral.is_some() {
+            return Some((ephemeral_claim(pod, &self.name), true));
+        }
+        None
     }
 }
 
@@ -287,14 +301,15 @@ impl raw::Container {
         self.restart_policy == "Always"
     }
 
-    fn requests(&self, milli_cpu: i64, memory: i64) -> Amounts {
+    fn requests(&self, default_milli_cpu: i64, default_memory: i64) -> Amounts {
         let requests = &self.resources.requests;
         let mut amounts = Amounts::of(requests);
+
         if !requests.contains_key("cpu") {
-            amounts.milli_cpu = milli_cpu;
+            amounts.milli_cpu = default_milli_cpu;
         }
         if !requests.contains_key("memory") {
-            amounts.memory = memory;
+            amounts.memory = default_memory;
         }
         amounts
     }
@@ -303,47 +318,61 @@ impl raw::Container {
 impl raw::PodSpec {
     /// Computes the effective requests. Containers and sidecars run together; each init container runs alongside the
     /// sidecars before it.
-    fn requests(&self, milli_cpu: i64, memory: i64) -> Amounts {
-        let mut all = Amounts::default();
+    fn requests(&self, default_milli_cpu: i64, default_memory: i64) -> Amounts {
+        let mut total = Amounts::default();
         for container in &self.containers {
-            all.add(&container.requests(milli_cpu, memory));
+            total.add(&container.requests(default_milli_cpu, default_memory));
         }
-        let (mut sidecars, mut starting) = (Amounts::default(), Amounts::default());
+
+        let mut sidecars = Amounts::default();
+        let mut init_peak = Amounts::default();
         for container in &self.init_containers {
-            let own = container.requests(milli_cpu, memory);
+            let requests = container.requests(default_milli_cpu, default_memory);
             if container.is_sidecar() {
-                all.add(&own);
-                sidecars.add(&own);
-                starting.raise_to(&sidecars);
+                total.add(&requests);
+                sidecars.add(&requests);
+                init_peak.raise_to(&sidecars);
             } else {
-                let mut beside = sidecars.clone();
-                beside.add(&own);
-                starting.raise_to(&beside);
+                let mut with_sidecars = sidecars.clone();
+                with_sidecars.add(&requests);
+                init_peak.raise_to(&with_sidecars);
             }
         }
-        all.raise_to(&starting);
-        self.apply_pod_level(&mut all);
-        all.add(&Amounts::of(&self.overhead));
-        all
+
+        total.raise_to(&init_peak);
+        self.apply_pod_level(&mut total);
+        total.add(&Amounts::of(&self.overhead));
+        total
+    }
+
+    /// Returns the host ports of the containers that keep running.
+    fn host_ports(&self) -> Vec<HostPort> {
+        let sidecars = self.init_containers.iter().filter(|container| container.is_sidecar());
+        let running = self.containers.iter().chain(sidecars);
+        running.flat_map(|container| &container.ports).filter_map(HostPort::of).collect()
     }
 
     fn extended(&self) -> Vec<ExtendedRequest> {
-        let starting = self.init_containers.iter().map(|one| (one, !one.is_sidecar()));
-        let containers = starting.chain(self.containers.iter().map(|one| (one, false))).enumerate();
-        containers.flat_map(|(at, (one, is_init))| ExtendedRequest::of(at, one, is_init)).collect()
+        let mut requests = Vec::new();
+        for (index, container) in self.init_containers.iter().chain(&self.containers).enumerate() {
+            let is_init = index < self.init_containers.len() && !container.is_sidecar();
+            requests.extend(ExtendedRequest::of(index, container, is_init));
+        }
+        requests
     }
 
     /// Pod-level requests replace the sum over the containers.
-    fn apply_pod_level(&self, all: &mut Amounts) {
-        let whole: &Map = &self.resources.requests;
-        let amounts = Amounts::of(whole);
-        if whole.contains_key("cpu") {
-            all.milli_cpu = amounts.milli_cpu;
+    fn apply_pod_level(&self, total: &mut Amounts) {
+        let pod_level: &Map = &self.resources.requests;
+        let amounts = Amounts::of(pod_level);
+
+        if pod_level.contains_key("cpu") {
+            total.milli_cpu = amounts.milli_cpu;
         }
-        if whole.contains_key("memory") {
-            all.memory = amounts.memory;
+        if pod_level.contains_key("memory") {
+            total.memory = amounts.memory;
         }
-        all.extended.extend(amounts.extended);
+        total.extended.extend(amounts.extended);
     }
 }
 

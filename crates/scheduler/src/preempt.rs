@@ -77,7 +77,7 @@ fn nodes_with_devices(pod: &Pod, snapshot: &ClusterSnapshot, why: &mut Unschedul
         let Some(node) = snapshot.node(&name) else { continue };
         match claims.on(node) {
             Ok(_) => nodes.push(name),
-            Err(reason) => why.record_failed_preemption("DynamicResources", vec![reason]),
+            Err(error) => why.record_failed_preemption("DynamicResources", vec![error.to_string()]),
         }
     }
     nodes
@@ -156,12 +156,31 @@ fn importance(pod: &Pod) -> (Reverse<i32>, bool, &str) {
     (Reverse(pod.priority), pod.started.is_empty(), &pod.started)
 }
 
+/// The harm of a preemption. The fields are upstream's criteria, in the order in which they are compared.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Cost {
+    violations: usize,
+    highest_priority: i32,
+    priority_sum: i64,
+    victims: usize,
+    /// Whether the most important victim has started, and when. A later start loses less work.
+    has_started: bool,
+    started: Reverse<String>,
+}
+
 impl Preemption {
-    /// Returns a sort key with the least harm first, using upstream's criteria.
-    fn cost(&self) -> (usize, i32, i64, usize, Reverse<(bool, String)>) {
-        let highest = self.victims.first().map_or(i32::MIN, |pod| pod.priority);
-        let sum = self.victims.iter().map(|pod| i64::from(pod.priority) - i64::from(i32::MIN)).sum();
-        let since = self.victims.first().map_or("", |pod| &pod.started);
-        (self.violations, highest, sum, self.victims.len(), Reverse((since.is_empty(), since.to_owned())))
+    fn cost(&self) -> Cost {
+        let most_important = self.victims.first();
+        let started = most_important.map_or("", |pod| &pod.started);
+
+        Cost {
+            violations: self.violations,
+            highest_priority: most_important.map_or(i32::MIN, |pod| pod.priority),
+            // The offset keeps a victim with a negative priority from lowering the sum.
+            priority_sum: self.victims.iter().map(|pod| i64::from(pod.priority) - i64::from(i32::MIN)).sum(),
+            victims: self.victims.len(),
+            has_started: !started.is_empty(),
+            started: Reverse(started.to_owned()),
+        }
     }
 }

@@ -32,10 +32,10 @@ raw! {
         start_time: String,
         nominated_node_name: String,
         conditions: Vec<Condition>,
-        resource_claim_statuses: Vec<MadeClaim>,
+        resource_claim_statuses: Vec<ClaimStatus>,
     }
     ClaimOfPod { name: String, resource_claim_name: Option<String> }
-    MadeClaim { name: String, resource_claim_name: Option<String> }
+    ClaimStatus { name: String, resource_claim_name: Option<String> }
     Condition { r#type: String, status: String, reason: String }
     PodSpec {
         node_name: String,

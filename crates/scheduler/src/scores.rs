@@ -19,7 +19,7 @@ pub(crate) struct Score {
     /// The plugin's weight in the total.
     weight: i64,
     /// Returns a score from 0 to [`MAX`] for each node, in order, or `None` if the plugin does not apply.
-    all: fn(&Cycle<'_>, &[Candidate<'_>]) -> Option<Vec<i64>>,
+    score_nodes: fn(&Cycle<'_>, &[Candidate<'_>]) -> Option<Vec<i64>>,
 }
 
 /// All score plugins, with upstream's weights.
@@ -36,9 +36,10 @@ const SCORES: &[Score] = &[
 /// Returns each node's weighted total.
 pub(crate) fn totals(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Vec<i64> {
     let mut totals = vec![0; nodes.len()];
-    for score in SCORES {
-        for (total, one) in totals.iter_mut().zip((score.all)(cycle, nodes).into_iter().flatten()) {
-            *total += score.weight * one;
+    for plugin in SCORES {
+        let Some(scores) = (plugin.score_nodes)(cycle, nodes) else { continue };
+        for (total, score) in totals.iter_mut().zip(scores) {
+            *total += plugin.weight * score;
         }
     }
     totals

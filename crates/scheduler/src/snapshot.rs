@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::amounts::Amounts;
+use crate::delta::Delta;
 use crate::devices::Devices;
 use crate::labels::Labels;
 use crate::node::Node;
@@ -31,7 +32,7 @@ pub struct ClusterSnapshot {
     slots: Vec<NodeState>,
     free: Vec<Slot>,
     by_name: HashMap<String, Slot>,
-    known: usize,
+    node_count: usize,
     pods: HashMap<String, BoundPod>,
     classes: Classes,
     namespaces: HashMap<String, Labels>,
@@ -82,32 +83,36 @@ impl ClusterSnapshot {
     pub fn set_node(&mut self, node: Node) -> bool {
         let slot = self.slot(&node.name);
         let may_help = self.slots[slot].node.as_ref().is_none_or(|old| old.differs(&node));
-        self.count_images(slot, false);
-        self.known += usize::from(self.slots[slot].node.is_none());
+
+        self.count_images(slot, Delta::Remove);
+        self.node_count += usize::from(self.slots[slot].node.is_none());
         self.slots[slot].node = Some(node);
-        self.count_images(slot, true);
+        self.count_images(slot, Delta::Add);
+
         may_help
     }
 
     /// Removes a node. Its pods stay until they are removed.
     pub fn remove_node(&mut self, name: &str) {
         let Some(slot) = self.by_name.get(name).copied() else { return };
-        self.count_images(slot, false);
-        self.known -= usize::from(self.slots[slot].node.take().is_some());
+
+        self.count_images(slot, Delta::Remove);
+        self.node_count -= usize::from(self.slots[slot].node.take().is_some());
         self.release(slot);
     }
 
     /// Adds or updates a pod. An unbound pod is not counted, but stays assumed if it already is.
     pub fn set_pod(&mut self, pod: Pod) {
         let key = pod.key();
-        let assumed = self.pods.get(&key).filter(|bound| bound.assumed && bound.pod.uid == pod.uid);
-        if pod.node.is_empty() && !pod.finished && assumed.is_some() {
+        let is_assumed = self.pods.get(&key).is_some_and(|bound| bound.assumed && bound.pod.uid == pod.uid);
+        if pod.node.is_empty() && !pod.finished && is_assumed {
             return;
         }
+
         self.remove_pod(&key);
         if !pod.node.is_empty() && !pod.finished {
             let slot = self.slot(&pod.node);
-            self.insert(key, pod.into(), slot, false);
+            self.insert(key, BoundPod { pod: pod.into(), slot, assumed: false });
         }
     }
 
@@ -115,8 +120,8 @@ impl ClusterSnapshot {
     /// node.
     #[must_use]
     pub fn is_freed_by(&self, pod: &Pod) -> bool {
-        let Some(known) = self.pods.get(&pod.key()) else { return false };
-        self.slots[known.slot].name != pod.node || known.pod.requests.exceeds(&pod.requests)
+        let Some(cached) = self.pods.get(&pod.key()) else { return false };
+        self.slots[cached.slot].name != pod.node || cached.pod.requests.exceeds(&pod.requests)
     }
 
     /// Removes a pod. `key` is its namespace and name.
@@ -127,25 +132,28 @@ impl ClusterSnapshot {
     /// Removes a pod and returns what [`Self::put`] needs to restore it.
     pub(crate) fn take(&mut self, key: &str) -> Option<BoundPod> {
         let bound = self.pods.remove(key)?;
+
         let state = &mut self.slots[bound.slot];
         state.requested.subtract(&bound.pod.requests);
         state.scoring_requested.subtract(&bound.pod.scoring_requests);
         state.pods.remove(key);
+
         for port in &bound.pod.ports {
             if let Some(count) = state.ports.get_mut(port) {
                 *count -= 1;
             }
         }
         state.ports.retain(|_, count| *count > 0);
+
         self.classes.remove(&bound.pod, bound.slot);
-        self.count_claims(&bound.pod, false);
+        self.count_claims(&bound.pod, Delta::Remove);
         self.release(bound.slot);
         Some(bound)
     }
 
     /// Undoes [`Self::take`] on a known node.
     pub(crate) fn put(&mut self, bound: BoundPod) {
-        self.insert(bound.pod.key(), bound.pod, bound.slot, bound.assumed);
+        self.insert(bound.pod.key(), bound);
     }
 
     /// Counts a pod on a node before its binding is observed through [`ClusterSnapshot::set_pod`].
@@ -153,7 +161,7 @@ impl ClusterSnapshot {
         let key = pod.key();
         self.remove_pod(&key);
         let slot = self.slot(node);
-        self.insert(key, pod, slot, true);
+        self.insert(key, BoundPod { pod, slot, assumed: true });
     }
 
     /// Removes an assumed pod whose binding failed.
@@ -182,13 +190,13 @@ impl ClusterSnapshot {
     /// Returns the number of known nodes.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.known
+        self.node_count
     }
 
     /// Returns whether no node is known.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.known == 0
+        self.node_count == 0
     }
 
     /// Iterates over the known nodes.
@@ -221,17 +229,19 @@ impl ClusterSnapshot {
         self.images.get(name).copied().unwrap_or_default()
     }
 
-    fn insert(&mut self, key: String, pod: Arc<Pod>, slot: Slot, assumed: bool) {
-        let state = &mut self.slots[slot];
+    fn insert(&mut self, key: String, bound: BoundPod) {
+        let pod = &bound.pod;
+        let state = &mut self.slots[bound.slot];
         state.requested.add(&pod.requests);
         state.scoring_requested.add(&pod.scoring_requests);
         for port in &pod.ports {
             *state.ports.entry(port.clone()).or_default() += 1;
         }
         state.pods.insert(key.clone(), pod.clone());
-        self.classes.add(&pod, slot);
-        self.count_claims(&pod, true);
-        self.pods.insert(key, BoundPod { pod, slot, assumed });
+
+        self.classes.add(pod, bound.slot);
+        self.count_claims(pod, Delta::Add);
+        self.pods.insert(key, bound);
     }
 
     /// Returns a node's slot, allocating one if needed.
@@ -239,6 +249,7 @@ impl ClusterSnapshot {
         if let Some(slot) = self.by_name.get(name) {
             return *slot;
         }
+
         let slot = self.free.pop().unwrap_or(self.slots.len());
         let state = NodeState { name: name.to_owned(), slot, ..NodeState::default() };
         match self.slots.get_mut(slot) {
@@ -263,24 +274,25 @@ impl ClusterSnapshot {
         self.claims.get(key).copied().unwrap_or_default()
     }
 
-    fn count_claims(&mut self, pod: &Pod, add: bool) {
+    fn count_claims(&mut self, pod: &Pod, delta: Delta) {
         for (name, _) in &pod.claims {
             let key = format!("{}/{name}", pod.namespace);
-            let count = self.uses_of_claim(&key);
-            match if add { count + 1 } else { count.saturating_sub(1) } {
+            match delta.apply(self.uses_of_claim(&key)) {
                 0 => _ = self.claims.remove(&key),
                 count => _ = self.claims.insert(key, count),
             }
         }
     }
 
-    fn count_images(&mut self, slot: Slot, add: bool) {
+    fn count_images(&mut self, slot: Slot, delta: Delta) {
         let Some(node) = &self.slots[slot].node else { return };
+
         for (name, _) in &node.images {
             let count = self.images.entry(name.clone()).or_default();
-            *count = if add { *count + 1 } else { count.saturating_sub(1) };
+            *count = delta.apply(*count);
         }
-        if !add {
+
+        if delta == Delta::Remove {
             self.images.retain(|_, count| *count > 0);
         }
     }

@@ -53,6 +53,13 @@ pub enum Choice {
     },
 }
 
+/// Identifies a volume that counts towards a CSI driver's limit.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct CsiVolume {
+    pub(crate) driver: String,
+    handle: String,
+}
+
 /// An assumed choice for a claim.
 #[derive(Clone, Debug)]
 struct Assumption {
@@ -89,6 +96,7 @@ impl Storage {
             names.remove(name);
         }
         self.free.retain(|_, names| !names.is_empty());
+
         let Some(volume) = volume.map(Volume::new) else { return };
         if volume.is_free() {
             self.free.entry(volume.class().to_owned()).or_default().insert(name.to_owned());
@@ -116,15 +124,19 @@ impl Storage {
 
     /// Returns the CSI driver and handle of a claim's volume. An unprovisioned volume uses the claim's key as its
     /// handle.
-    pub(crate) fn csi_volume(&self, key: &str) -> Option<(String, String)> {
+    pub(crate) fn csi_volume(&self, key: &str) -> Option<CsiVolume> {
         let claim = self.claim(key)?;
         let volume = self.volume(claim.spec().volume_name()).map(PersistentVolume::of);
         let driver = match volume {
             Some(volume) => volume.spec().csi().driver(),
-            None => &self.classes.get(class(claim)?)?.provisioner,
+            None => &self.classes.get(class(claim.as_value())?)?.provisioner,
         };
+        if driver.is_empty() {
+            return None;
+        }
+
         let handle = volume.map_or(key, |volume| volume.spec().csi().volume_handle());
-        (!driver.is_empty()).then(|| (driver.to_owned(), handle.to_owned()))
+        Some(CsiVolume { driver: driver.to_owned(), handle: handle.to_owned() })
     }
 
     /// Returns a PVC by namespace and name.
@@ -153,9 +165,11 @@ impl Storage {
             existing.pods += 1;
             return false;
         }
+
         if let Choice::Bind { claim, volume } = choice {
             self.assumed_volumes.insert(volume.clone(), claim.clone());
         }
+
         let assumption = Assumption { choice: choice.clone(), node: node.to_owned(), pods: 1 };
         self.assumptions.insert(choice.claim().to_owned(), assumption);
         true
@@ -168,21 +182,29 @@ impl Storage {
         if existing.pods > 0 {
             return;
         }
+
         if let Some(Assumption { choice: Choice::Bind { volume, .. }, .. }) = self.assumptions.remove(choice.claim()) {
             self.assumed_volumes.remove(&volume);
         }
     }
 
     /// Returns the node on which a claim's volume is being provisioned.
-    fn node_of<'a>(&'a self, key: &str, claim: &'a Value) -> Option<&'a str> {
-        let making = self.assumptions.get(key).filter(|existing| matches!(existing.choice, Choice::Provision { .. }));
-        meta::annotation(claim, SELECTED_NODE).or_else(|| making.map(|existing| existing.node.as_str()))
+    fn node_of<'a>(&'a self, key: &str, claim: &'a PersistentVolumeClaim) -> Option<&'a str> {
+        if let Some(selected) = meta::annotation(claim.as_value(), SELECTED_NODE) {
+            return Some(selected);
+        }
+
+        let assumption = self.assumptions.get(key)?;
+        match assumption.choice {
+            Choice::Provision { .. } => Some(&assumption.node),
+            Choice::Bind { .. } => None,
+        }
     }
 
     /// Returns the class of an unbound claim with delayed binding.
     fn delayed(&self, claim: &PersistentVolumeClaim) -> Option<&Class> {
-        let waits = claim.spec().volume_name().is_empty();
-        self.classes.get(class(claim)?).filter(|class| class.delays_binding && waits)
+        let is_unbound = claim.spec().volume_name().is_empty();
+        self.classes.get(class(claim.as_value())?).filter(|class| class.delays_binding && is_unbound)
     }
 
     /// Returns the volume assumed for a claim.
@@ -194,14 +216,14 @@ impl Storage {
     }
 
     /// Returns the free volumes of the claim's class that are not assumed for any claim.
-    fn candidates<'a>(&'a self, claim: &Value) -> impl Iterator<Item = &'a Volume> {
-        let names = self.free.get(class(claim).unwrap_or_default()).into_iter().flatten();
+    fn candidates<'a>(&'a self, claim: &PersistentVolumeClaim) -> impl Iterator<Item = &'a Volume> {
+        let names = self.free.get(class(claim.as_value()).unwrap_or_default()).into_iter().flatten();
         names.filter(|name| !self.assumed_volumes.contains_key(*name)).map(|name| &self.volumes[name])
     }
 }
 
 fn bound(claim: &PersistentVolumeClaim) -> bool {
-    !claim.spec().volume_name().is_empty() && meta::annotation(claim, BIND_COMPLETED).is_some()
+    !claim.spec().volume_name().is_empty() && meta::annotation(claim.as_value(), BIND_COMPLETED).is_some()
 }
 
 /// Returns whether the claim is ReadWriteOncePod.

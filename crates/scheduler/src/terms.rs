@@ -16,8 +16,10 @@ use crate::raw;
 #[derive(Clone, Debug, Default)]
 pub struct NodeTerm {
     labels: Vec<Requirement>,
-    /// Requirements on the node's name: the values, and `true` for `In` or `false` for `NotIn`.
-    names: Vec<(BTreeSet<String>, bool)>,
+    /// The values of each `In` requirement on the node's name.
+    names_in: Vec<BTreeSet<String>>,
+    /// The values of each `NotIn` requirement on the node's name.
+    names_not_in: Vec<BTreeSet<String>>,
     /// Whether the term is malformed and matches nothing.
     broken: bool,
 }
@@ -26,17 +28,19 @@ impl NodeTerm {
     pub(crate) fn of(raw: &raw::NodeSelectorTerm) -> Self {
         let mut term =
             Self { broken: raw.match_expressions.is_empty() && raw.match_fields.is_empty(), ..Self::default() };
+
         for expression in &raw.match_expressions {
             match requirement(expression) {
                 Some(requirement) => term.labels.push(requirement),
                 None => term.broken = true,
             }
         }
+
         for field in &raw.match_fields {
             let values = field.values.iter().cloned().collect();
             match (field.key.as_str(), field.operator.as_str()) {
-                ("metadata.name", "In") => term.names.push((values, true)),
-                ("metadata.name", "NotIn") => term.names.push((values, false)),
+                ("metadata.name", "In") => term.names_in.push(values),
+                ("metadata.name", "NotIn") => term.names_not_in.push(values),
                 _ => term.broken = true,
             }
         }
@@ -47,15 +51,16 @@ impl NodeTerm {
     #[must_use]
     pub fn matches(&self, node: &Node) -> bool {
         !self.broken
-            && self.labels.iter().all(|one| one.matches(&node.labels))
-            && self.names.iter().all(|(names, among)| names.contains(&node.name) == *among)
+            && self.labels.iter().all(|requirement| requirement.matches(&node.labels))
+            && self.names_in.iter().all(|names| names.contains(&node.name))
+            && !self.names_not_in.iter().any(|names| names.contains(&node.name))
     }
 
     /// Returns the only nodes that can match, if the term lists them by name.
     pub(crate) fn named(&self) -> Option<BTreeSet<&str>> {
-        let mut lists = self.names.iter().filter(|(_, among)| *among).map(|(names, _)| names);
-        let first: BTreeSet<&str> = lists.next()?.iter().map(String::as_str).collect();
-        Some(lists.fold(first, |left, names| left.into_iter().filter(|name| names.contains(*name)).collect()))
+        let (first, others) = self.names_in.split_first()?;
+        let in_all = first.iter().filter(|name| others.iter().all(|names| names.contains(*name)));
+        Some(in_all.map(String::as_str).collect())
     }
 }
 
@@ -98,6 +103,7 @@ impl PodTerm {
         if namespaces.is_empty() && raw.namespace_selector.is_none() {
             namespaces.insert(namespace.to_owned());
         }
+
         let same = values_of(&raw.match_label_keys, labels, Operator::In);
         let other = values_of(&raw.mismatch_label_keys, labels, Operator::NotIn);
         Self {
@@ -114,8 +120,8 @@ impl PodTerm {
     }
 
     /// Returns whether the term matches a pod, given its namespace, the namespace's labels and its own labels.
-    pub(crate) fn matches(&self, namespace: &str, of_namespace: &Labels, labels: &Labels) -> bool {
-        let by_labels = || self.namespace_selector.as_ref().is_some_and(|selector| selector.matches(of_namespace));
+    pub(crate) fn matches(&self, namespace: &str, namespace_labels: &Labels, labels: &Labels) -> bool {
+        let by_labels = || self.namespace_selector.as_ref().is_some_and(|selector| selector.matches(namespace_labels));
         (self.namespaces.contains(namespace) || by_labels()) && self.selector.matches(labels)
     }
 }
@@ -123,16 +129,19 @@ impl PodTerm {
 /// Parses a LabelSelector and adds requirements. An invalid or absent selector matches nothing.
 pub(crate) fn read(object: &Value, more: impl Iterator<Item = Requirement>) -> selector::Labels {
     match selector::Labels::from_object(object) {
-        Ok(own) if object.is_object() => selector::Labels::of(own.requirements().iter().cloned().chain(more).collect()),
+        Ok(parsed) if object.is_object() => {
+            selector::Labels::of(parsed.requirements().iter().cloned().chain(more).collect())
+        }
         _ => selector::Labels::nothing(),
     }
 }
 
+/// Returns a requirement for each key that compares it with its value in `labels`.
 fn values_of<'a>(keys: &'a [String], labels: &'a Labels, operator: Operator) -> impl Iterator<Item = Requirement> + 'a {
-    let value = |key: &'a String| Some((key, label(labels, key)?));
-    keys.iter()
-        .filter_map(value)
-        .filter_map(move |(key, value)| Requirement::new(key, operator, vec![value.to_owned()]).ok())
+    keys.iter().filter_map(move |key| {
+        let value = label(labels, key)?;
+        Requirement::new(key, operator, vec![value.to_owned()]).ok()
+    })
 }
 
 /// A topology spread constraint.
@@ -186,18 +195,22 @@ impl Toleration {
     /// Returns whether the toleration matches a taint.
     #[must_use]
     pub fn covers(&self, taint: &Taint) -> bool {
-        let field = |own: &str, other: &str| own.is_empty() || own == other;
-        let value = match self.operator.as_str() {
+        let value_matches = match self.operator.as_str() {
             "" | "Equal" => self.value == taint.value,
             "Exists" => true,
-            "Gt" => self.compares(taint, |taint, own| taint > own),
-            "Lt" => self.compares(taint, |taint, own| taint < own),
+            "Gt" => self.compares(taint, |taint, tolerated| taint > tolerated),
+            "Lt" => self.compares(taint, |taint, tolerated| taint < tolerated),
             _ => false,
         };
-        field(&self.effect, &taint.effect) && field(&self.key, &taint.key) && value
+
+        let matches = |tolerated: &str, actual: &str| tolerated.is_empty() || tolerated == actual;
+        matches(&self.effect, &taint.effect) && matches(&self.key, &taint.key) && value_matches
     }
 
     fn compares(&self, taint: &Taint, holds: fn(i64, i64) -> bool) -> bool {
-        taint.value.parse().ok().zip(self.value.parse().ok()).is_some_and(|(taint, own)| holds(taint, own))
+        match (taint.value.parse(), self.value.parse()) {
+            (Ok(actual), Ok(tolerated)) => holds(actual, tolerated),
+            _ => false,
+        }
     }
 }

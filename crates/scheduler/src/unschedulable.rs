@@ -101,9 +101,11 @@ impl fmt::Display for Unschedulable {
         if self.nodes == 0 {
             return f.write_str("no nodes available to schedule pods");
         }
+
         let nodes = self.nodes;
         let why = self.everywhere.clone().unwrap_or_else(|| counted(&self.reasons));
         write!(f, "0/{nodes} nodes are available: {why}.")?;
+
         let preemption = match &self.preemption {
             PreemptionStatus::Done => return Ok(()),
             PreemptionStatus::NotHelpful(reasons) => format!("0/{nodes} nodes are available: {}.", counted(reasons)),

@@ -8,6 +8,7 @@ use api_json::Value;
 use serde::{Deserialize, Deserializer};
 
 use super::slice::{Device, qualified};
+use crate::delta::Delta;
 
 /// Amounts by fully qualified capacity name.
 pub(super) type Consumed = BTreeMap<String, Quantity>;
@@ -37,7 +38,7 @@ pub(super) struct Capacity {
     request_policy: Option<Policy>,
     /// The capacity's name as the driver published it.
     #[serde(skip)]
-    pub(super) written: String,
+    pub(super) published_name: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -58,14 +59,19 @@ struct Range {
 
 impl Capacity {
     /// Returns the amount that a request consumes, or `None` if the policy does not allow it.
-    fn taken(&self, requested: Option<&Quantity>) -> Option<Quantity> {
+    fn consumed_by(&self, requested: Option<&Quantity>) -> Option<Quantity> {
         let Some(policy) = &self.request_policy else {
             return Some(requested.unwrap_or(&self.value.0).clone());
         };
-        let usual = policy.default.as_ref().map(|one| &one.0);
-        let taken =
-            requested.map_or_else(|| usual.unwrap_or(&self.value.0).clone(), |requested| policy.rounded(requested));
-        (usual == Some(&taken) || policy.allows(&taken)).then_some(taken)
+
+        let default = policy.default.as_ref().map(|amount| &amount.0);
+        let amount = match requested {
+            Some(requested) => policy.rounded(requested),
+            None => default.unwrap_or(&self.value.0).clone(),
+        };
+
+        let is_allowed = default == Some(&amount) || policy.allows(&amount);
+        is_allowed.then_some(amount)
     }
 }
 
@@ -75,27 +81,32 @@ impl Policy {
         if let Some(range) = &self.valid_range
             && let Some(Amount(min)) = &range.min
         {
+            let excess = requested.nanos() - min.nanos();
+            if excess <= 0 {
+                return min.clone();
+            }
+
             let step = range.step.as_ref().map_or(0, |step| step.0.nanos());
-            let above = requested.nanos() - min.nanos();
-            return match above {
-                ..=0 => min.clone(),
-                _ if step <= 0 => requested.clone(),
-                _ => {
-                    let steps = above / step + i128::from(above % step != 0);
-                    min.plus(&Quantity::from_nanos(steps.saturating_mul(step), Format::DecimalSi))
-                }
-            };
+            if step <= 0 {
+                return requested.clone();
+            }
+
+            let steps = excess / step + i128::from(excess % step != 0);
+            return min.plus(&Quantity::from_nanos(steps.saturating_mul(step), Format::DecimalSi));
         }
-        self.valid_values.iter().map(|one| &one.0).find(|value| *value >= requested).unwrap_or(requested).clone()
+
+        let next_valid = self.valid_values.iter().map(|valid| &valid.0).find(|valid| *valid >= requested);
+        next_valid.unwrap_or(requested).clone()
     }
 
-    fn allows(&self, taken: &Quantity) -> bool {
+    fn allows(&self, amount: &Quantity) -> bool {
         let Some(range) = &self.valid_range else {
-            return self.valid_values.is_empty() || self.valid_values.iter().any(|one| one.0 == *taken);
+            return self.valid_values.is_empty() || self.valid_values.iter().any(|valid| valid.0 == *amount);
         };
+
         let min = range.min.as_ref().map_or(0, |min| min.0.nanos());
-        let steps = |step: &Amount| step.0.nanos() <= 0 || (taken.nanos() - min) % step.0.nanos() == 0;
-        range.max.as_ref().is_none_or(|max| *taken <= max.0) && range.step.as_ref().is_none_or(steps)
+        let is_aligned = |step: &Amount| step.0.nanos() <= 0 || (amount.nanos() - min) % step.0.nanos() == 0;
+        range.max.as_ref().is_none_or(|max| *amount <= max.0) && range.step.as_ref().is_none_or(is_aligned)
     }
 }
 
@@ -111,18 +122,27 @@ pub(super) fn share<'a>(
     if !requested.keys().all(|name| device.capacity.contains_key(name)) {
         return None;
     }
-    let take = |(name, capacity): (&String, &Capacity)| {
-        let taken = capacity.taken(requested.get(name))?;
-        let all = others.clone().filter_map(|other| other.get(name)).fold(taken.clone(), |sum, one| sum.plus(one));
-        (all <= capacity.value.0).then(|| (name.clone(), taken))
-    };
-    device.capacity.iter().map(take).collect()
+
+    let mut consumed = Consumed::new();
+    for (name, capacity) in &device.capacity {
+        let amount = capacity.consumed_by(requested.get(name))?;
+        let in_use = others.clone().filter_map(|other| other.get(name));
+        let total = in_use.fold(amount.clone(), |sum, used| sum.plus(used));
+        if total > capacity.value.0 {
+            return None;
+        }
+        consumed.insert(name.clone(), amount);
+    }
+    Some(consumed)
 }
 
 /// Adds or subtracts consumed capacity.
-pub(super) fn add(to: &mut Consumed, more: &Consumed, is_addition: bool) {
-    for (name, amount) in more {
-        let sum = to.entry(name.clone()).or_insert_with(|| Amount::default().0);
-        *sum = if is_addition { sum.plus(amount) } else { sum.minus(amount) };
+pub(super) fn update(totals: &mut Consumed, amounts: &Consumed, delta: Delta) {
+    for (name, amount) in amounts {
+        let total = totals.entry(name.clone()).or_insert_with(|| Amount::default().0);
+        *total = match delta {
+            Delta::Add => total.plus(amount),
+            Delta::Remove => total.minus(amount),
+        };
     }
 }

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use api::meta;
 use api_json::Value;
+use api_views::OwnerReference;
 use serde::Deserialize;
 
 use super::capacity::{Amount, Consumed};
+use super::error::BindingFailure;
 use super::selector::Selector;
 use super::slice::{id, qualified, terms};
 use crate::node::Node;
@@ -172,18 +174,18 @@ impl Claim {
             constraints: devices.constraints,
             config: devices.config,
             allocation: status.allocation,
-            reserved_for: status.reserved_for.into_iter().map(|one| one.uid).collect(),
+            reserved_for: status.reserved_for.into_iter().map(|consumer| consumer.uid).collect(),
             devices: status.devices,
         })
     }
 
     pub(super) fn is_reserved_for(&self, pod: &str) -> bool {
-        self.reserved_for.iter().any(|one| one == pod)
+        self.reserved_for.iter().any(|uid| uid == pod)
     }
 
     /// Returns whether no other pod has reserved the claim.
     pub(super) fn is_free_for(&self, pod: &str) -> bool {
-        self.reserved_for.iter().all(|one| one == pod)
+        self.reserved_for.iter().all(|uid| uid == pod)
     }
 
     /// Returns whether the pod has reserved the claim or still can.
@@ -193,25 +195,29 @@ impl Claim {
 
     /// Returns whether the pod owns the claim.
     pub(super) fn is_owned_by(&self, pod: &str) -> bool {
-        meta::controller_of(&self.object).is_some_and(|owner| owner["uid"] == pod)
+        meta::controller_of(&self.object).is_some_and(|owner| OwnerReference::of(owner).uid_opt() == Some(pod))
     }
 
     /// Returns whether the binding conditions of all allocated devices are met.
     ///
     /// # Errors
     /// Fails if a binding failure condition is set.
-    pub(super) fn is_bound(&self) -> Result<bool, String> {
-        let allocated = self.allocation.iter().flat_map(|allocation| &allocation.devices.results);
-        let mut is_bound = self.allocation.is_some();
-        for one in allocated.filter(|one| !one.binding_conditions.is_empty()) {
-            let status = self.devices.iter().find(|status| status.is_of(one));
-            let holds = |name: &String| status.and_then(|status| status.condition(name));
-            if let Some(failed) = one.binding_failure_conditions.iter().find_map(holds) {
-                let Condition { reason, message, .. } = failed;
-                let name = meta::name(&self.object);
-                return Err(format!("claim {name} binding failed: reason={reason}, message={message:?}"));
+    pub(super) fn is_bound(&self) -> Result<bool, BindingFailure> {
+        let Some(allocation) = &self.allocation else { return Ok(false) };
+
+        let mut is_bound = true;
+        for device in allocation.devices.results.iter().filter(|device| !device.binding_conditions.is_empty()) {
+            let status = self.devices.iter().find(|status| status.is_of(device));
+            let true_condition = |name: &String| status?.true_condition(name);
+
+            if let Some(failed) = device.binding_failure_conditions.iter().find_map(true_condition) {
+                return Err(BindingFailure {
+                    claim: meta::name(&self.object).to_owned(),
+                    reason: failed.reason.clone(),
+                    message: failed.message.clone(),
+                });
             }
-            is_bound &= one.binding_conditions.iter().all(|name| holds(name).is_some());
+            is_bound &= device.binding_conditions.iter().all(|name| true_condition(name).is_some());
         }
         Ok(is_bound)
     }
@@ -236,7 +242,7 @@ impl SubRequest {
     }
 
     pub(super) fn tolerates(&self, taint: &crate::node::Taint) -> bool {
-        let read = |one: &Value| raw::Toleration::deserialize(one).ok().map(Toleration::of);
+        let read = |value: &Value| raw::Toleration::deserialize(value).ok().map(Toleration::of);
         self.tolerations.iter().filter_map(read).any(|toleration| toleration.covers(taint))
     }
 
@@ -277,7 +283,7 @@ impl Status {
     }
 
     /// Returns the named condition if it is true.
-    fn condition(&self, name: &str) -> Option<&Condition> {
-        self.conditions.iter().find(|one| one.r#type == name && one.status == "True")
+    fn true_condition(&self, name: &str) -> Option<&Condition> {
+        self.conditions.iter().find(|condition| condition.r#type == name && condition.status == "True")
     }
 }

@@ -2,11 +2,14 @@
 //! claim for the pod.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#extended-resource>.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::quantity::Quantity;
 use api::quota::GENERATED_CLAIM;
 use api_json::{Value, json};
+use api_views::DeviceRequest;
 
 use super::Devices;
 use super::claim::Claim;
@@ -47,20 +50,32 @@ impl ExtendedRequest {
     /// Returns a container's extended resource requests. Their names contain the container's index and the resource's
     /// sorted index.
     pub(crate) fn of(container_index: usize, container: &Container, is_init: bool) -> Vec<Self> {
-        let mut all: Vec<_> = container.resources.requests.iter().collect();
-        all.sort_by_key(|(name, _)| *name);
-        let own = all.into_iter().enumerate().filter(|(_, (name, _))| {
-            name.starts_with(BY_CLASS) || name.contains('/') && !name.contains("kubernetes.io/")
-        });
-        let one = |(at, (name, amount)): (usize, (&String, &Value))| Self {
-            container: container.name.clone(),
-            is_init,
-            resource: name.clone(),
-            request: format!("container-{container_index}-request-{at}"),
-            count: api::quantity::Quantity::from_json(amount).map_or(0, |amount| amount.value()),
-        };
-        own.map(one).filter(|one| one.count > 0).collect()
+        let mut resources: Vec<_> = container.resources.requests.iter().collect();
+        resources.sort_by_key(|(name, _)| *name);
+
+        let mut requests = Vec::new();
+        for (index, (name, amount)) in resources.into_iter().enumerate() {
+            if !is_extended(name) {
+                continue;
+            }
+
+            let count = Quantity::from_json(amount).map_or(0, |amount| amount.value());
+            if count > 0 {
+                requests.push(Self {
+                    container: container.name.clone(),
+                    is_init,
+                    resource: name.clone(),
+                    request: format!("container-{container_index}-request-{index}"),
+                    count,
+                });
+            }
+        }
+        requests
     }
+}
+
+fn is_extended(resource: &str) -> bool {
+    resource.starts_with(BY_CLASS) || (resource.contains('/') && !resource.contains("kubernetes.io/"))
 }
 
 impl Devices {
@@ -69,73 +84,133 @@ impl Devices {
         if let Some(class) = resource.strip_prefix(BY_CLASS) {
             return self.classes.contains_key(class).then_some(class);
         }
-        let named = self.classes.iter().filter(|(_, class)| class.spec.extended_resource_name == resource);
+
         // If several classes match, the newest wins, then the first by name.
-        let by_age = |(name, class): &(&String, &super::Class)| {
-            (class.metadata.creation_timestamp.clone(), std::cmp::Reverse((*name).clone()))
-        };
-        named.max_by_key(by_age).map(|(name, _)| name.as_str())
+        let matching = self.classes.iter().filter(|(_, class)| class.spec.extended_resource_name == resource);
+        let (name, _) = matching.max_by_key(|&(name, class)| (&class.metadata.creation_timestamp, Reverse(name)))?;
+        Some(name)
     }
 }
 
-/// A claim's requests, each with its device count.
-type Requests<'a> = Vec<(&'a str, i64)>;
+/// The claim that a pod's extended resources need on one node.
+pub(super) struct ExtendedClaim {
+    /// The claim's namespace and name.
+    pub(super) key: String,
+    pub(super) claim: Claim,
+    /// The pod's `status.extendedResourceClaimStatus`.
+    pub(super) status: Value,
+}
 
-/// Returns the requests for one resource, and the `(container, request)` mappings.
+/// A request in the generated claim.
+#[derive(Clone, Copy)]
+struct ClaimRequest<'a> {
+    name: &'a str,
+    count: i64,
+}
+
+/// Gives a container the devices of a request.
+struct Mapping<'a> {
+    container: &'a str,
+    request: &'a str,
+}
+
+/// Returns the claim's requests for one resource, and the containers that use them.
 ///
 /// An init container reuses the devices of later containers. Init containers run one at a time, so one extra request
 /// for the largest shortfall serves them all.
-fn shared<'a>(all: &[&'a ExtendedRequest]) -> (Requests<'a>, Vec<(&'a str, &'a str)>) {
-    let lasting = all.iter().filter(|one| !one.is_init);
-    let mut requests: Requests<'a> = lasting.clone().map(|one| (one.request.as_str(), one.count)).collect();
-    let mut users: Vec<_> = lasting.map(|one| (one.container.as_str(), one.request.as_str())).collect();
-    let (mut most, mut beyond) = (None, Vec::new());
-    for (at, one) in all.iter().enumerate().filter(|(_, one)| one.is_init) {
-        let mut missing = one.count;
-        for later in all[at..].iter().filter(|later| !later.is_init) {
+fn share_requests<'a>(needs: &[&'a ExtendedRequest]) -> (Vec<ClaimRequest<'a>>, Vec<Mapping<'a>>) {
+    let mut requests = Vec::new();
+    let mut mappings = Vec::new();
+    for need in needs.iter().filter(|need| !need.is_init) {
+        requests.push(ClaimRequest { name: &need.request, count: need.count });
+        mappings.push(Mapping { container: &need.container, request: &need.request });
+    }
+
+    let mut extra: Option<ClaimRequest<'a>> = None;
+    let mut users_of_extra = Vec::new();
+    for (index, init) in needs.iter().enumerate().filter(|(_, need)| need.is_init) {
+        let mut missing = init.count;
+        for later in needs[index..].iter().filter(|later| !later.is_init) {
             if missing > 0 {
-                users.push((&one.container, &later.request));
+                mappings.push(Mapping { container: &init.container, request: &later.request });
                 missing -= later.count;
             }
         }
+
         if missing > 0 {
-            beyond.push(one.container.as_str());
-            most = most.filter(|(_, count)| *count >= missing).or(Some((one.request.as_str(), missing)));
+            users_of_extra.push(init.container.as_str());
+            if extra.is_none_or(|extra| extra.count < missing) {
+                extra = Some(ClaimRequest { name: &init.request, count: missing });
+            }
         }
     }
-    if let Some((request, _)) = most {
-        users.extend(beyond.into_iter().map(|container| (container, request)));
+
+    if let Some(extra) = extra {
+        mappings.extend(users_of_extra.into_iter().map(|container| Mapping { container, request: extra.name }));
+        requests.push(extra);
     }
-    requests.extend(most);
-    (requests, users)
+    (requests, mappings)
 }
 
-/// Builds the claim that a pod needs on a node, and returns its key, the claim and the pod status.
-/// Returns `None` if device plugins provide all the resources.
-pub(super) fn claim(pod: &Pod, requested: &[(&ExtendedRequest, &str)], node: &Node) -> Option<(String, Claim, Value)> {
-    let mut missing: BTreeMap<&str, (&str, Vec<&ExtendedRequest>)> = BTreeMap::new();
-    for (one, class) in requested.iter().filter(|(one, _)| !has_plugin(node, &one.resource)) {
-        missing.entry(&one.resource).or_insert((class, Vec::new())).1.push(one);
+/// Builds the claim that a pod needs on a node. Returns `None` if device plugins provide all the resources.
+pub(super) fn claim(pod: &Pod, requested: &[(&ExtendedRequest, &str)], node: &Node) -> Option<ExtendedClaim> {
+    let mut by_resource: BTreeMap<&str, (&str, Vec<&ExtendedRequest>)> = BTreeMap::new();
+    for (need, class) in requested.iter().filter(|(need, _)| !has_plugin(node, &need.resource)) {
+        let (_, needs) = by_resource.entry(&need.resource).or_insert((class, Vec::new()));
+        needs.push(need);
     }
-    let (mut requests, mut mappings) = (Vec::new(), Vec::new());
-    for (resource, (class, all)) in missing {
-        let (own, users) = shared(&all);
-        requests.extend(own.into_iter().map(|(name, count)| json!({ "name": name, "exactly": { "deviceClassName": class, "allocationMode": "ExactCount", "count": count } })));
-        mappings.extend(users.into_iter().map(|(container, request)| json!({ "containerName": container, "resourceName": resource, "requestName": request })));
+
+    let mut requests = Vec::new();
+    let mut mappings = Vec::new();
+    for (resource, (class, needs)) in by_resource {
+        let (resource_requests, resource_mappings) = share_requests(&needs);
+        for ClaimRequest { name, count } in resource_requests {
+            let exactly = json!({ "deviceClassName": class, "allocationMode": "ExactCount", "count": count });
+            requests.push(json!({ "name": name, "exactly": exactly }));
+        }
+        for Mapping { container, request } in resource_mappings {
+            mappings.push(json!({ "containerName": container, "resourceName": resource, "requestName": request }));
+        }
     }
     if requests.is_empty() {
         return None;
     }
-    requests.sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
+
+    requests.sort_by(|left, right| DeviceRequest::of(left).name().cmp(DeviceRequest::of(right).name()));
     let requests = Value::from(requests);
+    let name = claim_name(pod, &requests);
+
+    Some(ExtendedClaim {
+        key: format!("{}/{name}", pod.namespace),
+        claim: Claim::read(claim_object(pod, &name, &requests))?,
+        status: json!({ "requestMappings": mappings, "resourceClaimName": name }),
+    })
+}
+
+/// The same requests produce the same name, so an existing claim is found again.
+fn claim_name(pod: &Pod, requests: &Value) -> String {
     let stem = pod.name[..pod.name.len().min(STEM_BYTES)].trim_end_matches(['.', '-']);
-    // The same requests produce the same name, so an existing claim is found again.
-    let name = format!("{stem}-extended-resources-{:05x}", mix(&pod.uid, &requests.to_string()) & 0xf_ffff);
-    let owner = json!({ "apiVersion": "v1", "kind": "Pod", "name": pod.name, "uid": pod.uid, "controller": true, "blockOwnerDeletion": true });
-    let metadata = json!({ "namespace": pod.namespace, "name": name, "annotations": { GENERATED_CLAIM: "true" }, "ownerReferences": [owner] });
-    let object = json!({ "metadata": metadata, "spec": { "devices": { "requests": requests } } });
-    let status = json!({ "requestMappings": mappings, "resourceClaimName": name });
-    Some((format!("{}/{name}", pod.namespace), Claim::read(object)?, status))
+    let suffix = mix(&pod.uid, &requests.to_string()) & 0xf_ffff;
+    format!("{stem}-extended-resources-{suffix:05x}")
+}
+
+fn claim_object(pod: &Pod, name: &str, requests: &Value) -> Value {
+    json!({
+        "metadata": {
+            "namespace": pod.namespace,
+            "name": name,
+            "annotations": { GENERATED_CLAIM: "true" },
+            "ownerReferences": [{
+                "apiVersion": "v1",
+                "kind": "Pod",
+                "name": pod.name,
+                "uid": pod.uid,
+                "controller": true,
+                "blockOwnerDeletion": true,
+            }],
+        },
+        "spec": { "devices": { "requests": requests } },
+    })
 }
 
 /// Returns whether a device plugin provides the resource. A removed plugin leaves a count of zero.

@@ -6,10 +6,11 @@ use std::cell::{Cell, OnceCell};
 use api::meta;
 
 use super::claim::Claim;
-use super::extended::{self, ExtendedRequest, GeneratedClaim};
+use super::error::{AllocationError, ClaimError};
+use super::extended::{self, ExtendedClaim, ExtendedRequest, GeneratedClaim};
 use super::result::allocation;
-use super::search::{self, search};
-use super::selector::{OVER_BUDGET, SelectorEvaluator};
+use super::search::{Chosen, search};
+use super::selector::SelectorEvaluator;
 use super::{Devices, Grant};
 use crate::node::Node;
 use crate::pod::Pod;
@@ -17,9 +18,6 @@ use crate::snapshot::ClusterSnapshot;
 
 /// The search steps allowed per scheduling attempt, over all nodes. They take a few tenths of a second.
 const STEPS_MAX: u32 = 200_000;
-
-/// The reason when a claim's devices are inaccessible from a node or have failed to bind.
-const UNAVAILABLE: &str = "resourceclaim not available on the node";
 
 /// The device requirements of one pod.
 pub(crate) struct PodClaims<'a> {
@@ -30,11 +28,11 @@ pub(crate) struct PodClaims<'a> {
     unallocated: Vec<(String, &'a Claim)>,
     /// The extended resources that DRA can provide, each with its class.
     extended: Vec<(&'a ExtendedRequest, &'a str)>,
-    rules: SelectorEvaluator,
+    evaluator: SelectorEvaluator,
     steps: Cell<u32>,
     is_verified: bool,
     /// The first search error that is not a lack of devices or budget, such as a selector that cannot be evaluated.
-    error: OnceCell<String>,
+    error: OnceCell<AllocationError>,
 }
 
 impl<'a> PodClaims<'a> {
@@ -42,7 +40,7 @@ impl<'a> PodClaims<'a> {
     ///
     /// # Errors
     /// Returns the reason, in upstream's wording, if no node can be feasible.
-    pub(crate) fn of(pod: &'a Pod, snapshot: &'a ClusterSnapshot) -> Result<Self, String> {
+    pub(crate) fn of(pod: &'a Pod, snapshot: &'a ClusterSnapshot) -> Result<Self, ClaimError> {
         let devices = &snapshot.devices;
         let mut pod_claims = Self {
             devices,
@@ -50,25 +48,27 @@ impl<'a> PodClaims<'a> {
             allocated: Vec::new(),
             unallocated: Vec::new(),
             extended: Vec::new(),
-            rules: SelectorEvaluator::new(),
+            evaluator: SelectorEvaluator::new(),
             is_verified: false,
             error: OnceCell::new(),
             steps: Cell::new(STEPS_MAX),
         };
-        for one in &pod.extended {
-            if let Some(name) = devices.class_of(&one.resource) {
-                pod_claims.extended.push((one, name));
+
+        for request in &pod.extended {
+            if let Some(class) = devices.class_of(&request.resource) {
+                pod_claims.extended.push((request, class));
             }
         }
-        for one in &pod.device_claims {
-            let name =
-                one.claim.as_ref().ok_or_else(|| format!("pod {:?}: ResourceClaim not created yet", pod.key()))?;
+
+        for reference in &pod.device_claims {
+            let name = reference.claim.as_ref().ok_or_else(|| ClaimError::NotCreated { pod: pod.key() })?;
             let key = format!("{}/{name}", pod.namespace);
-            let claim = devices.resolve_claim(&key, name, pod, one.is_generated)?;
+            let claim = devices.resolve_claim(&key, name, pod, reference.is_generated)?;
+
             if claim.allocation.is_some() {
                 pod_claims.allocated.push((key, claim));
             } else if devices.assumed.contains_key(&key) {
-                return Err(format!("resource claim {key} is in the process of being allocated"));
+                return Err(ClaimError::BeingAllocated(key));
             } else {
                 pod_claims.check_classes(claim)?;
                 pod_claims.unallocated.push((key, claim));
@@ -77,12 +77,16 @@ impl<'a> PodClaims<'a> {
         Ok(pod_claims)
     }
 
-    fn check_classes(&self, claim: &Claim) -> Result<(), String> {
-        let mut subrequests = claim.requests.iter().flat_map(|request| &request.subrequests);
-        let missing = subrequests.find(|subrequest| !self.devices.classes.contains_key(&subrequest.class));
-        missing.map_or(Ok(()), |subrequest| {
-            Err(format!("request {}: device class {} does not exist", subrequest.name, subrequest.class))
-        })
+    fn check_classes(&self, claim: &Claim) -> Result<(), ClaimError> {
+        for subrequest in claim.requests.iter().flat_map(|request| &request.subrequests) {
+            if !self.devices.classes.contains_key(&subrequest.class) {
+                return Err(ClaimError::UnknownClass {
+                    request: subrequest.name.clone(),
+                    class: subrequest.class.clone(),
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Skips the device search, for a node that is known to have the devices.
@@ -94,7 +98,7 @@ impl<'a> PodClaims<'a> {
     /// other nodes used.
     pub(crate) fn on_chosen(&self, node: &Node) -> Vec<Grant> {
         self.steps.set(STEPS_MAX);
-        self.rules.refill();
+        self.evaluator.refill();
         self.on(node).unwrap_or_default()
     }
 
@@ -102,48 +106,62 @@ impl<'a> PodClaims<'a> {
     ///
     /// # Errors
     /// Returns the reason, in upstream's wording, if the node is not feasible.
-    pub(crate) fn on(&self, node: &Node) -> Result<Vec<Grant>, String> {
+    pub(crate) fn on(&self, node: &Node) -> Result<Vec<Grant>, AllocationError> {
         if self.stale_on(node).is_some() {
-            return Err(UNAVAILABLE.to_owned());
+            return Err(AllocationError::Unavailable);
         }
+
         let mut grants: Vec<Grant> =
             self.allocated.iter().map(|(key, _)| Grant { claim: key.clone(), allocation: None, made: None }).collect();
-        let made = extended::claim(self.pod, &self.extended, node);
-        let unallocated = self.unallocated.iter().map(|(key, claim)| (key, *claim));
-        let unallocated: Vec<(&String, &Claim)> =
-            unallocated.chain(made.as_ref().map(|(key, claim, _)| (key, claim))).collect();
-        if unallocated.is_empty() {
+
+        let extended = extended::claim(self.pod, &self.extended, node);
+        let unallocated = self.unallocated.iter().map(|(_, claim)| *claim);
+        let claims: Vec<&Claim> = unallocated.chain(extended.as_ref().map(|extended| &extended.claim)).collect();
+        if claims.is_empty() {
             return Ok(grants);
         }
-        if self.steps.get() == 0 {
-            return Err(search::TOO_LONG.to_owned());
+
+        let chosen = self.search(&claims, node)?;
+        let allocation_of = |index: usize| {
+            let devices: Vec<_> = chosen.iter().filter(|device| device.claim == index).collect();
+            allocation(claims[index], &devices, &self.devices.classes, node)
+        };
+
+        for (index, (key, _)) in self.unallocated.iter().enumerate() {
+            grants.push(Grant { claim: key.clone(), allocation: Some(allocation_of(index)), made: None });
         }
-        let claims: Vec<&Claim> = unallocated.iter().map(|(_, claim)| *claim).collect();
-        let found = search(self.devices, &self.rules, &claims, node, &self.steps).inspect_err(|why| {
-            if ![search::NONE, search::TOO_LONG, OVER_BUDGET].contains(&why.as_str()) {
-                self.error.get_or_init(|| why.clone());
-            }
-        })?;
-        grants.extend(unallocated.iter().enumerate().map(|(at, (key, claim))| {
-            let own: Vec<_> = found.iter().filter(|one| one.claim == at).collect();
-            let allocation = Some(allocation(claim, &own, &self.devices.classes, node));
-            let made = made.as_ref().filter(|_| at == self.unallocated.len());
-            let made =
-                made.map(|(_, claim, status)| GeneratedClaim { claim: claim.object.clone(), status: status.clone() });
-            Grant { claim: (*key).clone(), allocation, made }
-        }));
+        if let Some(ExtendedClaim { key, claim, status }) = &extended {
+            grants.push(Grant {
+                claim: key.clone(),
+                allocation: Some(allocation_of(claims.len() - 1)),
+                made: Some(GeneratedClaim { claim: claim.object.clone(), status: status.clone() }),
+            });
+        }
         Ok(grants)
     }
 
+    /// Searches a node with the remaining budget, and records an error that concerns all nodes.
+    fn search<'b>(&'b self, claims: &[&'b Claim], node: &'b Node) -> Result<Vec<Chosen<'b>>, AllocationError> {
+        if self.steps.get() == 0 {
+            return Err(AllocationError::OutOfSteps);
+        }
+
+        search(self.devices, &self.evaluator, claims, node, &self.steps).inspect_err(|error| {
+            if error.aborts_attempt() {
+                self.error.get_or_init(|| error.clone());
+            }
+        })
+    }
+
     /// Returns an error on any node searched so far that makes the pod unschedulable on all nodes.
-    pub(crate) fn error(&self) -> Option<&String> {
+    pub(crate) fn error(&self) -> Option<&AllocationError> {
         self.error.get()
     }
 
     /// Returns whether DRA provides the resource on a node that has no device plugin for it.
     pub(crate) fn provide(&self, resource: &str, node: &Node) -> bool {
-        let is_known = self.extended.iter().any(|(one, _)| one.resource == resource);
-        is_known && !extended::has_plugin(node, resource)
+        let has_class = self.extended.iter().any(|(request, _)| request.resource == resource);
+        has_class && !extended::has_plugin(node, resource)
     }
 
     /// Returns whether no device search is needed.
@@ -153,10 +171,10 @@ impl<'a> PodClaims<'a> {
 
     /// Returns an allocated claim whose devices are unusable on the node.
     fn stale_on(&self, node: &Node) -> Option<&(String, &'a Claim)> {
-        let serves = |claim: &Claim| {
+        let is_usable = |claim: &Claim| {
             claim.allocation.as_ref().is_some_and(|allocation| allocation.reaches(node)) && claim.is_bound().is_ok()
         };
-        self.allocated.iter().find(|(_, claim)| !serves(claim))
+        self.allocated.iter().find(|(_, claim)| !is_usable(claim))
     }
 
     /// Returns a claim to deallocate: its devices are unusable on the node, and no other pod has reserved it.
@@ -167,16 +185,23 @@ impl<'a> PodClaims<'a> {
 }
 
 impl Devices {
-    fn resolve_claim<'a>(&'a self, key: &str, name: &str, pod: &Pod, is_made: bool) -> Result<&'a Claim, String> {
-        let claim = self.claims.get(key).ok_or_else(|| format!("resourceclaim {name:?} not found"))?;
+    fn resolve_claim<'a>(
+        &'a self,
+        key: &str,
+        name: &str,
+        pod: &Pod,
+        is_generated: bool,
+    ) -> Result<&'a Claim, ClaimError> {
+        let claim = self.claims.get(key).ok_or_else(|| ClaimError::NotFound(name.to_owned()))?;
+
         if meta::is_being_deleted(&claim.object) {
-            return Err(format!("resourceclaim {name:?} is being deleted"));
+            return Err(ClaimError::BeingDeleted(name.to_owned()));
         }
-        if is_made && !claim.is_owned_by(&pod.uid) {
-            return Err(format!("ResourceClaim {key} was not created for Pod {} (Pod is not owner)", pod.key()));
+        if is_generated && !claim.is_owned_by(&pod.uid) {
+            return Err(ClaimError::NotOwned { claim: key.to_owned(), pod: pod.key() });
         }
         if claim.allocation.is_some() && !claim.admits(&pod.uid) {
-            return Err("resourceclaim in use".to_owned());
+            return Err(ClaimError::InUse);
         }
         Ok(claim)
     }

@@ -20,12 +20,13 @@ pub(super) fn allocation(
     classes: &HashMap<String, Class>,
     node: &Node,
 ) -> Value {
-    let results: Vec<Value> = chosen.iter().enumerate().map(|(at, one)| result(claim, one, at)).collect();
+    let results: Vec<Value> = chosen.iter().enumerate().map(|(index, device)| result(claim, device, index)).collect();
     let mut devices = json!({ "results": results });
     let config = config(claim, chosen, classes);
     if !config.is_empty() {
         devices["config"] = config.into();
     }
+
     let mut allocation = json!({ "devices": devices });
     if let Some(selector) = selector(chosen, node) {
         allocation["nodeSelector"] = selector;
@@ -33,11 +34,13 @@ pub(super) fn allocation(
     allocation
 }
 
-fn result(claim: &Claim, chosen: &Chosen<'_>, at: usize) -> Value {
+fn result(claim: &Claim, chosen: &Chosen<'_>, index: usize) -> Value {
     let Chosen { subrequest, offer, consumed, .. } = chosen;
-    let (spec, device) = (&offer.slice.spec, offer.device);
+    let spec = &offer.slice.spec;
+    let device = offer.device;
     let mut result =
         json!({ "request": subrequest.name, "driver": spec.driver, "pool": spec.pool.name, "device": device.name });
+
     let mut set = |field: &str, value: Value| result[field] = value;
     if subrequest.admin_access {
         set("adminAccess", true.into());
@@ -45,15 +48,17 @@ fn result(claim: &Claim, chosen: &Chosen<'_>, at: usize) -> Value {
     if !subrequest.tolerations.is_empty() {
         set("tolerations", subrequest.tolerations.clone().into());
     }
+
     if device.allow_multiple_allocations {
-        set("shareID", share_id(claim, at).into());
-        let written = |(name, amount): (&String, &api::quantity::Quantity)| {
-            (device.capacity[name].written.clone(), Value::from(amount.to_string()))
+        set("shareID", share_id(claim, index).into());
+        let entry = |(name, amount): (&String, &api::quantity::Quantity)| {
+            (device.capacity[name].published_name.clone(), Value::from(amount.to_string()))
         };
         if !consumed.is_empty() {
-            set("consumedCapacity", consumed.iter().map(written).collect::<Map>().into());
+            set("consumedCapacity", consumed.iter().map(entry).collect::<Map>().into());
         }
     }
+
     if !device.binding_conditions.is_empty() {
         set("bindingConditions", device.binding_conditions.clone().into());
         set("bindingFailureConditions", device.binding_failure_conditions.clone().into());
@@ -62,46 +67,58 @@ fn result(claim: &Claim, chosen: &Chosen<'_>, at: usize) -> Value {
 }
 
 /// Returns the ID of a device share. It is deterministic, so the same decision gives the same result.
-fn share_id(claim: &Claim, at: usize) -> String {
-    let (uid, version) = (meta::uid(&claim.object), format!("{}/{at}", meta::resource_version(&claim.object)));
-    let (high, low) = (mix(uid, &version), mix(&version, uid));
-    // UUID version 8 is for custom IDs.
-    let (first, second, third) = (high >> 32, high >> 16 & 0xffff, high & 0xfff);
-    let (fourth, fifth) = (low >> 48 & 0x3fff | 0x8000, low & 0xffff_ffff_ffff);
+fn share_id(claim: &Claim, index: usize) -> String {
+    let uid = meta::uid(&claim.object);
+    let version = format!("{}/{index}", meta::resource_version(&claim.object));
+    let high = mix(uid, &version);
+    let low = mix(&version, uid);
+
+    // The five groups of a UUID of version 8, which is for custom IDs. The fourth starts with the variant bits.
+    let first = high >> 32;
+    let second = (high >> 16) & 0xffff;
+    let third = high & 0xfff;
+    let fourth = ((low >> 48) & 0x3fff) | 0x8000;
+    let fifth = low & 0xffff_ffff_ffff;
     format!("{first:08x}-{second:04x}-8{third:03x}-{fourth:04x}-{fifth:012x}")
 }
 
 /// Returns the driver configuration: each class's once, then the claim's own.
 fn config(claim: &Claim, chosen: &[&Chosen<'_>], classes: &HashMap<String, Class>) -> Vec<Value> {
-    let mut subrequests: Vec<&SubRequest> = chosen.iter().map(|one| one.subrequest).collect();
+    let mut subrequests: Vec<&SubRequest> = chosen.iter().map(|device| device.subrequest).collect();
     subrequests.dedup_by_key(|subrequest| subrequest.name.as_str());
+
     let mut by_class: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    subrequests.iter().for_each(|subrequest| by_class.entry(&subrequest.class).or_default().push(&subrequest.name));
+    for subrequest in &subrequests {
+        by_class.entry(&subrequest.class).or_default().push(&subrequest.name);
+    }
+
     // An empty list means all requests.
     let entry = |source: &str, config: &Value, requests: Value| {
         let mut entry = config.clone();
         entry["source"] = source.into();
-        if requests.as_array().is_some_and(|all| !all.is_empty()) {
+        if requests.as_array().is_some_and(|names| !names.is_empty()) {
             entry["requests"] = requests;
         }
         entry
     };
-    let mut all = Vec::new();
+
+    let mut entries = Vec::new();
     for subrequest in &subrequests {
         if let Some(requests) = by_class.remove(subrequest.class.as_str())
             && let Some(class) = classes.get(&subrequest.class)
         {
-            all.extend(class.spec.config.iter().map(|one| entry("FromClass", one, json!(requests))));
+            entries.extend(class.spec.config.iter().map(|config| entry("FromClass", config, json!(requests))));
         }
     }
-    for one in &claim.config {
+
+    for config in &claim.config {
         let names: Vec<String> =
-            one.get("requests").and_then(|names| api_json::from_value(names.clone()).ok()).unwrap_or_default();
+            config.get("requests").and_then(|names| api_json::from_value(names.clone()).ok()).unwrap_or_default();
         if names.is_empty() || subrequests.iter().any(|subrequest| subrequest.is_named(&names)) {
-            all.push(entry("FromClaim", one, json!(names)));
+            entries.push(entry("FromClaim", config, json!(names)));
         }
     }
-    all
+    entries
 }
 
 /// Returns a selector for the nodes that can access all the devices, or `None` if all nodes can.
@@ -115,16 +132,23 @@ fn selector(chosen: &[&Chosen<'_>], node: &Node) -> Option<Value> {
             let name = json!([{ "key": "metadata.name", "operator": "In", "values": [node.name] }]);
             return Some(json!({ "nodeSelectorTerms": [{ "matchFields": name }] }));
         }
+
         let NodeAccess::Selected(_, selector) = access else { continue };
-        for field in ["matchExpressions", "matchFields"] {
-            let requirements = selector["nodeSelectorTerms"][0][field].as_array().into_iter().flatten();
-            for one in requirements {
-                let existing = term.entry(field).or_insert_with(|| json!([]));
-                if let Some(existing) = existing.as_array_mut().filter(|existing| !existing.contains(one)) {
-                    existing.push(one.clone());
-                }
+        add_requirements(&mut term, &selector["nodeSelectorTerms"][0]);
+    }
+
+    (!term.is_empty()).then(|| json!({ "nodeSelectorTerms": [term] }))
+}
+
+/// Adds the requirements of the node selector term `other` that `term` lacks.
+fn add_requirements(term: &mut Map, other: &Value) {
+    for field in ["matchExpressions", "matchFields"] {
+        for requirement in other[field].as_array().into_iter().flatten() {
+            if let Some(existing) = term.entry(field).or_insert_with(|| json!([])).as_array_mut()
+                && !existing.contains(requirement)
+            {
+                existing.push(requirement.clone());
             }
         }
     }
-    (!term.is_empty()).then(|| json!({ "nodeSelectorTerms": [term] }))
 }

@@ -13,19 +13,14 @@ use api::quantity::Quantity;
 use super::Devices;
 use super::capacity::{self, Consumed};
 use super::claim::{Claim, Constraint, SubRequest};
+use super::error::AllocationError;
 use super::pool::{Pool, PoolId};
 use super::selector::{DeviceMatches, SelectorEvaluator};
-use super::slice::{Device, Slice};
+use super::slice::{CounterId, Device, Slice};
 use crate::node::Node;
 
 /// The maximum number of devices per claim.
 const DEVICES_MAX: usize = 32;
-
-/// The generic failure reason.
-pub(super) const NONE: &str = "cannot allocate all claims";
-
-/// The reason when the step budget runs out. The wording is upstream's, which uses a timeout.
-pub(super) const TOO_LONG: &str = "timed out trying to allocate devices";
 
 /// A device that the node can access.
 #[derive(Clone, Copy)]
@@ -35,7 +30,7 @@ pub(super) struct Offer<'a> {
     pub(super) slice: &'a Slice,
     pub(super) device: &'a Device,
     /// The device's index in the slice.
-    at: usize,
+    index: usize,
 }
 
 /// A subrequest and its candidate devices.
@@ -70,7 +65,7 @@ struct Search<'s, 'a> {
     claims: &'s [&'a Claim],
     options: &'s Options<'a>,
     /// The remaining counters of each pool.
-    counters: BTreeMap<&'a PoolId, BTreeMap<&'a (String, String), Quantity>>,
+    counters: BTreeMap<&'a PoolId, BTreeMap<&'a CounterId, Quantity>>,
     chosen: Vec<Chosen<'a>>,
     steps: &'s Cell<u32>,
 }
@@ -81,70 +76,84 @@ struct Search<'s, 'a> {
 /// Returns the reason, in upstream's wording, if there is no solution.
 pub(super) fn search<'a>(
     devices: &'a Devices,
-    rules: &SelectorEvaluator,
+    evaluator: &SelectorEvaluator,
     claims: &[&'a Claim],
     node: &'a Node,
     steps: &Cell<u32>,
-) -> Result<Vec<Chosen<'a>>, String> {
+) -> Result<Vec<Chosen<'a>>, AllocationError> {
     let pools = devices.pools.of_node(node);
+
     let mut options = Options::new();
     for claim in claims {
         let mut requests = Vec::new();
         for request in &claim.requests {
             let mut subrequests = Vec::new();
             for subrequest in &request.subrequests {
-                subrequests.extend(fitting(devices, rules, &pools, node, subrequest)?);
+                subrequests.extend(candidates(devices, evaluator, &pools, node, subrequest)?);
             }
             if subrequests.is_empty() {
-                return Err(NONE.to_owned());
+                return Err(AllocationError::NoDevices);
             }
             requests.push(subrequests);
         }
         options.push(requests);
     }
-    let counters =
-        pools.iter().filter(|(_, pool)| !pool.counters.is_empty()).map(|(id, pool)| (*id, left(devices, pool)));
-    let counters = counters.collect();
+
+    let counters = pools
+        .iter()
+        .filter(|(_, pool)| !pool.counters.is_empty())
+        .map(|(id, pool)| (*id, remaining_counters(devices, pool)))
+        .collect();
+
     let mut search = Search { devices, claims, options: &options, counters, chosen: Vec::new(), steps };
-    match search.request(0, 0) {
-        true => Ok(search.chosen),
-        false if steps.get() == 0 => Err(TOO_LONG.to_owned()),
-        false => Err(NONE.to_owned()),
+    if search.satisfy_from(0, 0) {
+        Ok(search.chosen)
+    } else if steps.get() == 0 {
+        Err(AllocationError::OutOfSteps)
+    } else {
+        Err(AllocationError::NoDevices)
     }
 }
 
 /// Returns the candidates for a subrequest, or `None` if there are too few.
-fn fitting<'a>(
+fn candidates<'a>(
     devices: &'a Devices,
-    rules: &SelectorEvaluator,
+    evaluator: &SelectorEvaluator,
     pools: &[(&'a PoolId, &'a Pool)],
     node: &'a Node,
     subrequest: &'a SubRequest,
-) -> Result<Option<Candidates<'a>>, String> {
-    let class = devices.classes.get(&subrequest.class).map(|class| class.spec.selectors.as_slice()).unwrap_or_default();
+) -> Result<Option<Candidates<'a>>, AllocationError> {
+    let class_selectors =
+        devices.classes.get(&subrequest.class).map(|class| class.spec.selectors.as_slice()).unwrap_or_default();
+
     let mut offers = Vec::new();
     for (id, pool) in pools {
-        if let Some(reason) = pool.unusable {
+        if let Some(problem) = pool.problem {
             if subrequest.count().is_none() {
                 let (driver, name) = id;
-                return Err(format!(
-                    "request {}: asks for all devices, but resource pool {driver}/{name} is {reason}",
-                    subrequest.name
-                ));
+                return Err(AllocationError::UnusablePool {
+                    request: subrequest.name.clone(),
+                    pool: format!("{driver}/{name}"),
+                    problem,
+                });
             }
             continue;
         }
+
         for slice in pool.current.iter().filter(|slice| slice.concerns(node)) {
-            let matches = class.iter().chain(&subrequest.selectors).map(|selector| rules.results(selector, slice));
-            let matches = matches.collect::<Result<Vec<_>, _>>()?;
-            for (at, device) in slice.spec.devices.iter().enumerate() {
-                let offer = Offer { id, pool, slice, device, at };
+            let selectors = class_selectors.iter().chain(&subrequest.selectors);
+            let matches =
+                selectors.map(|selector| evaluator.results(selector, slice)).collect::<Result<Vec<_>, _>>()?;
+
+            for (index, device) in slice.spec.devices.iter().enumerate() {
+                let offer = Offer { id, pool, slice, device, index };
                 if slice.access_of(device).reaches(node) && offer.meets(&matches)? {
                     offers.push(offer);
                 }
             }
         }
     }
+
     let is_free = |offer: &Offer<'_>| offer.is_free(devices, subrequest);
     let need = match subrequest.count() {
         Some(count) => {
@@ -154,34 +163,35 @@ fn fitting<'a>(
         None if offers.iter().all(is_free) => offers.len(),
         None => return Ok(None),
     };
+
     Ok((need > 0 && offers.len() >= need).then_some(Candidates { subrequest, need, offers }))
 }
 
 /// Returns a pool's counters minus what its allocated devices consume.
-fn left<'a>(devices: &Devices, pool: &'a Pool) -> BTreeMap<&'a (String, String), Quantity> {
-    let mut left: BTreeMap<_, _> = pool.counters.iter().map(|(name, amount)| (name, amount.clone())).collect();
-    let all = pool.current.iter().flat_map(|slice| &slice.spec.devices);
-    for device in all.filter(|device| devices.taken.get(&device.id).is_some()) {
-        for (name, amount) in consumed(device) {
-            if let Some(left) = left.get_mut(&name) {
-                *left = left.minus(amount);
+fn remaining_counters<'a>(devices: &Devices, pool: &'a Pool) -> BTreeMap<&'a CounterId, Quantity> {
+    let mut remaining: BTreeMap<_, _> = pool.counters.iter().map(|(name, amount)| (name, amount.clone())).collect();
+
+    let pool_devices = pool.current.iter().flat_map(|slice| &slice.spec.devices);
+    for device in pool_devices.filter(|device| devices.taken.get(&device.id).is_some()) {
+        for (name, amount) in device.consumed_counters() {
+            if let Some(remaining) = remaining.get_mut(&name) {
+                *remaining = remaining.minus(amount);
             }
         }
     }
-    left
-}
-
-/// Returns the counters that a device consumes, by set and name.
-fn consumed(device: &Device) -> impl Iterator<Item = ((String, String), &Quantity)> {
-    let sets = device.consumes_counters.iter();
-    sets.flat_map(|set| set.counters.iter().map(|(name, one)| ((set.name.clone(), name.clone()), &one.value.0)))
+    remaining
 }
 
 impl Offer<'_> {
-    fn meets(&self, matches: &[DeviceMatches]) -> Result<bool, String> {
-        for matches in matches {
-            if !matches[self.at].clone()? {
-                return Ok(false);
+    /// Returns whether the device matches all selectors, given their results for its slice.
+    fn meets(&self, results: &[DeviceMatches]) -> Result<bool, AllocationError> {
+        for matches in results {
+            match &matches[self.index] {
+                Ok(true) => {}
+                Ok(false) => return Ok(false),
+                Err(error) => {
+                    return Err(AllocationError::Selector { device: self.device.id.clone(), error: error.clone() });
+                }
             }
         }
         Ok(true)
@@ -189,58 +199,65 @@ impl Offer<'_> {
 
     /// Returns whether the device is unallocated, tolerated and has enough capacity.
     fn is_free(&self, devices: &Devices, subrequest: &SubRequest) -> bool {
-        let taken = devices.taken.get(&self.device.id);
-        let is_taken = match self.device.allow_multiple_allocations {
-            true => taken.is_some_and(|usage| usage.whole > 0),
-            false => taken.is_some(),
-        };
-        (subrequest.admin_access || !is_taken)
-            && self.device.blocking.iter().all(|taint| subrequest.tolerates(taint))
+        let usage = devices.taken.get(&self.device.id);
+        let is_taken = usage.is_some_and(|usage| !self.device.allow_multiple_allocations || usage.exclusive > 0);
+        if is_taken && !subrequest.admin_access {
+            return false;
+        }
+
+        self.device.blocking.iter().all(|taint| subrequest.tolerates(taint))
             && self.share(devices, subrequest, [].iter()).is_some()
     }
 
+    /// Returns what a subrequest consumes of the device, or `None` if it does not fit beside the allocated and the
+    /// `pending` shares.
     fn share<'b>(
         &self,
         devices: &'b Devices,
         subrequest: &SubRequest,
-        beside: impl Iterator<Item = &'b Consumed> + Clone,
+        pending: impl Iterator<Item = &'b Consumed> + Clone,
     ) -> Option<Consumed> {
-        let own = devices.taken.get(&self.device.id).map(|usage| &usage.consumed);
-        let own = own.filter(|_| !subrequest.admin_access);
+        let usage = if subrequest.admin_access { None } else { devices.taken.get(&self.device.id) };
+        let allocated = usage.map(|usage| &usage.consumed);
+
         capacity::share(
             self.device,
             &self.slice.spec.driver,
             &subrequest.capacity.requests,
-            own.into_iter().chain(beside),
+            allocated.into_iter().chain(pending),
         )
     }
 }
 
 impl<'a> Search<'_, 'a> {
     /// Satisfies this request and all later ones.
-    fn request(&mut self, claim: usize, request: usize) -> bool {
+    fn satisfy_from(&mut self, claim: usize, request: usize) -> bool {
         let Some(requests) = self.options.get(claim) else { return true };
-        let Some(subrequests) = requests.get(request) else { return self.request(claim + 1, 0) };
-        (0..subrequests.len()).any(|subrequest| self.devices(Position { claim, request, subrequest }, 0, 0))
+        let Some(subrequests) = requests.get(request) else { return self.satisfy_from(claim + 1, 0) };
+
+        (0..subrequests.len()).any(|subrequest| self.select_devices(Position { claim, request, subrequest }, 0, 0))
     }
 
     /// Selects more devices after the `done` already selected. Starts at index `from`, because their order does not
     /// matter.
-    fn devices(&mut self, at: Position, done: usize, from: usize) -> bool {
-        let fitting = &self.options[at.claim][at.request][at.subrequest];
-        if done == fitting.need {
-            return self.request(at.claim, at.request + 1);
+    fn select_devices(&mut self, position: Position, done: usize, from: usize) -> bool {
+        let candidates = &self.options[position.claim][position.request][position.subrequest];
+        if done == candidates.need {
+            return self.satisfy_from(position.claim, position.request + 1);
         }
-        if done == 0 && !self.fits_in_claim(at, fitting.need) {
+        if done == 0 && !self.fits_in_claim(position, candidates.need) {
             return false;
         }
-        for (index, offer) in fitting.offers.iter().enumerate().skip(from) {
-            if fitting.offers.len() - index < fitting.need - done || !self.take_step() {
+
+        for (index, offer) in candidates.offers.iter().enumerate().skip(from) {
+            let too_few_left = candidates.offers.len() - index < candidates.need - done;
+            if too_few_left || !self.take_step() {
                 return false;
             }
-            let Some(chosen) = self.choose(at.claim, fitting.subrequest, offer) else { continue };
+
+            let Some(chosen) = self.choose(position.claim, candidates.subrequest, offer) else { continue };
             self.chosen.push(chosen);
-            if self.devices(at, done + 1, index + 1) {
+            if self.select_devices(position, done + 1, index + 1) {
                 return true;
             }
             self.chosen.pop();
@@ -254,21 +271,32 @@ impl<'a> Search<'_, 'a> {
     }
 
     /// Returns whether the claim can hold `need` more devices plus the minimum for its later requests.
-    fn fits_in_claim(&self, at: Position, need: usize) -> bool {
-        let least =
-            |subrequests: &Vec<Candidates<'_>>| subrequests.iter().map(|one| one.need).min().unwrap_or_default();
-        let later: usize = self.options[at.claim][at.request + 1..].iter().map(least).sum();
-        self.chosen.iter().filter(|one| one.claim == at.claim).count() + need + later <= DEVICES_MAX
+    fn fits_in_claim(&self, position: Position, need: usize) -> bool {
+        let least = |subrequests: &Vec<Candidates<'_>>| {
+            subrequests.iter().map(|candidates| candidates.need).min().unwrap_or_default()
+        };
+        let later: usize = self.options[position.claim][position.request + 1..].iter().map(least).sum();
+        let earlier = self.chosen.iter().filter(|chosen| chosen.claim == position.claim).count();
+
+        earlier + need + later <= DEVICES_MAX
     }
 
     /// Selects a device if it is compatible with all earlier selections.
     fn choose(&self, claim: usize, subrequest: &'a SubRequest, offer: &Offer<'a>) -> Option<Chosen<'a>> {
-        let same = self.chosen.iter().filter(|one| one.offer.device.id == offer.device.id);
-        let is_whole = !offer.device.allow_multiple_allocations;
-        let clashes = is_whole && same.clone().any(|one| !subrequest.admin_access || one.claim == claim);
+        let earlier_uses = self.chosen.iter().filter(|chosen| chosen.offer.device.id == offer.device.id);
+
+        // Admin access can share an exclusive device, but only with other claims.
+        let conflicts = |chosen: &Chosen<'_>| !subrequest.admin_access || chosen.claim == claim;
+        if !offer.device.allow_multiple_allocations && earlier_uses.clone().any(conflicts) {
+            return None;
+        }
+
         let holds = |constraint: &Constraint| self.holds(claim, constraint, subrequest, offer);
-        let fits = !clashes && self.claims[claim].constraints.iter().all(holds) && self.counters_suffice(offer);
-        let consumed = fits.then(|| offer.share(self.devices, subrequest, same.map(|one| &one.consumed)))??;
+        if !self.claims[claim].constraints.iter().all(holds) || !self.counters_suffice(offer) {
+            return None;
+        }
+
+        let consumed = offer.share(self.devices, subrequest, earlier_uses.map(|chosen| &chosen.consumed))?;
         Some(Chosen { claim, subrequest, offer: *offer, consumed })
     }
 
@@ -276,30 +304,44 @@ impl<'a> Search<'_, 'a> {
         if !constraint.applies_to(subrequest) {
             return true;
         }
-        let (name, alike) = match (&constraint.match_attribute, &constraint.distinct_attribute) {
+
+        let (name, must_match) = match (&constraint.match_attribute, &constraint.distinct_attribute) {
             (Some(name), _) => (name, true),
             (None, Some(name)) => (name, false),
             (None, None) => return false,
         };
         let Some(value) = offer.device.attributes.get(name) else { return false };
-        let mut others = self.chosen.iter().filter(|one| one.claim == claim && constraint.applies_to(one.subrequest));
-        others.all(|one| (one.offer.device.attributes.get(name) == Some(value)) == alike)
+
+        let mut others =
+            self.chosen.iter().filter(|chosen| chosen.claim == claim && constraint.applies_to(chosen.subrequest));
+        others.all(|chosen| (chosen.offer.device.attributes.get(name) == Some(value)) == must_match)
     }
 
     /// Returns whether the pool has enough counters for the device. A device in use has already consumed them.
     fn counters_suffice(&self, offer: &Offer<'_>) -> bool {
-        let Some(left) = self.counters.get(offer.id) else { return true };
-        let chosen =
-            self.chosen.iter().filter(|one| std::ptr::eq(one.offer.pool, offer.pool)).map(|one| one.offer.device);
-        let mut counted = BTreeSet::from([offer.device.id.as_str()]);
-        let is_new = |device: &&Device| self.devices.taken.get(&device.id).is_none();
-        let others: Vec<&Device> = chosen.filter(|one| counted.insert(&one.id)).filter(is_new).collect();
-        let is_used = !is_new(&offer.device) || self.chosen.iter().any(|one| one.offer.device.id == offer.device.id);
-        is_used
-            || consumed(offer.device).all(|(name, amount)| {
-                let same = others.iter().flat_map(|device| consumed(device)).filter(|(other, _)| *other == name);
-                let all = same.fold(amount.clone(), |sum, (_, one)| sum.plus(one));
-                left.get(&name).is_some_and(|left| all <= *left)
-            })
+        let Some(remaining) = self.counters.get(offer.id) else { return true };
+
+        let is_allocated = |device: &Device| self.devices.taken.get(&device.id).is_some();
+        if is_allocated(offer.device) || self.chosen.iter().any(|chosen| chosen.offer.device.id == offer.device.id) {
+            return true;
+        }
+
+        // `remaining` does not account for the devices that this search has newly selected.
+        let mut counted = BTreeSet::new();
+        let mut selected: Vec<&Device> = Vec::new();
+        for Chosen { offer: other, .. } in &self.chosen {
+            if std::ptr::eq(other.pool, offer.pool) && counted.insert(&other.device.id) && !is_allocated(other.device) {
+                selected.push(other.device);
+            }
+        }
+
+        offer.device.consumed_counters().all(|(id, amount)| {
+            let total = selected
+                .iter()
+                .flat_map(|device| device.consumed_counters())
+                .filter(|(other, _)| *other == id)
+                .fold(amount.clone(), |sum, (_, used)| sum.plus(used));
+            remaining.get(&id).is_some_and(|remaining| total <= *remaining)
+        })
     }
 }

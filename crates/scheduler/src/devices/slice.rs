@@ -4,10 +4,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, PoisonError};
 
+use api::quantity::Quantity;
 use api_json::Value;
 use serde::Deserialize;
 
 use super::capacity::{Amount, Capacity};
+use super::error::AllocationError;
 use super::selector::DeviceMatches;
 use crate::node::{Node, Taint};
 use crate::raw;
@@ -56,6 +58,15 @@ pub(super) struct Counters {
     #[serde(alias = "counterSet")]
     pub(super) name: String,
     pub(super) counters: BTreeMap<String, Counter>,
+}
+
+/// The names of a counter set and of a counter in it.
+pub(super) type CounterId = (String, String);
+
+impl Counters {
+    pub(super) fn amounts(&self) -> impl Iterator<Item = (CounterId, &Quantity)> {
+        self.counters.iter().map(|(name, counter)| ((self.name.clone(), name.clone()), &counter.value.0))
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -118,8 +129,8 @@ pub(super) fn qualified(name: &str, driver: &str) -> String {
 }
 
 /// Qualifies all names. If both forms are present, the qualified one wins.
-fn qualify<T>(all: BTreeMap<String, T>, driver: &str) -> BTreeMap<String, T> {
-    let (long, short): (BTreeMap<_, _>, BTreeMap<_, _>) = all.into_iter().partition(|(name, _)| name.contains('/'));
+fn qualify<T>(entries: BTreeMap<String, T>, driver: &str) -> BTreeMap<String, T> {
+    let (long, short): (BTreeMap<_, _>, BTreeMap<_, _>) = entries.into_iter().partition(|(name, _)| name.contains('/'));
     short.into_iter().map(|(name, value)| (qualified(&name, driver), value)).chain(long).collect()
 }
 
@@ -128,9 +139,11 @@ impl Slice {
     pub(super) fn read(object: &Value) -> Option<Self> {
         let mut slice = Self::deserialize(object).ok()?;
         let spec = &mut slice.spec;
-        slice.node_access = match spec.per_device_node_selection {
-            true => NodeAccess::PerDevice,
-            false => NodeAccess::of(&spec.node_name, spec.all_nodes, spec.node_selector.take()),
+
+        slice.node_access = if spec.per_device_node_selection {
+            NodeAccess::PerDevice
+        } else {
+            NodeAccess::of(&spec.node_name, spec.all_nodes, spec.node_selector.take())
         };
         for device in &mut spec.devices {
             device.complete(&spec.driver, &spec.pool.name);
@@ -140,9 +153,14 @@ impl Slice {
 
     /// Returns whether the slice is relevant to a node. Slices with shared counters are relevant to all nodes.
     pub(super) fn concerns(&self, node: &Node) -> bool {
-        let each = || self.spec.devices.iter().any(|device| device.node_access.reaches(node));
-        !self.spec.shared_counters.is_empty()
-            || if matches!(self.node_access, NodeAccess::PerDevice) { each() } else { self.node_access.reaches(node) }
+        if !self.spec.shared_counters.is_empty() {
+            return true;
+        }
+
+        match &self.node_access {
+            NodeAccess::PerDevice => self.spec.devices.iter().any(|device| device.node_access.reaches(node)),
+            access => access.reaches(node),
+        }
     }
 
     /// Returns the nodes that can access one of the slice's devices.
@@ -154,12 +172,13 @@ impl Slice {
     pub(super) fn selector_results(
         &self,
         selector: &str,
-        evaluate: impl FnOnce() -> Result<DeviceMatches, String>,
-    ) -> Result<DeviceMatches, String> {
+        evaluate: impl FnOnce() -> Result<DeviceMatches, AllocationError>,
+    ) -> Result<DeviceMatches, AllocationError> {
         let mut cache = self.match_cache.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(selector_results) = cache.get(selector) {
             return Ok(selector_results.clone());
         }
+
         let selector_results = evaluate()?;
         if cache.len() >= MAX_CACHED_SELECTORS {
             cache.clear();
@@ -170,24 +189,38 @@ impl Slice {
 }
 
 impl Device {
+    pub(super) fn consumed_counters(&self) -> impl Iterator<Item = (CounterId, &Quantity)> {
+        self.consumes_counters.iter().flat_map(Counters::amounts)
+    }
+
     /// Computes the derived fields.
     fn complete(&mut self, driver: &str, pool: &str) {
         self.id = id(driver, pool, &self.name);
         self.node_access = NodeAccess::of(&self.node_name, self.all_nodes, self.node_selector.take());
         self.attributes = qualify(std::mem::take(&mut self.attributes), driver);
-        self.capacity.iter_mut().for_each(|(name, capacity)| capacity.written.clone_from(name));
+
+        for (name, capacity) in &mut self.capacity {
+            capacity.published_name.clone_from(name);
+        }
         self.capacity = qualify(std::mem::take(&mut self.capacity), driver);
+
         let taints = std::mem::take(&mut self.taints).into_iter();
         let blocking = taints.filter(|taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute"));
-        self.blocking = blocking.map(|one| Taint { key: one.key, value: one.value, effect: one.effect }).collect();
+        self.blocking =
+            blocking.map(|taint| Taint { key: taint.key, value: taint.value, effect: taint.effect }).collect();
     }
 }
 
 impl NodeAccess {
-    fn of(node: &str, all: bool, selector: Option<Value>) -> Self {
+    fn of(node: &str, all_nodes: bool, selector: Option<Value>) -> Self {
+        if !node.is_empty() {
+            return Self::Node(node.to_owned());
+        }
+        if all_nodes {
+            return Self::Everywhere;
+        }
+
         match selector {
-            _ if !node.is_empty() => Self::Node(node.to_owned()),
-            _ if all => Self::Everywhere,
             Some(selector) => Self::Selected(terms(&selector), selector),
             None => Self::Nowhere,
         }

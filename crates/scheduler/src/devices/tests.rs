@@ -141,7 +141,7 @@ fn costly_selectors_fail_the_attempt() {
     gets(&slices, &json!({ "selectors": [rule(&huge)] }), "CEL runtime error: operation cancelled");
     // Each evaluation is within its own limit.
     let costly = format!("['x']{}[0] != ''", ".map(a, a+a+a+a+a+a+a+a+a+a)".repeat(6));
-    gets(&slices, &json!({ "selectors": [rule(&costly)] }), super::selector::OVER_BUDGET);
+    gets(&slices, &json!({ "selectors": [rule(&costly)] }), &super::error::AllocationError::OverBudget.to_string());
     gets(&[slice(gpus(&["x"; 2]), &json!({}))], &json!({ "selectors": [rule(&costly)] }), "a: 0");
 }
 
@@ -361,7 +361,12 @@ fn waits_for_binding_conditions() {
     };
     assert_eq!(actual(json!([])), Ok(false));
     assert_eq!(actual(json!([{ "type": "Attached", "status": "True" }])), Ok(true));
-    assert!(actual(json!([{ "type": "Broken", "status": "True", "reason": "No" }])).unwrap_err().contains("reason=No"));
+    assert!(
+        actual(json!([{ "type": "Broken", "status": "True", "reason": "No" }]))
+            .unwrap_err()
+            .to_string()
+            .contains("reason=No")
+    );
 }
 
 /// Returns the generated claim's name, its requests as `request count`, and the container mappings, for a pod on node

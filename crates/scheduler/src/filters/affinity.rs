@@ -26,7 +26,7 @@ pub(crate) struct AffinityCounts<'a> {
     anti_affinity: Domains<'a>,
     existing_anti_affinity: Domains<'a>,
     /// Whether no pod matches its affinity yet but it matches itself. The first pod of such a group can go anywhere.
-    first: bool,
+    is_first_of_group: bool,
 }
 
 /// Returns whether a term matches a pod.
@@ -54,54 +54,61 @@ pub(crate) fn domains<'a>(
 
 impl<'a> AffinityCounts<'a> {
     pub(crate) fn of(pod: &'a Pod, snapshot: &'a ClusterSnapshot) -> Self {
-        let mut all = Self::default();
+        let mut counts = Self::default();
         for class in snapshot.classes().affecting(&pod.namespace) {
             for term in class.representative.pod_anti_affinity.iter().filter(|term| term_matches(term, pod, snapshot)) {
-                add(&mut all.existing_anti_affinity, class, term, snapshot);
+                add(&mut counts.existing_anti_affinity, class, term, snapshot);
             }
         }
+
         if pod.pod_affinity.is_empty() && pod.pod_anti_affinity.is_empty() {
-            return all;
+            return counts;
         }
-        for class in pod.pod_affinity.first().into_iter().flat_map(|term| matching_classes(term, snapshot)) {
-            if pod.pod_affinity.iter().all(|term| term_matches(term, &class.representative, snapshot)) {
-                pod.pod_affinity.iter().for_each(|term| add(&mut all.affinity, class, term, snapshot));
+
+        // A pod counts only if it matches all terms, so any one term finds the classes to check.
+        let matches_affinity = |other: &Pod| pod.pod_affinity.iter().all(|term| term_matches(term, other, snapshot));
+        if let Some(first) = pod.pod_affinity.first() {
+            for class in matching_classes(first, snapshot).filter(|class| matches_affinity(&class.representative)) {
+                for term in &pod.pod_affinity {
+                    add(&mut counts.affinity, class, term, snapshot);
+                }
             }
         }
+        counts.is_first_of_group = counts.affinity.is_empty() && matches_affinity(pod);
+
         for term in &pod.pod_anti_affinity {
-            matching_classes(term, snapshot).for_each(|class| add(&mut all.anti_affinity, class, term, snapshot));
+            for class in matching_classes(term, snapshot) {
+                add(&mut counts.anti_affinity, class, term, snapshot);
+            }
         }
-        all.first = all.affinity.is_empty() && pod.pod_affinity.iter().all(|term| term_matches(term, pod, snapshot));
-        all
+        counts
     }
 
     fn satisfies_existing(&self, node: &Node) -> bool {
-        let there =
+        let is_repelled =
             |(key, value): &(String, String)| self.existing_anti_affinity.contains_key(&(key.as_str(), value.as_str()));
-        self.existing_anti_affinity.is_empty() || !node.labels.iter().any(there)
+        self.existing_anti_affinity.is_empty() || !node.labels.iter().any(is_repelled)
     }
 
     fn satisfies_affinity(&self, pod: &Pod, node: &Node) -> bool {
-        let domain = |term: &'_ PodTerm| label(&node.labels, &term.topology_key);
-        let there = |term: &PodTerm| {
-            domain(term)
-                .is_some_and(|value| self.first || self.affinity.contains_key(&(term.topology_key.as_str(), value)))
-        };
-        pod.pod_affinity.iter().all(there)
+        pod.pod_affinity.iter().all(|term| {
+            let Some(value) = label(&node.labels, &term.topology_key) else { return false };
+            self.is_first_of_group || self.affinity.contains_key(&(term.topology_key.as_str(), value))
+        })
     }
 
     fn satisfies_anti_affinity(&self, pod: &Pod, node: &Node) -> bool {
-        let there = |term: &PodTerm| {
+        let is_violated = |term: &PodTerm| {
             label(&node.labels, &term.topology_key)
                 .is_some_and(|value| self.anti_affinity.contains_key(&(term.topology_key.as_str(), value)))
         };
-        !pod.pod_anti_affinity.iter().any(there)
+        !pod.pod_anti_affinity.iter().any(is_violated)
     }
 }
 
-fn add<'a>(to: &mut Domains<'a>, class: &'a Class, term: &'a PodTerm, snapshot: &'a ClusterSnapshot) {
+fn add<'a>(counts: &mut Domains<'a>, class: &'a Class, term: &'a PodTerm, snapshot: &'a ClusterSnapshot) {
     for (domain, count) in domains(class, &term.topology_key, snapshot) {
-        *to.entry(domain).or_default() += count;
+        *counts.entry(domain).or_default() += count;
     }
 }
 

@@ -16,9 +16,8 @@ fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
 }
 
 fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
-    cycle
-        .devices
-        .on(on.node)
-        .err()
-        .map_or(Rejection { reasons: vec![], unresolvable: true }, |why| Rejection::unresolvable(&why))
+    match cycle.devices.on(on.node) {
+        Ok(_) => Rejection::unexplained(),
+        Err(error) => Rejection::unresolvable(&error.to_string()),
+    }
 }

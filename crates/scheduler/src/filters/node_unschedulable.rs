@@ -9,9 +9,13 @@ use crate::place::{Candidate, Cycle};
 pub(super) const FILTER: Filter = Filter { name: "NodeUnschedulable", applies: |_| true, check, explain };
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
+    if !on.node.unschedulable {
+        return true;
+    }
+
     let taint =
-        || Taint { key: "node.kubernetes.io/unschedulable".into(), value: String::new(), effect: "NoSchedule".into() };
-    !on.node.unschedulable || cycle.pod.tolerates(&taint())
+        Taint { key: "node.kubernetes.io/unschedulable".into(), value: String::new(), effect: "NoSchedule".into() };
+    cycle.pod.tolerates(&taint)
 }
 
 fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Rejection {

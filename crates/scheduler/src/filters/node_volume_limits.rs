@@ -5,6 +5,7 @@ use std::collections::HashSet;
 
 use super::{Filter, Rejection};
 use crate::place::{Candidate, Cycle};
+use crate::storage::CsiVolume;
 
 /// The NodeVolumeLimits filter.
 pub(super) const FILTER: Filter = Filter { name: "NodeVolumeLimits", applies, check, explain };
@@ -18,25 +19,28 @@ fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     let Some(limits) = storage.drivers.limits(&on.node.name) else {
         return true;
     };
-    let volumes = |pod: &crate::Pod| -> Vec<(String, String)> {
+    let volumes = |pod: &crate::Pod| -> Vec<CsiVolume> {
         let names = pod.claims.iter().map(|(name, _)| format!("{}/{name}", pod.namespace));
         names.filter_map(|key| storage.csi_volume(&key)).collect()
     };
 
     let mut needed = volumes(cycle.pod);
-    needed.retain(|(driver, _)| limits.contains_key(driver));
+    needed.retain(|volume| limits.contains_key(&volume.driver));
     if needed.is_empty() {
         return true;
     }
 
     let others = on.state.pods.values().chain(on.state.nominated_ahead(cycle.pod));
-    let mut attached: HashSet<(String, String)> = others.flat_map(|pod| volumes(pod)).collect();
+    let mut attached: HashSet<CsiVolume> = others.flat_map(|pod| volumes(pod)).collect();
 
     // A volume that is already attached needs no slot, even on a node that is over its limit.
     needed.retain(|volume| !attached.contains(volume));
     attached.extend(needed.iter().cloned());
 
-    needed.iter().all(|(driver, _)| attached.iter().filter(|(other, _)| other == driver).count() <= limits[driver])
+    needed.iter().all(|volume| {
+        let count = attached.iter().filter(|other| other.driver == volume.driver).count();
+        count <= limits[&volume.driver]
+    })
 }
 
 fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Rejection {

@@ -3,6 +3,7 @@
 //! <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#how-pods-with-resource-requests-are-scheduled>.
 
 use super::{Filter, Rejection};
+use crate::amounts::Amounts;
 use crate::place::{Candidate, Cycle};
 
 /// The NodeResourcesFit filter.
@@ -28,38 +29,62 @@ fn has_too_many_pods(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
 }
 
 fn resource_fits<'a>(cycle: &'a Cycle<'_>, on: &'a Candidate<'_>) -> impl Iterator<Item = ResourceFit<'a>> {
-    let (pod, allocatable, taken) = (&cycle.pod.requests, &on.node.allocatable, &on.state.requested);
+    let requests = &cycle.pod.requests;
+    let allocatable = &on.node.allocatable;
+    let taken = &on.state.requested;
     let nominated = on.state.requests_nominated_ahead(cycle.pod);
-    let of = |name, amount, allocatable, [taken, nominated]: [i64; 2]| ResourceFit {
-        name,
-        amount,
-        allocatable,
-        taken: taken + nominated,
-    };
-    let storage = [taken.ephemeral_storage, nominated.ephemeral_storage];
-    let known = [
-        of("cpu", pod.milli_cpu, allocatable.milli_cpu, [taken.milli_cpu, nominated.milli_cpu]),
-        of("memory", pod.memory, allocatable.memory, [taken.memory, nominated.memory]),
-        of("ephemeral-storage", pod.ephemeral_storage, allocatable.ephemeral_storage, storage),
+
+    let standard = [
+        ResourceFit {
+            name: "cpu",
+            amount: requests.milli_cpu,
+            allocatable: allocatable.milli_cpu,
+            taken: taken.milli_cpu + nominated.milli_cpu,
+        },
+        ResourceFit {
+            name: "memory",
+            amount: requests.memory,
+            allocatable: allocatable.memory,
+            taken: taken.memory + nominated.memory,
+        },
+        ResourceFit {
+            name: "ephemeral-storage",
+            amount: requests.ephemeral_storage,
+            allocatable: allocatable.ephemeral_storage,
+            taken: taken.ephemeral_storage + nominated.ephemeral_storage,
+        },
     ];
-    let amount = |of: &std::collections::BTreeMap<String, i64>, name: &str| of.get(name).copied().unwrap_or_default();
-    let others = pod.extended.iter().filter(|(name, _)| !cycle.devices.provide(name, on.node));
-    let others = others.map(move |(name, requested)| ResourceFit {
+
+    // The DynamicResources filter checks the resources that DRA provides.
+    let not_from_dra = requests.extended.iter().filter(|(name, _)| !cycle.devices.provide(name, on.node));
+    let extended = not_from_dra.map(move |(name, requested)| ResourceFit {
         name,
         amount: *requested,
-        allocatable: amount(&allocatable.extended, name),
-        taken: amount(&taken.extended, name) + amount(&nominated.extended, name),
+        allocatable: extended_amount(allocatable, name),
+        taken: extended_amount(taken, name) + extended_amount(&nominated, name),
     });
-    known.into_iter().chain(others)
+
+    standard.into_iter().chain(extended)
+}
+
+fn extended_amount(amounts: &Amounts, name: &str) -> i64 {
+    amounts.extended.get(name).copied().unwrap_or_default()
 }
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
-    !has_too_many_pods(cycle, on) && !resource_fits(cycle, on).any(|one| one.lacks())
+    !has_too_many_pods(cycle, on) && !resource_fits(cycle, on).any(|resource| resource.lacks())
 }
 
 fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
-    let lacking: Vec<ResourceFit<'_>> = resource_fits(cycle, on).filter(ResourceFit::lacks).collect();
-    let full = has_too_many_pods(cycle, on).then(|| "Too many pods".to_owned());
-    let reasons = full.into_iter().chain(lacking.iter().map(|one| format!("Insufficient {}", one.name))).collect();
-    Rejection { reasons, unresolvable: lacking.iter().any(|one| one.amount > one.allocatable) }
+    let mut reasons = Vec::new();
+    if has_too_many_pods(cycle, on) {
+        reasons.push("Too many pods".to_owned());
+    }
+
+    let mut unresolvable = false;
+    for resource in resource_fits(cycle, on).filter(ResourceFit::lacks) {
+        reasons.push(format!("Insufficient {}", resource.name));
+        unresolvable |= resource.amount > resource.allocatable;
+    }
+    Rejection { reasons, unresolvable }
 }

@@ -23,7 +23,7 @@ struct Constraint<'a> {
     /// The pod count of the emptiest domain.
     min_count: i64,
     /// 1 if the pod matches the constraint's selector, otherwise 0.
-    own: i64,
+    self_match: i64,
 }
 
 /// Returns whether a node's pods count towards a constraint.
@@ -38,8 +38,8 @@ pub(crate) fn counted<'a>(
     pod: &Pod,
     snapshot: &'a ClusterSnapshot,
 ) -> impl Iterator<Item = &'a Class> {
-    let all = snapshot.classes().within(&pod.namespace);
-    all.filter(|class| !class.representative.deleting && selects(spread, &class.representative))
+    let classes = snapshot.classes().within(&pod.namespace);
+    classes.filter(|class| !class.representative.deleting && selects(spread, &class.representative))
 }
 
 /// Returns whether a constraint counts a pod of its namespace. As upstream, an empty selector counts none.
@@ -66,24 +66,7 @@ pub(super) fn full_keys<'a>(pod: &'a Pod, node: &Node, other: &Pod, snapshot: &'
 impl<'a> SpreadState<'a> {
     pub(crate) fn of(pod: &'a Pod, snapshot: &'a ClusterSnapshot) -> Self {
         let required: Vec<&Spread> = pod.spread.iter().filter(|spread| spread.required).collect();
-        let has_all = |node: &Node| {
-            required.len() == 1 || required.iter().all(|spread| label(&node.labels, &spread.topology_key).is_some())
-        };
-        let constraint = |spread: &'a Spread| {
-            let within = |node: &'a Node| {
-                label(&node.labels, &spread.topology_key).filter(|_| has_all(node) && counts(spread, pod, node))
-            };
-            let mut domains: FxHashMap<&str, i64> =
-                snapshot.nodes().filter_map(|(_, node)| within(node)).map(|domain| (domain, 0)).collect();
-            for (slot, count) in counted(spread, pod, snapshot).flat_map(|class| &class.nodes) {
-                if let Some(domain) = snapshot.node_at(*slot).and_then(within) {
-                    *domains.entry(domain).or_default() += count;
-                }
-            }
-            let min_count = min_count(spread, domains.values().copied());
-            Constraint { spread, domains, min_count, own: i64::from(spread.selector.matches(&pod.labels)) }
-        };
-        Self(required.iter().map(|spread| constraint(spread)).collect())
+        Self(required.iter().map(|spread| Constraint::count(spread, &required, pod, snapshot)).collect())
     }
 }
 
@@ -95,7 +78,29 @@ fn min_count(spread: &Spread, counts: impl ExactSizeIterator<Item = i64>) -> i64
     counts.min().unwrap_or_default()
 }
 
-impl Constraint<'_> {
+impl<'a> Constraint<'a> {
+    /// Counts the matching pods in each domain of `spread`, which is one of the pod's `required` constraints.
+    fn count(spread: &'a Spread, required: &[&Spread], pod: &Pod, snapshot: &'a ClusterSnapshot) -> Self {
+        let domain_of = |node: &'a Node| {
+            let domain = label(&node.labels, &spread.topology_key)?;
+            let has_all_keys =
+                required.len() == 1 || required.iter().all(|other| label(&node.labels, &other.topology_key).is_some());
+            (has_all_keys && counts(spread, pod, node)).then_some(domain)
+        };
+
+        // Domains without matching pods count towards the minimum too.
+        let mut domains: FxHashMap<&str, i64> =
+            snapshot.nodes().filter_map(|(_, node)| domain_of(node)).map(|domain| (domain, 0)).collect();
+        for (slot, count) in counted(spread, pod, snapshot).flat_map(|class| &class.nodes) {
+            if let Some(domain) = snapshot.node_at(*slot).and_then(domain_of) {
+                *domains.entry(domain).or_default() += count;
+            }
+        }
+
+        let min_count = min_count(spread, domains.values().copied());
+        Self { spread, domains, min_count, self_match: i64::from(spread.selector.matches(&pod.labels)) }
+    }
+
     /// Returns whether the skew is allowed, or `None` if the node lacks the topology label.
     fn holds(&self, pod: &Pod, on: &Candidate<'_>) -> Option<bool> {
         let is_counted = |nominee: &Pod| nominee.namespace == pod.namespace && selects(self.spread, nominee);
@@ -112,7 +117,7 @@ impl Constraint<'_> {
         let counts = self.domains.iter().map(|(name, stored)| if *name == domain { count } else { *stored });
         let minimum = if extra == 0 { self.min_count } else { min_count(self.spread, counts) };
 
-        Some(count + self.own - minimum <= self.spread.max_skew)
+        Some(count + self.self_match - minimum <= self.spread.max_skew)
     }
 }
 
@@ -125,12 +130,15 @@ fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
 }
 
 fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
-    let broken =
-        cycle.spreading.0.iter().map(|constraint| constraint.holds(cycle.pod, on)).find(|held| *held != Some(true));
-    match broken {
-        Some(None) => {
-            Rejection::unresolvable("node(s) didn't match pod topology spread constraints (missing required label)")
+    for constraint in &cycle.spreading.0 {
+        let Some(holds) = constraint.holds(cycle.pod, on) else {
+            return Rejection::unresolvable(
+                "node(s) didn't match pod topology spread constraints (missing required label)",
+            );
+        };
+        if !holds {
+            break;
         }
-        _ => Rejection::resolvable("node(s) didn't match pod topology spread constraints"),
     }
+    Rejection::resolvable("node(s) didn't match pod topology spread constraints")
 }

@@ -17,5 +17,8 @@ fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
 }
 
 fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
-    cycle.storage.on(on.node).err().map_or(Rejection { reasons: vec![], unresolvable: true }, Rejection::unresolvable)
+    match cycle.storage.on(on.node) {
+        Ok(_) => Rejection::unexplained(),
+        Err(conflict) => Rejection { reasons: vec![conflict.to_string()], unresolvable: true },
+    }
 }

@@ -18,7 +18,9 @@ impl Pod {
 /// Returns everything that [`Pod::read`] depends on, except the namespace and name.
 fn inputs(object: &Value) -> impl PartialEq + '_ {
     let pod = api_views::Pod::of(object);
-    let (metadata, status) = (pod.metadata(), pod.status());
+    let metadata = pod.metadata();
+    let status = pod.status();
+
     (
         (metadata.uid(), metadata.labels(), metadata.deletion_timestamp(), metadata.owner_references()),
         (status.start_time(), status.nominated_node_name(), status.resource_claim_statuses()),

@@ -2,29 +2,30 @@
 //! Spec: `NodeResourcesBalancedAllocation` in
 //! <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
 
-use super::Score;
+use super::{MAX, Score};
+use crate::amounts::Amounts;
 use crate::place::{Candidate, Cycle};
 
 /// The balanced allocation score.
-pub(super) const SCORE: Score = Score { weight: 1, all };
+pub(super) const SCORE: Score = Score { weight: 1, score_nodes };
 
-fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
-    let pod = &cycle.pod.requests;
-    if pod.milli_cpu == 0 && pod.memory == 0 {
+fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
+    let requests = &cycle.pod.requests;
+    if requests.milli_cpu == 0 && requests.memory == 0 {
         return None;
     }
-    let score = |one: &Candidate<'_>| {
-        let (allocatable, taken) = (&one.node.allocatable, &one.state.requested);
-        let shares = [
-            share(taken.milli_cpu + pod.milli_cpu, allocatable.milli_cpu),
-            share(taken.memory.saturating_add(pod.memory), allocatable.memory),
-        ];
-        match shares {
-            [Some(cpu), Some(memory)] => 100.0 * (1.0 - (cpu - memory).abs() / 2.0),
-            _ => 100.0,
-        }
-    };
-    Some(nodes.iter().map(|one| score(one) as i64).collect())
+
+    Some(nodes.iter().map(|candidate| score(requests, candidate)).collect())
+}
+
+fn score(requests: &Amounts, on: &Candidate<'_>) -> i64 {
+    let allocatable = &on.node.allocatable;
+    let taken = &on.state.requested;
+    let Some(cpu) = share(taken.milli_cpu + requests.milli_cpu, allocatable.milli_cpu) else { return MAX };
+    let Some(memory) = share(taken.memory.saturating_add(requests.memory), allocatable.memory) else { return MAX };
+
+    let standard_deviation = (cpu - memory).abs() / 2.0;
+    (MAX as f64 * (1.0 - standard_deviation)) as i64
 }
 
 fn share(taken: i64, allocatable: i64) -> Option<f64> {

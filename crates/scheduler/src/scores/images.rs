@@ -5,7 +5,7 @@ use super::{MAX, Score};
 use crate::place::{Candidate, Cycle};
 
 /// The ImageLocality score.
-pub(super) const SCORE: Score = Score { weight: 1, all };
+pub(super) const SCORE: Score = Score { weight: 1, score_nodes };
 
 /// Images smaller than this are pulled too quickly to matter.
 const SMALL: i64 = 23 << 20;
@@ -13,21 +13,22 @@ const SMALL: i64 = 23 << 20;
 /// The size per container above which the score stops growing.
 const LARGE: i64 = 1000 << 20;
 
-fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
+fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     let images = &cycle.pod.images;
     if images.iter().all(|name| cycle.snapshot.nodes_with_image(name) == 0) {
         return None;
     }
+
     let large = LARGE * i64::try_from(images.len()).unwrap_or(1);
-    let score = |one: &Candidate<'_>| {
-        let sum: i64 = images.iter().map(|name| worth(cycle, one, name)).sum();
+    let score = |candidate: &Candidate<'_>| {
+        let sum: i64 = images.iter().map(|name| weighted_size(cycle, candidate, name)).sum();
         MAX * (sum.clamp(SMALL, large) - SMALL) / (large - SMALL)
     };
     Some(nodes.iter().map(score).collect())
 }
 
 /// An image on few nodes counts less, so that pods do not all follow the first one.
-fn worth(cycle: &Cycle<'_>, on: &Candidate<'_>, name: &str) -> i64 {
+fn weighted_size(cycle: &Cycle<'_>, on: &Candidate<'_>, name: &str) -> i64 {
     let spread = cycle.snapshot.nodes_with_image(name) as f64 / cycle.snapshot.len() as f64;
     on.node.image(name).map_or(0, |bytes| (bytes as f64 * spread) as i64)
 }

@@ -5,27 +5,35 @@ use super::{MAX, Score};
 use crate::place::{Candidate, Cycle};
 
 /// The least-allocated score.
-pub(super) const SCORE: Score = Score { weight: 1, all };
+pub(super) const SCORE: Score = Score { weight: 1, score_nodes };
 
-fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
-    Some(nodes.iter().map(|one| score(cycle, one)).collect())
+fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
+    Some(nodes.iter().map(|candidate| score(cycle, candidate)).collect())
 }
 
 fn score(cycle: &Cycle<'_>, on: &Candidate<'_>) -> i64 {
-    let (pod, allocatable, taken) = (&cycle.pod.scoring_requests, &on.node.allocatable, &on.state.scoring_requested);
-    let both = [
-        (allocatable.milli_cpu, taken.milli_cpu + pod.milli_cpu),
-        (allocatable.memory, taken.memory.saturating_add(pod.memory)),
-    ];
-    let (sum, count) = both
-        .into_iter()
-        .filter(|(allocatable, _)| *allocatable > 0)
-        .fold((0, 0), |(sum, count), (allocatable, taken)| (sum + share(allocatable - taken, allocatable), count + 1));
-    if count == 0 { 0 } else { sum / count }
+    let requests = &cycle.pod.scoring_requests;
+    let allocatable = &on.node.allocatable;
+    let taken = &on.state.scoring_requested;
+
+    let cpu = free_share(taken.milli_cpu + requests.milli_cpu, allocatable.milli_cpu);
+    let memory = free_share(taken.memory.saturating_add(requests.memory), allocatable.memory);
+    match (cpu, memory) {
+        (Some(cpu), Some(memory)) => (cpu + memory) / 2,
+        _ => cpu.or(memory).unwrap_or_default(),
+    }
 }
 
-/// Returns the free fraction, scaled to `MAX`.
-fn share(left: i64, all: i64) -> i64 {
-    // The product overflows above 92 PB. Dividing first is precise enough at that size.
-    left.max(0).checked_mul(MAX).map_or_else(|| left / (all / MAX).max(1), |product| product / all)
+/// Returns the free fraction, scaled to `MAX`, or `None` if the node has none of the resource.
+fn free_share(taken: i64, allocatable: i64) -> Option<i64> {
+    if allocatable <= 0 {
+        return None;
+    }
+
+    let free = (allocatable - taken).max(0);
+    match free.checked_mul(MAX) {
+        Some(product) => Some(product / allocatable),
+        // The product overflows above 92 PB. Dividing first is precise enough at that size.
+        None => Some(free / (allocatable / MAX).max(1)),
+    }
 }

@@ -5,15 +5,20 @@ use super::{Score, scale_to_max};
 use crate::place::{Candidate, Cycle};
 
 /// The NodeAffinity score.
-pub(super) const SCORE: Score = Score { weight: 2, all };
+pub(super) const SCORE: Score = Score { weight: 2, score_nodes };
 
-fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
+fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     let preferred = &cycle.pod.preferred_nodes;
     if preferred.is_empty() {
         return None;
     }
-    let sum = |one: &Candidate<'_>| -> i64 {
-        preferred.iter().filter(|preferred| preferred.term.matches(one.node)).map(|preferred| preferred.weight).sum()
+
+    let sum = |candidate: &Candidate<'_>| -> i64 {
+        preferred
+            .iter()
+            .filter(|preferred| preferred.term.matches(candidate.node))
+            .map(|preferred| preferred.weight)
+            .sum()
     };
     Some(scale_to_max(nodes.iter().map(sum)))
 }

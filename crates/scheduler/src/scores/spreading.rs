@@ -16,7 +16,7 @@ use crate::snapshot::{Class, Slot};
 use crate::terms::Spread;
 
 /// The PodTopologySpread score.
-pub(super) const SCORE: Score = Score { weight: 2, all };
+pub(super) const SCORE: Score = Score { weight: 2, score_nodes };
 
 /// The label whose domains are single nodes.
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -36,28 +36,32 @@ struct Constraint<'a> {
     weight: f64,
 }
 
-fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
+fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     let pod = cycle.pod;
     if pod.spread.is_empty() {
         if pod.controller.is_empty() {
             return None;
         }
-        let alike = |_: &Spread| {
+
+        let siblings = |_: &Spread| {
             cycle.snapshot.classes().siblings_of(pod).filter(|class| !class.representative.deleting).collect()
         };
-        let default_spreads = default_spreads();
-        return Some(normalized(&scores(cycle, nodes, &default_spreads, false, alike)));
+        return Some(normalized(&scores(cycle, nodes, &default_spreads(), MissingKey::SkipConstraint, siblings)));
     }
+
     let preferred: Vec<Spread> = pod.spread.iter().filter(|spread| !spread.required).cloned().collect();
     if preferred.is_empty() {
         return None;
     }
-    let scores = scores(cycle, nodes, &preferred, true, |spread| counted(spread, pod, cycle.snapshot).collect());
+
+    let scores = scores(cycle, nodes, &preferred, MissingKey::IgnoreNode, |spread| {
+        counted(spread, pod, cycle.snapshot).collect()
+    });
     Some(normalized(&scores))
 }
 
 fn default_spreads() -> Vec<Spread> {
-    let of = |(key, max_skew): (&str, i64)| Spread {
+    let spread = |(key, max_skew): (&str, i64)| Spread {
         topology_key: key.to_owned(),
         max_skew,
         min_domains: 1,
@@ -66,55 +70,79 @@ fn default_spreads() -> Vec<Spread> {
         honors_taints: false,
         selector: api::selector::Labels::nothing(),
     };
-    DEFAULTS.into_iter().map(of).collect()
+    DEFAULTS.into_iter().map(spread).collect()
 }
 
-/// Returns how full each node's domains are, or `None` for an ignored node. With `strict`, a node needs the labels of
-/// all constraints.
+/// What to do if a node lacks the topology label of a constraint.
+#[derive(PartialEq)]
+enum MissingKey {
+    SkipConstraint,
+    IgnoreNode,
+}
+
+/// Returns how full each node's domains are, or `None` for an ignored node.
 fn scores<'a>(
     cycle: &'a Cycle<'a>,
     nodes: &[Candidate<'a>],
     spreads: &'a [Spread],
-    strict: bool,
-    alike: impl Fn(&'a Spread) -> Vec<&'a Class>,
+    missing_key: MissingKey,
+    matching_classes: impl Fn(&'a Spread) -> Vec<&'a Class>,
 ) -> Vec<Option<i64>> {
-    let has_all = |node: &Node| !strict || spreads.iter().all(|one| label(&node.labels, &one.topology_key).is_some());
-    let known: Vec<&Candidate<'_>> = nodes.iter().filter(|one| has_all(one.node)).collect();
-    let counting = |spread: &'a Spread| constraint(cycle, &known, spread, &alike(spread), &has_all);
+    let is_eligible = |node: &Node| {
+        missing_key == MissingKey::SkipConstraint
+            || spreads.iter().all(|spread| label(&node.labels, &spread.topology_key).is_some())
+    };
+    let eligible: Vec<&Candidate<'_>> = nodes.iter().filter(|candidate| is_eligible(candidate.node)).collect();
+
+    let counting = |spread: &'a Spread| constraint(cycle, &eligible, spread, &matching_classes(spread), &is_eligible);
     let constraints: Vec<Constraint<'_>> = spreads.iter().map(counting).collect();
-    let sum = |one: &Candidate<'_>| -> f64 { constraints.iter().filter_map(|constraint| constraint.score(one)).sum() };
-    nodes.iter().map(|one| has_all(one.node).then(|| sum(one).round() as i64)).collect()
+
+    let sum = |candidate: &Candidate<'_>| -> f64 {
+        constraints.iter().filter_map(|constraint| constraint.score(candidate)).sum()
+    };
+    nodes.iter().map(|candidate| is_eligible(candidate.node).then(|| sum(candidate).round() as i64)).collect()
 }
 
 fn constraint<'a>(
     cycle: &'a Cycle<'a>,
-    known: &[&Candidate<'a>],
+    eligible: &[&Candidate<'a>],
     spread: &'a Spread,
-    alike: &[&'a Class],
-    has_all: &dyn Fn(&Node) -> bool,
+    matching_classes: &[&'a Class],
+    is_eligible: &dyn Fn(&Node) -> bool,
 ) -> Constraint<'a> {
-    let (key, per_node) = (spread.topology_key.as_str(), spread.topology_key == HOSTNAME);
+    let key = spread.topology_key.as_str();
+    let per_node = key == HOSTNAME;
+
     let mut domains: FxHashMap<&str, i64> = FxHashMap::default();
     if !per_node {
-        domains.extend(known.iter().filter_map(|one| label(&one.node.labels, key)).map(|domain| (domain, 0)));
+        domains.extend(
+            eligible.iter().filter_map(|candidate| label(&candidate.node.labels, key)).map(|domain| (domain, 0)),
+        );
     }
-    let size = if per_node { known.len() } else { domains.len() };
+    let domain_count = if per_node { eligible.len() } else { domains.len() };
+
     let mut nodes = FxHashMap::default();
-    for (slot, count) in alike.iter().flat_map(|class| &class.nodes) {
+    for (slot, count) in matching_classes.iter().flat_map(|class| &class.nodes) {
         if per_node {
             *nodes.entry(*slot).or_default() += count;
-        } else if let Some(domain) = domain(cycle.pod, cycle.snapshot.node_at(*slot), spread, has_all)
-            && let Some(there) = domains.get_mut(domain)
+        } else if let Some(domain) = domain(cycle.pod, cycle.snapshot.node_at(*slot), spread, is_eligible)
+            && let Some(total) = domains.get_mut(domain)
         {
-            *there += count;
+            *total += count;
         }
     }
-    Constraint { key, max_skew: spread.max_skew, domains, nodes, weight: ((size + 2) as f64).ln() }
+
+    Constraint { key, max_skew: spread.max_skew, domains, nodes, weight: ((domain_count + 2) as f64).ln() }
 }
 
 /// Returns the domain that a node's pods count towards.
-fn domain<'a>(pod: &Pod, node: Option<&'a Node>, spread: &Spread, has_all: &dyn Fn(&Node) -> bool) -> Option<&'a str> {
-    let node = node.filter(|node| has_all(node) && counts(spread, pod, node))?;
+fn domain<'a>(
+    pod: &Pod,
+    node: Option<&'a Node>,
+    spread: &Spread,
+    is_eligible: &dyn Fn(&Node) -> bool,
+) -> Option<&'a str> {
+    let node = node.filter(|node| is_eligible(node) && counts(spread, pod, node))?;
     label(&node.labels, &spread.topology_key)
 }
 
@@ -131,8 +159,9 @@ impl Constraint<'_> {
 
 /// Inverts and scales the scores, so that emptier domains score higher.
 fn normalized(scores: &[Option<i64>]) -> Vec<i64> {
-    let known = || scores.iter().copied().flatten();
-    let (min, max) = (known().min().unwrap_or_default(), known().max().unwrap_or_default());
-    let one = |score: i64| if max == 0 { MAX } else { MAX * (max + min - score) / max };
-    scores.iter().map(|score| score.map_or(0, one)).collect()
+    let min = scores.iter().copied().flatten().min().unwrap_or_default();
+    let max = scores.iter().copied().flatten().max().unwrap_or_default();
+
+    let invert = |score: i64| if max == 0 { MAX } else { MAX * (max + min - score) / max };
+    scores.iter().map(|score| score.map_or(0, invert)).collect()
 }

@@ -5,16 +5,18 @@ use super::{MAX, Score, scale_to_max};
 use crate::place::{Candidate, Cycle};
 
 /// The TaintToleration score.
-pub(super) const SCORE: Score = Score { weight: 3, all };
+pub(super) const SCORE: Score = Score { weight: 3, score_nodes };
 
-fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
-    let avoided = |one: &Candidate<'_>| {
-        let taints = one.node.taints.iter();
+fn score_nodes(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
+    let untolerated = |candidate: &Candidate<'_>| {
+        let taints = candidate.node.taints.iter();
         taints.filter(|taint| taint.effect == "PreferNoSchedule" && !cycle.pod.tolerates(taint)).count()
     };
-    let counts: Vec<i64> = nodes.iter().map(|one| i64::try_from(avoided(one)).unwrap_or(i64::MAX)).collect();
+    let counts: Vec<i64> =
+        nodes.iter().map(|candidate| i64::try_from(untolerated(candidate)).unwrap_or(i64::MAX)).collect();
     if counts.iter().all(|count| *count == 0) {
         return None;
     }
+
     Some(scale_to_max(counts.into_iter()).into_iter().map(|score| MAX - score).collect())
 }

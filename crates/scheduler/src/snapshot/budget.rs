@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::{meta, selector};
+use api::selector;
 use api_json::Value;
 use api_views::PodDisruptionBudget;
 
@@ -27,12 +27,11 @@ impl Budget {
     #[must_use]
     pub fn read(object: &Value) -> Self {
         let object = PodDisruptionBudget::of(object);
-        let disrupted = object.pointer("/status/disruptedPods").and_then(Value::as_object);
         Self {
-            namespace: meta::namespace(object).to_owned(),
-            selector: terms::read(object.spec().selector(), std::iter::empty()),
+            namespace: object.metadata().namespace().to_owned(),
+            selector: terms::read(object.spec().selector().as_value(), std::iter::empty()),
             allowed: object.status().disruptions_allowed(),
-            disrupted: disrupted.into_iter().flatten().map(|(name, _)| name.clone()).collect(),
+            disrupted: object.status().disrupted_pods().keys().cloned().collect(),
         }
     }
 
@@ -50,14 +49,16 @@ impl ClusterSnapshot {
     /// Pairs each pod with whether evicting it, after those before it, violates a budget.
     pub(crate) fn budget_violations(&self, pods: &[Arc<Pod>]) -> Vec<(Arc<Pod>, bool)> {
         let mut budgets: Vec<(&Budget, i64)> = self.budgets.values().map(|budget| (budget, budget.allowed)).collect();
-        let guarded = |pod: &Arc<Pod>| {
-            let mut guarded = false;
-            for (_, left) in budgets.iter_mut().filter(|(budget, _)| budget.counts(pod)) {
-                *left -= 1;
-                guarded |= *left < 0;
+
+        let mut violations = Vec::with_capacity(pods.len());
+        for pod in pods {
+            let mut violates_budget = false;
+            for (_, allowed) in budgets.iter_mut().filter(|(budget, _)| budget.counts(pod)) {
+                *allowed -= 1;
+                violates_budget |= *allowed < 0;
             }
-            (pod.clone(), guarded)
-        };
-        pods.iter().map(guarded).collect()
+            violations.push((pod.clone(), violates_budget));
+        }
+        violations
     }
 }

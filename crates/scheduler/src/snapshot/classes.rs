@@ -53,7 +53,10 @@ impl Index {
     }
 
     fn remove(&mut self, key: &str, id: ClassId) {
-        if self.0.get_mut(key).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+        let Some(ids) = self.0.get_mut(key) else { return };
+
+        ids.remove(&id);
+        if ids.is_empty() {
             self.0.remove(key);
         }
     }
@@ -72,6 +75,7 @@ impl Classes {
         let id = self.next;
         self.next += 1;
         self.all.insert(id, Class { representative: pod.clone(), nodes: BTreeMap::new() });
+
         self.by_namespace.insert(&pod.namespace, id);
         self.by_controller.insert(&pod.controller, id);
         if terms(pod).next().is_some() {
@@ -80,6 +84,7 @@ impl Classes {
         if is_cross_namespace(pod) {
             self.cross_namespace.insert(id);
         }
+
         self.ids.insert(identity, id);
         id
     }
@@ -88,12 +93,14 @@ impl Classes {
         let identity = Identity::of(pod);
         let Some(id) = self.ids.get(&identity).copied() else { return };
         let Some(class) = self.all.get_mut(&id) else { return };
+
         if let Some(count) = class.nodes.get_mut(&slot) {
             *count -= 1;
             if *count == 0 {
                 class.nodes.remove(&slot);
             }
         }
+
         if class.nodes.is_empty() {
             self.all.remove(&id);
             self.ids.remove(&identity);
@@ -108,7 +115,8 @@ impl Classes {
     pub(crate) fn in_reach_of<'a>(&'a self, term: &'a PodTerm) -> impl Iterator<Item = &'a Class> {
         let only = term.only_namespaces();
         let named = only.into_iter().flatten().flat_map(|namespace| self.within(namespace));
-        named.chain(only.is_none().then(|| self.all.values()).into_iter().flatten())
+        let everywhere = if only.is_none() { self.all.values() } else { Default::default() };
+        named.chain(everywhere)
     }
 
     /// Returns the classes in a namespace.
@@ -141,7 +149,7 @@ fn terms(pod: &Pod) -> impl Iterator<Item = &PodTerm> {
 
 /// Returns whether a pod has affinity terms for other namespaces.
 fn is_cross_namespace(pod: &Pod) -> bool {
-    terms(pod).any(|term| term.only_namespaces().is_none_or(|only| only.iter().any(|one| *one != pod.namespace)))
+    terms(pod).any(|term| term.only_namespaces().is_none_or(|only| only.iter().any(|name| *name != pod.namespace)))
 }
 
 impl Identity {

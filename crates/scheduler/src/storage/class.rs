@@ -23,11 +23,12 @@ pub(crate) struct Class {
 impl Class {
     pub(super) fn read(class: &StorageClass) -> Self {
         let provisioner = class.provisioner();
-        let requirement = |one: &TopologySelectorLabelRequirement| {
-            let values = one.values().iter().filter_map(Value::as_str).map(str::to_owned).collect();
-            Requirement::new(one.key(), Operator::In, values).ok()
+        let requirement = |expression: &TopologySelectorLabelRequirement| {
+            let values = expression.values().iter().filter_map(Value::as_str).map(str::to_owned).collect();
+            Requirement::new(expression.key(), Operator::In, values).ok()
         };
         let term = |term: &TopologySelectorTerm| term.match_label_expressions().iter().map(requirement).collect();
+
         Self {
             delays_binding: class.volume_binding_mode() == "WaitForFirstConsumer",
             provisioner: provisioner.to_owned(),
@@ -39,7 +40,8 @@ impl Class {
     /// Returns whether the class can provision a volume for the node.
     pub(super) fn provisions_for(&self, node: &Node) -> bool {
         let meets = |term: &Option<Vec<Requirement>>| {
-            term.as_ref().is_some_and(|all| all.iter().all(|one| one.matches(&node.labels)))
+            let Some(requirements) = term else { return false };
+            requirements.iter().all(|requirement| requirement.matches(&node.labels))
         };
         self.provisions && (self.topologies.is_empty() || self.topologies.iter().any(meets))
     }

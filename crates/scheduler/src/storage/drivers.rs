@@ -18,7 +18,7 @@ pub(crate) struct Drivers {
     /// The maximum number of volumes, by node and driver.
     limits: HashMap<String, HashMap<String, usize>>,
     /// The drivers that publish their capacity.
-    measured: HashSet<String>,
+    publish_capacity: HashSet<String>,
     /// The CSIStorageCapacity objects, by namespace and name.
     capacities: HashMap<String, StorageCapacity>,
 }
@@ -41,17 +41,20 @@ impl Drivers {
         };
         let limits: HashMap<String, usize> =
             node.map(|node| node.spec().drivers().iter().filter_map(limit).collect()).unwrap_or_default();
-        match limits.is_empty() {
-            true => _ = self.limits.remove(name),
-            false => _ = self.limits.insert(name.to_owned(), limits),
+
+        if limits.is_empty() {
+            self.limits.remove(name);
+        } else {
+            self.limits.insert(name.to_owned(), limits);
         }
     }
 
     /// Adds, updates or removes a CSIDriver.
     pub(crate) fn set_driver(&mut self, name: &str, driver: Option<&CSIDriver>) {
-        match driver.is_some_and(|driver| driver.spec().storage_capacity()) {
-            true => _ = self.measured.insert(name.to_owned()),
-            false => _ = self.measured.remove(name),
+        if driver.is_some_and(|driver| driver.spec().storage_capacity()) {
+            self.publish_capacity.insert(name.to_owned());
+        } else {
+            self.publish_capacity.remove(name);
         }
     }
 
@@ -61,12 +64,12 @@ impl Drivers {
             self.capacities.remove(key);
             return;
         };
-        let max = capacity.get("maximumVolumeSize").or_else(|| capacity.get("capacity"));
+
+        let max = capacity.as_value().get("maximumVolumeSize").or_else(|| capacity.as_value().get("capacity"));
+        let nodes = capacity.node_topology_opt().and_then(|selector| Labels::from_object(selector.as_value()).ok());
         let parsed = StorageCapacity {
             class: capacity.storage_class_name().to_owned(),
-            nodes: capacity.node_topology_opt().map_or_else(Labels::nothing, |selector| {
-                Labels::from_object(selector).unwrap_or_else(|_| Labels::nothing())
-            }),
+            nodes: nodes.unwrap_or_else(Labels::nothing),
             bytes: max.and_then(|max| Quantity::from_json(max).ok()).map_or(0, |max| max.value()),
         };
         self.capacities.insert(key.to_owned(), parsed);
@@ -80,8 +83,13 @@ impl Drivers {
     /// Returns whether the driver has capacity for the claim on the node. True if the driver does not publish its
     /// capacity.
     pub(crate) fn has_capacity(&self, driver: &str, class: &str, claim: &PersistentVolumeClaim, node: &Node) -> bool {
+        if !self.publish_capacity.contains(driver) {
+            return true;
+        }
+
         let size = claim.spec().resources().requests().get("storage").and_then(|size| Quantity::from_json(size).ok());
-        let Some(size) = size.filter(|_| self.measured.contains(driver)) else { return true };
+        let Some(size) = size else { return true };
+
         let fits = |capacity: &StorageCapacity| {
             capacity.class == class && capacity.bytes >= size.value() && capacity.nodes.matches(&node.labels)
         };
@@ -100,11 +108,13 @@ const ZONES: [&str; 4] = [
 /// Returns whether the node is in the volume's zone. Missing labels do not restrict. A label can list several zones
 /// separated by `__`.
 pub(crate) fn is_in_zone(volume: &Value, node: &Node) -> bool {
-    let of_node = |key: &str| crate::labels::label(&node.labels, key);
-    let has_zone = ZONES.iter().any(|key| of_node(key).is_some());
-    let near = |key: &&str| {
+    let node_label = |key: &str| crate::labels::label(&node.labels, key);
+    if ZONES.iter().all(|key| node_label(key).is_none()) {
+        return true;
+    }
+
+    ZONES.iter().all(|key| {
         let Some(zones) = meta::label(volume, key) else { return true };
-        zones.split("__").any(|zone| of_node(key) == Some(zone))
-    };
-    !has_zone || ZONES.iter().all(near)
+        zones.split("__").any(|zone| node_label(key) == Some(zone))
+    })
 }

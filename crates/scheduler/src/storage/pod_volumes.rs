@@ -15,17 +15,38 @@ use crate::node::Node;
 use crate::pod::Pod;
 use crate::snapshot::ClusterSnapshot;
 
-/// The reason when the node cannot access a bound volume.
-const CONFLICT: &str = "node(s) didn't match PersistentVolume's node affinity";
+/// A problem with one of a pod's PVCs that makes every node infeasible.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClaimError {
+    #[error("waiting for ephemeral volume controller to create the persistentvolumeclaim {0:?}")]
+    NotCreated(String),
+    #[error("persistentvolumeclaim {0:?} not found")]
+    NotFound(String),
+    #[error("persistentvolumeclaim {claim:?} bound to non-existent persistentvolume {volume:?}")]
+    Lost { claim: String, volume: String },
+    #[error("persistentvolumeclaim {0:?} is being deleted")]
+    BeingDeleted(String),
+    #[error("PVC {claim:?} was not created for pod {pod:?} (pod is not owner)")]
+    NotOwned { claim: String, pod: String },
+    #[error("persistentvolume {0:?} is being moved or restored")]
+    VolumeHeld(String),
+    #[error("pod has unbound immediate PersistentVolumeClaims")]
+    UnboundImmediate,
+}
 
-/// The reason when a claim has no volume on the node and none can be provisioned.
-const NONE_FREE: &str = "node(s) didn't find available persistent volumes to bind";
-
-/// The reason when the driver reports too little capacity.
-const NO_CAPACITY: &str = "node(s) did not have enough free storage";
-
-/// The reason when a claim's volume does not exist.
-const GONE: &str = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)";
+/// Why a node cannot provide a pod's volumes.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VolumeConflict {
+    #[error("node(s) didn't match PersistentVolume's node affinity")]
+    NodeAffinity,
+    /// A claim has no volume on the node, and none can be provisioned.
+    #[error("node(s) didn't find available persistent volumes to bind")]
+    NoneAvailable,
+    #[error("node(s) did not have enough free storage")]
+    NoCapacity,
+    #[error("node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)")]
+    MissingVolume,
+}
 
 /// The volume requirements of one pod.
 #[derive(Default)]
@@ -58,9 +79,11 @@ impl<'a> PodVolumes<'a> {
     ///
     /// # Errors
     /// Returns the reason, in upstream's wording, if no node can be feasible.
-    pub(crate) fn of(pod: &Pod, snapshot: &'a ClusterSnapshot) -> Result<Self, String> {
-        let (storage, mut volumes) = (&snapshot.storage, Self::default());
-        let mut immediate = false;
+    pub(crate) fn of(pod: &Pod, snapshot: &'a ClusterSnapshot) -> Result<Self, ClaimError> {
+        let storage = &snapshot.storage;
+        let mut volumes = Self::default();
+        let mut has_unbound_immediate = false;
+
         for (name, ephemeral) in &pod.claims {
             let key = format!("{}/{name}", pod.namespace);
             let claim = resolve_claim(storage, &key, pod, *ephemeral)?;
@@ -74,28 +97,35 @@ impl<'a> PodVolumes<'a> {
             } else if let Some(class) = storage.delayed(claim) {
                 volumes.waiting.push(DelayedClaim::of(storage, key, claim, class));
             } else {
-                immediate = true;
+                has_unbound_immediate = true;
             }
         }
+
         if let Some(held) = volumes.bound.iter().flatten().find(|volume| volume.is_held()) {
-            return Err(format!("persistentvolume {:?} is being moved or restored", held.name()));
+            return Err(ClaimError::VolumeHeld(held.name().to_owned()));
         }
-        volumes.waiting.sort_by_key(|one| one.claim.spec().resources().requests().get("storage").map(size));
-        if immediate { Err("pod has unbound immediate PersistentVolumeClaims".to_owned()) } else { Ok(volumes) }
+        if has_unbound_immediate {
+            return Err(ClaimError::UnboundImmediate);
+        }
+
+        volumes.waiting.sort_by_key(|delayed| delayed.claim.spec().resources().requests().get("storage").map(size));
+        Ok(volumes)
     }
 
     /// Returns the choices needed to run the pod on a node.
     ///
     /// # Errors
     /// Returns the reason, in upstream's wording, if the node is not feasible.
-    pub(crate) fn on(&self, node: &Node) -> Result<Vec<Choice>, &'static str> {
+    pub(crate) fn on(&self, node: &Node) -> Result<Vec<Choice>, VolumeConflict> {
         for volume in &self.bound {
-            if !volume.ok_or(GONE)?.is_reached_by(node) {
-                return Err(CONFLICT);
+            let volume = volume.ok_or(VolumeConflict::MissingVolume)?;
+            if !volume.is_reached_by(node) {
+                return Err(VolumeConflict::NodeAffinity);
             }
         }
+
         let mut taken = BTreeSet::new();
-        self.waiting.iter().map(|one| one.on(node, &mut taken)).collect()
+        self.waiting.iter().map(|delayed| delayed.on(node, &mut taken)).collect()
     }
 
     /// Returns whether `other` needs one of the pod's ReadWriteOncePod claims.
@@ -119,31 +149,42 @@ impl<'a> PodVolumes<'a> {
 impl<'a> DelayedClaim<'a> {
     fn of(storage: &'a Storage, key: String, claim: &'a PersistentVolumeClaim, class: &'a Class) -> Self {
         let assumed = storage.assumed_volume(&key);
-        let candidates = assumed.map_or_else(|| storage.candidates(claim).collect(), |volume| vec![volume]);
+        let candidates = match assumed {
+            Some(volume) => vec![volume],
+            None => storage.candidates(claim).collect(),
+        };
+
         let node = storage.node_of(&key, claim);
         Self { key, claim, class, candidates, is_assumed: assumed.is_some(), node, drivers: &storage.drivers }
     }
 
-    fn on(&self, node: &Node, taken: &mut BTreeSet<&'a str>) -> Result<Choice, &'static str> {
-        let provision = || Choice::Provision { claim: self.key.clone() };
-        if let Some(chosen) = self.node {
-            return (chosen == node.name).then(provision).ok_or(NONE_FREE);
-        }
-        let free = self.candidates.iter().copied().filter(|one| !taken.contains(one.name()) && one.is_reached_by(node));
-        match fit::best(self.claim, free).map_err(|_| NONE_FREE)? {
-            Some(volume) => {
-                taken.insert(volume.name());
-                Ok(Choice::Bind { claim: self.key.clone(), volume: volume.name().to_owned() })
+    /// Chooses a volume on the node. `taken` has the volumes chosen for the pod's other claims.
+    fn on(&self, node: &Node, taken: &mut BTreeSet<&'a str>) -> Result<Choice, VolumeConflict> {
+        if let Some(selected) = self.node {
+            if selected != node.name {
+                return Err(VolumeConflict::NoneAvailable);
             }
-            None if self.is_assumed || !self.class.provisions_for(node) => Err(NONE_FREE),
-            None => self.has_capacity(node).then(provision).ok_or(NO_CAPACITY),
+            return Ok(Choice::Provision { claim: self.key.clone() });
         }
-    }
-}
 
-impl DelayedClaim<'_> {
+        let is_available = |volume: &&Volume| !taken.contains(volume.name()) && volume.is_reached_by(node);
+        let available = self.candidates.iter().copied().filter(is_available);
+        if let Some(volume) = fit::best(self.claim.as_value(), available).map_err(|_| VolumeConflict::NoneAvailable)? {
+            taken.insert(volume.name());
+            return Ok(Choice::Bind { claim: self.key.clone(), volume: volume.name().to_owned() });
+        }
+
+        if self.is_assumed || !self.class.provisions_for(node) {
+            return Err(VolumeConflict::NoneAvailable);
+        }
+        if !self.has_capacity(node) {
+            return Err(VolumeConflict::NoCapacity);
+        }
+        Ok(Choice::Provision { claim: self.key.clone() })
+    }
+
     fn has_capacity(&self, node: &Node) -> bool {
-        let class = fit::class(self.claim).unwrap_or_default();
+        let class = fit::class(self.claim.as_value()).unwrap_or_default();
         self.drivers.has_capacity(&self.class.provisioner, class, self.claim, node)
     }
 }
@@ -153,22 +194,25 @@ fn resolve_claim<'a>(
     key: &str,
     pod: &Pod,
     ephemeral: bool,
-) -> Result<&'a PersistentVolumeClaim, String> {
+) -> Result<&'a PersistentVolumeClaim, ClaimError> {
     let name = key.rsplit('/').next().unwrap_or_default();
-    let claim = storage.claim(key).ok_or_else(|| match ephemeral {
-        true => format!("waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"),
-        false => format!("persistentvolumeclaim {name:?} not found"),
-    })?;
+    let claim = match storage.claim(key) {
+        Some(claim) => claim,
+        None if ephemeral => return Err(ClaimError::NotCreated(name.to_owned())),
+        None => return Err(ClaimError::NotFound(name.to_owned())),
+    };
+
     if claim.status().phase() == "Lost" {
-        let volume = claim.spec().volume_name();
-        return Err(format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {volume:?}"));
+        return Err(ClaimError::Lost { claim: name.to_owned(), volume: claim.spec().volume_name().to_owned() });
     }
-    if meta::is_being_deleted(claim) {
-        return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
+    if meta::is_being_deleted(claim.as_value()) {
+        return Err(ClaimError::BeingDeleted(name.to_owned()));
     }
-    let owned = || meta::controller_of(claim).is_some_and(|owner| OwnerReference::of(owner).uid() == pod.uid);
+
+    let owned =
+        || meta::controller_of(claim.as_value()).is_some_and(|owner| OwnerReference::of(owner).uid() == pod.uid);
     if ephemeral && !owned() {
-        return Err(format!("PVC {key:?} was not created for pod {:?} (pod is not owner)", pod.key()));
+        return Err(ClaimError::NotOwned { claim: key.to_owned(), pod: pod.key() });
     }
     Ok(claim)
 }

@@ -22,7 +22,7 @@ pub(crate) struct Volume {
 
 impl AsRef<Value> for Volume {
     fn as_ref(&self) -> &Value {
-        &self.object
+        self.object.as_value()
     }
 }
 
@@ -31,18 +31,18 @@ impl Volume {
         let object = PersistentVolume::from(object);
         let required = object.spec().node_affinity().required_opt();
         let terms = required.map(|required| {
-            let selector = raw::NodeSelector::deserialize(&**required).unwrap_or_default();
+            let selector = raw::NodeSelector::deserialize(required.as_value()).unwrap_or_default();
             selector.node_selector_terms.iter().map(NodeTerm::of).collect()
         });
         Self { object, terms }
     }
 
     pub(super) fn name(&self) -> &str {
-        meta::name(&self.object)
+        self.object.metadata().name()
     }
 
     pub(super) fn class(&self) -> &str {
-        fit::class(&self.object).unwrap_or_default()
+        fit::class(self.object.as_value()).unwrap_or_default()
     }
 
     /// Returns whether the volume can still be bound.
@@ -52,7 +52,7 @@ impl Volume {
 
     /// Returns whether the volume is being moved or restored, so that its node is about to change.
     pub(super) fn is_held(&self) -> bool {
-        meta::annotation(&self.object, LOCAL_HOLD).is_some()
+        meta::annotation(self.object.as_value(), LOCAL_HOLD).is_some()
     }
 
     /// Returns whether the node can mount the volume.
