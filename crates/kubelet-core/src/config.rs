@@ -7,15 +7,17 @@
 
 use std::time::Duration;
 
-use api::quantity::Quantity;
 use api_json::Value;
-use jiff::SignedDuration;
 
-use crate::eviction_thresholds::EvictionThresholds;
+use crate::eviction::thresholds::EvictionThresholds;
 use crate::node::reserved::Reserved;
-use crate::node::sysctls;
-use crate::shutdown::GracePeriods;
-use crate::user_namespaces;
+use crate::node::shutdown::GracePeriods;
+use crate::node::{sysctls, user_namespaces};
+
+mod error;
+pub(crate) mod field;
+
+pub use error::ConfigError;
 
 /// Name of the ConfigMap, in `kube-system`.
 pub const NAME: &str = "kubelet-config";
@@ -77,6 +79,8 @@ pub struct Retention {
 /// `leaseDurationSeconds` is a 32-bit field, and one day is already longer than any useful value.
 const LEASE_SECONDS_MAX: u64 = 86_400;
 
+const MIN_RESTART_BACKOFF: Duration = Duration::from_secs(1);
+
 /// Upstream's default, which is also the maximum.
 const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(300);
 
@@ -97,86 +101,50 @@ const HISTORY: Retention = Retention { age: DAY.saturating_mul(15), bytes: 512 <
 /// Enough for at least half a million Events.
 const EVENTS: Retention = Retention { age: DAY.saturating_mul(15), bytes: 128 << 20 };
 
-/// The keys for a retention time and size: their 0.1.0 names, then their current names.
-type RetentionKeys = ([&'static str; 2], [&'static str; 2]);
+/// The names of the settings for one kind of monitoring history, now and in 0.1.0.
+struct RetentionKeys {
+    age: &'static str,
+    size: &'static str,
+    former_age: &'static str,
+    former_size: &'static str,
+}
 
-const LOG_RETENTION_KEYS: RetentionKeys = (["keptLogsAge", "keptLogsSize"], ["logRetentionTime", "logRetentionSize"]);
-const METRICS_RETENTION_KEYS: RetentionKeys =
-    (["historyAge", "historySize"], ["metricsRetentionTime", "metricsRetentionSize"]);
-const EVENT_RETENTION_KEYS: RetentionKeys =
-    (["keptEventsAge", "keptEventsSize"], ["eventRetentionTime", "eventRetentionSize"]);
+const LOG_RETENTION_KEYS: RetentionKeys = RetentionKeys {
+    age: "logRetentionTime",
+    size: "logRetentionSize",
+    former_age: "keptLogsAge",
+    former_size: "keptLogsSize",
+};
+const METRICS_RETENTION_KEYS: RetentionKeys = RetentionKeys {
+    age: "metricsRetentionTime",
+    size: "metricsRetentionSize",
+    former_age: "historyAge",
+    former_size: "historySize",
+};
+const EVENT_RETENTION_KEYS: RetentionKeys = RetentionKeys {
+    age: "eventRetentionTime",
+    size: "eventRetentionSize",
+    former_age: "keptEventsAge",
+    former_size: "keptEventsSize",
+};
 
 impl Retention {
-    fn read(mut self, fields: &Value, [age, size]: [&str; 2], errors: &mut Vec<String>) -> Self {
-        read_duration(fields, age, &mut self.age, errors);
-        read_size(fields, size, &mut self.bytes, errors);
-        self
-    }
-
     /// Reads the settings under their 0.1.0 names, then under their current names, which win. Reports any conflict.
-    fn read_renamed(self, fields: &Value, (former, current): RetentionKeys, errors: &mut Vec<String>) -> Self {
-        let before = self.read(fields, former, errors);
-        let after = before.read(fields, current, errors);
-        let changed = [before.age != after.age, before.bytes != after.bytes];
-        for ((old, new), changed) in former.into_iter().zip(current).zip(changed) {
-            if changed && !fields[old].is_null() {
-                errors.push(format!("{new} and its former name {old} have different values: remove {old}"));
-            }
-        }
-        after
-    }
-}
+    fn read(fields: &Value, keys: &RetentionKeys, default: Self, errors: &mut Vec<ConfigError>) -> Self {
+        let former_age = field::duration(fields, keys.former_age, errors).unwrap_or(default.age);
+        let former_bytes = field::size(fields, keys.former_size, errors).unwrap_or(default.bytes);
 
-fn read_unsafe_sysctls(fields: &Value, errors: &mut Vec<String>) -> Vec<String> {
-    let mut allowed = Vec::new();
-    let patterns = match &fields["allowedUnsafeSysctls"] {
-        Value::Null => &[],
-        Value::Array(patterns) => patterns.as_slice(),
-        other => {
-            errors.push(format!("allowedUnsafeSysctls: {other} is not a list"));
-            &[]
-        }
-    };
-    for pattern in patterns {
-        match pattern.as_str().map(sysctls::dotted).map(|name| sysctls::check(&name).map(|()| name)) {
-            Some(Ok(pattern)) => allowed.push(pattern),
-            Some(Err(why)) => errors.push(format!("allowedUnsafeSysctls: {why}")),
-            None => errors.push(format!("allowedUnsafeSysctls: {pattern} is not a string")),
-        }
-    }
-    allowed
-}
+        let age = field::duration(fields, keys.age, errors).unwrap_or(former_age);
+        let bytes = field::size(fields, keys.size, errors).unwrap_or(former_bytes);
 
-fn read_congestion(fields: &Value, to: &mut Option<String>, errors: &mut Vec<String>) {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    match &fields["podCongestionControl"] {
-        Value::Null => {}
-        Value::String(name) if name.len() <= CONGESTION_NAME_MAX && name.bytes().all(fits) => {
-            *to = Some(name.clone()).filter(|name| !name.is_empty());
+        if age != former_age && !fields[keys.former_age].is_null() {
+            errors.push(ConfigError::FormerNameConflict { current: keys.age, former: keys.former_age });
         }
-        given => {
-            errors.push(format!(r#"podCongestionControl: {given} must be an algorithm name such as `cubic`, or """#))
+        if bytes != former_bytes && !fields[keys.former_size].is_null() {
+            errors.push(ConfigError::FormerNameConflict { current: keys.size, former: keys.former_size });
         }
-    }
-}
 
-fn read_size(fields: &Value, name: &str, to: &mut u64, errors: &mut Vec<String>) {
-    match &fields[name] {
-        Value::Null => {}
-        given => match Quantity::from_json(given).ok().and_then(|size| u64::try_from(size.value()).ok()) {
-            Some(bytes) => *to = bytes,
-            None => errors.push(format!("{name}: {given} is not a size such as `512Mi`")),
-        },
-    }
-}
-
-pub(crate) fn read_duration(fields: &Value, name: &str, to: &mut Duration, errors: &mut Vec<String>) {
-    match &fields[name] {
-        Value::Null => {}
-        given => match given.as_str().and_then(|text| text.parse::<SignedDuration>().ok()?.try_into().ok()) {
-            Some(duration) => *to = duration,
-            None => errors.push(format!("{name}: {given} is not a duration such as `2m0s`")),
-        },
+        Self { age, bytes }
     }
 }
 
@@ -196,20 +164,22 @@ impl Default for LogLimits {
 }
 
 impl LogLimits {
-    fn read(fields: &Value, errors: &mut Vec<String>) -> Self {
+    fn read(fields: &Value, errors: &mut Vec<ConfigError>) -> Self {
         let mut limits = Self::default();
-        read_size(fields, "containerLogMaxSize", &mut limits.bytes_max, errors);
-        if limits.bytes_max == 0 {
-            errors.push("containerLogMaxSize: 0 is invalid, the size must be positive".to_owned());
-            limits.bytes_max = Self::default().bytes_max;
+
+        match field::size(fields, "containerLogMaxSize", errors) {
+            Some(0) => errors.push(ConfigError::ZeroLogSize),
+            Some(bytes) => limits.bytes_max = bytes,
+            None => {}
         }
-        match &fields["containerLogMaxFiles"] {
-            Value::Null => {}
-            given => match given.as_u64().and_then(|given| usize::try_from(given).ok()).filter(|given| *given > 1) {
-                Some(given) => limits.files_max = given,
-                None => errors.push(format!("containerLogMaxFiles: {given} is not an integer greater than 1")),
-            },
+
+        let parse_count = |value: &Value| usize::try_from(value.as_u64()?).ok().filter(|count| *count > 1);
+        if let Some(count) =
+            field::read(fields, "containerLogMaxFiles", "an integer greater than 1", parse_count, errors)
+        {
+            limits.files_max = count;
         }
+
         limits
     }
 }
@@ -232,23 +202,18 @@ impl Default for ImageGcPolicy {
 }
 
 impl ImageGcPolicy {
-    fn read(fields: &Value, errors: &mut Vec<String>) -> Self {
-        let mut marks = Self::default();
-        let mut percent = |name: &str, mark: &mut u8| match &fields[name] {
-            Value::Null => {}
-            given => match given.as_u64().and_then(|given| u8::try_from(given).ok()).filter(|given| *given <= 100) {
-                Some(given) => *mark = given,
-                None => errors.push(format!("{name}: {given} is not a percentage")),
-            },
-        };
-        percent("imageGCHighThresholdPercent", &mut marks.high);
-        percent("imageGCLowThresholdPercent", &mut marks.low);
-        if marks.low >= marks.high {
-            errors.push("imageGCLowThresholdPercent: must be less than imageGCHighThresholdPercent".to_owned());
-            return Self::default();
+    fn read(fields: &Value, errors: &mut Vec<ConfigError>) -> Self {
+        let default = Self::default();
+
+        let high = field::percentage(fields, "imageGCHighThresholdPercent", errors).unwrap_or(default.high);
+        let low = field::percentage(fields, "imageGCLowThresholdPercent", errors).unwrap_or(default.low);
+        if low >= high {
+            errors.push(ConfigError::ImageGcThresholds);
+            return default;
         }
-        read_duration(fields, "imageMinimumGCAge", &mut marks.age, errors);
-        marks
+
+        let age = field::duration(fields, "imageMinimumGCAge", errors).unwrap_or(default.age);
+        Self { high, low, age }
     }
 }
 
@@ -278,69 +243,122 @@ impl Default for Config {
 impl Config {
     /// Parses a configuration and returns it with a list of errors. Valid fields apply even if others are invalid.
     #[must_use]
-    pub fn read(text: &str) -> (Self, Vec<String>) {
-        let mut config = Self::default();
+    pub fn read(text: &str) -> (Self, Vec<ConfigError>) {
         if text.len() > BYTES_MAX {
-            return (config, vec![format!("the configuration is larger than {BYTES_MAX} bytes")]);
+            return (Self::default(), vec![ConfigError::TooLarge]);
         }
+
         let fields: Value = match serde_saphyr::from_str(text) {
             Ok(fields) => fields,
-            Err(error) => return (config, vec![format!("invalid YAML: {error}")]),
+            Err(error) => return (Self::default(), vec![ConfigError::Syntax(error.to_string())]),
         };
+
         let mut errors = Vec::new();
-        let mut switch = |name: &str, set: &mut bool| match &fields[name] {
-            Value::Null => {}
-            Value::Bool(is_on) => *set = *is_on,
-            other => errors.push(format!("{name}: {other} is not a boolean")),
-        };
-        switch("seccompDefault", &mut config.seccomp_default);
-        switch("enableSystemLogHandler", &mut config.system_logs);
-        switch("enableSystemLogQuery", &mut config.system_log_query);
-        config.allowed_unsafe_sysctls = read_unsafe_sysctls(&fields, &mut errors);
-        match &fields["evictionHard"] {
-            Value::Null => {}
-            all => match EvictionThresholds::read(all) {
-                Ok(thresholds) => config.eviction_thresholds = thresholds,
-                Err(why) => errors.push(format!("evictionHard: {why}")),
-            },
-        }
-        config.reserved = Reserved::read(&fields, &mut errors);
-        config.images = ImageGcPolicy::read(&fields, &mut errors);
-        match &fields["userNamespaces"]["idsPerPod"] {
-            Value::Null => {}
-            given => match given.as_u64().and_then(|given| u32::try_from(given).ok()) {
-                Some(given) if given > 0 && given % user_namespaces::IDS == 0 => config.ids_per_pod = given,
-                _ => errors.push(format!(
-                    "userNamespaces.idsPerPod: {given} is not a positive multiple of {}",
-                    user_namespaces::IDS
-                )),
-            },
-        }
-        config.container_logs = LogLimits::read(&fields, &mut errors);
-        match &fields["nodeLeaseDurationSeconds"] {
-            Value::Null => {}
-            given => match given.as_u64().filter(|given| (1..=LEASE_SECONDS_MAX).contains(given)) {
-                Some(given) => config.lease = Some(Duration::from_secs(given)),
-                None => {
-                    errors.push(format!("nodeLeaseDurationSeconds: {given} is not between 1 and {LEASE_SECONDS_MAX}"))
-                }
-            },
-        }
-        let mut wait = MAX_RESTART_BACKOFF;
-        read_duration(&fields["crashLoopBackOff"], "maxContainerRestartPeriod", &mut wait, &mut errors);
-        if (Duration::from_secs(1)..=MAX_RESTART_BACKOFF).contains(&wait) {
-            config.max_restart_backoff = wait;
-        } else {
-            errors.push(format!(
-                "crashLoopBackOff.maxContainerRestartPeriod: must be between 1s and {MAX_RESTART_BACKOFF:?}"
-            ));
-        }
-        config.shutdown = GracePeriods::read(&fields, &mut errors);
-        config.logs = LOGS.read_renamed(&fields, LOG_RETENTION_KEYS, &mut errors);
-        config.history = HISTORY.read_renamed(&fields, METRICS_RETENTION_KEYS, &mut errors);
-        config.events = EVENTS.read_renamed(&fields, EVENT_RETENTION_KEYS, &mut errors);
-        read_congestion(&fields, &mut config.congestion, &mut errors);
+        let config = Self::from_fields(&fields, &mut errors);
         (config, errors)
+    }
+
+    fn from_fields(fields: &Value, errors: &mut Vec<ConfigError>) -> Self {
+        let default = Self::default();
+
+        Self {
+            seccomp_default: field::boolean(fields, "seccompDefault", errors).unwrap_or(default.seccomp_default),
+            system_logs: field::boolean(fields, "enableSystemLogHandler", errors).unwrap_or(default.system_logs),
+            system_log_query: field::boolean(fields, "enableSystemLogQuery", errors)
+                .unwrap_or(default.system_log_query),
+            allowed_unsafe_sysctls: read_unsafe_sysctls(fields, errors),
+            eviction_thresholds: read_eviction_thresholds(fields, errors).unwrap_or(default.eviction_thresholds),
+            reserved: Reserved::read(fields, errors),
+            images: ImageGcPolicy::read(fields, errors),
+            ids_per_pod: read_ids_per_pod(fields, errors).unwrap_or(default.ids_per_pod),
+            container_logs: LogLimits::read(fields, errors),
+            lease: read_lease_duration(fields, errors),
+            max_restart_backoff: read_max_restart_backoff(fields, errors).unwrap_or(default.max_restart_backoff),
+            shutdown: GracePeriods::read(fields, errors),
+            logs: Retention::read(fields, &LOG_RETENTION_KEYS, default.logs, errors),
+            history: Retention::read(fields, &METRICS_RETENTION_KEYS, default.history, errors),
+            events: Retention::read(fields, &EVENT_RETENTION_KEYS, default.events, errors),
+            congestion: match read_congestion(fields, errors) {
+                None => default.congestion,
+                Some("") => None,
+                Some(name) => Some(name.to_owned()),
+            },
+        }
+    }
+}
+
+fn read_unsafe_sysctls(fields: &Value, errors: &mut Vec<ConfigError>) -> Vec<String> {
+    const FIELD: &str = "allowedUnsafeSysctls";
+    let Some(entries) = field::read(fields, FIELD, "a list", Value::as_array, errors) else { return Vec::new() };
+
+    let mut allowed = Vec::new();
+    for entry in entries {
+        let Some(pattern) = entry.as_str().map(sysctls::dotted) else {
+            errors.push(ConfigError::invalid(FIELD, entry, "a string"));
+            continue;
+        };
+
+        match sysctls::check(&pattern) {
+            Ok(()) => allowed.push(pattern),
+            Err(error) => errors.push(ConfigError::Sysctl(error)),
+        }
+    }
+
+    allowed
+}
+
+fn read_eviction_thresholds(fields: &Value, errors: &mut Vec<ConfigError>) -> Option<EvictionThresholds> {
+    match EvictionThresholds::read(field::get(fields, "evictionHard")?) {
+        Ok(thresholds) => Some(thresholds),
+        Err(error) => {
+            errors.push(ConfigError::Eviction(error));
+            None
+        }
+    }
+}
+
+fn read_ids_per_pod(fields: &Value, errors: &mut Vec<ConfigError>) -> Option<u32> {
+    let value = field::get(&fields["userNamespaces"], "idsPerPod")?;
+
+    match value.as_u64().map(u32::try_from) {
+        Some(Ok(count)) if count > 0 && count.is_multiple_of(user_namespaces::IDS) => Some(count),
+        _ => {
+            errors.push(ConfigError::IdsPerPod(value.clone()));
+            None
+        }
+    }
+}
+
+fn read_lease_duration(fields: &Value, errors: &mut Vec<ConfigError>) -> Option<Duration> {
+    let value = field::get(fields, "nodeLeaseDurationSeconds")?;
+    let Some(seconds @ 1..=LEASE_SECONDS_MAX) = value.as_u64() else {
+        errors.push(ConfigError::LeaseDuration(value.clone()));
+        return None;
+    };
+
+    Some(Duration::from_secs(seconds))
+}
+
+fn read_max_restart_backoff(fields: &Value, errors: &mut Vec<ConfigError>) -> Option<Duration> {
+    let backoff = field::duration(&fields["crashLoopBackOff"], "maxContainerRestartPeriod", errors)?;
+    if !(MIN_RESTART_BACKOFF..=MAX_RESTART_BACKOFF).contains(&backoff) {
+        errors.push(ConfigError::RestartBackoff);
+        return None;
+    }
+
+    Some(backoff)
+}
+
+fn read_congestion<'a>(fields: &'a Value, errors: &mut Vec<ConfigError>) -> Option<&'a str> {
+    let value = field::get(fields, "podCongestionControl")?;
+    let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+
+    match value.as_str() {
+        Some(name) if name.len() <= CONGESTION_NAME_MAX && name.bytes().all(is_name_byte) => Some(name),
+        _ => {
+            errors.push(ConfigError::CongestionControl(value.clone()));
+            None
+        }
     }
 }
 
@@ -380,7 +398,10 @@ mod tests {
             assert_eq!(Config::read(&format!("{old}: {value}\n{new}: {value}")), expected);
             let (config, errors) = Config::read(&format!("{old}: {other}\n{new}: {value}"));
             assert_eq!(config, expected.0);
-            assert!(errors.len() == 1 && errors[0].contains(old) && errors[0].contains(new), "{errors:?}");
+            assert!(
+                errors.len() == 1 && errors[0].to_string().contains(old) && errors[0].to_string().contains(new),
+                "{errors:?}"
+            );
         }
     }
 
@@ -389,7 +410,10 @@ mod tests {
         let (found, reported) = Config::read(text);
         assert_eq!(found, Config { seccomp_default, allowed_unsafe_sysctls, ..Config::default() }, "{text}");
         assert_eq!(reported.len(), errors.len(), "{reported:?}");
-        assert!(reported.iter().zip(errors).all(|(reported, errors)| reported.contains(errors)), "{reported:?}");
+        assert!(
+            reported.iter().zip(errors).all(|(reported, errors)| reported.to_string().contains(errors)),
+            "{reported:?}"
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Pod Events, with upstream's reasons and messages.
 
-use api::meta;
 use api_json::{Value, json};
+use api_views::{ObjectReference, Pod};
 
 use crate::model::Kind;
 
@@ -28,35 +28,32 @@ impl PodEvent {
     /// Creates a warning about the pod.
     #[must_use]
     pub fn warning(reason: &'static str, message: String) -> Self {
-        Self::of_pod(true, reason, message)
+        Self { warning: true, reason, message, field_path: String::new() }
     }
 
-    /// Creates an Event about the pod.
-    pub(crate) fn of_pod(warning: bool, reason: &'static str, message: impl Into<String>) -> Self {
-        Self { warning, reason, message: message.into(), field_path: String::new() }
+    /// Creates an informational Event about the pod.
+    pub(crate) fn normal(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { warning: false, reason, message: message.into(), field_path: String::new() }
     }
 
-    /// Creates an Event about a container.
-    pub(crate) fn of_container(
-        warning: bool,
-        reason: &'static str,
-        (kind, name): (Kind, &str),
-        message: impl Into<String>,
-    ) -> Self {
-        Self { warning, reason, message: message.into(), field_path: field_path(kind, name) }
+    /// Makes the Event refer to one of the pod's containers.
+    pub(crate) fn for_container(self, kind: Kind, name: &str) -> Self {
+        Self { field_path: field_path(kind, name), ..self }
     }
 
     /// Returns the Event's `involvedObject`.
     #[must_use]
-    pub fn involved_object(&self, pod: &Value) -> Value {
-        let mut object = json!({
-            "apiVersion": "v1", "kind": "Pod", "name": meta::name(pod), "namespace": meta::namespace(pod),
-            "uid": meta::uid(pod), "resourceVersion": meta::resource_version(pod),
-        });
+    pub fn involved_object(&self, pod: &Pod) -> Value {
+        let metadata = pod.metadata();
+        let mut reference = ObjectReference::from(json!({
+            "apiVersion": "v1", "kind": "Pod", "name": metadata.name(), "namespace": metadata.namespace(),
+            "uid": metadata.uid(), "resourceVersion": metadata.resource_version(),
+        }));
         if !self.field_path.is_empty() {
-            object["fieldPath"] = self.field_path.as_str().into();
+            reference.set_field_path(self.field_path.as_str());
         }
-        object
+
+        reference.into()
     }
 }
 

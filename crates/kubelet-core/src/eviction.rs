@@ -10,7 +10,7 @@ use api::gotext::quote;
 use api::kinds::priority_class::USER_VALUE_MAX;
 use api::quantity::Quantity;
 
-use crate::model::{Pod, Volume};
+use crate::model::{Pod, Resources, Volume};
 use crate::resources::quantity;
 use crate::resources::total::total;
 
@@ -55,8 +55,13 @@ impl Usage {
     /// Returns the total usage.
     #[must_use]
     pub fn bytes(&self) -> i64 {
-        let containers = self.containers.values().flat_map(|one| [&one.layer, &one.logs]);
-        self.volumes.values().chain(containers).fold(self.files, |sum, more| sum.saturating_add(*more))
+        self.bytes_with(self.volumes.values())
+    }
+
+    /// Returns the usage of the containers, the pod's files and the given volumes.
+    fn bytes_with<'a>(&'a self, volumes: impl Iterator<Item = &'a i64>) -> i64 {
+        let containers = self.containers.values().flat_map(|container| [&container.layer, &container.logs]);
+        volumes.chain(containers).copied().fold(self.files, i64::saturating_add)
     }
 }
 
@@ -104,19 +109,26 @@ pub struct Eviction {
 /// Returns what must be measured to enforce a pod's limits. The result is empty if the pod has no limits.
 #[must_use]
 pub fn required_measurements(pod: &Pod) -> Measurements {
-    let all = pod.spec.init_containers.iter().chain(&pod.spec.containers);
-    let whole = pod.spec.resources.iter().chain(all.map(|one| &one.resources));
-    let containers = whole.into_iter().any(|one| quantity(&one.limits, STORAGE).is_some());
-    let limited = |one: &&Volume| one.empty_dir.as_ref().is_some_and(|dir| dir.limit().is_some());
-    let volumes = pod.spec.volumes.iter().filter(|one| limited(one) || (containers && is_ephemeral(one)));
-    Measurements { volumes: volumes.map(|one| one.name.clone()).collect(), containers }
+    let limits_storage = |resources: &Resources| quantity(&resources.limits, STORAGE).is_some();
+    let has_storage_limit = pod.spec.resources.as_ref().is_some_and(limits_storage)
+        || pod.regular_containers().any(|container| limits_storage(&container.resources));
+
+    let mut volumes = BTreeSet::new();
+    for volume in &pod.spec.volumes {
+        let has_size_limit = volume.empty_dir.as_ref().is_some_and(|dir| dir.limit().is_some());
+        if has_size_limit || (has_storage_limit && is_ephemeral(volume)) {
+            volumes.insert(volume.name.clone());
+        }
+    }
+
+    Measurements { volumes, containers: has_storage_limit }
 }
 
 /// Returns what must be measured to get a pod's total disk usage.
 #[must_use]
 pub fn all(pod: &Pod) -> Measurements {
-    let volumes = pod.spec.volumes.iter().filter(|one| is_ephemeral(one));
-    Measurements { volumes: volumes.map(|one| one.name.clone()).collect(), containers: true }
+    let volumes = pod.spec.volumes.iter().filter(|volume| is_ephemeral(volume));
+    Measurements { volumes: volumes.map(|volume| volume.name.clone()).collect(), containers: true }
 }
 
 /// Returns whether a volume is on the node's disk and is deleted with the pod.
@@ -127,12 +139,19 @@ fn is_ephemeral(volume: &Volume) -> bool {
 /// Returns the pods to evict now.
 #[must_use]
 pub fn plan(input: &Input<'_>) -> Vec<Eviction> {
-    let over = input.pods.iter().filter(|one| !is_critical(one.pod));
-    let over = over.filter_map(|one| {
-        let message = volume(one).or_else(|| whole(one)).or_else(|| container(one, input.dedicated_image_fs))?;
-        Some(Eviction { uid: one.pod.metadata.uid.clone(), reason: REASON, message, grace_seconds: GRACE_SECONDS })
-    });
-    over.collect()
+    let mut evictions = Vec::new();
+    for candidate in input.pods.iter().filter(|candidate| !is_critical(candidate.pod)) {
+        let violation = volume_violation(candidate)
+            .or_else(|| pod_violation(candidate))
+            .or_else(|| container_violation(candidate, input.dedicated_image_fs));
+
+        if let Some(message) = violation {
+            let uid = candidate.pod.metadata.uid.clone();
+            evictions.push(Eviction { uid, reason: REASON, message, grace_seconds: GRACE_SECONDS });
+        }
+    }
+
+    evictions
 }
 
 /// Returns whether the pod is a static pod.
@@ -150,39 +169,47 @@ fn exceeds(used: i64, limit: &Quantity) -> bool {
 }
 
 /// Returns the eviction message if an `emptyDir` exceeds its `sizeLimit`.
-fn volume(one: &Candidate<'_>) -> Option<String> {
-    one.pod.spec.volumes.iter().find_map(|volume| {
+fn volume_violation(candidate: &Candidate<'_>) -> Option<String> {
+    candidate.pod.spec.volumes.iter().find_map(|volume| {
         let limit = volume.empty_dir.as_ref()?.limit()?;
-        let used = *one.usage.volumes.get(&volume.name)?;
-        let (name, limit_text) = (quote(&volume.name), quote(&limit.to_string()));
-        exceeds(used, &limit).then(|| format!("Usage of EmptyDir volume {name} exceeds the limit {limit_text}. "))
+        let used = *candidate.usage.volumes.get(&volume.name)?;
+        if !exceeds(used, &limit) {
+            return None;
+        }
+
+        let limit = quote(&limit.to_string());
+        Some(format!("Usage of EmptyDir volume {} exceeds the limit {limit}. ", quote(&volume.name)))
     })
 }
 
 /// Returns the eviction message if the pod exceeds the sum of its limits.
-fn whole(one: &Candidate<'_>) -> Option<String> {
-    let limit = total(one.pod, |one| &one.limits).remove(STORAGE)?;
-    let limit = match quantity(&one.pod.spec.overhead, STORAGE) {
-        Some(more) => limit.plus(&more),
-        None => limit,
-    };
-    let ephemeral = one.pod.spec.volumes.iter().filter(|volume| is_ephemeral(volume));
-    let volumes = ephemeral.filter_map(|volume| one.usage.volumes.get(&volume.name));
-    let containers = one.usage.containers.values().flat_map(|one| [&one.layer, &one.logs]);
-    let used = volumes.chain(containers).fold(one.usage.files, |sum, more| sum.saturating_add(*more));
-    (used > limit.value())
-        .then(|| format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. "))
+fn pod_violation(candidate: &Candidate<'_>) -> Option<String> {
+    let mut limit = total(candidate.pod, |resources| &resources.limits).remove(STORAGE)?;
+    if let Some(overhead) = quantity(&candidate.pod.spec.overhead, STORAGE) {
+        limit = limit.plus(&overhead);
+    }
+
+    let ephemeral = candidate.pod.spec.volumes.iter().filter(|volume| is_ephemeral(volume));
+    let volumes = ephemeral.filter_map(|volume| candidate.usage.volumes.get(&volume.name));
+    if candidate.usage.bytes_with(volumes) <= limit.value() {
+        return None;
+    }
+
+    Some(format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. "))
 }
 
 /// Returns the eviction message if a container exceeds its own limit.
-fn container(one: &Candidate<'_>, dedicated_image_fs: bool) -> Option<String> {
-    one.pod.spec.containers.iter().find_map(|container| {
+fn container_violation(candidate: &Candidate<'_>, dedicated_image_fs: bool) -> Option<String> {
+    candidate.pod.spec.containers.iter().find_map(|container| {
         let limit = quantity(&container.resources.limits, STORAGE)?;
-        let used = one.usage.containers.get(&container.name)?;
+        let used = candidate.usage.containers.get(&container.name)?;
         let bytes = if dedicated_image_fs { used.logs } else { used.logs.saturating_add(used.layer) };
-        let (name, limit_text) = (&container.name, quote(&limit.to_string()));
-        exceeds(bytes, &limit)
-            .then(|| format!("Container {name} exceeded its local ephemeral storage limit {limit_text}. "))
+        if !exceeds(bytes, &limit) {
+            return None;
+        }
+
+        let limit = quote(&limit.to_string());
+        Some(format!("Container {} exceeded its local ephemeral storage limit {limit}. ", container.name))
     })
 }
 
@@ -211,7 +238,7 @@ mod tests {
     }
 
     fn check(spec: Value, usage: &Usage, dedicated_image_fs: bool, expect: Option<&str>) {
-        let pod = Pod::read(&json!({"metadata": {"uid": "u"}, "spec": spec})).unwrap();
+        let pod = Pod::read(&json!({"metadata": {"uid": "u"}, "spec": spec}).into()).unwrap();
         let found = plan(&Input { pods: &[Candidate { pod: &pod, usage }], dedicated_image_fs });
         let expect = expect.map(|message| Eviction {
             uid: "u".into(),
@@ -254,7 +281,7 @@ mod tests {
     #[test]
     fn measures_only_what_has_a_limit() {
         let check = |spec: Value, volumes: &[&str], containers: bool| {
-            let pod = Pod::read(&json!({"spec": spec})).unwrap();
+            let pod = Pod::read(&json!({"spec": spec}).into()).unwrap();
             let volumes = volumes.iter().map(|name| (*name).to_owned()).collect();
             assert_eq!(required_measurements(&pod), Measurements { volumes, containers });
         };

@@ -209,8 +209,8 @@ impl Pod {
     ///
     /// # Errors
     /// Fails if a field has the wrong type, which the API server does not allow.
-    pub fn read(object: &Value) -> Result<Self, serde_json::Error> {
-        Self::deserialize(&without_nulls(object))
+    pub fn read(object: &api_views::Pod) -> Result<Self, serde_json::Error> {
+        Self::deserialize(&without_nulls(object.as_value()))
     }
 
     /// Returns the status that the API has.
@@ -231,18 +231,25 @@ impl Pod {
         resource.contains('/') && mappings.iter().any(|mapping| mapping.resource_name() == resource)
     }
 
+    /// Returns the init and main containers, which are those that can have resources.
+    pub(crate) fn regular_containers(&self) -> impl Iterator<Item = &Container> {
+        self.spec.init_containers.iter().chain(&self.spec.containers)
+    }
+
     /// Returns the init, main and ephemeral containers, in that order.
     pub fn all_containers(&self) -> impl Iterator<Item = (Kind, &Container)> {
         let spec = &self.spec;
-        let init = spec.init_containers.iter().map(|one| (Kind::Init, one));
-        let main = spec.containers.iter().map(|one| (Kind::Main, one));
-        init.chain(main).chain(spec.ephemeral_containers.iter().map(|one| (Kind::Ephemeral, one)))
+        let init = spec.init_containers.iter().map(|container| (Kind::Init, container));
+        let main = spec.containers.iter().map(|container| (Kind::Main, container));
+        let ephemeral = spec.ephemeral_containers.iter().map(|container| (Kind::Ephemeral, container));
+
+        init.chain(main).chain(ephemeral)
     }
 
     /// Returns the container with the given name.
     #[must_use]
     pub fn container(&self, name: &str) -> Option<(Kind, &Container)> {
-        self.all_containers().find(|(_, one)| one.name == name)
+        self.all_containers().find(|(_, container)| container.name == name)
     }
 }
 

@@ -22,7 +22,7 @@ pub mod user_namespaces;
 
 pub use admission::{REJECTED, admit, reason, shutdown_rejection};
 pub use conditions::{NodePlan, plan};
-pub use host_info::{Disk, HostHealth, HostInfo, RuntimeOutage};
+pub use host_info::{Disk, HostHealth, HostInfo, HugePages, Inodes, Pids, RuntimeOutage};
 pub use static_pods::{StaticPodError, is_mirror, is_mirror_of, mirror, static_pod};
 
 /// Quantities by resource, as stored.

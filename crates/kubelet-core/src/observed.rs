@@ -90,9 +90,10 @@ impl From<container_types::Image> for Image {
 /// Rewords a start error to match upstream's runtimes.
 #[must_use]
 pub fn start_error(message: &str) -> String {
-    match message.starts_with("failed to create shim task") {
-        true => format!("failed to create containerd task: {message}"),
-        false => message.to_owned(),
+    if message.starts_with("failed to create shim task") {
+        format!("failed to create containerd task: {message}")
+    } else {
+        message.to_owned()
     }
 }
 

@@ -101,6 +101,7 @@ pub fn plan(input: &Input<'_>) -> Plan {
     restart_all::detect(&mut run);
     termination::decide(&mut run);
     exited::read_messages(&mut run);
+
     match run.history.ending.clone() {
         Some(ending) => termination::advance(&mut run, &ending),
         None if suspend::is_suspended(&run) => suspend::advance(&mut run),
@@ -113,14 +114,17 @@ pub fn plan(input: &Input<'_>) -> Plan {
             resize::advance(&mut run);
         }
     }
+
     probes::schedule(&mut run);
     if input.pod.metadata.deletion_timestamp.is_none() {
         exited::prune(&mut run);
     }
+
     let status = status::render(&mut run);
     if status.is_some() {
         termination::delay_deletion(&mut run);
     }
+
     run.into_plan(status)
 }
 
@@ -133,23 +137,27 @@ fn update_history(run: &mut PlanRun<'_>) {
         recover_attempts(run);
     }
 
-    if let Some(rejection) =
-        input.rejection.filter(|_| run.history.failure.is_none() && input.observed.sandboxes.is_empty())
+    if let Some(rejection) = input.rejection
+        && run.history.failure.is_none()
+        && input.observed.sandboxes.is_empty()
     {
         let text = rejection.message.strip_prefix(node::REJECTED).unwrap_or(&rejection.message);
-        run.event(PodEvent::of_pod(true, node::reason(&rejection.reason), text));
+        run.event(PodEvent::warning(node::reason(&rejection.reason), text.to_owned()));
         run.history.failure = Some(rejection.clone());
     }
 
     crate::resize::record_allocation(input.pod, &mut run.history);
 
-    let sandboxes = input.observed.sandboxes.iter().map(|one| one.attempt.saturating_add(1));
-    run.history.sandboxes = sandboxes.fold(run.history.sandboxes, u32::max);
-    for one in &input.observed.containers {
-        // This attempt is observed for the first time.
-        if run.container_history(&one.name).attempts <= one.attempt {
-            run.container_history(&one.name).attempts = one.attempt.saturating_add(1);
-            restart::count(run, one);
+    for sandbox in &input.observed.sandboxes {
+        run.history.sandboxes = run.history.sandboxes.max(sandbox.attempt.saturating_add(1));
+    }
+
+    for container in &input.observed.containers {
+        let history = run.container_history(&container.name);
+        let is_new_attempt = container.attempt >= history.attempts;
+        if is_new_attempt {
+            history.attempts = container.attempt.saturating_add(1);
+            restart::count(run, container);
         }
     }
 }

@@ -17,6 +17,9 @@ use crate::text::later;
 /// Delay after a step's first failure. It doubles with each further failure.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 
+/// How often the retry delay doubles at most.
+const RETRY_DOUBLINGS_MAX: u32 = 8;
+
 /// Maximum retry delay. It is short so that a pod recovers soon after the cause is fixed.
 pub(crate) const RETRY_MAX: Duration = Duration::from_secs(10);
 
@@ -84,7 +87,7 @@ pub struct CgroupLimits {
 impl CgroupLimits {
     /// Returns the higher limit for each resource.
     pub(crate) fn max(self, other: Self) -> Self {
-        let max = |one: Option<i64>, other: Option<i64>| Some(one?.max(other?));
+        let max = |left: Option<i64>, right: Option<i64>| Some(left?.max(right?));
         Self {
             cpu_quota: max(self.cpu_quota, other.cpu_quota),
             memory_bytes_max: max(self.memory_bytes_max, other.memory_bytes_max),
@@ -169,11 +172,26 @@ pub struct Backoff {
 impl Backoff {
     /// Records a failure and doubles the delay, up to `max_delay`.
     pub(crate) fn record_failure(&mut self, message: &str, now: Timestamp, max_delay: Duration) {
-        let wait = RETRY_FIRST.saturating_mul(1 << self.failures.min(8)).min(max_delay);
-        let failures = self.failures.saturating_add(1);
-        let (last_at, until) = (Some(now), Some(later(now, wait)));
-        *self = Self { failures, last_at, until, message: message.to_owned(), reported: true };
+        let delay = exponential_delay(RETRY_FIRST, self.failures.min(RETRY_DOUBLINGS_MAX), max_delay);
+
+        *self = Self {
+            failures: self.failures.saturating_add(1),
+            last_at: Some(now),
+            until: Some(later(now, delay)),
+            message: message.to_owned(),
+            reported: true,
+        };
     }
+
+    /// Returns when the backoff ends, or `None` if a retry is allowed now.
+    pub(crate) fn active_until(&self, now: Timestamp) -> Option<Timestamp> {
+        self.until.filter(|until| *until > now)
+    }
+}
+
+/// Doubles `first` the given number of times, up to `max_delay`.
+pub(crate) fn exponential_delay(first: Duration, doublings: u32, max_delay: Duration) -> Duration {
+    first.saturating_mul(2_u32.saturating_pow(doublings)).min(max_delay)
 }
 
 /// The timing of a pod's termination.

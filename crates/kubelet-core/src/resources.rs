@@ -14,6 +14,14 @@ use crate::model::{Container, Pod, Resources as ResourceRequirements};
 pub mod resize;
 pub(crate) mod total;
 
+/// A [`Quantity`] counts billionths of a unit.
+pub(crate) const NANOS_PER_UNIT: i128 = 1_000_000_000;
+
+pub(crate) const MILLIS_PER_CPU: i64 = 1_000;
+
+/// The resources that determine the QoS class.
+const QOS_RESOURCES: [&str; 2] = ["cpu", "memory"];
+
 /// The CFS period in microseconds. Upstream's default.
 const CPU_PERIOD: u64 = 100_000;
 
@@ -21,7 +29,13 @@ const CPU_PERIOD: u64 = 100_000;
 const CPU_QUOTA_MIN: i64 = 1_000;
 
 /// The kernel's range of CPU shares.
-const CPU_SHARES: (i64, i64) = (2, 262_144);
+const CPU_SHARES_MIN: i64 = 2;
+const CPU_SHARES_MAX: i64 = 262_144;
+
+const SHARES_PER_CPU: i64 = 1_024;
+
+/// An OOM score is in thousandths of the node's memory.
+const OOM_SCALE: i64 = 1_000;
 
 /// OOM score adjustments by QoS class, as upstream.
 const OOM_GUARANTEED: i64 = -997;
@@ -66,37 +80,42 @@ fn positive(list: &BTreeMap<String, Value>, resource: &str) -> Option<Quantity> 
 /// Returns a pod's QoS class.
 #[must_use]
 pub fn qos(pod: &Pod) -> Qos {
-    let whole = pod.spec.resources.iter().filter(|one| !one.limits.is_empty() || !one.requests.is_empty());
-    let mut all: Vec<&ResourceRequirements> = whole.collect();
-    if all.is_empty() {
-        all = pod.spec.init_containers.iter().chain(&pod.spec.containers).map(|one| &one.resources).collect();
-    }
-    let some = |one: &&ResourceRequirements| {
-        let given =
-            |list: &BTreeMap<String, Value>| ["cpu", "memory"].iter().any(|name| positive(list, name).is_some());
-        given(&one.requests) || given(&one.limits)
+    let requirements: Vec<&ResourceRequirements> = match &pod.spec.resources {
+        Some(pod_level) if !pod_level.limits.is_empty() || !pod_level.requests.is_empty() => vec![pod_level],
+        _ => pod.regular_containers().map(|container| &container.resources).collect(),
     };
-    if !all.iter().any(some) {
-        return Qos::BestEffort;
+
+    if requirements.iter().copied().all(is_best_effort) {
+        Qos::BestEffort
+    } else if requirements.iter().copied().all(is_guaranteed) {
+        Qos::Guaranteed
+    } else {
+        Qos::Burstable
     }
-    let fixed = |one: &ResourceRequirements| {
-        ["cpu", "memory"].iter().all(|name| {
-            let limit = positive(&one.limits, name);
-            // The API server defaults a missing request to the limit.
-            limit.is_some() && positive(&one.requests, name).is_none_or(|request| Some(request) == limit)
-        })
-    };
-    if all.iter().all(|one| fixed(one)) { Qos::Guaranteed } else { Qos::Burstable }
+}
+
+fn is_best_effort(resources: &ResourceRequirements) -> bool {
+    let is_unset = |name| positive(&resources.requests, name).is_none() && positive(&resources.limits, name).is_none();
+    QOS_RESOURCES.into_iter().all(is_unset)
+}
+
+fn is_guaranteed(resources: &ResourceRequirements) -> bool {
+    QOS_RESOURCES.into_iter().all(|name| {
+        let Some(limit) = positive(&resources.limits, name) else { return false };
+        // The API server defaults a missing request to the limit.
+        positive(&resources.requests, name).is_none_or(|request| request == limit)
+    })
 }
 
 /// Returns a pod's memory limit in bytes, or `None` if any container is unlimited.
 #[must_use]
 pub fn memory_limit(pod: &Pod) -> Option<i64> {
-    let whole = pod.spec.resources.as_ref().and_then(|whole| positive(&whole.limits, "memory"));
-    let mut all = pod.spec.init_containers.iter().chain(&pod.spec.containers);
-    let bound = whole.is_some() || all.all(|one| positive(&one.resources.limits, "memory").is_some());
-    let total = bound.then(|| total::total(pod, |one| &one.limits).remove("memory"))?;
-    total.map(|memory| memory.value()).filter(|memory| *memory > 0)
+    if !total::is_limited(pod, "memory") {
+        return None;
+    }
+
+    let bytes = total::total(pod, |resources| &resources.limits).get("memory")?.value();
+    (bytes > 0).then_some(bytes)
 }
 
 /// Returns the huge page limits in bytes, by page size.
@@ -124,17 +143,16 @@ pub fn cgroup_parent(root: &Path, pod: &Pod) -> PathBuf {
 #[must_use]
 pub fn container_resources(pod: &Pod, container: &Container, memory_capacity: i64, pids_max: Option<i64>) -> Resources {
     let ResourceRequirements { limits, requests } = &container.resources;
-    let milli = |list, name| positive(list, name).map(|quantity| quantity.milli_value());
-    let limit = milli(limits, "cpu");
-    let whole = pod.spec.resources.as_ref();
-    let pod_limit = |name| whole.and_then(|whole| positive(&whole.limits, name));
-    let quota_of = limit.or_else(|| pod_limit("cpu").map(|cpu| cpu.milli_value()));
-    let memory = positive(limits, "memory").or_else(|| pod_limit("memory")).map(|memory| memory.value());
+    let limit = |name| positive(limits, name).or_else(|| positive(&pod.spec.resources.as_ref()?.limits, name));
+
+    let cpu_limit = limit("cpu").map(|cpu| cpu.milli_value());
+    let cpu_request = positive(requests, "cpu").map(|cpu| cpu.milli_value());
+
     Resources {
-        cpu_shares: Some(shares(milli(requests, "cpu").or(quota_of).unwrap_or_default())),
-        cpu_quota: quota_of.map(|milli| (milli.saturating_mul(CPU_PERIOD as i64) / 1_000).max(CPU_QUOTA_MIN)),
-        cpu_period: quota_of.map(|_| CPU_PERIOD),
-        memory_bytes_max: memory,
+        cpu_shares: Some(shares(cpu_request.or(cpu_limit).unwrap_or_default())),
+        cpu_quota: cpu_limit.map(quota),
+        cpu_period: cpu_limit.and(Some(CPU_PERIOD)),
+        memory_bytes_max: limit("memory").map(|memory| memory.value()),
         pids_max,
         huge_pages: Some(huge_pages(limits.keys().filter_map(|name| Some((name, quantity(limits, name)?))))),
         oom_score_adj: Some(oom_score_adj(pod, container, memory_capacity)),
@@ -144,15 +162,15 @@ pub fn container_resources(pod: &Pod, container: &Container, memory_capacity: i6
 /// Returns the settings of the pod cgroup. A limit is set only if the pod or every container has it.
 #[must_use]
 pub fn pod_resources(pod: &Pod) -> Resources {
-    let (requests, limits) = (total::requests(pod), total::limits(pod));
-    let limit = |name: &str| limits.get(name);
-    let requested = requests.get("cpu").or(limit("cpu")).map_or(0, Quantity::milli_value);
-    let quota = limit("cpu").map(Quantity::milli_value);
+    let limits = total::limits(pod);
+    let cpu_limit = limits.get("cpu").map(Quantity::milli_value);
+    let cpu_request = total::requests(pod).get("cpu").map(Quantity::milli_value);
+
     Resources {
-        cpu_shares: Some(shares(requested)),
-        cpu_quota: quota.map(|milli| (milli.saturating_mul(CPU_PERIOD as i64) / 1_000).max(CPU_QUOTA_MIN)),
-        cpu_period: quota.map(|_| CPU_PERIOD),
-        memory_bytes_max: limit("memory").map(Quantity::value),
+        cpu_shares: Some(shares(cpu_request.or(cpu_limit).unwrap_or_default())),
+        cpu_quota: cpu_limit.map(quota),
+        cpu_period: cpu_limit.and(Some(CPU_PERIOD)),
+        memory_bytes_max: limits.get("memory").map(Quantity::value),
         huge_pages: Some(huge_pages(limits.iter().map(|(name, amount)| (name, amount.clone())))),
         ..Resources::default()
     }
@@ -164,43 +182,59 @@ pub fn pod_resources(pod: &Pod) -> Resources {
 #[must_use]
 pub fn qos_cgroups<'a>(root: &Path, cpu_milli: i64, pods: impl Iterator<Item = &'a Pod>) -> Vec<(PathBuf, Resources)> {
     let burstable = pods.filter(|pod| qos(pod) == Qos::Burstable);
-    let milli = |cpu: Option<&Quantity>| cpu.map_or(0, Quantity::milli_value);
-    let requested = burstable.map(|pod| {
-        let overhead = milli(positive(&pod.spec.overhead, "cpu").as_ref());
-        milli(total::total(pod, |one| &one.requests).get("cpu")).saturating_add(overhead)
-    });
+    let burstable_milli = burstable.map(cpu_request_milli).fold(0, i64::saturating_add);
+
     let share = |milli: i64| Resources { cpu_shares: Some(shares(milli)), ..Resources::default() };
-    let above = root.ancestors().filter(|cgroup| cgroup.file_name().is_some());
-    let mut cgroups: Vec<_> = above.map(|cgroup| (cgroup.to_owned(), share(cpu_milli))).collect();
-    cgroups.push((root.join("burstable"), share(requested.fold(0, i64::saturating_add))));
+    let ancestors = root.ancestors().filter(|cgroup| cgroup.file_name().is_some());
+    let mut cgroups: Vec<_> = ancestors.map(|cgroup| (cgroup.to_owned(), share(cpu_milli))).collect();
+    cgroups.push((root.join("burstable"), share(burstable_milli)));
     cgroups.push((root.join("besteffort"), share(0)));
     cgroups
 }
 
+/// Returns a pod's CPU request including overhead.
+fn cpu_request_milli(pod: &Pod) -> i64 {
+    let requested = total::total(pod, |resources| &resources.requests).get("cpu").map_or(0, Quantity::milli_value);
+    let overhead = positive(&pod.spec.overhead, "cpu").map_or(0, |cpu| cpu.milli_value());
+    requested.saturating_add(overhead)
+}
+
+/// Converts a CPU limit to microseconds per period.
+fn quota(milli: i64) -> i64 {
+    (milli.saturating_mul(CPU_PERIOD as i64) / MILLIS_PER_CPU).max(CPU_QUOTA_MIN)
+}
+
 fn shares(milli: i64) -> u64 {
-    let (least, most) = CPU_SHARES;
-    (milli.saturating_mul(1_024) / 1_000).clamp(least, most).unsigned_abs()
+    (milli.saturating_mul(SHARES_PER_CPU) / MILLIS_PER_CPU).clamp(CPU_SHARES_MIN, CPU_SHARES_MAX).unsigned_abs()
 }
 
 /// Returns a container's OOM score adjustment. Among Burstable containers, those with larger memory requests are killed
 /// later.
 fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> i32 {
+    let is_node_critical = pod.spec.priority.is_some_and(|priority| priority >= NODE_CRITICAL);
     let score = match qos(pod) {
-        _ if pod.spec.priority.is_some_and(|priority| priority >= NODE_CRITICAL) => OOM_GUARANTEED,
+        _ if is_node_critical => OOM_GUARANTEED,
         Qos::Guaranteed => OOM_GUARANTEED,
         Qos::BestEffort => OOM_BEST_EFFORT,
-        Qos::Burstable => {
-            let shared = unrequested_memory_per_container(pod);
-            let score = |container: &Container| {
-                burstable(memory_request(&container.resources).saturating_add(shared), memory_capacity)
-            };
-            // A sidecar must not be killed before every main container.
-            let sidecar = pod.spec.init_containers.iter().any(|one| one.name == container.name && one.is_sidecar());
-            let first_killed = pod.spec.containers.iter().map(score).max().filter(|_| sidecar);
-            score(container).min(first_killed.unwrap_or(i64::MAX))
-        }
+        Qos::Burstable => burstable_score(pod, container, memory_capacity),
     };
+
     i32::try_from(score).unwrap_or_default()
+}
+
+fn burstable_score(pod: &Pod, container: &Container, memory_capacity: i64) -> i64 {
+    let shared = unrequested_memory_per_container(pod);
+    let score = |container: &Container| {
+        score_for_request(memory_request(&container.resources).saturating_add(shared), memory_capacity)
+    };
+
+    // A sidecar must not be killed before every main container.
+    let is_sidecar = pod.spec.init_containers.iter().any(|init| init.name == container.name && init.is_sidecar());
+    if is_sidecar && let Some(first_killed) = pod.spec.containers.iter().map(score).max() {
+        return score(container).min(first_killed);
+    }
+
+    score(container)
 }
 
 fn memory_request(resources: &ResourceRequirements) -> i64 {
@@ -210,16 +244,18 @@ fn memory_request(resources: &ResourceRequirements) -> i64 {
 /// Returns each container's share of the pod-level memory request that no container requests for itself.
 fn unrequested_memory_per_container(pod: &Pod) -> i64 {
     let Some(pod_level) = pod.spec.resources.as_ref().map(memory_request).filter(|bytes| *bytes > 0) else { return 0 };
-    let requested = total::of_containers(pod, |one| &one.requests).get("memory").map_or(0, Quantity::value);
+
+    let requested = total::of_containers(pod, |resources| &resources.requests).get("memory").map_or(0, Quantity::value);
     let count = i64::try_from(pod.spec.init_containers.len() + pod.spec.containers.len()).unwrap_or(i64::MAX);
     (pod_level - requested) / count.max(1)
 }
 
-fn burstable(request: i64, memory_capacity: i64) -> i64 {
-    let share = i128::from(request) * 1_000 / i128::from(memory_capacity.max(1));
-    let score = 1_000 - i64::try_from(share).unwrap_or(1_000);
+fn score_for_request(request: i64, memory_capacity: i64) -> i64 {
+    let share = i128::from(request) * i128::from(OOM_SCALE) / i128::from(memory_capacity.max(1));
+    let score = OOM_SCALE - i64::try_from(share).unwrap_or(OOM_SCALE);
+
     // Keep the score between Guaranteed and BestEffort.
-    score.clamp(1_000 + OOM_GUARANTEED, OOM_BEST_EFFORT - 1)
+    score.clamp(OOM_SCALE + OOM_GUARANTEED, OOM_BEST_EFFORT - 1)
 }
 
 #[cfg(test)]
@@ -231,7 +267,8 @@ mod tests {
     fn pod(resources: &[Value]) -> Pod {
         let containers =
             resources.iter().enumerate().map(|(at, one)| json!({"name": format!("c{at}"), "resources": one}));
-        Pod::read(&json!({"metadata": {"uid": "u"}, "spec": {"containers": containers.collect::<Vec<_>>()}})).unwrap()
+        Pod::read(&json!({"metadata": {"uid": "u"}, "spec": {"containers": containers.collect::<Vec<_>>()}}).into())
+            .unwrap()
     }
 
     #[test]

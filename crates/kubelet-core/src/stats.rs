@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 
 use crate::env::Sources;
-use crate::node::Disk;
+use crate::node::{Disk, Pids};
 use crate::volume;
 
 mod cadvisor;
@@ -120,26 +120,70 @@ pub struct NodeStats {
     pub usage: Usage,
     /// Number of CPUs.
     pub cpus: i64,
-    /// Memory in bytes, as (total, available).
-    pub memory: (i64, i64),
-    /// Number of processes, as (current, limit).
-    pub processes: Option<(u64, u64)>,
+    /// Total memory.
+    pub memory_bytes: i64,
+    /// Memory that is available to pods.
+    pub memory_bytes_available: i64,
+    /// The number of processes and its limit.
+    pub processes: Option<Pids>,
     /// The node's network interfaces.
     pub devices: Vec<Device>,
-    /// The node filesystem, and the image filesystem if it is separate.
-    pub disks: (Disk, Option<Disk>),
+    /// The filesystem that pods write to.
+    pub disk: Disk,
+    /// The image filesystem, if it is separate.
+    pub image_disk: Option<Disk>,
     /// The running pods.
     pub pods: Vec<Pod>,
     /// Pod and container starts and terminations.
     pub counters: LifecycleCounters,
 }
 
-/// Returns (volume name, claim name, path) for each of the pod's claims that is available on this node.
+impl NodeStats {
+    /// Returns the running containers with their pods.
+    fn containers(&self) -> impl Iterator<Item = (&Pod, &Container)> {
+        self.pods.iter().flat_map(|pod| pod.containers.iter().map(move |container| (pod, container)))
+    }
+
+    /// Returns the mounted claims with their pods.
+    fn claims(&self) -> impl Iterator<Item = (&Pod, &Claim)> {
+        self.pods.iter().flat_map(|pod| pod.claims.iter().map(move |claim| (pod, claim)))
+    }
+
+    fn pod(&self, uid: &str) -> Option<&Pod> {
+        self.pods.iter().find(|pod| pod.uid == uid)
+    }
+}
+
+impl Pod {
+    fn container(&self, id: &str) -> Option<&Container> {
+        self.containers.iter().find(|container| container.id == id)
+    }
+}
+
+/// The location of a pod's claim on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClaimPath {
+    /// The volume's name in the pod spec.
+    pub volume: String,
+    /// The claim's name.
+    pub name: String,
+    /// The volume's path on the host.
+    pub path: PathBuf,
+}
+
+/// Returns the pod's claims that are available on this node.
 #[must_use]
-pub fn claims(sources: &Sources<'_>) -> Vec<(String, String, PathBuf)> {
-    let pod = sources.pod;
-    let named = pod.spec.volumes.iter().filter_map(|one| Some((one, one.claim(&pod.metadata.name)?.0)));
-    named.filter_map(|(one, claim)| Some((one.name.clone(), claim, volume::path(sources, one)?))).collect()
+pub fn claims(sources: &Sources<'_>) -> Vec<ClaimPath> {
+    let mut claims = Vec::new();
+    for spec in &sources.pod.spec.volumes {
+        if let Some(name) = spec.claim_name(&sources.pod.metadata.name)
+            && let Some(path) = volume::path(sources, spec)
+        {
+            claims.push(ClaimPath { volume: spec.name.clone(), name, path });
+        }
+    }
+
+    claims
 }
 
 #[cfg(test)]

@@ -2,15 +2,16 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodStatus>.
 
-use api_json::{Map, Value, json};
+use std::net::IpAddr;
+
+use api_json::{Value, json};
 use api_views::{ContainerState, ContainerStatus, PodStatus};
 
 use crate::model::{Kind, without_nulls};
 use crate::node::REJECTED;
 use crate::pod::run::PlanRun;
-use crate::pod::view::{AttemptState, View};
+use crate::pod::view::View;
 use crate::resources;
-use crate::step::SequenceKey;
 
 mod conditions;
 mod container;
@@ -44,17 +45,17 @@ fn phase(run: &PlanRun<'_>, views: &[View<'_>]) -> Phase {
     if let Some(phase) = reported_phase.filter(|phase| phase.is_terminal()) {
         return phase;
     }
+
     let ending = run.history.ending.is_some();
-    let busy = |view: &View<'_>| {
-        matches!(view.state, AttemptState::Running(_) | AttemptState::Reading(_))
-            || run.in_flight(&SequenceKey::Container(view.name().to_owned()))
-    };
+    let busy = |view: &View<'_>| view.running_since().is_some() || run.in_flight(&view.key());
+
     // Another pod may get the devices as soon as a terminal phase is reported.
     if ending && !run.input.observed.has_devices && !views.iter().any(busy) {
         let phase = phase::of(run, views, true);
         let failed = run.history.failure.is_some() || !phase.is_terminal();
         return if failed { Phase::Failed } else { phase };
     }
+
     // Never report a terminal phase while anything is still running.
     let phase = phase::of(run, views, false);
     if phase.is_terminal() { reported_phase.unwrap_or(Phase::Running) } else { phase }
@@ -65,29 +66,34 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
     let views = run.views();
     let phase = phase(run, &views);
     let pod = run.input.pod;
-    let mut status = pod.status.as_object().cloned().unwrap_or_default();
-    status.insert("phase", phase.as_str().into());
+
+    let mut status = PodStatus::from(Value::Object(pod.status.as_object().cloned().unwrap_or_default()));
+    status.set_phase(phase.as_str());
     // The API server sets the class, which is immutable.
-    status.entry("qosClass").or_insert_with(|| resources::qos(pod).as_str().into());
-    status.insert("startTime", run.history.first_seen.map(api::meta::time).into());
+    if status.qos_class_opt().is_none() {
+        status.set_qos_class(resources::qos(pod).as_str());
+    }
+    status.set_start_time(run.history.first_seen.map(api::meta::time));
     if pod.metadata.generation > 0 {
-        status.insert("observedGeneration", pod.metadata.generation.into());
+        status.set_observed_generation(pod.metadata.generation);
     }
-    reasons(run, phase, &mut status);
+    set_reason(run, phase, &mut status);
+
     // A rejected pod has only a reason and a message, which kubectl shows.
-    if !run.history.failure.as_ref().is_some_and(|failure| failure.message.starts_with(REJECTED)) {
-        parts(run, &views, phase, &mut status);
+    let is_rejected = run.history.failure.as_ref().is_some_and(|failure| failure.message.starts_with(REJECTED));
+    if !is_rejected {
+        set_addresses(run, &mut status);
+        pod_resources::render(run, &mut status);
+        set_containers_and_conditions(run, &views, phase, &mut status);
     }
-    let status = without_nulls(&Value::Object(status));
+
+    // This removes the fields that were cleared by setting them to null.
+    let status = without_nulls(status.as_value());
     run.history.last_status = Some(status.clone());
     (status != without_nulls(&pod.status)).then_some(status)
 }
 
-/// Adds the IP addresses, resources, container statuses and conditions.
-fn parts(run: &PlanRun<'_>, views: &[View<'_>], phase: Phase, status: &mut Map) {
-    addresses(run, status);
-    pod_resources::render(run, status);
-
+fn set_containers_and_conditions(run: &PlanRun<'_>, views: &[View<'_>], phase: Phase, status: &mut PodStatus) {
     let is_initialized = run.is_initialized(views);
     let render = |kind: Kind| -> Vec<ContainerStatus> {
         let of_kind = views.iter().filter(|view| view.kind == kind);
@@ -100,21 +106,17 @@ fn parts(run: &PlanRun<'_>, views: &[View<'_>], phase: Phase, status: &mut Map) 
     if phase.is_terminal() && run.history.ending.is_some() {
         fail_missing(&mut inits, &mut mains);
     }
-    status.insert("conditions", conditions::render(run, phase, &inits, &mains).into());
+    status.set_conditions(conditions::render(run, phase, &inits, &mains));
 
     // Scripts index these lists, and upstream sorts them by name.
     for statuses in [&mut mains, &mut ephemerals] {
         statuses.sort_by(|left, right| left.name().cmp(right.name()));
     }
-    for (field, statuses) in
-        [("initContainerStatuses", inits), ("containerStatuses", mains), ("ephemeralContainerStatuses", ephemerals)]
-    {
-        if statuses.is_empty() {
-            status.remove(field);
-        } else {
-            status.insert(field, statuses.into_iter().map(Value::from).collect());
-        }
-    }
+
+    let non_empty = |statuses: Vec<ContainerStatus>| (!statuses.is_empty()).then_some(statuses);
+    status.set_init_container_statuses(non_empty(inits));
+    status.set_container_statuses(non_empty(mains));
+    status.set_ephemeral_container_statuses(non_empty(ephemerals));
 }
 
 /// Marks the containers of a terminated pod that never ran as lost, except those that were not yet due to start.
@@ -127,24 +129,27 @@ fn fail_missing(inits: &mut [ContainerStatus], mains: &mut [ContainerStatus]) {
     let due_mains = if is_initialized { mains.len() } else { 0 };
     for status in inits.iter_mut().take(due_inits).chain(&mut mains[..due_mains]) {
         if status.state().terminated_opt().is_none() {
-            status["state"] = container::lost_state();
+            status.set_state(container::lost_state());
         }
     }
 }
 
-fn reasons(run: &PlanRun<'_>, phase: Phase, status: &mut Map) {
-    let failure = run.history.failure.as_ref().filter(|_| phase == Phase::Failed);
-    for (field, text) in [("reason", failure.map(|one| &one.reason)), ("message", failure.map(|one| &one.message))] {
-        match text {
-            Some(text) => _ = status.insert(field, text.as_str().into()),
-            // Keep the reason that another writer gave to a pod that was already terminal.
-            None if phase.is_terminal() => {}
-            None => _ = status.remove(field),
-        }
+fn set_reason(run: &PlanRun<'_>, phase: Phase, status: &mut PodStatus) {
+    if phase == Phase::Failed
+        && let Some(failure) = &run.history.failure
+    {
+        status.set_reason(&failure.reason);
+        status.set_message(&failure.message);
+    }
+
+    // A pod that was already terminal keeps the reason that another writer gave it.
+    if !phase.is_terminal() {
+        status.set_reason(Value::Null);
+        status.set_message(Value::Null);
     }
 }
 
-fn addresses(run: &PlanRun<'_>, status: &mut Map) {
+fn set_addresses(run: &PlanRun<'_>, status: &mut PodStatus) {
     let input = run.input;
     let host_ips = input.node.addresses.as_slice();
     let pod_ips = match &input.observed.network {
@@ -153,10 +158,15 @@ fn addresses(run: &PlanRun<'_>, status: &mut Map) {
         _ => &[],
     };
 
-    for (primary_field, list_field, ips) in [("hostIP", "hostIPs", host_ips), ("podIP", "podIPs", pod_ips)] {
-        // A pod that has lost its network, such as a terminated one, keeps its last addresses.
-        let Some(primary) = ips.first() else { continue };
-        status.insert(primary_field, primary.to_string().into());
-        status.insert(list_field, ips.iter().map(|ip| json!({"ip": ip.to_string()})).collect());
+    let entries = |ips: &[IpAddr]| -> Value { ips.iter().map(|ip| json!({"ip": ip.to_string()})).collect() };
+    if let Some(primary) = host_ips.first() {
+        status.set_host_ip(primary.to_string());
+        status.set_host_ips(entries(host_ips));
+    }
+
+    // A pod that has lost its network, such as a terminated one, keeps its last addresses.
+    if let Some(primary) = pod_ips.first() {
+        status.set_pod_ip(primary.to_string());
+        status.set_pod_ips(entries(pod_ips));
     }
 }

@@ -212,6 +212,12 @@ pub struct Target {
     pub id: Option<ContainerId>,
 }
 
+impl Target {
+    pub(crate) fn of(container: &container_types::Container) -> Self {
+        Self { name: container.name.clone(), attempt: container.attempt, id: Some(container.id.clone()) }
+    }
+}
+
 /// A prerequisite for creating a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Prepare {

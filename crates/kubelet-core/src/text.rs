@@ -70,9 +70,11 @@ pub fn seconds(count: i64) -> Duration {
 pub fn expand<'a>(input: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> String {
     let mut output = String::with_capacity(input.len());
     let mut rest = input;
+
     while let Some(at) = rest.find('$') {
         output.push_str(&rest[..at]);
         rest = &rest[at + 1..];
+
         if let Some(after) = rest.strip_prefix('$') {
             output.push('$');
             rest = after;
@@ -86,6 +88,7 @@ pub fn expand<'a>(input: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Stri
             output.push('$');
         }
     }
+
     output.push_str(rest);
     output
 }
@@ -93,13 +96,17 @@ pub fn expand<'a>(input: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Stri
 /// Returns a 64-bit FNV-1a hash for change detection. It is not cryptographically secure.
 #[must_use]
 pub fn fingerprint(parts: &[&[u8]]) -> u64 {
-    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x0000_0100_0000_01b3;
+
+    let mut hash = OFFSET_BASIS;
     for part in parts {
         // Length prefixes keep the part boundaries unambiguous.
         for byte in (part.len() as u64).to_be_bytes().iter().chain(*part) {
-            hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
+            hash = (hash ^ u64::from(*byte)).wrapping_mul(PRIME);
         }
     }
+
     hash
 }
 

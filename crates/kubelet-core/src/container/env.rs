@@ -4,9 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use api::gotext::quote;
 use api_json::Value;
+use api_views::{ConfigMap, Secret};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use container_types::Environment;
@@ -30,9 +32,47 @@ pub enum EnvError {
     /// A referenced object has not been fetched yet. Plan again once it has.
     #[error("waiting for {0}")]
     Waiting(String),
-    /// A referenced object, key or field is missing or invalid.
-    #[error("{0}")]
-    Config(String),
+    /// A required ConfigMap or Secret does not exist.
+    #[error("{kind} {} not found", quote(.name))]
+    ObjectNotFound {
+        /// `configmap` or `secret`.
+        kind: &'static str,
+        /// The object's name.
+        name: String,
+    },
+    /// A ConfigMap or Secret lacks a required key.
+    #[error("couldn't find key {key} in {kind} {object}")]
+    KeyNotFound {
+        /// The missing key.
+        key: String,
+        /// `ConfigMap` or `Secret`.
+        kind: &'static str,
+        /// The object, as `namespace/name`.
+        object: String,
+    },
+    /// The downward API does not expose this field.
+    #[error("unsupported fieldPath: {0}")]
+    UnsupportedField(String),
+    /// The downward API does not expose this resource.
+    #[error("unsupported container resource : {0}")]
+    UnsupportedResource(String),
+    /// A `resourceFieldRef` names a container that the pod does not have.
+    #[error("container {0} not found")]
+    ContainerNotFound(String),
+    /// A `fileKeyRef` names a volume that cannot be located.
+    #[error("cannot find the volume {} referenced by FileKeyRef", quote(.0))]
+    VolumeNotFound(String),
+    /// An env file is missing or malformed. There are no details, because the malformed text may be next to a secret.
+    #[error("couldn't parse env file")]
+    UnreadableFile,
+    /// An env file lacks a required key.
+    #[error("environment variable key {} not found in file {}", quote(.key), quote(&.path.to_string_lossy()))]
+    FileKeyNotFound {
+        /// The missing key.
+        key: String,
+        /// The file's path on the host.
+        path: PathBuf,
+    },
 }
 
 /// The variables, and Events about those that were skipped.
@@ -58,14 +98,16 @@ pub struct Sources<'a> {
 /// Fails if a required reference is missing or has not been fetched yet.
 pub fn resolve(sources: &Sources<'_>, files: &EnvFiles, container: &Container) -> Result<Resolved, EnvError> {
     let pod = sources.pod;
-    let all = sources.references.services.as_ref().ok_or_else(|| EnvError::Waiting("services".to_owned()))?;
-    let services = services(all, &pod.metadata.namespace, pod.spec.enable_service_links.unwrap_or(true));
+    let all_services = sources.references.services.as_ref().ok_or_else(|| EnvError::Waiting("services".to_owned()))?;
+    let services = services(all_services, &pod.metadata.namespace, pod.spec.enable_service_links.unwrap_or(true));
+
     let mut events = Vec::new();
     let mut variables = Variables::default();
     for from in &container.env_from {
-        let skipped = import(sources, from, &mut variables)?;
-        events.extend(skipped.map(|text| PodEvent::of_pod(true, "InvalidEnvironmentVariableNames", text)));
+        let warning = import(sources, from, &mut variables)?;
+        events.extend(warning);
     }
+
     for variable in &container.env {
         let value = match &variable.value_from {
             Some(EnvVarSource { file_key_ref: Some(from), .. }) if variable.value.is_empty() => {
@@ -73,19 +115,21 @@ pub fn resolve(sources: &Sources<'_>, files: &EnvFiles, container: &Container) -
             }
             Some(from) if variable.value.is_empty() => lookup(sources, container, from)?,
             _ => {
-                let known = |name: &str| variables.get(name).or_else(|| services.get(name).map(String::as_str));
-                Some(expand(&variable.value, known))
+                let value_of = |name: &str| variables.get(name).or_else(|| services.get(name).map(String::as_str));
+                Some(expand(&variable.value, value_of))
             }
         };
         if let Some(value) = value {
             variables.set(&variable.name, value);
         }
     }
+
     for (name, value) in services {
         if variables.get(&name).is_none() {
             variables.set(&name, value);
         }
     }
+
     Ok((Environment(variables.0), events))
 }
 
@@ -95,108 +139,124 @@ struct Variables(Vec<(String, String)>);
 
 impl Variables {
     fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(one, _)| one == name).map(|(_, value)| value.as_str())
+        self.0.iter().find(|(existing, _)| existing == name).map(|(_, value)| value.as_str())
     }
 
     fn set(&mut self, name: &str, value: String) {
-        match self.0.iter_mut().find(|(one, _)| one == name) {
+        match self.0.iter_mut().find(|(existing, _)| existing == name) {
             Some((_, old)) => *old = value,
             None => self.0.push((name.to_owned(), value)),
         }
     }
 }
 
-/// Imports all keys of a ConfigMap or Secret. Returns a message that lists the keys that are not valid variable names.
-fn import(sources: &Sources<'_>, from: &EnvFrom, variables: &mut Variables) -> Result<Option<String>, EnvError> {
-    let (what, object, data) = if let Some(one) = &from.config_map_ref {
-        let Some(object) = config_map(sources, &one.name, one.optional)? else { return Ok(None) };
-        (format!("configMap {}/{}", sources.pod.metadata.namespace, one.name), object, texts(object))
-    } else if let Some(one) = &from.secret_ref {
-        let Some(object) = secret(sources, &one.name, one.optional)? else { return Ok(None) };
-        (format!("secret {}/{}", sources.pod.metadata.namespace, one.name), object, secrets(object))
+/// Imports all keys of a ConfigMap or Secret. Returns a warning if some keys are not valid variable names.
+fn import(sources: &Sources<'_>, from: &EnvFrom, variables: &mut Variables) -> Result<Option<PodEvent>, EnvError> {
+    let (kind, object, data) = if let Some(object) = &from.config_map_ref {
+        ("configMap", object, config_map_data(sources, &object.name, object.optional)?)
+    } else if let Some(object) = &from.secret_ref {
+        ("secret", object, secret_data(sources, &object.name, object.optional)?)
     } else {
         return Ok(None);
     };
-    debug_assert!(object.is_object(), "stored objects are objects");
-    let mut invalid = Vec::new();
+
+    let mut invalid_names = Vec::new();
     for (key, value) in data {
         let name = format!("{}{key}", from.prefix);
         if api::names::env_var(&name).is_empty() {
             variables.set(&name, value);
         } else {
-            invalid.push(name);
+            invalid_names.push(name);
         }
     }
-    let text = || {
-        format!(
-            "Keys [{}] from the EnvFrom {what} were skipped since they are considered invalid environment variable names.",
-            invalid.join(", ")
-        )
-    };
-    Ok((!invalid.is_empty()).then(text))
+    if invalid_names.is_empty() {
+        return Ok(None);
+    }
+
+    let message = format!(
+        "Keys [{}] from the EnvFrom {kind} {}/{} were skipped since they are considered invalid environment variable \
+         names.",
+        invalid_names.join(", "),
+        sources.pod.metadata.namespace,
+        object.name
+    );
+    Ok(Some(PodEvent::warning("InvalidEnvironmentVariableNames", message)))
 }
 
-fn texts(object: &Value) -> BTreeMap<String, String> {
-    let data = api::kinds::read::entries(object, "/data");
-    data.filter_map(|(key, value)| Some((key.to_owned(), value.as_str()?.to_owned()))).collect()
-}
-
-fn secrets(object: &Value) -> BTreeMap<String, String> {
-    let data = api::kinds::read::entries(object, "/data");
-    let data = data.filter_map(|(key, value)| Some((key.to_owned(), STANDARD.decode(value.as_str()?).ok()?)));
-    data.map(|(key, bytes)| (key, String::from_utf8_lossy(&bytes).into_owned())).collect()
-}
-
+/// Returns the value of a `valueFrom`, or `None` if it is optional and missing.
 fn lookup(sources: &Sources<'_>, container: &Container, from: &EnvVarSource) -> Result<Option<String>, EnvError> {
-    if let Some(one) = &from.field_ref {
-        return field(sources, &one.field_path).map(Some);
+    if let Some(field_ref) = &from.field_ref {
+        return field(sources, &field_ref.field_path).map(Some);
     }
-    if let Some(one) = &from.resource_field_ref {
-        return resource(sources, container, one).map(Some);
+    if let Some(resource_ref) = &from.resource_field_ref {
+        return resource(sources, container, resource_ref).map(Some);
     }
-    if let Some(one) = &from.config_map_key_ref {
-        let object = config_map(sources, &one.name, one.optional)?;
-        return key(sources, "ConfigMap", one, object.map(texts));
+    if let Some(key_ref) = &from.config_map_key_ref {
+        let data = config_map_data(sources, &key_ref.name, key_ref.optional)?;
+        return select_key(sources, "ConfigMap", key_ref, data);
     }
-    if let Some(one) = &from.secret_key_ref {
-        let object = secret(sources, &one.name, one.optional)?;
-        return key(sources, "Secret", one, object.map(secrets));
+    if let Some(key_ref) = &from.secret_key_ref {
+        let data = secret_data(sources, &key_ref.name, key_ref.optional)?;
+        return select_key(sources, "Secret", key_ref, data);
     }
+
     Ok(Some(String::new()))
 }
 
-fn key(
+/// The values of a ConfigMap or Secret, by key. An optional object that is missing has none.
+type Data = BTreeMap<String, String>;
+
+fn select_key(
     sources: &Sources<'_>,
-    what: &str,
+    kind: &'static str,
     key_ref: &KeyRef,
-    data: Option<BTreeMap<String, String>>,
+    mut data: Data,
 ) -> Result<Option<String>, EnvError> {
-    let Some(mut data) = data else { return Ok(None) };
-    let namespace = &sources.pod.metadata.namespace;
-    match data.remove(&key_ref.key) {
-        Some(value) => Ok(Some(value)),
-        None if key_ref.optional => Ok(None),
-        None => {
-            Err(EnvError::Config(format!("couldn't find key {} in {what} {namespace}/{}", key_ref.key, key_ref.name)))
+    let value = data.remove(&key_ref.key);
+    if value.is_none() && !key_ref.optional {
+        let object = format!("{}/{}", sources.pod.metadata.namespace, key_ref.name);
+        return Err(EnvError::KeyNotFound { key: key_ref.key.clone(), kind, object });
+    }
+
+    Ok(value)
+}
+
+fn config_map_data(sources: &Sources<'_>, name: &str, optional: bool) -> Result<Data, EnvError> {
+    let reference = sources.references.config_map(name);
+    let Some(object) = referenced_object(reference, "configmap", name, optional)? else { return Ok(Data::new()) };
+
+    let entries = ConfigMap::of(object).data().iter();
+    Ok(entries.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect())
+}
+
+fn secret_data(sources: &Sources<'_>, name: &str, optional: bool) -> Result<Data, EnvError> {
+    let reference = sources.references.secret(name);
+    let Some(object) = referenced_object(reference, "secret", name, optional)? else { return Ok(Data::new()) };
+
+    let mut data = Data::new();
+    for (key, value) in Secret::of(object).data() {
+        if let Some(encoded) = value.as_str()
+            && let Ok(bytes) = STANDARD.decode(encoded)
+        {
+            data.insert(key.clone(), String::from_utf8_lossy(&bytes).into_owned());
         }
     }
-}
 
-fn config_map<'a>(sources: &Sources<'a>, name: &str, optional: bool) -> Result<Option<&'a Value>, EnvError> {
-    found(sources.references.config_map(name), "configmap", name, optional)
-}
-
-fn secret<'a>(sources: &Sources<'a>, name: &str, optional: bool) -> Result<Option<&'a Value>, EnvError> {
-    found(sources.references.secret(name), "secret", name, optional)
+    Ok(data)
 }
 
 /// Returns the referenced object, or `None` if it is optional and missing.
-fn found<'a>(reference: &'a Reference, what: &str, name: &str, optional: bool) -> Result<Option<&'a Value>, EnvError> {
+fn referenced_object<'a>(
+    reference: &'a Reference,
+    kind: &'static str,
+    name: &str,
+    optional: bool,
+) -> Result<Option<&'a Value>, EnvError> {
     match reference {
         Reference::Found(object) => Ok(Some(object)),
-        Reference::Unknown => Err(EnvError::Waiting(format!("{what} {}", quote(name)))),
+        Reference::Unknown => Err(EnvError::Waiting(format!("{kind} {}", quote(name)))),
         Reference::Missing if optional => Ok(None),
-        Reference::Missing => Err(EnvError::Config(format!("{what} {} not found", quote(name)))),
+        Reference::Missing => Err(EnvError::ObjectNotFound { kind, name: name.to_owned() }),
     }
 }
 

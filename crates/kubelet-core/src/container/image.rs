@@ -10,7 +10,7 @@ use jiff::Timestamp;
 
 use crate::model::Container;
 use crate::observed::Image;
-use crate::pod_history::Backoff;
+use crate::pod_history::{Backoff, exponential_delay};
 use crate::text::later;
 
 /// Delay after the first failed pull. It doubles with each failure, as upstream.
@@ -21,6 +21,10 @@ pub const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Maximum length of a reference: enough for a host, a 255-byte path and a digest.
 const REFERENCE_MAX: usize = 1_024;
+
+const TAG_BYTES_MAX: usize = 128;
+
+const DIGEST_DIGITS_MIN: usize = 32;
 
 /// What to do about the image of a container that is about to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,32 +55,44 @@ pub fn decide(
 ) -> Decision {
     let image = &container.image;
     if !is_reference(image) {
-        let name = quote(image);
-        let why = match path(image) {
-            path if path.to_lowercase() != path => format!(": repository name ({path}) must be lowercase"),
-            _ => String::new(),
-        };
-        let message = format!(
-            "Failed to apply default image tag {name}: couldn't parse image name {name}: invalid reference format{why}"
-        );
-        return Decision::Wait { reason: "InvalidImageName", message, until: None };
+        return Decision::Wait { reason: "InvalidImageName", message: invalid_name_message(image), until: None };
     }
-    match (policy(container), present) {
-        ("Never", found) if found.is_none_or(|found| found.withheld) => {
+
+    let is_usable = present.is_some_and(|image| !image.withheld);
+    match policy(container) {
+        "Never" | "IfNotPresent" if is_usable => return Decision::Present,
+        "Never" => {
             let message = format!("Container image {} is not present with pull policy of Never", quote(image));
             return Decision::Wait { reason: "ErrImageNeverPull", message, until: None };
         }
-        ("Never" | "IfNotPresent", Some(found)) if !found.withheld => return Decision::Present,
-        (_, Some(_)) if pulled => return Decision::Present,
         _ => {}
     }
-    match backoff.and_then(|backoff| Some((backoff, backoff.until?))) {
-        Some((backoff, until)) if until > now => {
-            let message = format!("Back-off pulling image {}: ErrImagePull: {}", quote(image), backoff.message);
-            Decision::Wait { reason: "ImagePullBackOff", message, until: Some(until) }
-        }
-        _ => Decision::Pull,
+    if pulled && present.is_some() {
+        return Decision::Present;
     }
+
+    if let Some(backoff) = backoff
+        && let Some(until) = backoff.active_until(now)
+    {
+        let message = format!("Back-off pulling image {}: ErrImagePull: {}", quote(image), backoff.message);
+        return Decision::Wait { reason: "ImagePullBackOff", message, until: Some(until) };
+    }
+
+    Decision::Pull
+}
+
+fn invalid_name_message(image: &str) -> String {
+    let path = path(image);
+    let detail = if path.to_lowercase() == path {
+        String::new()
+    } else {
+        format!(": repository name ({path}) must be lowercase")
+    };
+
+    let name = quote(image);
+    format!(
+        "Failed to apply default image tag {name}: couldn't parse image name {name}: invalid reference format{detail}"
+    )
 }
 
 /// Returns `imagePullPolicy`, or the API server's default if it is unset.
@@ -84,9 +100,10 @@ pub(crate) fn policy(container: &Container) -> &str {
     if !container.image_pull_policy.is_empty() {
         return &container.image_pull_policy;
     }
+
     let (name, tag) = split_tag(&container.image);
-    let fixed = name.contains('@') || tag.is_some_and(|tag| tag != "latest");
-    if fixed { "IfNotPresent" } else { "Always" }
+    let is_pinned = name.contains('@') || tag.is_some_and(|tag| tag != "latest");
+    if is_pinned { "IfNotPresent" } else { "Always" }
 }
 
 /// Splits a reference into its name and tag.
@@ -115,7 +132,8 @@ pub(crate) fn record_pull_failure(backoff: &mut Backoff, message: String, now: T
     if backoff.last_at.is_some_and(|last| crate::text::between(last, now) > BACKOFF_MAX * 2) {
         backoff.failures = 0;
     }
-    let wait = BACKOFF_FIRST.saturating_mul(1 << backoff.failures.min(16)).min(BACKOFF_MAX);
+
+    let wait = exponential_delay(BACKOFF_FIRST, backoff.failures, BACKOFF_MAX);
     *backoff = Backoff {
         failures: backoff.failures.saturating_add(1),
         last_at: Some(now),
@@ -125,14 +143,19 @@ pub(crate) fn record_pull_failure(backoff: &mut Backoff, message: String, now: T
     };
 }
 
+/// Returns whether the first component of a name is a registry rather than a part of the path.
+fn names_registry(component: &str) -> bool {
+    component.contains(['.', ':']) || component == "localhost" || component.to_lowercase() != component
+}
+
 /// Returns the image's repository path as Docker normalizes it, without a tag.
 fn path(image: &str) -> String {
-    let is_host = |first: &str| first.contains(['.', ':']) || first == "localhost" || first.to_lowercase() != first;
     let path = match image.split_once('/') {
-        Some((first, rest)) if is_host(first) => rest.to_owned(),
+        Some((first, rest)) if names_registry(first) => rest.to_owned(),
         Some(_) => image.to_owned(),
         None => format!("library/{image}"),
     };
+
     path.split(':').next().unwrap_or_default().to_owned()
 }
 
@@ -142,49 +165,48 @@ fn is_reference(text: &str) -> bool {
     if text.is_empty() || text.len() > REFERENCE_MAX {
         return false;
     }
+
     let (rest, digest) = match text.split_once('@') {
         Some((rest, digest)) => (rest, Some(digest)),
         None => (text, None),
     };
     let (name, tag) = split_tag(rest);
-    let hex = |text: &str| text.len() >= 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let digest =
-        digest.is_none_or(|digest| digest.split_once(':').is_some_and(|(kind, text)| !kind.is_empty() && hex(text)));
-    let word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    let tag = tag.is_none_or(|tag| {
-        tag.len() <= 128
-            && tag.bytes().next().is_some_and(word)
-            && tag.bytes().all(|byte| word(byte) || b".-".contains(&byte))
-    });
-    digest && tag && is_name(name)
+
+    is_name(name) && tag.is_none_or(is_tag) && digest.is_none_or(is_digest)
+}
+
+fn is_digest(digest: &str) -> bool {
+    let Some((algorithm, hex)) = digest.split_once(':') else { return false };
+    !algorithm.is_empty() && hex.len() >= DIGEST_DIGITS_MIN && hex.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+fn is_tag(tag: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    (1..=TAG_BYTES_MAX).contains(&tag.len()) && !tag.starts_with(['.', '-']) && tag.bytes().all(is_allowed)
 }
 
 fn is_name(name: &str) -> bool {
-    let (host, path) = match name.split_once('/') {
-        Some((host, path)) if host.contains(['.', ':']) || host == "localhost" || host != host.to_lowercase() => {
-            (Some(host), path)
-        }
-        _ => (None, name),
-    };
-    let host = host.is_none_or(|host| {
-        let inner = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
-        !host.is_empty()
-            && host.bytes().all(inner)
-            && host.bytes().next().is_some_and(|byte| byte != b'-' && byte != b'.')
-    });
-    host && path.split('/').all(is_component)
+    match name.split_once('/') {
+        Some((host, path)) if names_registry(host) => is_host(host) && path.split('/').all(is_component),
+        _ => name.split('/').all(is_component),
+    }
+}
+
+fn is_host(host: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
+    !host.is_empty() && !host.starts_with(['.', '-']) && host.bytes().all(is_allowed)
 }
 
 /// Returns whether a path component is valid: lowercase letters and digits, separated by one dot, one or two
 /// underscores, or any number of dashes.
 fn is_component(component: &str) -> bool {
-    let plain = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    let bytes = component.as_bytes();
-    let ends = bytes.first().is_some_and(plain) && bytes.last().is_some_and(plain);
-    let separators =
-        component.split(|c: char| c.is_ascii_lowercase() || c.is_ascii_digit()).filter(|part| !part.is_empty());
-    let known = |part: &str| matches!(part, "." | "_" | "__") || part.bytes().all(|byte| byte == b'-');
-    ends && separators.into_iter().all(known)
+    let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    if !component.starts_with(is_alphanumeric) || !component.ends_with(is_alphanumeric) {
+        return false;
+    }
+
+    let mut separators = component.split(is_alphanumeric).filter(|part| !part.is_empty());
+    separators.all(|separator| matches!(separator, "." | "_" | "__") || separator.bytes().all(|byte| byte == b'-'))
 }
 
 #[cfg(test)]

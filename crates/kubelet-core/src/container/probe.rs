@@ -142,12 +142,12 @@ impl ProbeKind {
 /// scheduled to repeat.
 #[must_use]
 pub fn is_unchanged_success(history: &PodHistory, result: &StepResult) -> bool {
-    let (Step::Probe { target, probe_kind: kind, .. }, Outcome::Probed(ProbeResult::Success)) =
-        (&result.step, &result.outcome)
-    else {
+    let Step::Probe { target, probe_kind: kind, .. } = &result.step else { return false };
+    if result.outcome != Outcome::Probed(ProbeResult::Success) {
         return false;
-    };
-    let state = history.containers.get(&target.name).and_then(|one| one.probes.get(kind));
+    }
+
+    let state = history.containers.get(&target.name).and_then(|container| container.probes.get(kind));
     state.is_some_and(|state| state.attempt == target.attempt && state.is_settled())
 }
 
@@ -198,6 +198,7 @@ impl State {
         if i64::from(self.run) < threshold.max(1) || self.result == Some(succeeded) {
             return Change::None;
         }
+
         self.result = Some(succeeded);
         if succeeded || kind == ProbeKind::Readiness { Change::Result } else { Change::Restart }
     }

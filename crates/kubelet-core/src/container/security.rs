@@ -58,33 +58,35 @@ pub fn resolve(
     image_user: &str,
     default: Seccomp,
 ) -> Result<Security, SecurityError> {
-    let own = &container.security_context;
-    let all = &pod.spec.security_context;
+    let context = &container.security_context;
+    let pod_context = &pod.spec.security_context;
 
-    let user = own.run_as_user.or(all.run_as_user);
-    let group = own.run_as_group.or(all.run_as_group);
-    if own.run_as_non_root.or(all.run_as_non_root) == Some(true) {
+    let user = context.run_as_user.or(pod_context.run_as_user);
+    let group = context.run_as_group.or(pod_context.run_as_group);
+    if context.run_as_non_root.or(pod_context.run_as_non_root) == Some(true) {
         verify_non_root(pod, container, user, image_user)?;
     }
+
+    let seccomp = if context.privileged {
+        Seccomp::Unconfined
+    } else {
+        context.seccomp_profile.as_ref().or(pod_context.seccomp_profile.as_ref()).map_or(default, seccomp)
+    };
 
     let id = |id: i64| u32::try_from(id).ok();
     Ok(Security {
         user: user.and_then(id),
         group: group.and_then(id),
-        groups: all.supplemental_groups.iter().copied().chain(all.fs_group).filter_map(id).collect(),
-        add_capabilities: own.capabilities.add.clone(),
-        drop_capabilities: own.capabilities.drop.clone(),
-        privileged: own.privileged,
-        unmasked_proc: own.proc_mount.as_deref() == Some("Unmasked"),
-        read_only_root: own.read_only_root_filesystem,
-        no_new_privileges: own.allow_privilege_escalation == Some(false),
-        selinux: own.se_linux_options.as_ref().unwrap_or(&all.se_linux_options).clone(),
-        strict_groups: all.supplemental_groups_policy.as_deref() == Some("Strict"),
-        seccomp: match own.seccomp_profile.as_ref().or(all.seccomp_profile.as_ref()) {
-            _ if own.privileged => Seccomp::Unconfined,
-            Some(profile) => seccomp(profile),
-            None => default,
-        },
+        groups: pod_context.supplemental_groups.iter().copied().chain(pod_context.fs_group).filter_map(id).collect(),
+        add_capabilities: context.capabilities.add.clone(),
+        drop_capabilities: context.capabilities.drop.clone(),
+        privileged: context.privileged,
+        unmasked_proc: context.proc_mount.as_deref() == Some("Unmasked"),
+        read_only_root: context.read_only_root_filesystem,
+        no_new_privileges: context.allow_privilege_escalation == Some(false),
+        selinux: context.se_linux_options.as_ref().unwrap_or(&pod_context.se_linux_options).clone(),
+        strict_groups: pod_context.supplemental_groups_policy.as_deref() == Some("Strict"),
+        seccomp,
         app_armor: app_armor::profile(pod, container),
     })
 }
@@ -106,21 +108,23 @@ pub(crate) fn volume_groups(references: &References) -> impl Iterator<Item = u32
 }
 
 /// Returns the user part of `user:group`.
-fn image_name(image_user: &str) -> &str {
+fn user_name(image_user: &str) -> &str {
     image_user.split(':').next().unwrap_or_default()
 }
 
 fn image_uid(image_user: &str) -> Option<u32> {
-    let name = image_name(image_user);
+    let name = user_name(image_user);
     if name.is_empty() { Some(0) } else { name.parse().ok() }
 }
 
 fn verify_non_root(pod: &Pod, container: &Container, user: Option<i64>, image_user: &str) -> Result<(), SecurityError> {
-    let (pod, container) = (quote(&pod_name(pod)), container.name.clone());
+    let pod = quote(&pod_name(pod));
+    let container = container.name.clone();
+
     match (user, image_uid(image_user)) {
         (Some(0), _) => Err(SecurityError::RunAsRoot { pod, container }),
         (None, Some(0)) => Err(SecurityError::ImageIsRoot { pod, container }),
-        (None, None) => Err(SecurityError::ImageUserIsName { user: image_name(image_user).to_owned(), pod, container }),
+        (None, None) => Err(SecurityError::ImageUserIsName { user: user_name(image_user).to_owned(), pod, container }),
         _ => Ok(()),
     }
 }
@@ -136,7 +140,7 @@ mod tests {
             "metadata": {"name": "p", "namespace": "n", "uid": "u"},
             "spec": {"securityContext": pod, "containers": [{"name": "c", "securityContext": own}]},
         });
-        let pod = Pod::read(&object).unwrap();
+        let pod = Pod::read(api_views::Pod::of(&object)).unwrap();
         let found = resolve(&pod, &pod.spec.containers[0], image_user, Seccomp::Unconfined);
         let found = found.map(|found| (found.user, found.group));
         assert_eq!(found.map_err(|error| error.to_string()), expect.map_err(str::to_owned));
@@ -155,7 +159,7 @@ mod tests {
         let context = |options: Value| json!({"seLinuxOptions": options});
         let containers = json!([{}, {"securityContext": context(json!({"user": "u"}))}]);
         let spec = json!({"securityContext": context(json!({"type": "spc_t"})), "containers": containers});
-        let pod = Pod::read(&json!({"spec": spec})).unwrap();
+        let pod = Pod::read(&json!({"spec": spec}).into()).unwrap();
 
         let kind =
             |index: usize| resolve(&pod, &pod.spec.containers[index], "", Seccomp::Unconfined).unwrap().selinux.kind;
@@ -193,7 +197,7 @@ mod tests {
     fn container_profile_overrides_pod() {
         let check = |pod: Value, own: Value, expect: Seccomp| {
             let object = json!({"spec": {"securityContext": pod, "containers": [{"securityContext": own}]}});
-            let pod = Pod::read(&object).unwrap();
+            let pod = Pod::read(api_views::Pod::of(&object)).unwrap();
             let found = |default| resolve(&pod, &pod.spec.containers[0], "", default).unwrap().seccomp;
             assert_eq!(found(Seccomp::Unconfined), expect);
             let names_none = pod.spec.security_context.seccomp_profile.is_none()
@@ -218,7 +222,7 @@ mod tests {
                 "readOnlyRootFilesystem": true,
             }}],
         }});
-        let pod = Pod::read(&object).unwrap();
+        let pod = Pod::read(api_views::Pod::of(&object)).unwrap();
         let found = resolve(&pod, &pod.spec.containers[0], "", Seccomp::Unconfined).unwrap();
         assert_eq!(found.groups, [1, 2, 3]);
         assert_eq!(

@@ -26,40 +26,48 @@ pub struct PodUsage {
 /// Returns the next pod to evict. Pods that exceed their request come first, then those with the lowest priority, then
 /// those furthest over their request.
 #[must_use]
-pub fn next(shortage: &Shortage, loads: &[PodUsage]) -> Option<Eviction> {
-    let excess = |load: &PodUsage| {
-        let requested = total(&load.pod, |one| &one.requests).remove(shortage.resource());
-        load.used.saturating_sub(requested.map_or(0, |requested| requested.value()))
+pub fn next(shortage: &Shortage, pods: &[PodUsage]) -> Option<Eviction> {
+    let excess = |usage: &PodUsage| {
+        let requested = total(&usage.pod, |resources| &resources.requests).remove(shortage.resource());
+        usage.used.saturating_sub(requested.map_or(0, |requested| requested.value()))
     };
-    let rank = |load: &&PodUsage| {
-        let priority = load.pod.spec.priority.unwrap_or_default();
-        (excess(load) <= 0, priority, Reverse(excess(load)))
+    let rank = |usage: &&PodUsage| {
+        let priority = usage.pod.spec.priority.unwrap_or_default();
+        let is_within_request = excess(usage) <= 0;
+        (is_within_request, priority, Reverse(excess(usage)))
     };
-    let load = loads.iter().filter(|load| !is_critical(&load.pod)).min_by_key(rank)?;
-    let uid = load.pod.metadata.uid.clone();
-    Some(Eviction { uid, reason: REASON, message: message(shortage, load), grace_seconds: GRACE_SECONDS })
+
+    let usage = pods.iter().filter(|usage| !is_critical(&usage.pod)).min_by_key(rank)?;
+    let uid = usage.pod.metadata.uid.clone();
+    Some(Eviction { uid, reason: REASON, message: message(shortage, usage), grace_seconds: GRACE_SECONDS })
 }
 
-fn message(shortage: &Shortage, load: &PodUsage) -> String {
+fn message(shortage: &Shortage, usage: &PodUsage) -> String {
     let resource = shortage.resource();
-    let (least, free) = (amount(shortage.threshold), amount(shortage.free));
-    let mut text = format!("{}: {resource}. Threshold quantity: {least}, available: {free}. ", super::NODE_PRESSURE);
-    for container in &load.pod.spec.containers {
-        text += &consumer(container, load, resource).unwrap_or_default();
+    let threshold = amount(shortage.threshold);
+    let free = amount(shortage.free);
+
+    let mut text =
+        format!("{}: {resource}. Threshold quantity: {threshold}, available: {free}. ", super::NODE_PRESSURE);
+    for container in &usage.pod.spec.containers {
+        text += &consumer(container, usage, resource).unwrap_or_default();
     }
+
     text
 }
 
 /// Returns the part of the message for a container that exceeds its request.
-fn consumer(container: &Container, load: &PodUsage, resource: &str) -> Option<String> {
-    let used = *load.containers.get(&container.name)?;
+fn consumer(container: &Container, usage: &PodUsage, resource: &str) -> Option<String> {
+    let used = *usage.containers.get(&container.name)?;
     let requested = quantity(&container.resources.requests, resource);
-    let request = requested.as_ref().map_or_else(|| "0".to_owned(), ToString::to_string);
-    let (name, exceeds_request) = (&container.name, used > requested.map_or(0, |requested| requested.value()));
+    if used <= requested.as_ref().map_or(0, |requested| requested.value()) {
+        return None;
+    }
+
+    let name = &container.name;
     let used = amount(used);
-    exceeds_request.then(|| {
-        format!("Container {name} was using {used}, request is {request}, has larger consumption of {resource}. ")
-    })
+    let request = requested.as_ref().map_or_else(|| "0".to_owned(), ToString::to_string);
+    Some(format!("Container {name} was using {used}, request is {request}, has larger consumption of {resource}. "))
 }
 
 #[cfg(test)]
@@ -74,7 +82,7 @@ mod tests {
     fn load(name: &str, priority: i64, requested: &str, used: i64) -> PodUsage {
         let container = json!({"name": "c", "resources": {"requests": {"memory": requested}}});
         let pod = json!({"metadata": {"uid": name}, "spec": {"priority": priority, "containers": [container]}});
-        let pod = Pod::read(&pod).expect("a pod");
+        let pod = Pod::read(api_views::Pod::of(&pod)).expect("a pod");
         PodUsage { pod, used: used * MIB, containers: BTreeMap::from([("c".to_owned(), used * MIB)]) }
     }
 

@@ -8,6 +8,7 @@ use api::quantity::{Format, Quantity};
 use api_json::Value;
 
 use crate::node::HostInfo;
+use crate::resources::NANOS_PER_UNIT;
 
 /// An eviction signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,16 +27,68 @@ pub enum Signal {
     Pids,
 }
 
-/// For each signal: upstream's name, the resource name used in messages, and the default threshold. Upstream has no
-/// default for PIDs, but a node without free PIDs cannot be repaired.
-const SIGNALS: [(&str, Signal, &str, Threshold); 6] = [
-    ("memory.available", Signal::Memory, "memory", Threshold::Amount(100 << 20)),
-    ("nodefs.available", Signal::Disk, "ephemeral-storage", Threshold::Thousandths(100)),
-    ("nodefs.inodesFree", Signal::Inodes, "inodes", Threshold::Thousandths(50)),
-    ("imagefs.available", Signal::ImageDisk, "ephemeral-storage", Threshold::Thousandths(150)),
-    ("imagefs.inodesFree", Signal::ImageInodes, "inodes", Threshold::Thousandths(50)),
-    ("pid.available", Signal::Pids, "pids", Threshold::Thousandths(50)),
+struct SignalInfo {
+    signal: Signal,
+    /// Upstream's name.
+    name: &'static str,
+    /// The resource name used in messages.
+    resource: &'static str,
+    default: Threshold,
+}
+
+const SIGNALS: [SignalInfo; 6] = [
+    SignalInfo {
+        signal: Signal::Memory,
+        name: "memory.available",
+        resource: "memory",
+        default: Threshold::Amount(100 << 20),
+    },
+    SignalInfo {
+        signal: Signal::Disk,
+        name: "nodefs.available",
+        resource: "ephemeral-storage",
+        default: Threshold::Thousandths(100),
+    },
+    SignalInfo {
+        signal: Signal::Inodes,
+        name: "nodefs.inodesFree",
+        resource: "inodes",
+        default: Threshold::Thousandths(50),
+    },
+    SignalInfo {
+        signal: Signal::ImageDisk,
+        name: "imagefs.available",
+        resource: "ephemeral-storage",
+        default: Threshold::Thousandths(150),
+    },
+    SignalInfo {
+        signal: Signal::ImageInodes,
+        name: "imagefs.inodesFree",
+        resource: "inodes",
+        default: Threshold::Thousandths(50),
+    },
+    // Upstream has no default for PIDs, but a node without free PIDs cannot be repaired.
+    SignalInfo { signal: Signal::Pids, name: "pid.available", resource: "pids", default: Threshold::Thousandths(50) },
 ];
+
+/// The reason why `evictionHard` is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ThresholdError {
+    /// The setting has the wrong type.
+    #[error("{0} is not a map")]
+    NotMap(Value),
+    /// A key names no supported signal.
+    #[error("{0} is not a known eviction signal")]
+    UnknownSignal(String),
+    /// A threshold is malformed or out of range.
+    #[error("{signal}: {value} is not a quantity or percentage")]
+    Invalid {
+        /// The signal's name.
+        signal: &'static str,
+        /// The configured threshold.
+        value: Value,
+    },
+}
 
 /// The minimum amount of a resource that must stay free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,27 +100,25 @@ pub enum Threshold {
 }
 
 impl Threshold {
-    /// Returns the threshold for a capacity of `all`.
+    /// Returns the threshold as an absolute amount.
     #[must_use]
-    pub fn of(self, all: i64) -> i64 {
+    pub fn of(self, capacity: i64) -> i64 {
         match self {
             Self::Amount(amount) => amount,
-            Self::Thousandths(part) => (all / 1_000).saturating_mul(i64::from(part)),
+            Self::Thousandths(part) => (capacity / 1_000).saturating_mul(i64::from(part)),
         }
     }
 
     /// Parses a threshold such as `10%` or `100Mi`.
     fn read(text: &str) -> Option<Self> {
         let Some(percent) = text.strip_suffix('%') else {
-            return text
-                .parse::<Quantity>()
-                .ok()
-                .map(|amount| Self::Amount(amount.value()))
-                .filter(|threshold| threshold.of(0) >= 0);
+            let amount = text.parse::<Quantity>().ok()?.value();
+            return (amount >= 0).then_some(Self::Amount(amount));
         };
-        let part = percent.trim().parse::<f64>().ok().filter(|percent| (0.0..=100.0).contains(percent))?;
+
+        let percent = percent.trim().parse::<f64>().ok().filter(|percent| (0.0..=100.0).contains(percent))?;
         // The value is between 0 and 1000, so the cast is safe.
-        Some(Self::Thousandths((part * 10.0).round() as u32))
+        Some(Self::Thousandths((percent * 10.0).round() as u32))
     }
 }
 
@@ -77,7 +128,7 @@ pub struct EvictionThresholds(BTreeMap<Signal, Threshold>);
 
 impl Default for EvictionThresholds {
     fn default() -> Self {
-        Self(SIGNALS.iter().map(|(_, signal, _, threshold)| (*signal, *threshold)).collect())
+        Self(SIGNALS.iter().map(|info| (info.signal, info.default)).collect())
     }
 }
 
@@ -96,13 +147,13 @@ impl Shortage {
     /// Returns upstream's name of the signal.
     #[must_use]
     pub fn signal_name(&self) -> &'static str {
-        SIGNALS.iter().find(|(_, signal, ..)| *signal == self.signal).map_or("", |(name, ..)| name)
+        SIGNALS.iter().find(|info| info.signal == self.signal).map_or("", |info| info.name)
     }
 
     /// Returns the resource name used in messages.
     #[must_use]
     pub fn resource(&self) -> &'static str {
-        SIGNALS.iter().find(|(_, signal, ..)| *signal == self.signal).map_or("", |(_, _, resource, _)| resource)
+        SIGNALS.iter().find(|info| info.signal == self.signal).map_or("", |info| info.resource)
     }
 
     /// Returns whether the signal is about a disk, so that removing files helps.
@@ -115,7 +166,7 @@ impl Shortage {
 /// Formats an amount as a binary quantity.
 #[must_use]
 pub fn amount(count: i64) -> String {
-    Quantity::from_nanos(i128::from(count) * 1_000_000_000, Format::BinarySi).to_string()
+    Quantity::from_nanos(i128::from(count) * NANOS_PER_UNIT, Format::BinarySi).to_string()
 }
 
 impl EvictionThresholds {
@@ -123,45 +174,57 @@ impl EvictionThresholds {
     ///
     /// # Errors
     /// Fails if a signal is unknown or a value is malformed.
-    pub fn read(all: &Value) -> Result<Self, String> {
-        let all = all.as_object().ok_or_else(|| format!("{all} is not a map"))?;
+    pub fn read(setting: &Value) -> Result<Self, ThresholdError> {
+        let entries = setting.as_object().ok_or_else(|| ThresholdError::NotMap(setting.clone()))?;
+
         let mut thresholds = BTreeMap::new();
-        for (name, value) in all {
-            let known = SIGNALS.iter().find(|(known, ..)| known == name);
-            let (_, signal, ..) = known.ok_or_else(|| format!("{name} is not a known eviction signal"))?;
-            let threshold = value
-                .as_str()
-                .and_then(Threshold::read)
-                .ok_or_else(|| format!("{name}: {value} is not a quantity or percentage"))?;
-            thresholds.insert(*signal, threshold);
+        for (name, value) in entries {
+            let Some(info) = SIGNALS.iter().find(|info| info.name == name) else {
+                return Err(ThresholdError::UnknownSignal(name.clone()));
+            };
+            let Some(threshold) = value.as_str().and_then(Threshold::read) else {
+                return Err(ThresholdError::Invalid { signal: info.name, value: value.clone() });
+            };
+            thresholds.insert(info.signal, threshold);
         }
+
         Ok(Self(thresholds))
     }
 
-    /// Returns a signal's threshold for a capacity of `all`.
+    /// Returns a signal's threshold as an absolute amount.
     #[must_use]
-    pub fn threshold(&self, signal: Signal, all: i64) -> i64 {
-        self.0.get(&signal).map_or(0, |threshold| threshold.of(all))
+    pub fn threshold(&self, signal: Signal, capacity: i64) -> i64 {
+        self.0.get(&signal).map_or(0, |threshold| threshold.of(capacity))
     }
 
     /// Returns the crossed thresholds. Memory comes first, because it runs out fastest.
     #[must_use]
     pub fn shortages(&self, host: &HostInfo) -> Vec<Shortage> {
-        let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        let inodes = |of: Option<(u64, u64)>| of.map(|(free, all)| (count(free), count(all)));
-        let images = host.image_disk.as_ref();
-        let levels = [
-            (Signal::Memory, Some((host.memory_bytes_free, host.memory_bytes))),
-            (Signal::Disk, Some((host.disk_bytes_free, host.disk_bytes))),
-            (Signal::Inodes, inodes(host.inodes)),
-            (Signal::ImageDisk, images.map(|disk| (disk.bytes_free, disk.bytes))),
-            (Signal::ImageInodes, images.and_then(|disk| inodes(disk.inodes))),
-            (Signal::Pids, host.pids.map(|(used, all)| (count(all.saturating_sub(used)), count(all)))),
-        ];
-        let known = levels.into_iter().filter_map(|(signal, level)| Some((signal, level?)));
-        let short =
-            known.map(|(signal, (free, all))| Shortage { signal, threshold: self.threshold(signal, all), free });
-        short.filter(|one| one.free < one.threshold).collect()
+        let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+        let mut shortages = Vec::new();
+        let mut check = |signal, free, capacity| {
+            let threshold = self.threshold(signal, capacity);
+            if free < threshold {
+                shortages.push(Shortage { signal, threshold, free });
+            }
+        };
+
+        check(Signal::Memory, host.memory_bytes_free, host.memory_bytes);
+        check(Signal::Disk, host.disk_bytes_free, host.disk_bytes);
+        if let Some(inodes) = host.inodes {
+            check(Signal::Inodes, signed(inodes.free), signed(inodes.total));
+        }
+        if let Some(disk) = host.image_disk {
+            check(Signal::ImageDisk, disk.bytes_free, disk.bytes);
+            if let Some(inodes) = disk.inodes {
+                check(Signal::ImageInodes, signed(inodes.free), signed(inodes.total));
+            }
+        }
+        if let Some(pids) = host.pids {
+            check(Signal::Pids, signed(pids.limit.saturating_sub(pids.used)), signed(pids.limit));
+        }
+
+        shortages
     }
 }
 
@@ -181,7 +244,7 @@ mod tests {
         };
         let found = EvictionThresholds::read(&all).map(|thresholds| thresholds.shortages(&host));
         let found = found.map(|all| all.iter().map(|one| (one.signal, one.threshold)).collect::<Vec<_>>());
-        assert_eq!(found, expect.map(<[_]>::to_vec).map_err(str::to_owned), "{all}");
+        assert_eq!(found.map_err(|error| error.to_string()), expect.map(<[_]>::to_vec).map_err(str::to_owned), "{all}");
     }
 
     #[test]

@@ -47,11 +47,16 @@ impl Volume {
         self.config_map.is_some() || self.secret.is_some() || self.downward_api.is_some() || self.projected.is_some()
     }
 
-    /// Returns the name of the volume's claim in the pod named `pod`, and whether the claim is ephemeral.
+    /// Returns the name of the volume's claim in the pod named `pod`.
     #[must_use]
-    pub fn claim(&self, pod: &str) -> Option<(String, bool)> {
-        let made = || self.ephemeral.as_ref().map(|_| (ephemeral_claim(pod, &self.name), true));
-        self.persistent_volume_claim.as_ref().map(|one| (one.claim_name.clone(), false)).or_else(made)
+    pub fn claim_name(&self, pod: &str) -> Option<String> {
+        if let Some(source) = &self.persistent_volume_claim {
+            Some(source.claim_name.clone())
+        } else if self.ephemeral.is_some() {
+            Some(ephemeral_claim(pod, &self.name))
+        } else {
+            None
+        }
     }
 }
 

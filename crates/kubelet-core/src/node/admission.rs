@@ -10,12 +10,13 @@ use api::kinds::read;
 use api::meta;
 use api::quantity::Quantity;
 use api::selector::{Operator, Requirement};
-use api_json::{Value, json};
+use api_json::json;
+use api_views::{Affinity, Node, NodeSelectorRequirement, NodeSelectorTerm, PodOS, Taint, Toleration};
 
 use crate::eviction::{self, is_critical};
-use crate::model::{Container, Pod};
+use crate::model::Pod;
 use crate::pod_history::PodFailure;
-use crate::resources::{Qos, qos, total};
+use crate::resources::{MILLIS_PER_CPU, NANOS_PER_UNIT, Qos, qos, total};
 
 /// The prefix of a rejected pod's status message. The Event omits it.
 pub const REJECTED: &str = "Pod was rejected: ";
@@ -38,43 +39,45 @@ const REASONS: [&str; 14] = [
     "NodeShutdown",
 ];
 
+/// These are checked before other resources, in upstream's order.
+const STANDARD_RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
+
 /// Maps a rejection reason to the static string used in Events.
 #[must_use]
 pub fn reason(reason: &str) -> &'static str {
-    REASONS.into_iter().find(|known| *known == reason).unwrap_or("UnexpectedAdmissionError")
+    REASONS.into_iter().find(|candidate| *candidate == reason).unwrap_or("UnexpectedAdmissionError")
 }
 
 /// Checks whether a pod can run on the node alongside `others`.
 ///
 /// # Errors
 /// Returns the `status.reason` and `status.message` of the rejected pod.
-pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Result<(), PodFailure> {
+pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Result<(), PodFailure> {
     if let Some(failure) = pressure(pod, node) {
         return Err(failure);
     }
-    if !matches!(read::text(&pod.spec.os, "/name"), "" | "linux") {
-        let why = "Failed to admit pod as the OS field doesn't match node OS";
-        return Err(rejection("PodOSNotSupported", why.to_owned()));
+    if !matches!(PodOS::of(&pod.spec.os).name(), "" | "linux") {
+        let message = "Failed to admit pod as the OS field doesn't match node OS";
+        return Err(rejection("PodOSNotSupported", message.to_owned()));
     }
-    if let Some(lack) = insufficient_resource(pod, others, node) {
-        return Err(rejection(&format!("OutOf{}", lack.name), lack.to_string()));
+    if let Some(shortage) = insufficient_resource(pod, others, node) {
+        return Err(rejection(&format!("OutOf{}", shortage.name), shortage.to_string()));
     }
-    let predicate = |name: &str, why: &str| Err(rejection(name, format!("Predicate {name} failed: {why}")));
+
+    let predicate = |name: &str, message: &str| Err(rejection(name, format!("Predicate {name} failed: {message}")));
     if !matches_node(pod, node) {
         return predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector");
     }
-    if !pod.spec.node_name.is_empty() && pod.spec.node_name != meta::name(node) {
+    if !pod.spec.node_name.is_empty() && pod.spec.node_name != node.metadata().name() {
         return predicate("NodeName", "node(s) didn't match the requested node name");
     }
-    if others
-        .iter()
-        .any(|other| ports(other).any(|taken| ports(pod).any(|pod_needs| ports_conflict(&taken, &pod_needs))))
-    {
+    if others.iter().any(|other| have_port_conflict(pod, other)) {
         return predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports");
     }
-    if read::items(node, "/spec/taints").iter().any(|taint| is_untolerated(taint, pod)) {
+    if node.spec().taints().iter().any(|taint| taint.effect() == "NoExecute" && !is_tolerated(taint, pod)) {
         return predicate("TaintToleration", "node(s) had taints that the pod didn't tolerate");
     }
+
     Ok(())
 }
 
@@ -90,18 +93,24 @@ fn rejection(reason: &str, message: String) -> PodFailure {
 
 /// Rejects non-critical pods under node pressure. Under memory pressure alone, only BestEffort pods without a matching
 /// toleration are rejected.
-fn pressure(pod: &Pod, node: &Value) -> Option<PodFailure> {
+fn pressure(pod: &Pod, node: &Node) -> Option<PodFailure> {
     const MEMORY: &str = "MemoryPressure";
-    let conditions = read::items(node, "/status/conditions");
-    let holds = |kind: &str| conditions.iter().any(|one| one["type"] == kind && one["status"] == "True");
+
+    let conditions = node.status().conditions();
+    let holds =
+        |kind: &str| conditions.iter().any(|condition| condition.type_() == kind && condition.status() == "True");
     let active: Vec<&str> = [MEMORY, "DiskPressure", "PIDPressure"].into_iter().filter(|kind| holds(kind)).collect();
     if active.is_empty() || is_critical(pod) {
         return None;
     }
-    let taint = json!({ "key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule" });
-    let is_tolerated = || qos(pod) != Qos::BestEffort || pod.spec.tolerations.iter().any(|one| tolerates(one, &taint));
+
+    let taint = Taint::from(json!({ "key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule" }));
+    if active == [MEMORY] && (qos(pod) != Qos::BestEffort || is_tolerated(&taint, pod)) {
+        return None;
+    }
+
     let message = format!("The node had condition: [{}]. ", active.join(" "));
-    (active != [MEMORY] || !is_tolerated()).then(|| rejection(eviction::REASON, message))
+    Some(rejection(eviction::REASON, message))
 }
 
 /// Returns a pod's requests including overhead, in billionths of a unit. Resources from a ResourceClaim are left out.
@@ -120,6 +129,13 @@ pub(crate) struct InsufficientResource {
     pub(crate) capacity: i128,
 }
 
+impl InsufficientResource {
+    fn from_nanos(name: &str, requested: i128, used: i128, capacity: i128) -> Self {
+        let unit = if name == "cpu" { NANOS_PER_UNIT / i128::from(MILLIS_PER_CPU) } else { NANOS_PER_UNIT };
+        Self { name: name.to_owned(), requested: requested / unit, used: used / unit, capacity: capacity / unit }
+    }
+}
+
 impl fmt::Display for InsufficientResource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, requested, used, capacity } = self;
@@ -131,85 +147,99 @@ impl fmt::Display for InsufficientResource {
 }
 
 /// Returns the first resource that is insufficient for the pod.
-pub(crate) fn insufficient_resource(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Option<InsufficientResource> {
-    let allocatable = |name: &str| {
-        let amount = node.pointer("/status/allocatable").and_then(|list| list.get(name));
-        amount.and_then(|amount| Quantity::from_json(amount).ok()).map_or(0, |amount| amount.nanos())
+pub(crate) fn insufficient_resource(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Option<InsufficientResource> {
+    let allocatable = node.status().allocatable();
+    let capacity = |name: &str| {
+        let amount = allocatable.get(name).and_then(|amount| Quantity::from_json(amount).ok());
+        amount.map_or(0, |amount| amount.nanos())
     };
-    const ONE: i128 = 1_000_000_000;
-    let lacks = |name: &str, requested: i128, used: i128, capacity: i128| {
-        let unit = if name == "cpu" { ONE / 1_000 } else { ONE };
-        let name = name.to_owned();
-        Some(InsufficientResource { name, requested: requested / unit, used: used / unit, capacity: capacity / unit })
-    };
-    let count = i128::try_from(others.len()).unwrap_or(i128::MAX / ONE) * ONE;
-    if count + ONE > allocatable("pods") {
-        return lacks("pods", ONE, count, allocatable("pods"));
+
+    let used_pods = others.len() as i128 * NANOS_PER_UNIT;
+    if used_pods + NANOS_PER_UNIT > capacity("pods") {
+        return Some(InsufficientResource::from_nanos("pods", NANOS_PER_UNIT, used_pods, capacity("pods")));
     }
-    let used: Vec<BTreeMap<String, i128>> = others.iter().map(|other| requests(other)).collect();
-    let pod_needs = requests(pod);
-    // Check the standard resources first, in upstream's order.
-    let mut names: Vec<&String> = pod_needs.keys().collect();
-    names.sort_by_key(|name| {
-        ["cpu", "memory", "ephemeral-storage"].iter().position(|usual| usual == name).unwrap_or(usize::MAX)
-    });
-    // Extended resources that the node does not advertise (`example.com/gpu`) are left to the scheduler.
-    let known = |name: &str| {
-        !name.contains('/') || node.pointer("/status/allocatable").is_some_and(|all| all.get(name).is_some())
-    };
-    for name in names.into_iter().filter(|name| pod_needs[*name] > 0 && known(name)) {
-        let used: i128 = used.iter().filter_map(|one| one.get(name)).sum();
-        if used + pod_needs[name] > allocatable(name) {
-            return lacks(name, pod_needs[name], used, allocatable(name));
+
+    let other_requests: Vec<_> = others.iter().map(|other| requests(other)).collect();
+    let mut pod_requests = Vec::from_iter(requests(pod));
+    pod_requests
+        .sort_by_key(|(name, _)| STANDARD_RESOURCES.iter().position(|standard| standard == name).unwrap_or(usize::MAX));
+
+    for (name, requested) in pod_requests {
+        // Extended resources that the node does not advertise (`example.com/gpu`) are left to the scheduler.
+        let is_unadvertised = name.contains('/') && !allocatable.contains_key(&name);
+        if requested <= 0 || is_unadvertised {
+            continue;
+        }
+
+        let used: i128 = other_requests.iter().filter_map(|requests| requests.get(&name)).sum();
+        if used + requested > capacity(&name) {
+            return Some(InsufficientResource::from_nanos(&name, requested, used, capacity(&name)));
         }
     }
+
     None
 }
 
-/// Returns the pod's host ports as (port, protocol, address).
-fn ports(pod: &Pod) -> impl Iterator<Item = (u16, String, String)> + use<'_> {
-    let sidecars = pod.spec.init_containers.iter().filter(|one| one.is_sidecar());
-    let all = pod.spec.containers.iter().chain(sidecars).flat_map(|one: &Container| &one.ports);
-    let host = pod.spec.host_network;
-    all.filter_map(move |port| {
-        let number = if port.host_port > 0 { port.host_port } else { port.container_port };
-        let protocol = if port.protocol.is_empty() { "TCP" } else { &port.protocol };
-        let address = if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip };
-        (host || port.host_port > 0).then(|| (number, protocol.to_owned(), address.to_owned()))
+/// A port that a pod occupies on the node.
+struct HostPort<'a> {
+    number: u16,
+    protocol: &'a str,
+    address: &'a str,
+}
+
+impl HostPort<'_> {
+    fn is_wildcard(&self) -> bool {
+        matches!(self.address, "" | "0.0.0.0" | "::")
+    }
+
+    fn conflicts_with(&self, other: &Self) -> bool {
+        let addresses_overlap = self.address == other.address || self.is_wildcard() || other.is_wildcard();
+        self.number == other.number && self.protocol == other.protocol && addresses_overlap
+    }
+}
+
+fn host_ports(pod: &Pod) -> impl Iterator<Item = HostPort<'_>> {
+    let sidecars = pod.spec.init_containers.iter().filter(|container| container.is_sidecar());
+    let ports = pod.spec.containers.iter().chain(sidecars).flat_map(|container| &container.ports);
+
+    ports.filter(|port| pod.spec.host_network || port.host_port > 0).map(|port| HostPort {
+        number: if port.host_port > 0 { port.host_port } else { port.container_port },
+        protocol: if port.protocol.is_empty() { "TCP" } else { &port.protocol },
+        address: &port.host_ip,
     })
 }
 
-fn ports_conflict(a: &(u16, String, String), b: &(u16, String, String)) -> bool {
-    let any = |address: &str| address == "0.0.0.0" || address == "::";
-    (a.0, &a.1) == (b.0, &b.1) && (a.2 == b.2 || any(&a.2) || any(&b.2))
+fn have_port_conflict(pod: &Pod, other: &Pod) -> bool {
+    host_ports(other).any(|taken| host_ports(pod).any(|requested| requested.conflicts_with(&taken)))
 }
 
 /// Returns whether the node matches `nodeSelector` and the required node affinity.
-fn matches_node(pod: &Pod, node: &Value) -> bool {
-    let labels: Vec<(&str, &str)> = meta::labels(node).collect();
-    let has = |(key, value): (&String, &String)| labels.contains(&(key.as_str(), value.as_str()));
-    if !pod.spec.node_selector.iter().all(has) {
+fn matches_node(pod: &Pod, node: &Node) -> bool {
+    let has_label = |key: &str, value: &str| meta::label(node.as_value(), key) == Some(value);
+    if !pod.spec.node_selector.iter().all(|(key, value)| has_label(key, value)) {
         return false;
     }
-    let required = "/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution";
-    if pod.spec.affinity.pointer(required).is_none() {
-        return true;
-    }
-    let fields = [("metadata.name", meta::name(node))];
-    read::items(&pod.spec.affinity, &format!("{required}/nodeSelectorTerms")).iter().any(|term| {
-        let (expressions, of_fields) = (read::items(term, "/matchExpressions"), read::items(term, "/matchFields"));
-        // An empty term matches nothing.
-        !(expressions.is_empty() && of_fields.is_empty())
-            && expressions.iter().all(|one| holds(one, &labels))
-            && of_fields.iter().all(|one| holds(one, &fields))
-    })
+
+    let affinity = Affinity::of(&pod.spec.affinity).node_affinity();
+    let Some(required) = affinity.required_during_scheduling_ignored_during_execution_opt() else { return true };
+    required.node_selector_terms().iter().any(|term| matches_term(term, node))
 }
 
-fn holds(requirement: &Value, labels: &[(&str, &str)]) -> bool {
-    let key = read::text(requirement, "/key");
-    let value = labels.iter().find(|(one, _)| *one == key).map(|(_, value)| *value);
-    let values: Vec<String> = read::items(requirement, "/values").iter().map(read::plain).collect();
-    let operator = match read::text(requirement, "/operator") {
+fn matches_term(term: &NodeSelectorTerm, node: &Node) -> bool {
+    // An empty term matches nothing.
+    if term.match_expressions().is_empty() && term.match_fields().is_empty() {
+        return false;
+    }
+
+    let label = |key: &str| meta::label(node.as_value(), key);
+    let field = |key: &str| (key == "metadata.name").then_some(node.metadata().name());
+    term.match_expressions().iter().all(|requirement| holds(requirement, label(requirement.key())))
+        && term.match_fields().iter().all(|requirement| holds(requirement, field(requirement.key())))
+}
+
+/// Evaluates a requirement against the node's value for its key.
+fn holds(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
+    let operator = match requirement.operator() {
         "In" => Operator::In,
         "NotIn" => Operator::NotIn,
         "Exists" => Operator::Exists,
@@ -218,25 +248,30 @@ fn holds(requirement: &Value, labels: &[(&str, &str)]) -> bool {
         "Lt" => Operator::LessThan,
         _ => return false,
     };
-    Requirement::new(key, operator, values).is_ok_and(|requirement| requirement.holds(value))
+
+    let values: Vec<String> = requirement.values().iter().map(read::plain).collect();
+    Requirement::new(requirement.key(), operator, values).is_ok_and(|requirement| requirement.holds(value))
 }
 
-/// Returns whether `taint` is a `NoExecute` taint that the pod does not tolerate.
-fn is_untolerated(taint: &Value, pod: &Pod) -> bool {
-    read::text(taint, "/effect") == "NoExecute" && !pod.spec.tolerations.iter().any(|one| tolerates(one, taint))
+fn is_tolerated(taint: &Taint, pod: &Pod) -> bool {
+    Toleration::of_slice(&pod.spec.tolerations).iter().any(|toleration| tolerates(toleration, taint))
 }
 
-fn tolerates(toleration: &Value, taint: &Value) -> bool {
-    let (of, is) = (|field: &str| read::text(toleration, field), |field: &str| read::text(taint, field));
-    let key = of("/key").is_empty() && of("/operator") == "Exists" || of("/key") == is("/key");
-    let effect = of("/effect").is_empty() || of("/effect") == is("/effect");
-    let number = |text: &str| text.parse::<i64>().ok();
-    let value = match of("/operator") {
+fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
+    let matches_any_key = toleration.key().is_empty() && toleration.operator() == "Exists";
+    if !matches_any_key && toleration.key() != taint.key() {
+        return false;
+    }
+    if !toleration.effect().is_empty() && toleration.effect() != taint.effect() {
+        return false;
+    }
+
+    let numbers = taint.value().parse::<i64>().ok().zip(toleration.value().parse::<i64>().ok());
+    match toleration.operator() {
         "Exists" => true,
-        "" | "Equal" => of("/value") == is("/value"),
-        "Gt" => number(is("/value")).zip(number(of("/value"))).is_some_and(|(taint, bound)| taint > bound),
-        "Lt" => number(is("/value")).zip(number(of("/value"))).is_some_and(|(taint, bound)| taint < bound),
+        "" | "Equal" => toleration.value() == taint.value(),
+        "Gt" => numbers.is_some_and(|(value, bound)| value > bound),
+        "Lt" => numbers.is_some_and(|(value, bound)| value < bound),
         _ => false,
-    };
-    key && effect && value
+    }
 }

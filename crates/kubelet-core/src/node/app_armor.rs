@@ -65,10 +65,16 @@ impl<'a> Request<'a> {
 
 /// Returns the container's field, or else its annotation, or else the pod's field.
 fn requested<'a>(pod: &'a Pod, container: &'a Container) -> Option<Request<'a>> {
-    let annotation =
-        || Request::of_annotation(pod.metadata.annotations.get(&format!("{ANNOTATION}{}", container.name))?);
-    let own = container.security_context.app_armor_profile.as_ref().map(Request::of_field);
-    own.or_else(annotation).or_else(|| pod.spec.security_context.app_armor_profile.as_ref().map(Request::of_field))
+    if let Some(profile) = &container.security_context.app_armor_profile {
+        return Some(Request::of_field(profile));
+    }
+
+    let annotation = pod.metadata.annotations.get(&format!("{ANNOTATION}{}", container.name));
+    if let Some(request) = annotation.and_then(|value| Request::of_annotation(value)) {
+        return Some(request);
+    }
+
+    pod.spec.security_context.app_armor_profile.as_ref().map(Request::of_field)
 }
 
 /// Returns the names of the profiles that a pod asks for.
@@ -81,7 +87,7 @@ fn required(pod: &Pod) -> impl Iterator<Item = &str> {
 #[must_use]
 pub fn lacks_default(pod: &Pod, loaded: Option<&[String]>) -> bool {
     required(pod).any(|name| name == RUNTIME_DEFAULT)
-        && loaded.is_some_and(|all| !all.iter().any(|one| one == RUNTIME_DEFAULT))
+        && loaded.is_some_and(|profiles| !profiles.iter().any(|profile| profile == RUNTIME_DEFAULT))
 }
 
 /// Checks that all of a pod's profiles can be enforced. `loaded` lists the kernel's profiles, or is `None` without
@@ -94,15 +100,19 @@ pub fn check_profiles(pod: &Pod, loaded: Option<&[String]>, failure: Option<&str
     if required.peek().is_none() {
         return Ok(());
     }
-    let why = match loaded {
-        None => "AppArmor is not enabled on the host".to_owned(),
-        Some(loaded) => match (required.find(|name| !loaded.iter().any(|one| one == name)), failure) {
-            (None, _) => return Ok(()),
-            (Some(RUNTIME_DEFAULT), Some(why)) => format!("profile {} is not loaded: {why}", quote(RUNTIME_DEFAULT)),
-            (Some(missing), _) => format!("profile {} is not loaded", quote(missing)),
-        },
+
+    let Some(loaded) = loaded else { return Err(rejection("AppArmor is not enabled on the host")) };
+    let Some(missing) = required.find(|name| !loaded.iter().any(|profile| profile == name)) else { return Ok(()) };
+
+    let cause = match failure {
+        Some(error) if missing == RUNTIME_DEFAULT => format!("profile {} is not loaded: {error}", quote(missing)),
+        _ => format!("profile {} is not loaded", quote(missing)),
     };
-    Err(PodFailure { reason: "AppArmor".to_owned(), message: format!("{REJECTED}Cannot enforce AppArmor: {why}") })
+    Err(rejection(&cause))
+}
+
+fn rejection(cause: &str) -> PodFailure {
+    PodFailure { reason: "AppArmor".to_owned(), message: format!("{REJECTED}Cannot enforce AppArmor: {cause}") }
 }
 
 #[cfg(test)]
@@ -113,7 +123,7 @@ mod tests {
 
     fn check(pod: Value, own: Value, loaded: Option<&[&str]>, expect: Option<&str>) {
         let object = json!({"spec": {"securityContext": pod, "containers": [{"securityContext": own}]}});
-        let pod = Pod::read(&object).unwrap();
+        let pod = Pod::read(api_views::Pod::of(&object)).unwrap();
         let loaded: Option<Vec<String>> = loaded.map(|names| names.iter().map(|one| (*one).to_owned()).collect());
         let failure = lacks_default(&pod, loaded.as_deref()).then_some("no parser");
         let found = check_profiles(&pod, loaded.as_deref(), failure).err().map(|rejection| rejection.message);
@@ -148,7 +158,7 @@ mod tests {
                     "containers": [{"name": "c", "securityContext": own}],
                 },
             });
-            let pod = Pod::read(&object).unwrap();
+            let pod = Pod::read(api_views::Pod::of(&object)).unwrap();
             assert_eq!(profile(&pod, &pod.spec.containers[0]), expect, "{object}");
         };
         let named = |name: &str| AppArmor::Profile(name.to_owned());

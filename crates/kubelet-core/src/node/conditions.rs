@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use api::kinds::read::items;
 use api::{condition, meta};
 use api_json::{Value, json};
+use api_views::{NodeCondition, NodeStatus};
 use jiff::Timestamp;
 
 use super::host_info::{HostHealth, HostInfo};
@@ -24,6 +24,9 @@ const RUNTIME_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// How long the host checks must fail before a Ready node is NotReady. They are repeated three times meanwhile.
 const HOST_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
+/// The conditions that the kubelet owns.
+const KUBELET_CONDITIONS: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
+
 /// The desired Node status.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodePlan {
@@ -39,122 +42,143 @@ pub struct NodePlan {
 
 /// Computes capacity, allocatable and conditions. `status` is the Node's stored status.
 #[must_use]
-pub fn plan(host: &HostInfo, status: &Value, now: Timestamp) -> NodePlan {
-    let old = items(status, "/conditions");
+pub fn plan(host: &HostInfo, status: &NodeStatus, now: Timestamp) -> NodePlan {
     let (capacity, allocatable) = resources::lists(host, status);
-    let mut found = NodePlan { capacity, allocatable, ..NodePlan::default() };
+    let mut plan = NodePlan { capacity, allocatable, ..NodePlan::default() };
+
+    let stored = |kind: &str| status.conditions().iter().find(|condition| condition.type_() == kind);
     for pressure in pressures(host) {
-        let stored = condition::find(old, pressure.kind);
-        let since = stored
-            .filter(|one| one["status"] == "True")
-            .and_then(|one| meta::parse_time(one["lastTransitionTime"].as_str()?));
-        // A transition in the future was dated by a wrong clock.
-        let since = since.filter(|since| *since <= now);
-        let held_until = since.map(|since| later(since, PRESSURE_MIN)).filter(|until| !pressure.holds && *until > now);
-        found.wake_at = [found.wake_at, held_until].into_iter().flatten().min();
-        let holds = pressure.holds || held_until.is_some();
-        let (reason, message) = if holds { pressure.bad } else { pressure.good };
-        found.conditions.push(condition(stored, pressure.kind, holds, (reason, message), now));
+        plan.add_pressure(&pressure, stored(pressure.kind), now);
+    }
+    plan.add_ready(host, stored("Ready"), now);
+
+    let foreign = status.conditions().iter().filter(|condition| !KUBELET_CONDITIONS.contains(&condition.type_()));
+    plan.conditions.extend(foreign.map(NodeCondition::to_value));
+    plan
+}
+
+impl NodePlan {
+    /// Schedules the next plan for `at` at the latest.
+    fn wake(&mut self, at: Timestamp) {
+        self.wake_at = Some(self.wake_at.map_or(at, |scheduled| scheduled.min(at)));
     }
 
-    let stored = condition::find(old, "Ready");
-    let was_ready = stored.is_some_and(|ready| ready["status"] == "True");
-    let grace_deadline = grace_deadline(host, was_ready, now);
-    let mut errors = errors(host, grace_deadline.is_some());
-    found.wake_at = [found.wake_at, grace_deadline].into_iter().flatten().min();
-
-    match &host.health {
-        HostHealth::Working => {}
-        // A restart of the kubelet must not make the node NotReady.
-        HostHealth::Unknown if was_ready || !errors.is_empty() => {}
-        HostHealth::Unknown => errors.push("the host checks have not completed; run `mesh check`".to_owned()),
-        HostHealth::Broken { problems, since } => {
-            let deadline = later(*since, HOST_GRACE_PERIOD);
-            if was_ready && (*since..deadline).contains(&now) {
-                found.wake_at = found.wake_at.into_iter().chain([deadline]).min();
-            } else {
-                errors.extend_from_slice(problems);
-            }
+    /// Returns whether a period includes `now`. If so, schedules a plan for its end. A period that begins in the future
+    /// was dated by a wrong clock, and is ignored.
+    fn waits_out(&mut self, since: Timestamp, period: Duration, now: Timestamp) -> bool {
+        let until = later(since, period);
+        if !(since..until).contains(&now) {
+            return false;
         }
+
+        self.wake(until);
+        true
     }
 
-    let reason_and_message = match errors.as_slice() {
-        [] => ("KubeletReady", "kubelet is posting ready status".to_owned()),
-        [one] => ("KubeletNotReady", one.clone()),
-        many => ("KubeletNotReady", format!("[{}]", many.join(", "))),
-    };
-    found.conditions.push(condition(
-        stored,
-        "Ready",
-        errors.is_empty(),
-        (reason_and_message.0, &reason_and_message.1),
-        now,
-    ));
-    let own = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
-    found.conditions.extend(old.iter().filter(|one| !own.iter().any(|kind| one["type"] == *kind)).cloned());
-    found
+    fn add_pressure(&mut self, pressure: &Pressure, stored: Option<&NodeCondition>, now: Timestamp) {
+        let reported = stored.filter(|condition| condition.status() == "True");
+        let reported_since = reported.and_then(|condition| meta::parse_time(condition.last_transition_time()));
+        let holds = pressure.holds || reported_since.is_some_and(|since| self.waits_out(since, PRESSURE_MIN, now));
+
+        let cause = if holds { pressure.bad } else { pressure.good };
+        self.conditions.push(condition(stored, pressure.kind, holds, cause, now));
+    }
+
+    fn add_ready(&mut self, host: &HostInfo, stored: Option<&NodeCondition>, now: Timestamp) {
+        let was_ready = stored.is_some_and(|ready| ready.status() == "True");
+        let errors = self.readiness_errors(host, was_ready, now);
+
+        let is_ready = errors.is_empty();
+        let reason = if is_ready { "KubeletReady" } else { "KubeletNotReady" };
+        let message = match errors.as_slice() {
+            [] => "kubelet is posting ready status".to_owned(),
+            [error] => error.clone(),
+            errors => format!("[{}]", errors.join(", ")),
+        };
+
+        self.conditions.push(condition(stored, "Ready", is_ready, Cause { reason, message: &message }, now));
+    }
+
+    /// Returns the reasons why the node is not Ready.
+    fn readiness_errors(&mut self, host: &HostInfo, was_ready: bool, now: Timestamp) -> Vec<String> {
+        let mut is_tolerated = |since, grace_period| was_ready && self.waits_out(since, grace_period, now);
+        let mut errors = Vec::new();
+
+        // Containers keep running while the runtime is unresponsive.
+        if let Some(outage) = &host.runtime_outage
+            && !is_tolerated(outage.since, RUNTIME_GRACE_PERIOD)
+        {
+            errors.push(format!("container runtime is down: {}", outage.why));
+        }
+        if let Some(error) = &host.network_error {
+            errors.push(format!(
+                "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:{error}"
+            ));
+        }
+        if host.shutting_down {
+            errors.push("node is shutting down".to_owned());
+        }
+
+        match &host.health {
+            HostHealth::Working => {}
+            // A restart of the kubelet must not make the node NotReady.
+            HostHealth::Unknown if was_ready || !errors.is_empty() => {}
+            HostHealth::Unknown => errors.push("the host checks have not completed; run `mesh check`".to_owned()),
+            HostHealth::Broken { since, .. } if is_tolerated(*since, HOST_GRACE_PERIOD) => {}
+            HostHealth::Broken { problems, .. } => errors.extend_from_slice(problems),
+        }
+
+        errors
+    }
 }
 
-fn condition(
-    stored: Option<&Value>,
-    kind: &str,
-    holds: bool,
-    reason_and_message: (&str, &str),
-    now: Timestamp,
-) -> Value {
+/// The explanation of a condition's status.
+#[derive(Clone, Copy)]
+struct Cause<'a> {
+    reason: &'a str,
+    message: &'a str,
+}
+
+fn condition(stored: Option<&NodeCondition>, kind: &str, holds: bool, cause: Cause<'_>, now: Timestamp) -> Value {
     let status = if holds { "True" } else { "False" };
+    let transition_time = condition::transition_time(stored.map(NodeCondition::as_value), status, now);
+
     json!({
-        "type": kind, "status": status, "reason": reason_and_message.0, "message": reason_and_message.1,
-        "lastHeartbeatTime": meta::time(now), "lastTransitionTime": condition::transition_time(stored, status, now),
+        "type": kind, "status": status, "reason": cause.reason, "message": cause.message,
+        "lastHeartbeatTime": meta::time(now), "lastTransitionTime": transition_time,
     })
-}
-
-/// Returns until when a Ready node stays Ready while its runtime is unresponsive. Containers keep running meanwhile.
-fn grace_deadline(host: &HostInfo, was_ready: bool, now: Timestamp) -> Option<Timestamp> {
-    let since = host.runtime_outage.as_ref()?.since;
-    let until = later(since, RUNTIME_GRACE_PERIOD);
-    (was_ready && (since..until).contains(&now)).then_some(until)
-}
-
-fn errors(host: &HostInfo, in_grace_period: bool) -> Vec<String> {
-    let outage = host.runtime_outage.as_ref().filter(|_| !in_grace_period);
-    let runtime = outage.map(|outage| format!("container runtime is down: {}", outage.why));
-    let network = host.network_error.as_ref().map(|why| {
-        format!("container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:{why}")
-    });
-    let shutdown = host.shutting_down.then(|| "node is shutting down".to_owned());
-    runtime.into_iter().chain(network).chain(shutdown).collect()
 }
 
 /// A pressure condition, with the reason and message for each state.
 struct Pressure {
     kind: &'static str,
     holds: bool,
-    good: (&'static str, &'static str),
-    bad: (&'static str, &'static str),
+    good: Cause<'static>,
+    bad: Cause<'static>,
 }
 
 fn pressures(host: &HostInfo) -> [Pressure; 3] {
     let shortages = host.eviction_thresholds.shortages(host);
-    let is_short = |of: Signal| shortages.iter().any(|one| one.signal == of);
+    let is_short = |signal: Signal| shortages.iter().any(|shortage| shortage.signal == signal);
+
     [
         Pressure {
             kind: "MemoryPressure",
             holds: is_short(Signal::Memory),
-            good: ("KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
-            bad: ("KubeletHasInsufficientMemory", "kubelet has insufficient memory available"),
+            good: Cause { reason: "KubeletHasSufficientMemory", message: "kubelet has sufficient memory available" },
+            bad: Cause { reason: "KubeletHasInsufficientMemory", message: "kubelet has insufficient memory available" },
         },
         Pressure {
             kind: "DiskPressure",
             holds: shortages.iter().any(Shortage::is_disk),
-            good: ("KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
-            bad: ("KubeletHasDiskPressure", "kubelet has disk pressure"),
+            good: Cause { reason: "KubeletHasNoDiskPressure", message: "kubelet has no disk pressure" },
+            bad: Cause { reason: "KubeletHasDiskPressure", message: "kubelet has disk pressure" },
         },
         Pressure {
             kind: "PIDPressure",
             holds: is_short(Signal::Pids),
-            good: ("KubeletHasSufficientPID", "kubelet has sufficient PID available"),
-            bad: ("KubeletHasInsufficientPID", "kubelet has insufficient PID available"),
+            good: Cause { reason: "KubeletHasSufficientPID", message: "kubelet has sufficient PID available" },
+            bad: Cause { reason: "KubeletHasInsufficientPID", message: "kubelet has insufficient PID available" },
         },
     ]
 }
@@ -178,7 +202,7 @@ mod tests {
         ] {
             let host = HostInfo { health, ..HostInfo::default() };
             let status = json!({ "conditions": [{ "type": "Ready", "status": stored }] });
-            let plan = plan(&host, &status, later(since, Duration::from_secs(seconds)));
+            let plan = plan(&host, NodeStatus::of(&status), later(since, Duration::from_secs(seconds)));
 
             let ready = condition::find(&plan.conditions, "Ready").unwrap();
             assert_eq!(ready["status"], expected, "{:?} after {seconds} s", host.health);

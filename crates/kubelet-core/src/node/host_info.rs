@@ -12,8 +12,8 @@ pub struct HostInfo {
     pub cpu_milli: i64,
     /// Total memory in bytes.
     pub memory_bytes: i64,
-    /// Preallocated huge pages, as (page size in bytes, count).
-    pub huge_pages: Vec<(i64, i64)>,
+    /// Preallocated huge pages.
+    pub huge_pages: Vec<HugePages>,
     /// Size of the filesystem that pods write to, in bytes.
     pub disk_bytes: i64,
     /// Maximum number of pods.
@@ -24,14 +24,14 @@ pub struct HostInfo {
     pub memory_bytes_free: i64,
     /// Free bytes on the filesystem that pods write to.
     pub disk_bytes_free: i64,
-    /// That filesystem's inodes as (free, total), if it has inodes.
-    pub inodes: Option<(u64, u64)>,
+    /// That filesystem's inodes, if it has inodes.
+    pub inodes: Option<Inodes>,
     /// The image filesystem, if it is separate.
     pub image_disk: Option<Disk>,
     /// The eviction thresholds.
     pub eviction_thresholds: EvictionThresholds,
-    /// PIDs as (used, limit), if known.
-    pub pids: Option<(u64, u64)>,
+    /// Process IDs, if known.
+    pub pids: Option<Pids>,
     /// Set while the container runtime is unresponsive.
     pub runtime_outage: Option<RuntimeOutage>,
     /// The error, if pod networking is not working.
@@ -66,8 +66,47 @@ pub struct Disk {
     pub bytes: i64,
     /// Free bytes.
     pub bytes_free: i64,
-    /// Inodes as (free, total), if the filesystem has inodes.
-    pub inodes: Option<(u64, u64)>,
+    /// `None` if the filesystem has no inodes.
+    pub inodes: Option<Inodes>,
+}
+
+/// The inode counts of a filesystem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Inodes {
+    /// Inodes available for new files.
+    pub free: u64,
+    /// Free and used inodes together.
+    pub total: u64,
+}
+
+impl Inodes {
+    pub(crate) fn used(self) -> u64 {
+        self.total.saturating_sub(self.free)
+    }
+}
+
+/// The host's use of process IDs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pids {
+    /// IDs in use.
+    pub used: u64,
+    /// The most that the kernel allows.
+    pub limit: u64,
+}
+
+/// The pool of huge pages of one size.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HugePages {
+    /// The size of one page.
+    pub page_bytes: i64,
+    /// The number of pages.
+    pub count: i64,
+}
+
+impl HugePages {
+    pub(crate) fn total_bytes(&self) -> i64 {
+        self.page_bytes.saturating_mul(self.count)
+    }
 }
 
 /// A period in which the container runtime does not respond.

@@ -16,7 +16,12 @@ const SERVICE_BYTES_MAX: usize = 256;
 const LINES_MAX: i64 = 100_000;
 
 /// The systemd unit names of upstream's kubelet and of Mesh.
-const KUBELET_UNITS: [&str; 2] = ["kubelet", "mesh"];
+const KUBELET_UNIT: &str = "kubelet";
+const MESH_UNIT: &str = "mesh";
+
+/// The HTTP status codes for parameters that cannot be parsed, and for a query that is not allowed.
+const BAD_REQUEST: u16 = 400;
+const NOT_ACCEPTABLE: u16 = 406;
 
 /// A query for node logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,24 +57,28 @@ pub struct QueryError {
 }
 
 impl LogQuery {
-    /// Parses a request's query parameters, which `all` returns by name. Returns `None` if the request only names a
-    /// path.
+    /// Parses a request's query parameters, which `values_of` returns by name. Returns `None` if the request only names
+    /// a path.
     ///
     /// # Errors
     /// Fails if the parameters are invalid.
-    pub fn read(all: impl Fn(&str) -> Vec<String>) -> Result<Option<Self>, QueryError> {
+    pub fn read(values_of: impl Fn(&str) -> Vec<String>) -> Result<Option<Self>, QueryError> {
         let mut errors = Errors::new();
-        let queries = all("query");
-        let (files, names): (Vec<String>, Vec<String>) =
-            queries.iter().filter(|one| !one.trim().is_empty()).cloned().partition(|one| one.contains(['/', '\\']));
+
+        let queries = values_of("query");
+        let non_blank = queries.iter().filter(|query| !query.trim().is_empty()).cloned();
+        let (files, names): (Vec<String>, Vec<String>) = non_blank.partition(|query| query.contains(['/', '\\']));
         if !queries.is_empty() && files.is_empty() && names.is_empty() {
             errors.invalid(&Path::new("query"), queries, "may not be empty");
         }
-        let options = Options::read(|name| all(name).into_iter().next().unwrap_or_default(), &mut errors);
-        into_result(400, errors)?;
+
+        let options = Options::read(|name| values_of(name).into_iter().next().unwrap_or_default(), &mut errors);
+        into_result(BAD_REQUEST, errors)?;
+
         if files.is_empty() && names.is_empty() && options == Options::default() {
             return Ok(None);
         }
+
         check(&files, &names, &options)?;
         Ok(Some(match files.into_iter().next() {
             Some(file) => Self::File(file.replace('\\', "/")),
@@ -79,7 +88,9 @@ impl LogQuery {
 }
 
 fn check(files: &[String], names: &[String], options: &Options) -> Result<(), QueryError> {
-    let (mut errors, path) = (Errors::new(), Path::new("query"));
+    let mut errors = Errors::new();
+    let path = Path::new("query");
+
     let is_safe = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "-_@".contains(c));
     for name in names {
         if name.len() > SERVICE_BYTES_MAX {
@@ -91,56 +102,55 @@ fn check(files: &[String], names: &[String], options: &Options) -> Result<(), Qu
     if names.len() > SERVICES_MAX {
         errors.too_many(&path, names.len(), SERVICES_MAX);
     }
-    match (files, names) {
-        ([], []) => errors.required(&path, "cannot be empty with options"),
-        ([_, ..], [_, ..]) => {
-            let both = format!("{files:?}, {names:?}");
-            errors.invalid(&path, both, "cannot specify a file and service");
-        }
-        ([_, _, ..], _) => errors.invalid(&path, files.to_vec(), "cannot specify more than one file"),
-        ([_], _) if *options != Options::default() => {
-            errors.invalid(&path, files.to_vec(), "cannot specify file with options");
-        }
-        _ => {}
+
+    if files.is_empty() && names.is_empty() {
+        errors.required(&path, "cannot be empty with options");
+    } else if !files.is_empty() && !names.is_empty() {
+        errors.invalid(&path, format!("{files:?}, {names:?}"), "cannot specify a file and service");
+    } else if files.len() > 1 {
+        errors.invalid(&path, files.to_vec(), "cannot specify more than one file");
+    } else if files.len() == 1 && *options != Options::default() {
+        errors.invalid(&path, files.to_vec(), "cannot specify file with options");
     }
+
     options.check(&mut errors);
-    into_result(406, errors)
+    into_result(NOT_ACCEPTABLE, errors)
 }
 
 fn into_result(code: u16, errors: Errors) -> Result<(), QueryError> {
     let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     match messages.as_slice() {
         [] => Ok(()),
-        [one] => Err(QueryError { code, why: one.clone() }),
+        [message] => Err(QueryError { code, why: message.clone() }),
         many => Err(QueryError { code, why: format!("[{}]", many.join(", ")) }),
     }
 }
 
+fn parse_time(name: &'static str, text: &str, errors: &mut Errors) -> Option<Timestamp> {
+    if text.is_empty() {
+        return None;
+    }
+
+    text.parse().inspect_err(|_| errors.invalid(&Path::new(name), text, "invalid time format")).ok()
+}
+
+fn parse_number(name: &'static str, text: &str, errors: &mut Errors) -> Option<i64> {
+    if text.is_empty() {
+        return None;
+    }
+
+    text.parse::<i64>().inspect_err(|error| errors.invalid(&Path::new(name), text, error.to_string())).ok()
+}
+
 impl Options {
-    fn read(one: impl Fn(&str) -> String, errors: &mut Errors) -> Self {
-        let mut time = |name: &'static str| match one(name) {
-            text if text.is_empty() => None,
-            text => {
-                let found = text.parse::<Timestamp>().ok();
-                if found.is_none() {
-                    errors.invalid(&Path::new(name), text, "invalid time format");
-                }
-                found
-            }
-        };
-        let (since, until) = (time("sinceTime"), time("untilTime"));
-        let mut number = |name: &'static str| match one(name) {
-            text if text.is_empty() => None,
-            text => match text.parse::<i64>() {
-                Ok(number) => Some(number),
-                Err(error) => {
-                    errors.invalid(&Path::new(name), text, error.to_string());
-                    None
-                }
-            },
-        };
-        let (lines, boot) = (number("tailLines"), number("boot"));
-        Self { since, until, lines, boot, pattern: one("pattern") }
+    fn read(parameter: impl Fn(&str) -> String, errors: &mut Errors) -> Self {
+        Self {
+            since: parse_time("sinceTime", &parameter("sinceTime"), errors),
+            until: parse_time("untilTime", &parameter("untilTime"), errors),
+            lines: parse_number("tailLines", &parameter("tailLines"), errors),
+            boot: parse_number("boot", &parameter("boot"), errors),
+            pattern: parameter("pattern"),
+        }
     }
 
     fn check(&self, errors: &mut Errors) {
@@ -153,8 +163,8 @@ impl Options {
             errors.invalid(&Path::new("boot"), boot, "must be less than 1");
         }
         if let Some(lines) = self.lines.filter(|lines| !(0..=LINES_MAX).contains(lines)) {
-            let why = format!("must be between 0 and {LINES_MAX}, inclusive");
-            errors.invalid(&Path::new("tailLines"), lines, why);
+            let message = format!("must be between 0 and {LINES_MAX}, inclusive");
+            errors.invalid(&Path::new("tailLines"), lines, message);
         }
     }
 
@@ -162,19 +172,27 @@ impl Options {
     /// add options.
     #[must_use]
     pub fn arguments(&self, services: &[String]) -> Vec<String> {
-        let mut all: Vec<String> = ["--utc", "--no-pager", "--output=short-precise"].map(str::to_owned).into();
+        let mut arguments: Vec<String> = ["--utc", "--no-pager", "--output=short-precise"].map(str::to_owned).into();
         let time = |at: &Timestamp| at.to_zoned(TimeZone::UTC).strftime("%Y-%m-%d %H:%M:%S").to_string();
-        all.extend(self.since.iter().map(|at| format!("--since={}", time(at))));
-        all.extend(self.until.iter().map(|at| format!("--until={}", time(at))));
+
+        if let Some(since) = &self.since {
+            arguments.push(format!("--since={}", time(since)));
+        }
+        if let Some(until) = &self.until {
+            arguments.push(format!("--until={}", time(until)));
+        }
         if let Some(lines) = self.lines {
-            all.extend(["--pager-end".to_owned(), format!("--lines={lines}")]);
+            arguments.extend(["--pager-end".to_owned(), format!("--lines={lines}")]);
         }
-        all.extend(services.iter().map(|name| format!("--unit={name}")));
+        arguments.extend(services.iter().map(|name| format!("--unit={name}")));
         if !self.pattern.is_empty() {
-            all.extend([format!("--grep={}", self.pattern), "--case-sensitive=false".to_owned()]);
+            arguments.extend([format!("--grep={}", self.pattern), "--case-sensitive=false".to_owned()]);
         }
-        all.extend(self.boot.map(|boot| format!("--boot={boot}")));
-        all
+        if let Some(boot) = self.boot {
+            arguments.push(format!("--boot={boot}"));
+        }
+
+        arguments
     }
 }
 
@@ -182,16 +200,21 @@ impl Options {
 /// `journalctl --field _SYSTEMD_UNIT`. A query for `kubelet` falls back to Mesh's unit.
 #[must_use]
 pub fn split(services: &[String], units: &str) -> (Vec<String>, Vec<String>) {
-    let knows = |name: &str| units.lines().any(|unit| unit.strip_suffix(".service") == Some(name));
-    let (mut known, mut others) = (Vec::new(), Vec::new());
+    let has_unit = |name: &str| units.lines().any(|unit| unit.strip_suffix(".service") == Some(name));
+
+    let mut in_journal = Vec::new();
+    let mut others = Vec::new();
     for name in services {
-        match name.as_str() {
-            name if knows(name) => known.push(name.to_owned()),
-            name if name == KUBELET_UNITS[0] && knows(KUBELET_UNITS[1]) => known.push(KUBELET_UNITS[1].to_owned()),
-            name => others.push(name.to_owned()),
+        if has_unit(name) {
+            in_journal.push(name.clone());
+        } else if name == KUBELET_UNIT && has_unit(MESH_UNIT) {
+            in_journal.push(MESH_UNIT.to_owned());
+        } else {
+            others.push(name.clone());
         }
     }
-    (known, others)
+
+    (in_journal, others)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use api::quantity::Quantity;
 use api_json::Value;
 
 use super::{HostInfo, ResourceList};
+use crate::config::{ConfigError, field};
 use crate::eviction_thresholds::Signal;
 
 const MIB: i64 = 1 << 20;
@@ -23,33 +24,37 @@ pub struct Reserved {
 
 impl Reserved {
     /// Reads both settings from the kubelet configuration.
-    pub(crate) fn read(fields: &Value, errors: &mut Vec<String>) -> Self {
+    pub(crate) fn read(fields: &Value, errors: &mut Vec<ConfigError>) -> Self {
         let mut sum = Self::default();
         for setting in ["systemReserved", "kubeReserved"] {
-            let given = &fields[setting];
-            if !given.is_null() && !given.is_object() {
-                errors.push(format!("{setting}: {given} is not a map of resources"));
-            }
-            for (resource, given) in given.as_object().into_iter().flatten() {
-                let Some(amount) = Quantity::from_json(given).ok().filter(|amount| amount.nanos() >= 0) else {
-                    errors.push(format!("{setting}.{resource}: {given} is not a non-negative quantity"));
-                    continue;
-                };
-                let (total, amount) = match resource.as_str() {
-                    "cpu" => (&mut sum.cpu_milli, amount.milli_value()),
-                    "memory" => (sum.memory_bytes.get_or_insert(0), amount.value()),
-                    "ephemeral-storage" => (&mut sum.disk_bytes, amount.value()),
-                    _ => {
-                        errors.push(format!(
-                            "{setting}.{resource}: only cpu, memory and ephemeral-storage can be reserved"
-                        ));
-                        continue;
-                    }
-                };
-                *total = total.saturating_add(amount);
+            let Some(amounts) = field::read(fields, setting, "a map of resources", Value::as_object, errors) else {
+                continue;
+            };
+
+            for (resource, value) in amounts {
+                if let Err(error) = sum.add(setting, resource, value) {
+                    errors.push(error);
+                }
             }
         }
+
         sum
+    }
+
+    fn add(&mut self, setting: &str, resource: &str, value: &Value) -> Result<(), ConfigError> {
+        let field = format!("{setting}.{resource}");
+        let Some(amount) = Quantity::from_json(value).ok().filter(|amount| amount.nanos() >= 0) else {
+            return Err(ConfigError::invalid(&field, value, "a non-negative quantity"));
+        };
+
+        match resource {
+            "cpu" => self.cpu_milli = self.cpu_milli.saturating_add(amount.milli_value()),
+            "memory" => self.memory_bytes = Some(self.memory_bytes.unwrap_or(0).saturating_add(amount.value())),
+            "ephemeral-storage" => self.disk_bytes = self.disk_bytes.saturating_add(amount.value()),
+            _ => return Err(ConfigError::NotReservable(field)),
+        }
+
+        Ok(())
     }
 
     /// Returns the amounts for a machine with `memory_bytes` of memory. By default, a tenth of the memory is reserved,
@@ -58,10 +63,19 @@ impl Reserved {
     pub fn list(&self, memory_bytes: i64) -> ResourceList {
         let default = (memory_bytes / 10).clamp(256 * MIB, 1024 * MIB).min(memory_bytes / 4) / MIB * MIB;
         let memory = self.memory_bytes.unwrap_or(default);
-        let amounts =
-            [("cpu", self.cpu_milli, "m"), ("memory", memory, ""), ("ephemeral-storage", self.disk_bytes, "")];
-        let given = amounts.into_iter().filter(|(_, amount, _)| *amount > 0);
-        given.map(|(name, amount, unit)| (name.to_owned(), format!("{amount}{unit}").into())).collect()
+
+        let mut list = ResourceList::new();
+        if self.cpu_milli > 0 {
+            list.insert("cpu".to_owned(), format!("{}m", self.cpu_milli).into());
+        }
+        if memory > 0 {
+            list.insert("memory".to_owned(), memory.to_string().into());
+        }
+        if self.disk_bytes > 0 {
+            list.insert("ephemeral-storage".to_owned(), self.disk_bytes.to_string().into());
+        }
+
+        list
     }
 }
 
@@ -77,10 +91,14 @@ pub fn pods_memory_limit(host: &HostInfo) -> i64 {
 #[must_use]
 pub fn can_limit_pods(host: &HostInfo, current: Option<i64>, working_set: i64) -> bool {
     let limit = pods_memory_limit(host);
+    if current.is_some_and(|current| current <= limit) {
+        return true;
+    }
+
     // The working set includes page cache that the kernel can reclaim, which the host's usage does not.
     let used = working_set.min(host.memory_bytes - host.memory_bytes_free);
     let headroom = host.eviction_thresholds.threshold(Signal::Memory, host.memory_bytes);
-    current.is_some_and(|current| current <= limit) || used.saturating_add(headroom) < limit
+    used.saturating_add(headroom) < limit
 }
 
 #[cfg(test)]

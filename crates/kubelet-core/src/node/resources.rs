@@ -3,69 +3,94 @@
 //! See <https://kubernetes.io/docs/tasks/administer-cluster/reserve-compute-resources/> and
 //! <https://kubernetes.io/docs/tasks/administer-cluster/extended-resource-node/>.
 
-use api::kinds::read::entries;
 use api::quantity::{Format, Quantity};
 use api_json::Value;
+use api_views::NodeStatus;
 
 use super::ResourceList;
-use super::host_info::HostInfo;
-use crate::eviction_thresholds::Signal;
-use crate::resources::quantity;
+use super::host_info::{HostInfo, HugePages};
+use crate::eviction::thresholds::Signal;
+use crate::resources::{MILLIS_PER_CPU, NANOS_PER_UNIT, quantity};
 
-/// Billionths per unit.
-const NANO: i128 = 1_000_000_000;
+const KIB: i64 = 1_024;
+
+/// A resource that the node measures itself.
+struct NativeResource {
+    name: String,
+    capacity: Quantity,
+    /// The amount to keep free, in addition to the reservation.
+    headroom: Quantity,
+}
+
+impl NativeResource {
+    fn new(name: impl Into<String>, capacity: Quantity, headroom_bytes: i64) -> Self {
+        Self { name: name.into(), capacity, headroom: bytes(headroom_bytes) }
+    }
+}
 
 /// Returns capacity and allocatable. Allocatable is the capacity minus reservations and eviction thresholds. Extended
 /// resources (`example.com/dongle`) keep the capacity stored in `status`, and their allocatable amount follows it.
-pub(super) fn lists(host: &HostInfo, status: &Value) -> (ResourceList, ResourceList) {
-    let (mut capacity, mut allocatable) = (ResourceList::new(), ResourceList::new());
-    let native = native(host);
-    let others = entries(status, "/capacity").filter(|(name, _)| !native.iter().any(|(native, ..)| native == name));
-    for (name, amount) in others {
-        capacity.insert(name.to_owned(), amount.clone());
-        let amount = Quantity::from_json(amount).map(|all| rest(host, name, &all, None).to_string().into());
-        allocatable.extend(amount.ok().map(|amount| (name.to_owned(), amount)));
+pub(super) fn lists(host: &HostInfo, status: &NodeStatus) -> (ResourceList, ResourceList) {
+    let mut capacity = ResourceList::new();
+    let mut allocatable = ResourceList::new();
+
+    for resource in native_resources(host) {
+        let available = left_for_pods(host, &resource.name, &resource.capacity, Some(&resource.headroom));
+        allocatable.insert(resource.name.clone(), available);
+        capacity.insert(resource.name, resource.capacity.to_string().into());
     }
-    for (name, all, headroom) in native {
-        allocatable.insert(name.clone(), rest(host, &name, &all, Some(&headroom)).to_string().into());
-        capacity.insert(name, all.to_string().into());
+
+    for (name, stored) in status.capacity() {
+        if capacity.contains_key(name) {
+            continue;
+        }
+
+        capacity.insert(name.clone(), stored.clone());
+        if let Ok(amount) = Quantity::from_json(stored) {
+            allocatable.insert(name.clone(), left_for_pods(host, name, &amount, None));
+        }
     }
+
     (capacity, allocatable)
 }
 
-/// Returns (name, capacity, amount to keep free) for each resource that the node measures itself.
-fn native(host: &HostInfo) -> Vec<(String, Quantity, Quantity)> {
-    let units = |count: i64, format| Quantity::from_nanos(i128::from(count) * NANO, format);
-    let headroom = |amount| units(amount, Format::BinarySi);
-    let cpu = Quantity::from_nanos(i128::from(host.cpu_milli) * (NANO / 1_000), Format::DecimalSi);
-    let pages = |(size, count): &(i64, i64)| size.saturating_mul(*count);
-    let huge_page_bytes = host.huge_pages.iter().map(pages).fold(0, i64::saturating_add);
-    let mut all = vec![
-        ("cpu".to_owned(), cpu, headroom(0)),
-        (
-            "memory".to_owned(),
-            units(host.memory_bytes / 1_024 * 1_024, Format::BinarySi),
-            headroom(
-                host.eviction_thresholds.threshold(Signal::Memory, host.memory_bytes).saturating_add(huge_page_bytes),
-            ),
-        ),
-        (
-            "ephemeral-storage".to_owned(),
-            units(host.disk_bytes / 1_024 * 1_024, Format::BinarySi),
-            headroom(host.eviction_thresholds.threshold(Signal::Disk, host.disk_bytes)),
-        ),
-        ("pods".to_owned(), units(host.pods_max, Format::DecimalSi), headroom(0)),
+fn native_resources(host: &HostInfo) -> Vec<NativeResource> {
+    let cpu_nanos = i128::from(host.cpu_milli) * NANOS_PER_UNIT / i128::from(MILLIS_PER_CPU);
+    let pod_nanos = i128::from(host.pods_max) * NANOS_PER_UNIT;
+
+    // Huge pages are part of the memory capacity, but pods request them separately.
+    let huge_page_bytes = host.huge_pages.iter().map(HugePages::total_bytes).fold(0, i64::saturating_add);
+    let thresholds = &host.eviction_thresholds;
+    let memory_headroom = thresholds.threshold(Signal::Memory, host.memory_bytes).saturating_add(huge_page_bytes);
+    let disk_headroom = thresholds.threshold(Signal::Disk, host.disk_bytes);
+
+    let mut resources = vec![
+        NativeResource::new("cpu", Quantity::from_nanos(cpu_nanos, Format::DecimalSi), 0),
+        NativeResource::new("memory", bytes(host.memory_bytes / KIB * KIB), memory_headroom),
+        NativeResource::new("ephemeral-storage", bytes(host.disk_bytes / KIB * KIB), disk_headroom),
+        NativeResource::new("pods", Quantity::from_nanos(pod_nanos, Format::DecimalSi), 0),
     ];
-    all.extend(host.huge_pages.iter().map(|one| {
-        let name = format!("hugepages-{}", units(one.0, Format::BinarySi));
-        (name, units(pages(one), Format::BinarySi), headroom(0))
-    }));
-    all
+    for pool in &host.huge_pages {
+        let name = format!("hugepages-{}", bytes(pool.page_bytes));
+        resources.push(NativeResource::new(name, bytes(pool.total_bytes()), 0));
+    }
+
+    resources
 }
 
-/// Returns the amount that is left for pods, at least zero.
-fn rest(host: &HostInfo, name: &str, all: &Quantity, headroom: Option<&Quantity>) -> Quantity {
-    let reserved = quantity(&host.reserved, name);
-    let rest = reserved.iter().chain(headroom).fold(all.clone(), |rest, taken| rest.minus(taken));
-    if rest.nanos() < 0 { Quantity::from_nanos(0, Format::DecimalSi) } else { rest }
+fn bytes(count: i64) -> Quantity {
+    Quantity::from_nanos(i128::from(count) * NANOS_PER_UNIT, Format::BinarySi)
+}
+
+/// Returns the allocatable amount, at least zero.
+fn left_for_pods(host: &HostInfo, name: &str, capacity: &Quantity, headroom: Option<&Quantity>) -> Value {
+    let mut left = capacity.clone();
+    if let Some(reserved) = quantity(&host.reserved, name) {
+        left = left.minus(&reserved);
+    }
+    if let Some(headroom) = headroom {
+        left = left.minus(headroom);
+    }
+
+    if left.nanos() < 0 { "0".into() } else { left.to_string().into() }
 }

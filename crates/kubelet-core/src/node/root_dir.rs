@@ -50,9 +50,10 @@ impl Root {
     /// Returns the path at which a driver publishes a volume for a pod.
     #[must_use]
     pub fn target(&self, uid: &str, volume: &str, is_device: bool) -> PathBuf {
-        match is_device {
-            false => self.0.join("pods").join(uid).join(CSI).join(volume).join("mount"),
-            true => self.0.join("plugins/kubernetes.io/csi/volumeDevices/publish").join(volume).join(uid),
+        if is_device {
+            self.0.join("plugins/kubernetes.io/csi/volumeDevices/publish").join(volume).join(uid)
+        } else {
+            self.0.join("pods").join(uid).join(CSI).join(volume).join("mount")
         }
     }
 }

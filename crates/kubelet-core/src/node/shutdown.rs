@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use api_json::Value;
 
-use crate::config::read_duration;
+use crate::config::{ConfigError, field};
 use crate::eviction::{CRITICAL, Eviction, is_static};
 use crate::model::{Pod, RestartPolicy};
 
@@ -79,8 +79,11 @@ pub enum Connectivity {
 fn effect(pod: &Pod, connectivity: Connectivity) -> Effect {
     // A static pod's controller is its Node.
     let has_controller = !is_static(pod) && pod.metadata.owner_references.iter().any(|owner| owner.controller);
+    if has_controller && connectivity == Connectivity::Connected {
+        return Effect::Terminate;
+    }
+
     match pod.spec.restart_policy {
-        _ if has_controller && connectivity == Connectivity::Connected => Effect::Terminate,
         RestartPolicy::Always => Effect::Suspend,
         RestartPolicy::Never if !is_static(pod) => Effect::Terminate,
         _ => Effect::Ignore,
@@ -102,51 +105,53 @@ impl Default for GracePeriods {
 impl GracePeriods {
     /// Reads `shutdownGracePeriodByPodPriority`, or else `shutdownGracePeriod`, whose last part is
     /// `shutdownGracePeriodCriticalPods`.
-    pub(crate) fn read(fields: &Value, errors: &mut Vec<String>) -> Self {
+    pub(crate) fn read(fields: &Value, errors: &mut Vec<ConfigError>) -> Self {
         const TOTAL: &str = "shutdownGracePeriod";
-        const LAST: &str = "shutdownGracePeriodCriticalPods";
         const BY_PRIORITY: &str = "shutdownGracePeriodByPodPriority";
-        let (mut all, mut critical) = (DEFAULT_TOTAL, CRITICAL_PODS);
-        if !fields[TOTAL].is_null() {
-            critical = Duration::ZERO;
-        }
-        read_duration(fields, TOTAL, &mut all, errors);
-        read_duration(fields, LAST, &mut critical, errors);
-        let why = match &fields[BY_PRIORITY] {
-            Value::Array(given) if !given.is_empty() => match given.iter().map(Period::read).collect() {
-                Some(_) if !fields[TOTAL].is_null() && !all.is_zero() => {
-                    format!("{BY_PRIORITY}: cannot be combined with {TOTAL}")
-                }
-                Some(periods) => return Self::sorted(periods),
-                None => format!("{BY_PRIORITY}: each entry needs a priority and shutdownGracePeriodSeconds"),
-            },
-            Value::Null | Value::Array(_) if critical > all => format!("{LAST}: must not be longer than {TOTAL}"),
-            Value::Null | Value::Array(_) => return Self::of(all, critical),
-            other => format!("{BY_PRIORITY}: {other} is not a list"),
+
+        let has_total = !fields[TOTAL].is_null();
+        let total = field::duration(fields, TOTAL, errors).unwrap_or(DEFAULT_TOTAL);
+        let default_critical = if has_total { Duration::ZERO } else { CRITICAL_PODS };
+        let critical = field::duration(fields, "shutdownGracePeriodCriticalPods", errors).unwrap_or(default_critical);
+
+        let periods = match &fields[BY_PRIORITY] {
+            Value::Array(entries) if !entries.is_empty() => Self::by_priority(entries, has_total && !total.is_zero()),
+            Value::Null | Value::Array(_) if critical > total => Err(ConfigError::CriticalPeriodTooLong),
+            Value::Null | Value::Array(_) => Ok(Self::of(total, critical)),
+            other => Err(ConfigError::invalid(BY_PRIORITY, other, "a list")),
         };
-        errors.push(why);
-        Self::default()
+
+        periods.unwrap_or_else(|error| {
+            errors.push(error);
+            Self::default()
+        })
     }
 
-    fn of(all: Duration, critical: Duration) -> Self {
+    fn by_priority(entries: &[Value], has_total: bool) -> Result<Self, ConfigError> {
+        let periods: Option<Vec<Period>> = entries.iter().map(Period::read).collect();
+        let mut periods = periods.ok_or(ConfigError::IncompleteShutdownPeriod)?;
+        if has_total {
+            return Err(ConfigError::ConflictingShutdownPeriods);
+        }
+
+        periods.sort_unstable();
+        Ok(Self(periods))
+    }
+
+    fn of(total: Duration, critical: Duration) -> Self {
+        if total.as_secs() == 0 {
+            return Self(Vec::new());
+        }
+
         let period =
             |priority, time: Duration| Period { priority, seconds: u32::try_from(time.as_secs()).unwrap_or(u32::MAX) };
-        if all.as_secs() == 0 {
-            Self(Vec::new())
-        } else {
-            Self(vec![period(0, all - critical), period(CRITICAL, critical)])
-        }
-    }
-
-    fn sorted(mut periods: Vec<Period>) -> Self {
-        periods.sort_unstable();
-        Self(periods)
+        Self(vec![period(0, total - critical), period(CRITICAL, critical)])
     }
 
     /// Returns how long the shutdown must be delayed, or zero if graceful shutdown is disabled.
     #[must_use]
     pub fn total(&self) -> Duration {
-        self.0.iter().map(|one| one.whole()).sum()
+        self.0.iter().map(|period| period.timeout()).sum()
     }
 
     /// Scales all periods down proportionally to fit in `longest`.
@@ -155,20 +160,25 @@ impl GracePeriods {
         if longest >= self.total() {
             return self.clone();
         }
-        let spare = self.0.iter().map(|_| u64::from(SPARE)).sum();
-        let (all, rest) = (self.total().as_secs().saturating_sub(spare), longest.as_secs().saturating_sub(spare));
-        let part = |one: &Period| {
-            let seconds = u64::from(one.seconds).saturating_mul(rest) / all.max(1);
-            Period { seconds: u32::try_from(seconds).unwrap_or(one.seconds), ..*one }
+
+        // The spare seconds are not scaled.
+        let spare = self.0.len() as u64 * u64::from(SPARE);
+        let configured = self.total().as_secs().saturating_sub(spare);
+        let available = longest.as_secs().saturating_sub(spare);
+
+        let scale = |period: &Period| {
+            let seconds = u64::from(period.seconds).saturating_mul(available) / configured.max(1);
+            Period { seconds: u32::try_from(seconds).unwrap_or(period.seconds), ..*period }
         };
-        Self(self.0.iter().map(part).collect())
+        Self(self.0.iter().map(scale).collect())
     }
 
     /// Groups pods by period, lowest priority first.
     #[must_use]
     pub fn groups(&self, pods: &[Arc<Pod>], connectivity: Connectivity) -> Vec<ShutdownGroup> {
         let mut groups: Vec<ShutdownGroup> =
-            self.0.iter().map(|one| ShutdownGroup { within: one.whole(), pods: Vec::new() }).collect();
+            self.0.iter().map(|period| ShutdownGroup { within: period.timeout(), pods: Vec::new() }).collect();
+
         for pod in pods {
             let reason = match effect(pod, connectivity) {
                 Effect::Terminate => REASON,
@@ -178,29 +188,31 @@ impl GracePeriods {
 
             let priority = pod.spec.priority.unwrap_or_default();
             // A pod below the lowest priority joins the lowest group.
-            let at = self.0.iter().rposition(|one| one.priority <= priority).unwrap_or_default();
-            let Some((group, period)) = groups.get_mut(at).zip(self.0.get(at)) else { continue };
-            let own = pod.spec.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS);
+            let index = self.0.iter().rposition(|period| period.priority <= priority).unwrap_or_default();
+            let Some((group, period)) = groups.get_mut(index).zip(self.0.get(index)) else { continue };
+
+            let pod_grace_seconds = pod.spec.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS);
             group.pods.push(Eviction {
                 uid: pod.metadata.uid.clone(),
                 reason,
                 message: MESSAGE.to_owned(),
-                grace_seconds: own.min(period.seconds.into()),
+                grace_seconds: pod_grace_seconds.min(period.seconds.into()),
             });
         }
+
         groups.retain(|group| !group.pods.is_empty());
         groups
     }
 }
 
 impl Period {
-    fn read(one: &Value) -> Option<Self> {
-        let seconds = u32::try_from(one["shutdownGracePeriodSeconds"].as_u64()?).ok()?;
-        Some(Self { priority: one["priority"].as_i64()?, seconds })
+    fn read(entry: &Value) -> Option<Self> {
+        let seconds = u32::try_from(entry["shutdownGracePeriodSeconds"].as_u64()?).ok()?;
+        Some(Self { priority: entry["priority"].as_i64()?, seconds })
     }
 
     /// Returns how long later groups wait for this one.
-    fn whole(self) -> Duration {
+    fn timeout(self) -> Duration {
         Duration::from_secs(self.seconds.saturating_add(SPARE).into())
     }
 }
@@ -213,13 +225,13 @@ mod tests {
 
     fn pod(name: &str, priority: i64, grace: i64) -> Arc<Pod> {
         let spec = json!({ "priority": priority, "terminationGracePeriodSeconds": grace, "containers": [] });
-        Arc::new(Pod::read(&json!({ "metadata": { "uid": name }, "spec": spec })).expect("a pod"))
+        Arc::new(Pod::read(&json!({ "metadata": { "uid": name }, "spec": spec }).into()).expect("a pod"))
     }
 
     fn periods(fields: &Value) -> GracePeriods {
         let mut errors = Vec::new();
         let periods = GracePeriods::read(fields, &mut errors);
-        assert_eq!(errors, Vec::<String>::new(), "{fields}");
+        assert_eq!(errors, [], "{fields}");
         periods
     }
 
@@ -265,8 +277,9 @@ mod tests {
             (of_file, [Effect::Suspend, Effect::Ignore, Effect::Ignore]),
         ];
         for (metadata, expect) in cases {
-            let pod =
-                |policy| Pod::read(&json!({ "metadata": metadata, "spec": { "restartPolicy": policy } })).unwrap();
+            let pod = |policy| {
+                Pod::read(&json!({ "metadata": metadata, "spec": { "restartPolicy": policy } }).into()).unwrap()
+            };
             assert_eq!(
                 ["Always", "OnFailure", "Never"].map(|policy| effect(&pod(policy), Connectivity::Connected)),
                 expect,
@@ -289,7 +302,7 @@ mod tests {
         let check = |fields: Value, expect: &str| {
             let mut errors = Vec::new();
             assert_eq!(GracePeriods::read(&fields, &mut errors), GracePeriods::default(), "{fields}");
-            assert!(errors.len() == 1 && errors[0].contains(expect), "{errors:?}");
+            assert!(errors.len() == 1 && errors[0].to_string().contains(expect), "{errors:?}");
         };
         check(
             json!({ "shutdownGracePeriod": "5s", "shutdownGracePeriodCriticalPods": "6s" }),
@@ -305,7 +318,7 @@ mod tests {
     #[test]
     fn cut_off_node_suspends_pods_that_have_a_controller() {
         let pod = json!({ "metadata": { "ownerReferences": [{ "controller": true }] }, "spec": {} });
-        let pods = [Arc::new(Pod::read(&pod).unwrap())];
+        let pods = [Arc::new(Pod::read(api_views::Pod::of(&pod)).unwrap())];
         let suspends = |connectivity| is_suspension(&GracePeriods::default().groups(&pods, connectivity)[0].pods[0]);
 
         assert!(suspends(Connectivity::CutOff));

@@ -7,6 +7,7 @@ use api::kinds::pod::{MIRROR, POD};
 use api::strict::DecodeError;
 use api::{meta, names, object_meta, yaml};
 use api_json::{Value, json};
+use api_views::Pod;
 
 use crate::text::fingerprint;
 
@@ -38,14 +39,16 @@ pub enum StaticPodError {
 ///
 /// # Errors
 /// Fails if the manifest is not a valid Pod.
-pub fn static_pod(text: &str, node_name: &str) -> Result<Value, StaticPodError> {
+pub fn static_pod(text: &str, node_name: &str) -> Result<Pod, StaticPodError> {
     let text = text.trim_start_matches('\u{feff}').as_bytes();
     let (file, _) = yaml::parse(text, POD.ty()).map_err(StaticPodError::Syntax)?;
+
     let mut pod = bind_to_node(&file, node_name)?;
-    POD.default(&mut pod);
+    POD.default(pod.as_value_mut());
+
     let mut errors = Errors::new();
-    object_meta::validate(&pod, true, check_name, &mut errors);
-    POD.validate(&pod, None, &mut errors);
+    object_meta::validate(pod.as_value(), true, check_name, &mut errors);
+    POD.validate(pod.as_value(), None, &mut errors);
     if errors.0.is_empty() { Ok(pod) } else { Err(StaticPodError::Invalid(errors.to_string())) }
 }
 
@@ -54,65 +57,79 @@ fn check_name(name: &str, _: bool) -> Vec<String> {
     names::dns1123_subdomain(&names::mask_trailing_dash(name))
 }
 
-fn bind_to_node(file: &Value, node_name: &str) -> Result<Value, StaticPodError> {
+fn bind_to_node(file: &Value, node_name: &str) -> Result<Pod, StaticPodError> {
     if meta::kind(file) != "Pod" {
         return Err(StaticPodError::Kind(meta::kind(file).to_owned()));
     }
     if meta::name(file).is_empty() {
         return Err(StaticPodError::Name);
     }
-    let mut pod = file.clone();
-    POD.conform(&mut pod)?;
-    let parts = [node_name.as_bytes(), &file.to_string().into_bytes()];
-    let hash = format!("{:016x}{:016x}", fingerprint(&parts), fingerprint(&[parts[1], parts[0]]));
-    meta::set_name(&mut pod, format!("{}-{node_name}", meta::name(file)));
-    if meta::namespace(&pod).is_empty() {
-        meta::set_namespace(&mut pod, "default");
+
+    let mut pod = Pod::from(file.clone());
+    POD.conform(pod.as_value_mut())?;
+
+    let hash = manifest_hash(file, node_name);
+    let metadata = pod.metadata_mut();
+    metadata.set_name(format!("{}-{node_name}", meta::name(file)));
+    if metadata.namespace().is_empty() {
+        metadata.set_namespace("default");
     }
-    meta::set_uid(&mut pod, hash.clone());
-    annotate(&mut pod, &[(HASH, &hash), (SOURCE, "file")]);
-    pod["spec"]["nodeName"] = node_name.into();
+    metadata.set_uid(hash.as_str());
+    annotate(&mut pod, HASH, &hash);
+    annotate(&mut pod, SOURCE, "file");
+
+    let spec = pod.spec_mut();
+    spec.set_node_name(node_name);
+
     // Tolerate all `NoExecute` taints, because no other node would run the pod.
-    let toleration = json!({ "operator": "Exists", "effect": "NoExecute" });
-    match pod["spec"]["tolerations"].as_array_mut() {
-        Some(all) => all.push(toleration),
-        None => pod["spec"]["tolerations"] = json!([toleration]),
-    }
+    let mut tolerations = spec.tolerations().to_vec();
+    tolerations.push(json!({ "operator": "Exists", "effect": "NoExecute" }).into());
+    spec.set_tolerations(tolerations);
+
     Ok(pod)
+}
+
+/// Returns 128 bits in hexadecimal, from two 64-bit fingerprints.
+fn manifest_hash(file: &Value, node_name: &str) -> String {
+    let contents = file.to_string();
+    let high = fingerprint(&[node_name.as_bytes(), contents.as_bytes()]);
+    let low = fingerprint(&[contents.as_bytes(), node_name.as_bytes()]);
+
+    format!("{high:016x}{low:016x}")
 }
 
 /// Returns whether a Pod is a mirror pod.
 #[must_use]
-pub fn is_mirror(pod: &Value) -> bool {
-    meta::annotation(pod, MIRROR).is_some()
+pub fn is_mirror(pod: &Pod) -> bool {
+    meta::annotation(pod.as_value(), MIRROR).is_some()
 }
 
 /// Returns whether `mirror` mirrors the current version of the static pod.
 #[must_use]
-pub fn is_mirror_of(mirror: &Value, pod: &Value) -> bool {
-    let hash = meta::annotation(pod, HASH);
-    hash.is_some() && meta::annotation(mirror, MIRROR) == hash
+pub fn is_mirror_of(mirror: &Pod, pod: &Pod) -> bool {
+    let hash = meta::annotation(pod.as_value(), HASH);
+    hash.is_some() && meta::annotation(mirror.as_value(), MIRROR) == hash
 }
 
 /// Builds the mirror pod for a static pod. It is owned by the Node with UID `node_uid`.
 #[must_use]
-pub fn mirror(pod: &Value, node_uid: &str) -> Value {
+pub fn mirror(pod: &Pod, node_uid: &str) -> Pod {
     let mut mirror = pod.clone();
-    let hash = meta::annotation(pod, HASH).unwrap_or_default().to_owned();
-    meta::set_uid(&mut mirror, "");
-    annotate(&mut mirror, &[(MIRROR, &hash)]);
-    let node = &pod["spec"]["nodeName"];
+    meta::set_uid(mirror.as_value_mut(), "");
+    annotate(&mut mirror, MIRROR, meta::annotation(pod.as_value(), HASH).unwrap_or_default());
+
+    let node = pod.spec().node_name();
     let owner = json!({ "apiVersion": "v1", "kind": "Node", "name": node, "uid": node_uid, "controller": true });
-    mirror["metadata"]["ownerReferences"] = json!([owner]);
-    if let Some(fields) = mirror.as_object_mut() {
+    mirror.metadata_mut().set_owner_references(json!([owner]));
+
+    if let Some(fields) = mirror.as_value_mut().as_object_mut() {
         fields.remove("status");
     }
     mirror
 }
 
-fn annotate(object: &mut Value, pairs: &[(&str, &str)]) {
-    let Some(metadata) = object.get_mut("metadata") else { return };
-    for (key, value) in pairs {
-        metadata["annotations"][*key] = (*value).into();
-    }
+fn annotate(pod: &mut Pod, key: &str, value: &str) {
+    let mut annotations = pod.metadata().annotations().clone();
+    annotations.insert(key, value.into());
+    pod.metadata_mut().set_annotations(annotations);
 }

@@ -31,6 +31,26 @@ const NAMESPACED: [(&str, &str); 5] =
 /// Maximum length of a sysctl name.
 const NAME_MAX: usize = 253;
 
+/// The reason why an entry of `allowedUnsafeSysctls` is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PatternError {
+    /// The entry is too long or has invalid characters.
+    #[error("{} is not a valid sysctl name: use a name, or a prefix followed by *", quote(.0))]
+    Malformed(String),
+    /// A pod that set these sysctls could affect the whole node.
+    #[error("the sysctls {} are not known to be namespaced: set them on the nodes", quote(.0))]
+    NotNamespaced(String),
+}
+
+/// The reason why a pod may not set a sysctl.
+#[derive(Debug, thiserror::Error)]
+enum Forbidden {
+    #[error("{} not allowlisted", quote(.0))]
+    NotAllowlisted(String),
+    #[error("{} not allowed with host {namespace} enabled", quote(.name))]
+    HostNamespace { name: String, namespace: &'static str },
+}
+
 /// Normalizes a name to use dots as separators. A dot inside a component becomes a slash, as in
 /// `net.ipv4.conf.eth0/100.forwarding`.
 #[must_use]
@@ -40,11 +60,10 @@ pub fn dotted(name: &str) -> String {
         '/' => '.',
         other => other,
     };
+
     // The first separator determines the form.
-    match name.find(['.', '/']).is_some_and(|at| name[at..].starts_with('/')) {
-        true => name.chars().map(swap).collect(),
-        false => name.to_owned(),
-    }
+    let uses_slashes = name.chars().find(|letter| matches!(letter, '.' | '/')) == Some('/');
+    if uses_slashes { name.chars().map(swap).collect() } else { name.to_owned() }
 }
 
 /// Checks that all of a pod's sysctls are allowed. `allowed` lists the permitted unsafe sysctls, in the form that
@@ -53,49 +72,49 @@ pub fn dotted(name: &str) -> String {
 /// # Errors
 /// Returns the `status.reason` and `status.message` of the rejected pod.
 pub fn permit(pod: &Pod, allowed: &[String]) -> Result<(), PodFailure> {
-    let reject = |why: String| PodFailure {
-        reason: "SysctlForbidden".to_owned(),
-        message: format!("{REJECTED}forbidden sysctl: {why}"),
-    };
-    pod.spec
-        .security_context
-        .sysctls
-        .iter()
-        .try_for_each(|sysctl| permit_one(pod, &sysctl.name, allowed))
-        .map_err(reject)
+    for sysctl in &pod.spec.security_context.sysctls {
+        permit_one(pod, &sysctl.name, allowed).map_err(|error| PodFailure {
+            reason: "SysctlForbidden".to_owned(),
+            message: format!("{REJECTED}forbidden sysctl: {error}"),
+        })?;
+    }
+
+    Ok(())
 }
 
-fn permit_one(pod: &Pod, name: &str, allowed: &[String]) -> Result<(), String> {
+fn permit_one(pod: &Pod, name: &str, allowed: &[String]) -> Result<(), Forbidden> {
     let name = dotted(name);
-    let matches = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start));
+    let matches = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix));
     if !SAFE.into_iter().chain(allowed.iter().map(String::as_str)).any(matches) {
-        return Err(format!("{} not allowlisted", quote(&name)));
+        return Err(Forbidden::NotAllowlisted(name));
     }
-    let host = [("net", pod.spec.host_network), ("ipc", pod.spec.host_ipc)];
-    match namespace(&name).filter(|of| host.contains(&(of, true))) {
-        Some(of) => Err(format!("{} not allowed with host {of} enabled", quote(&name))),
-        None => Ok(()),
+
+    match namespace(&name) {
+        Some(namespace @ "net") if pod.spec.host_network => Err(Forbidden::HostNamespace { name, namespace }),
+        Some(namespace @ "ipc") if pod.spec.host_ipc => Err(Forbidden::HostNamespace { name, namespace }),
+        _ => Ok(()),
     }
 }
 
 fn namespace(name: &str) -> Option<&'static str> {
-    NAMESPACED.iter().find(|(start, _)| name.starts_with(start)).map(|(_, of)| *of)
+    NAMESPACED.iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, namespace)| *namespace)
 }
 
 /// Validates an allowlist entry: a name, or a prefix followed by `*`.
 ///
 /// # Errors
 /// Fails if the entry is malformed or not namespaced.
-pub fn check(pattern: &str) -> Result<(), String> {
-    let start = pattern.strip_suffix('*').unwrap_or(pattern);
-    let letter = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || "-_./".contains(letter);
-    if pattern.len() > NAME_MAX || !start.chars().all(letter) {
-        return Err(format!("{} is not a valid sysctl name: use a name, or a prefix followed by *", quote(pattern)));
+pub fn check(pattern: &str) -> Result<(), PatternError> {
+    let prefix = pattern.strip_suffix('*').unwrap_or(pattern);
+    let is_allowed = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || "-_./".contains(letter);
+    if pattern.len() > NAME_MAX || !prefix.chars().all(is_allowed) {
+        return Err(PatternError::Malformed(pattern.to_owned()));
     }
-    match namespace(start) {
-        Some(_) => Ok(()),
-        None => Err(format!("the sysctls {} are not known to be namespaced: set them on the nodes", quote(pattern))),
+    if namespace(prefix).is_none() {
+        return Err(PatternError::NotNamespaced(pattern.to_owned()));
     }
+
+    Ok(())
 }
 
 #[cfg(test)]
@@ -118,7 +137,7 @@ mod tests {
         let check = |name: &str, host: &str, expect: Option<&str>| {
             let mut spec = json!({"securityContext": {"sysctls": [{"name": name, "value": "1"}]}});
             spec[host] = true.into();
-            let pod = Pod::read(&json!({"spec": spec})).unwrap();
+            let pod = Pod::read(&json!({"spec": spec}).into()).unwrap();
             let allowed = ["kernel.msg*".to_owned(), "net.core.somaxconn".to_owned()];
             let found = permit(&pod, &allowed).err().map(|failure| (failure.reason, failure.message));
             let message = |why| format!("Pod was rejected: forbidden sysctl: {why}");

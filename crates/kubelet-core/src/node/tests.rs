@@ -1,6 +1,7 @@
 //! Table-driven tests of admission, capacity, conditions and static pods.
 
 use api_json::json;
+use api_views::{Node, NodeStatus};
 use jiff::Timestamp;
 
 use super::*;
@@ -19,7 +20,7 @@ fn pod(spec: Value) -> Pod {
     if spec.get("tolerations").is_none() {
         spec["tolerations"] = json!([{"key": "old", "operator": "Exists"}]);
     }
-    Pod::read(&json!({"metadata": {"name": "p", "uid": "u"}, "spec": spec})).unwrap()
+    Pod::read(&json!({"metadata": {"name": "p", "uid": "u"}, "spec": spec}).into()).unwrap()
 }
 
 fn requesting(cpu: &str, memory: &str) -> Value {
@@ -28,7 +29,7 @@ fn requesting(cpu: &str, memory: &str) -> Value {
 
 fn check(spec: Value, others: &[Value], expect: Result<(), (&str, &str)>) {
     let others: Vec<_> = others.iter().map(|other| pod(other.clone()).into()).collect();
-    let found = admit(&pod(spec.clone()), &others, &node());
+    let found = admit(&pod(spec.clone()), &others, Node::of(&node()));
     let expect = expect.map_err(|(reason, message)| (reason.to_owned(), format!("Pod was rejected: {message}")));
     assert_eq!(found.map_err(|failure| (failure.reason, failure.message)), expect, "{spec}");
 }
@@ -38,10 +39,10 @@ fn admits_extended_resource_from_claim_after_device_plugin_is_removed() {
     let mut node = node();
     node["status"]["allocatable"]["example.com/gpu"] = json!("0");
     let mut pod = pod(json!({"containers": [{"name": "c", "resources": {"requests": {"example.com/gpu": "1"}}}]}));
-    assert_eq!(admit(&pod, &[], &node).unwrap_err().reason, "OutOfexample.com/gpu");
+    assert_eq!(admit(&pod, &[], Node::of(&node)).unwrap_err().reason, "OutOfexample.com/gpu");
     let mapping = json!({"containerName": "c", "resourceName": "example.com/gpu", "requestName": "r"});
     pod.status = json!({"extendedResourceClaimStatus": {"requestMappings": [mapping]}});
-    assert!(admit(&pod, &[], &node).is_ok());
+    assert!(admit(&pod, &[], Node::of(&node)).is_ok());
 }
 
 #[test]
@@ -110,8 +111,8 @@ fn healthy() -> HostInfo {
         pods_max: 110,
         memory_bytes_free: 4 << 30,
         disk_bytes_free: 50 << 30,
-        inodes: Some((90, 100)),
-        pids: Some((100, 1_000)),
+        inodes: Some(Inodes { free: 90, total: 100 }),
+        pids: Some(Pids { used: 100, limit: 1_000 }),
         ..HostInfo::default()
     }
 }
@@ -120,15 +121,15 @@ fn healthy() -> HostInfo {
 fn allocatable_excludes_reserved_resources() {
     let mut host = healthy();
     host.reserved.insert("cpu".into(), json!("500m"));
-    let found = plan(&host, &Value::Null, Timestamp::UNIX_EPOCH);
+    let found = plan(&host, NodeStatus::of(&Value::Null), Timestamp::UNIX_EPOCH);
     let text = |list: &ResourceList, name: &str| list[name].as_str().unwrap().to_owned();
     let row = |name: &str| (text(&found.capacity, name), text(&found.allocatable, name));
     assert_eq!(row("cpu"), ("2".into(), "1500m".into()));
     assert_eq!(row("memory"), ("8Gi".into(), "8092Mi".into()));
     assert_eq!(row("pods"), ("110".into(), "110".into()));
     assert_eq!(row("ephemeral-storage").0, "100Gi");
-    host.huge_pages = vec![(2 << 20, 512), (1 << 30, 0)];
-    let found = plan(&host, &Value::Null, Timestamp::UNIX_EPOCH);
+    host.huge_pages = vec![HugePages { page_bytes: 2 << 20, count: 512 }, HugePages { page_bytes: 1 << 30, count: 0 }];
+    let found = plan(&host, NodeStatus::of(&Value::Null), Timestamp::UNIX_EPOCH);
     let row = |name: &str| (text(&found.capacity, name), text(&found.allocatable, name));
     assert_eq!(row("hugepages-2Mi"), ("1Gi".into(), "1Gi".into()));
     assert_eq!((row("hugepages-1Gi").0, row("memory").1), ("0".into(), "7068Mi".into()));
@@ -140,7 +141,7 @@ fn extended_resources_are_kept_and_allocatable() {
     host.reserved.insert("example.com/dongle".into(), json!("1"));
     let check = |capacity: Value, allocatable: Value, expect: Option<(&str, &str)>| {
         let status = json!({"capacity": capacity, "allocatable": allocatable});
-        let found = plan(&host, &status, Timestamp::UNIX_EPOCH);
+        let found = plan(&host, NodeStatus::of(&status), Timestamp::UNIX_EPOCH);
         let text = |list: &ResourceList| Some(list.get("example.com/dongle")?.as_str()?.to_owned());
         let expect = expect.map(|(all, rest)| (all.to_owned(), rest.to_owned()));
         assert_eq!(text(&found.capacity).zip(text(&found.allocatable)), expect);
@@ -158,7 +159,7 @@ fn conditions_follow_host_and_keep_transition_times() {
     let check = |change: fn(&mut HostInfo), old: &[Value], kind: &str, expect: &str| {
         let mut host = healthy();
         change(&mut host);
-        let found = plan(&host, &json!({"conditions": old}), now);
+        let found = plan(&host, &json!({"conditions": old}).into(), now);
         let one = found.conditions.iter().find(|one| one["type"] == kind).unwrap();
         let field = |name: &str| one[name].as_str().unwrap().to_owned();
         assert_eq!([field("status"), field("reason"), field("lastTransitionTime")].join(" "), expect);
@@ -174,9 +175,14 @@ fn conditions_follow_host_and_keep_transition_times() {
         &format!("True KubeletHasInsufficientMemory {start}"),
     );
     check(|host| host.disk_bytes_free = 1, &[], "DiskPressure", &format!("True KubeletHasDiskPressure {start}"));
-    check(|host| host.inodes = Some((1, 1_000)), &[], "DiskPressure", &format!("True KubeletHasDiskPressure {start}"));
     check(
-        |host| host.pids = Some((999, 1_000)),
+        |host| host.inodes = Some(Inodes { free: 1, total: 1_000 }),
+        &[],
+        "DiskPressure",
+        &format!("True KubeletHasDiskPressure {start}"),
+    );
+    check(
+        |host| host.pids = Some(Pids { used: 999, limit: 1_000 }),
         &[],
         "PIDPressure",
         &format!("True KubeletHasInsufficientPID {start}"),
@@ -230,18 +236,22 @@ fn builds_static_pod_and_mirror() {
     let file = "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: c, image: i}]}}";
     let pod = static_pod(file, "n1").unwrap();
     assert_eq!(
-        (&pod["metadata"]["name"], &pod["metadata"]["namespace"], &pod["spec"]["nodeName"]),
+        (
+            &pod.as_value()["metadata"]["name"],
+            &pod.as_value()["metadata"]["namespace"],
+            &pod.as_value()["spec"]["nodeName"]
+        ),
         (&json!("p-n1"), &json!("default"), &json!("n1"))
     );
-    assert_eq!(pod["metadata"]["uid"], static_pod(file, "n1").unwrap()["metadata"]["uid"]);
-    assert_ne!(pod["metadata"]["uid"], static_pod(file, "n2").unwrap()["metadata"]["uid"]);
+    assert_eq!(pod.metadata().uid(), static_pod(file, "n1").unwrap().metadata().uid());
+    assert_ne!(pod.metadata().uid(), static_pod(file, "n2").unwrap().metadata().uid());
     let mirror = mirror(&pod, "u");
     assert!(is_mirror_of(&mirror, &pod) && is_mirror(&mirror) && !is_mirror(&pod));
-    assert_eq!(mirror["metadata"]["ownerReferences"][0]["uid"], "u");
-    assert!(mirror["metadata"].get("uid").is_none());
+    assert_eq!(mirror.as_value()["metadata"]["ownerReferences"][0]["uid"], "u");
+    assert!(mirror.as_value()["metadata"].get("uid").is_none());
     assert_eq!(
-        mirror["metadata"]["annotations"]["kubernetes.io/config.mirror"],
-        pod["metadata"]["annotations"]["kubernetes.io/config.hash"]
+        mirror.as_value()["metadata"]["annotations"]["kubernetes.io/config.mirror"],
+        pod.as_value()["metadata"]["annotations"]["kubernetes.io/config.hash"]
     );
 }
 

@@ -22,7 +22,21 @@ pub struct IdRange {
 /// All blocks except the first, which the host uses, and the last, which contains the invalid ID.
 const ALL: IdRange = IdRange { first: IDS, count: u32::MAX - 2 * IDS + 1 };
 
+/// The host's subordinate ID files give `kubelet` a range that pods cannot use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "/etc/subuid and /etc/subgid must give {KUBELET} the same single range, whose start and length are multiples of \
+     {IDS}"
+)]
+pub struct InvalidSubIds;
+
 impl IdRange {
+    /// Parses `first:count`.
+    fn parse(text: &str) -> Option<Self> {
+        let (first, count) = text.split_once(':')?;
+        Some(Self { first: first.parse().ok()?, count: count.parse().ok()? })
+    }
+
     fn end(self) -> u64 {
         u64::from(self.first) + u64::from(self.count)
     }
@@ -36,27 +50,23 @@ impl IdRange {
 ///
 /// # Errors
 /// Fails if the files give `kubelet` an unusable range.
-pub fn of_node(subuid: &str, subgid: &str) -> Result<IdRange, String> {
-    let given = |text: &str| -> Vec<String> {
-        let of_kubelet = text.lines().filter_map(|line| line.trim().strip_prefix(KUBELET)?.strip_prefix(':'));
-        of_kubelet.map(str::to_owned).collect()
-    };
-    let (users, groups) = (given(subuid), given(subgid));
-    let parsed = match (users.as_slice(), groups.as_slice()) {
+pub fn of_node(subuid: &str, subgid: &str) -> Result<IdRange, InvalidSubIds> {
+    let range = match (kubelet_ranges(subuid).as_slice(), kubelet_ranges(subgid).as_slice()) {
         ([], []) => return Ok(ALL),
-        ([user], [group]) if user == group => user.split_once(':'),
-        _ => None,
+        ([users], [groups]) if users == groups => IdRange::parse(users).ok_or(InvalidSubIds)?,
+        _ => return Err(InvalidSubIds),
     };
-    let range =
-        parsed.and_then(|(first, count)| Some(IdRange { first: first.parse().ok()?, count: count.parse().ok()? }));
-    let is_whole =
-        |range: &IdRange| range.first >= IDS && range.first.is_multiple_of(IDS) && range.count.is_multiple_of(IDS);
-    range.filter(|range| is_whole(range) && range.end() <= ALL.end()).ok_or_else(|| {
-        format!(
-            "/etc/subuid and /etc/subgid must give {KUBELET} the same single range, whose start and length \
-             are multiples of {IDS}"
-        )
-    })
+
+    let is_aligned = range.first.is_multiple_of(IDS) && range.count.is_multiple_of(IDS);
+    if !is_aligned || range.first < ALL.first || range.end() > ALL.end() {
+        return Err(InvalidSubIds);
+    }
+
+    Ok(range)
+}
+
+fn kubelet_ranges(file: &str) -> Vec<&str> {
+    file.lines().filter_map(|line| line.trim().strip_prefix(KUBELET)?.strip_prefix(':')).collect()
 }
 
 /// Returns a free range of `count` IDs, starting the search at a position that `random` selects. As upstream, this makes
@@ -64,7 +74,9 @@ pub fn of_node(subuid: &str, subgid: &str) -> Result<IdRange, String> {
 #[must_use]
 pub fn allocate(node: IdRange, count: u32, used: &[IdRange], random: u32) -> Option<IdRange> {
     // Skip whole ranges, so that the free IDs do not fragment.
-    let skipped = random.checked_rem(node.count.checked_div(count)?)? * count;
+    let slots = node.count.checked_div(count)?;
+    let skipped = random.checked_rem(slots)? * count;
+
     let upper = IdRange { first: node.first + skipped, count: node.count - skipped };
     lowest_free(upper, count, used).or_else(|| lowest_free(node, count, used))
 }
@@ -72,6 +84,7 @@ pub fn allocate(node: IdRange, count: u32, used: &[IdRange], random: u32) -> Opt
 fn lowest_free(node: IdRange, count: u32, used: &[IdRange]) -> Option<IdRange> {
     let mut used = used.to_vec();
     used.sort_unstable_by_key(|range| range.first);
+
     let mut free = IdRange { first: node.first, count };
     for range in used {
         if free.overlaps(range) {
@@ -79,6 +92,7 @@ fn lowest_free(node: IdRange, count: u32, used: &[IdRange]) -> Option<IdRange> {
             free.first = u32::try_from(range.end().next_multiple_of(u64::from(IDS))).ok()?;
         }
     }
+
     (free.end() <= node.end()).then_some(free)
 }
 
@@ -101,8 +115,8 @@ struct Mapping {
 /// Serializes a pod's ID range.
 #[must_use]
 pub fn write(range: IdRange) -> String {
-    let all = vec![Mapping { host_id: range.first, container_id: 0, length: range.count }];
-    let file = MappingsFile { uid_mappings: all.clone(), gid_mappings: all };
+    let mappings = vec![Mapping { host_id: range.first, container_id: 0, length: range.count }];
+    let file = MappingsFile { uid_mappings: mappings.clone(), gid_mappings: mappings };
     serde_json::to_string(&file).expect("numbers always serialize")
 }
 
@@ -110,7 +124,7 @@ pub fn write(range: IdRange) -> String {
 #[must_use]
 pub fn read(text: &str) -> Option<IdRange> {
     let file: MappingsFile = serde_json::from_str(text).ok()?;
-    file.uid_mappings.first().map(|one| IdRange { first: one.host_id, count: one.length })
+    file.uid_mappings.first().map(|mapping| IdRange { first: mapping.host_id, count: mapping.length })
 }
 
 #[cfg(test)]

@@ -19,14 +19,16 @@ const POD_BYTES_MAX: usize = 12 * 1_024;
 
 /// Plans reading the termination messages of containers that have just exited.
 pub(super) fn read_messages(run: &mut PlanRun<'_>) {
-    let count = run.input.pod.all_containers().count().max(1);
+    let container_count = run.input.pod.all_containers().count().max(1);
+    let bytes_max = MESSAGE_BYTES_MAX.min(POD_BYTES_MAX / container_count);
+
     for view in run.views() {
         let AttemptState::Reading(exit) = view.state else { continue };
         let target = view.target();
         let file = volume::termination_log(run.input.node, &run.input.pod.metadata.uid, view.name(), target.attempt);
         let fallback = view.spec.termination_message_policy == "FallbackToLogsOnError" && exit.code != Some(0);
         let log = fallback.then(|| log_path(run, view.name(), target.attempt));
-        let bytes_max = MESSAGE_BYTES_MAX.min(POD_BYTES_MAX / count);
+
         let step = Step::ReadTerminationMessage { target, file, bytes_max, log };
         run.add_steps(SequenceKey::Ended(view.name().to_owned()), vec![step]);
     }
@@ -41,34 +43,47 @@ pub(super) fn prune(run: &mut PlanRun<'_>) {
     for view in run.views() {
         let oldest_retained = match view.state {
             AttemptState::Exited(_) | AttemptState::Reading(_) => view.attempt(),
-            _ => view.previous.map(|(one, _)| one.attempt),
+            _ => view.previous.map(|(container, _)| container.attempt),
         };
-        let steps = old(run, &view, oldest_retained);
+        let steps = remove_old_attempts(run, &view, oldest_retained);
         run.add_steps(SequenceKey::Ended(view.name().to_owned()), steps);
     }
-    let newest = run.sandbox().map(|one| one.attempt);
-    let empty = |id: &SandboxId| !run.input.observed.containers.iter().any(|one| one.sandbox == *id);
-    let old = run.input.observed.sandboxes.iter().filter(|one| Some(one.attempt) < newest && empty(&one.id));
-    let steps: Vec<Step> = old.map(|one| Step::RemoveSandbox { id: one.id.clone() }).collect();
-    if !run.in_flight(&SequenceKey::Pod) {
-        run.add_steps(SequenceKey::Ended(String::new()), steps);
-    }
+
+    prune_sandboxes(run);
 }
 
-fn old(run: &PlanRun<'_>, view: &View<'_>, oldest_retained: Option<u32>) -> Vec<Step> {
-    let is_old = |one: &&Container| match one.state {
-        ContainerState::Exited(_) => Some(one.attempt) < oldest_retained,
-        ContainerState::Created => Some(one.attempt) < view.attempt() && !matches!(view.state, AttemptState::Created),
+/// Removes the earlier sandboxes that have no containers left.
+fn prune_sandboxes(run: &mut PlanRun<'_>) {
+    if run.in_flight(&SequenceKey::Pod) {
+        return;
+    }
+    let Some(newest) = run.sandbox() else { return };
+
+    let observed = run.input.observed;
+    let is_empty = |id: &SandboxId| observed.containers.iter().all(|container| container.sandbox != *id);
+    let unused = observed.sandboxes.iter().filter(|sandbox| sandbox.attempt < newest.attempt && is_empty(&sandbox.id));
+
+    let steps = unused.map(|sandbox| Step::RemoveSandbox { id: sandbox.id.clone() }).collect();
+    run.add_steps(SequenceKey::Ended(String::new()), steps);
+}
+
+fn remove_old_attempts(run: &PlanRun<'_>, view: &View<'_>, oldest_retained: Option<u32>) -> Vec<Step> {
+    let is_old = |container: &&Container| match container.state {
+        ContainerState::Exited(_) => Some(container.attempt) < oldest_retained,
+        ContainerState::Created => {
+            Some(container.attempt) < view.attempt() && !matches!(view.state, AttemptState::Created)
+        }
         ContainerState::Running { .. } => false,
     };
-    let own = run.input.observed.containers.iter().filter(|one| one.name == view.name());
-    own.filter(is_old).map(|one| remove(one, Some(log_path(run, &one.name, one.attempt)))).collect()
+
+    let attempts = run.input.observed.containers.iter().filter(|container| container.name == view.name());
+    attempts
+        .filter(is_old)
+        .map(|container| remove(container, Some(log_path(run, &container.name, container.attempt))))
+        .collect()
 }
 
 /// Returns the step that removes a container, and its log if `log` is given.
-pub(super) fn remove(one: &Container, log: Option<PathBuf>) -> Step {
-    Step::RemoveContainer {
-        target: Target { name: one.name.clone(), attempt: one.attempt, id: Some(one.id.clone()) },
-        log,
-    }
+pub(super) fn remove(container: &Container, log: Option<PathBuf>) -> Step {
+    Step::RemoveContainer { target: Target::of(container), log }
 }

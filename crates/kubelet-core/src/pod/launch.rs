@@ -4,32 +4,51 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use api::gotext::quote;
 use container_types::{ContainerId, ContainerSpec, Seccomp};
+use jiff::Timestamp;
 
-use super::results::{report_image_present, start_backoff_key};
+use super::results::{container_backoff_key, report_image_present, start_backoff_key};
 use super::run::PlanRun;
 use super::view::{AttemptState, IMAGE_LABEL, View};
 use super::{resize, restart};
 use crate::env::file::EnvFiles;
-use crate::env::{self, EnvError, Sources};
+use crate::env::{self, EnvError};
 use crate::event::PodEvent;
 use crate::image::{self, Decision};
 use crate::model::{Container, Kind, Pod};
 use crate::observed::{Image, Reference, Sandbox};
 use crate::resize::applied;
-use crate::step::{Hook, Outcome, Prepare, SequenceKey, Step, Target};
+use crate::security::SecurityError;
+use crate::step::{Hook, Outcome, Prepare, Step, Target};
 use crate::text::{expand, later, seconds};
+use crate::volume::MountError;
 use crate::{probe, resources, security, volume};
 
 /// Seconds for which a failed pull shows as `ErrImagePull` before it shows as `ImagePullBackOff`.
 const PULL_ERROR_SECONDS: i64 = 2;
 
+/// The reason why a container's configuration cannot be built. The messages match upstream.
+#[derive(Debug, thiserror::Error)]
+enum ConfigureError {
+    #[error(transparent)]
+    Env(#[from] EnvError),
+    #[error(transparent)]
+    Security(#[from] SecurityError),
+    #[error(transparent)]
+    Mount(#[from] MountError),
+    #[error("unable to find target container {0}")]
+    TargetNotFound(String),
+}
+
 /// Starts a container that is not running, or records why it is waiting.
 pub(super) fn launch(run: &mut PlanRun<'_>, view: &View<'_>, sandbox: &Sandbox) {
-    let key = SequenceKey::Container(view.name().to_owned());
-    if run.in_flight(&key) || !resize::cgroup_fits(run) || run.must_wait(&format!("container/{}", view.name())) {
+    let key = view.key();
+    if run.in_flight(&key) || !resize::cgroup_fits(run) || run.must_wait(&container_backoff_key(view.name())) {
         return;
     }
+
+    // An attempt that was already created only needs to be started, unless an earlier start was interrupted.
     if matches!(view.state, AttemptState::Created) && view.is_in(sandbox) {
         if run.must_wait(&start_backoff_key(view.name())) {
             return;
@@ -40,14 +59,17 @@ pub(super) fn launch(run: &mut PlanRun<'_>, view: &View<'_>, sandbox: &Sandbox) 
             return run.add_steps(key, steps);
         }
     }
+
     if restart::backoff(run, view) || !super::volumes::are_ready_for(run, view) {
         return;
     }
+
     let attempt = next_attempt(run, view);
     let Some(image) = image_of(run, view, attempt) else { return };
     let Some(files) = env_files(run, view, attempt) else { return };
-    match configure(run, view, sandbox, attempt, (image, &files)) {
-        Ok((prepare, spec)) => {
+
+    match configure(run, view, sandbox, attempt, image, &files) {
+        Ok(Configured { prepare, spec }) => {
             let target = Target { name: view.name().to_owned(), attempt, id: None };
             let mut steps = vec![
                 Step::PrepareContainer { name: view.name().to_owned(), prepare },
@@ -57,15 +79,16 @@ pub(super) fn launch(run: &mut PlanRun<'_>, view: &View<'_>, sandbox: &Sandbox) 
             steps.extend(post_start(run, view, target));
             run.add_steps(key, steps);
         }
-        Err(EnvError::Waiting(_)) => {}
-        Err(EnvError::Config(message)) => {
+        Err(ConfigureError::Env(EnvError::Waiting(_))) => {}
+        Err(error) => {
+            let message = error.to_string();
             if run.set_waiting(view, "CreateContainerConfigError", message.clone()) {
                 report_image_present(run, view.name(), attempt);
-                run.event(PodEvent::of_container(true, "Failed", view.event_ref(), format!("Error: {message}")));
+                run.event(view.warning("Failed", format!("Error: {message}")));
             }
             if !files.0.is_empty() {
                 // Changes to env files trigger no sync, so retry with backoff.
-                run.failed(&format!("container/{}", view.name()), &message);
+                run.failed(&container_backoff_key(view.name()), &message);
             }
         }
     }
@@ -81,21 +104,24 @@ pub(super) fn prefetch_image(run: &mut PlanRun<'_>, view: &View<'_>) {
 
 /// Returns the container's env files, or `None` while they are being read. They are read again for each attempt.
 fn env_files(run: &mut PlanRun<'_>, view: &View<'_>, attempt: u32) -> Option<EnvFiles> {
-    let (input, ips) = (run.input, pod_ips(run));
-    let sources = Sources { pod: input.pod, pod_ips: &ips, references: input.references, node: input.node };
-    let files = env::file::referenced_files(&sources, view.spec);
+    let pod_ips = pod_ips(run);
+    let files = env::file::referenced_files(&run.sources(&pod_ips), view.spec);
     if files.is_empty() {
         return Some(EnvFiles::default());
     }
+
     let target = Target { name: view.name().to_owned(), attempt, id: None };
-    let read = input.results.iter().find_map(|result| match (&result.step, &result.outcome) {
-        (Step::ReadEnvFiles { target: of, .. }, Outcome::Files(read)) if *of == target => Some(read.clone()),
-        _ => None,
-    });
-    if read.is_none() {
-        run.add_steps(SequenceKey::Container(target.name.clone()), vec![Step::ReadEnvFiles { target, files }]);
+    for result in run.input.results {
+        if let Step::ReadEnvFiles { target: reader, .. } = &result.step
+            && *reader == target
+            && let Outcome::Files(contents) = &result.outcome
+        {
+            return Some(contents.clone());
+        }
     }
-    read
+
+    run.add_steps(view.key(), vec![Step::ReadEnvFiles { target, files }]);
+    None
 }
 
 fn next_attempt(run: &mut PlanRun<'_>, view: &View<'_>) -> u32 {
@@ -105,8 +131,11 @@ fn next_attempt(run: &mut PlanRun<'_>, view: &View<'_>) -> u32 {
 
 /// Returns the pod's IP addresses, which are the node's for host networking.
 pub(super) fn pod_ips(run: &PlanRun<'_>) -> Vec<IpAddr> {
-    let own = run.input.observed.network.as_ref().map(|network| network.addresses.clone());
-    if run.input.pod.spec.host_network { run.input.node.addresses.clone() } else { own.unwrap_or_default() }
+    if run.input.pod.spec.host_network {
+        return run.input.node.addresses.clone();
+    }
+
+    run.input.observed.network.as_ref().map(|network| network.addresses.clone()).unwrap_or_default()
 }
 
 fn post_start(run: &PlanRun<'_>, view: &View<'_>, target: Target) -> Option<Step> {
@@ -117,41 +146,47 @@ fn post_start(run: &PlanRun<'_>, view: &View<'_>, target: Target) -> Option<Step
 
 /// Returns the image if it is usable. Otherwise plans a pull or records why the container is waiting.
 fn image_of<'a>(run: &mut PlanRun<'a>, view: &View<'_>, attempt: u32) -> Option<&'a Image> {
-    let (reference, now) = (&view.spec.image, run.input.now);
+    let reference = &view.spec.image;
     let present = run.input.observed.images.get(reference);
     let pulled = run.container_history(view.name()).pulled_for == Some(attempt);
-    let backoff = run.history.images.get(reference).cloned();
-    match image::decide(view.spec, present, pulled, backoff.as_ref(), now) {
+    let backoff = run.history.images.get(reference);
+
+    match image::decide(view.spec, present, pulled, backoff, run.input.now) {
         Decision::Present => return present,
         Decision::Pull => pull(run, view, attempt),
         Decision::Wait { reason, message, until } => {
-            let shown =
-                backoff.and_then(|backoff| backoff.last_at).map(|last| later(last, seconds(PULL_ERROR_SECONDS)));
-            let failed =
-                run.container_history(view.name()).waiting.as_ref().is_some_and(|(reason, _)| reason == "ErrImagePull");
-            match shown.filter(|shown| failed && reason == "ImagePullBackOff" && *shown > now) {
-                Some(shown) => run.wake(shown),
-                None => wait(run, view, reason, message),
+            if reason == "ImagePullBackOff"
+                && let Some(shown_until) = pull_error_shown_until(run, view)
+            {
+                run.wake(shown_until);
+            } else {
+                wait(run, view, reason, message);
             }
             if let Some(until) = until {
                 run.wake(until);
             }
         }
     }
+
     None
+}
+
+/// Returns until when the status keeps showing `ErrImagePull`, if it shows that now.
+fn pull_error_shown_until(run: &PlanRun<'_>, view: &View<'_>) -> Option<Timestamp> {
+    let (reason, _) = run.history.containers.get(view.name())?.waiting.as_ref()?;
+    let failed_at = run.history.images.get(&view.spec.image)?.last_at?;
+    let until = later(failed_at, seconds(PULL_ERROR_SECONDS));
+
+    (reason == "ErrImagePull" && until > run.input.now).then_some(until)
 }
 
 fn pull(run: &mut PlanRun<'_>, view: &View<'_>, attempt: u32) {
     let reference = &view.spec.image;
     warn_missing_secrets(run);
-    run.event(PodEvent::of_container(
-        false,
-        "Pulling",
-        view.event_ref(),
-        format!("Pulling image {}", api::gotext::quote(reference)),
-    ));
+    run.event(view.normal("Pulling", format!("Pulling image {}", quote(reference))));
+
     let secrets =
-        run.input.pod.spec.image_pull_secrets.iter().map(|one| one.name.clone()).filter(|name| !name.is_empty());
+        run.input.pod.spec.image_pull_secrets.iter().map(|secret| secret.name.clone()).filter(|name| !name.is_empty());
     let step = Step::PullImage {
         reference: reference.clone(),
         container: view.name().to_owned(),
@@ -159,67 +194,80 @@ fn pull(run: &mut PlanRun<'_>, view: &View<'_>, attempt: u32) {
         secrets: secrets.collect(),
         any: image::policy(view.spec) == "IfNotPresent" && !run.input.observed.images.contains_key(reference),
     };
-    run.add_steps(SequenceKey::Container(view.name().to_owned()), vec![step]);
+    run.add_steps(view.key(), vec![step]);
 }
 
 /// Warns about missing pull secrets in upstream's wording. The pull proceeds without them.
 pub(super) fn warn_missing_secrets(run: &mut PlanRun<'_>) {
-    let named = run.input.pod.spec.image_pull_secrets.iter().map(|one| one.name.as_str());
+    let named = run.input.pod.spec.image_pull_secrets.iter().map(|secret| secret.name.as_str());
     let is_missing = |name: &&str| matches!(run.input.references.secret(name), Reference::Missing);
     let mut missing: Vec<&str> = named.filter(is_missing).collect();
     missing.sort_unstable();
+
     if !missing.is_empty() {
         let text = format!(
             "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
             missing.join(", ")
         );
-        run.event(PodEvent::of_pod(true, "FailedToRetrieveImagePullSecret", text));
+        run.event(PodEvent::warning("FailedToRetrieveImagePullSecret", text));
     }
 }
 
+/// Records why a container waits for its image.
 fn wait(run: &mut PlanRun<'_>, view: &View<'_>, reason: &'static str, message: String) {
     if !run.set_waiting(view, reason, message.clone()) {
         return;
     }
-    let first = match reason {
-        "ImagePullBackOff" => {
-            let text = format!("Back-off pulling image {}", api::gotext::quote(&view.spec.image));
-            PodEvent::of_container(false, "BackOff", view.event_ref(), text)
-        }
-        "InvalidImageName" => PodEvent::of_container(true, "InspectFailed", view.event_ref(), message),
-        other => PodEvent::of_container(true, other, view.event_ref(), message),
+
+    let cause = match reason {
+        "ImagePullBackOff" => view.normal("BackOff", format!("Back-off pulling image {}", quote(&view.spec.image))),
+        "InvalidImageName" => view.warning("InspectFailed", message),
+        other => view.warning(other, message),
     };
-    run.event(first);
-    run.event(PodEvent::of_container(true, "Failed", view.event_ref(), format!("Error: {reason}")));
+
+    run.event(cause);
+    run.event(view.warning("Failed", format!("Error: {reason}")));
 }
 
-type Configured = (Vec<Prepare>, ContainerSpec);
+/// A container's spec, and what must exist before it is created.
+struct Configured {
+    prepare: Vec<Prepare>,
+    spec: ContainerSpec,
+}
 
 fn configure(
     run: &mut PlanRun<'_>,
     view: &View<'_>,
     sandbox: &Sandbox,
     attempt: u32,
-    (image, files): (&Image, &EnvFiles),
-) -> Result<Configured, EnvError> {
-    let (input, ips) = (run.input, pod_ips(run));
-    let (pod, node, container) = (input.pod, input.node, view.spec);
-    let sources = Sources { pod, pod_ips: &ips, references: input.references, node };
+    image: &Image,
+    files: &EnvFiles,
+) -> Result<Configured, ConfigureError> {
+    let input = run.input;
+    let pod = input.pod;
+    let node = input.node;
+    let container = view.spec;
+
+    let pod_ips = pod_ips(run);
+    let sources = run.sources(&pod_ips);
     let (env, events) = env::resolve(&sources, files, container)?;
+
     let seccomp = if node.config.seccomp_default { Seccomp::RuntimeDefault } else { Seccomp::Unconfined };
-    let security = security::resolve(pod, container, &image.user, seccomp);
-    let mut security = security.map_err(|error| EnvError::Config(error.to_string()))?;
+    let mut security = security::resolve(pod, container, &image.user, seccomp)?;
     security.groups.extend(security::volume_groups(input.references));
+
     let is_first_in_sandbox = input.observed.containers.iter().all(|other| other.sandbox != sandbox.id);
     let new_container = volume::NewContainer { spec: container, attempt, env: &env, is_first_in_sandbox };
-    let mounts = volume::mounts(&sources, new_container).map_err(|error| EnvError::Config(error.to_string()))?;
+    let mounts = volume::mounts(&sources, new_container)?;
     for event in events.into_iter().chain(mounts.events) {
         run.event(event);
     }
-    let pid_target = pid_target(run, container).map_err(EnvError::Config)?;
-    let known = |name: &str| env.0.iter().find(|(one, _)| one == name).map(|(_, value)| value.as_str());
-    let expanded = |args: &[String]| args.iter().map(|arg| expand(arg, known)).collect();
+
+    let pid_target = pid_target(run, container)?;
+    let value_of = |name: &str| env.0.iter().find(|(variable, _)| variable == name).map(|(_, value)| value.as_str());
+    let expanded = |args: &[String]| args.iter().map(|arg| expand(arg, value_of)).collect();
     let container_dir = node.pods_dir.join(&pod.metadata.uid).join(volume::CONTAINERS).join(&container.name);
+
     let spec = ContainerSpec {
         sandbox: sandbox.id.clone(),
         name: container.name.clone(),
@@ -233,7 +281,7 @@ fn configure(
         cdi_devices: Vec::new(),
         cdi_mounts: Vec::new(),
         anonymous_volumes_dir: Some(container_dir.join(format!("{attempt}.volumes"))),
-        hostname: volume::hostname(pod, node).0,
+        hostname: volume::hostname(pod, node),
         hooks: Vec::new(),
         resources: resources::container_resources(pod, container, node.memory_bytes, node.pids_max),
         security,
@@ -246,17 +294,20 @@ fn configure(
         labels: labels(pod, view),
         env,
     };
-    Ok((mounts.prepare, spec))
+    Ok(Configured { prepare: mounts.prepare, spec })
 }
 
-/// Returns the ID of the container whose PID namespace an ephemeral container joins. The error matches upstream.
-fn pid_target(run: &PlanRun<'_>, container: &Container) -> Result<Option<ContainerId>, String> {
+/// Returns the ID of the container whose PID namespace an ephemeral container joins.
+fn pid_target(run: &PlanRun<'_>, container: &Container) -> Result<Option<ContainerId>, ConfigureError> {
     let target = container.target_container_name.as_str();
-    let of_name = run.input.observed.containers.iter().filter(|one| one.name == target);
-    match of_name.max_by_key(|one| one.attempt) {
-        _ if target.is_empty() => Ok(None),
-        Some(found) => Ok(Some(found.id.clone())),
-        None => Err(format!("unable to find target container {target}")),
+    if target.is_empty() {
+        return Ok(None);
+    }
+
+    let attempts = run.input.observed.containers.iter().filter(|container| container.name == target);
+    match attempts.max_by_key(|container| container.attempt) {
+        Some(newest) => Ok(Some(newest.id.clone())),
+        None => Err(ConfigureError::TargetNotFound(target.to_owned())),
     }
 }
 
@@ -266,6 +317,7 @@ fn labels(pod: &Pod, view: &View<'_>) -> BTreeMap<String, String> {
         Kind::Main => "main",
         Kind::Ephemeral => "ephemeral",
     };
+
     let mut labels =
         BTreeMap::from([(IMAGE_LABEL.to_owned(), view.spec.image.clone()), ("mesh/kind".to_owned(), kind.to_owned())]);
     labels.extend(applied::label(pod, view.spec));

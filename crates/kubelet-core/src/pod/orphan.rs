@@ -25,27 +25,43 @@ pub(super) fn plan(
     if let Some(until) = backoff_until(&mut history, results, now) {
         return Plan { history, wake_at: Some(until), ..Plan::default() };
     }
-    history.torn_down |= results.iter().any(|one| one.step == Step::RemoveVolumes && one.outcome == Outcome::Done);
+
+    let removed_volumes = |result: &StepResult| result.step == Step::RemoveVolumes && result.outcome == Outcome::Done;
+    history.torn_down |= results.iter().any(removed_volumes);
     let since = history.ending.get_or_insert(PodTermination { since: now, deadline: now, grace_seconds: 0 }).since;
-    let mut sequences: Vec<StepSequence> =
-        observed.containers.iter().filter(|one| is_running(one)).map(|one| stop(one, since)).collect();
-    let stopped = sequences.is_empty();
-    // Cancel steps in flight for volumes and for containers that are not running, which would create them again.
-    let other = in_flight.iter().filter(|key| {
-        matches!(key, SequenceKey::Container(_) | SequenceKey::Volume(_))
-            && !sequences.iter().any(|sequence| sequence.key == **key)
-    });
-    let other: Vec<StepSequence> = other
-        .map(|key| StepSequence { key: key.clone(), steps: Vec::new(), deadline: Some(since), repeat_after: None })
-        .collect();
-    let idle = stopped && other.is_empty();
-    sequences.extend(other);
-    let steps = if idle { remove(observed, history.torn_down) } else { Vec::new() };
-    let finished = idle && steps.is_empty() && !in_flight.contains(&SequenceKey::Pod);
-    if !steps.is_empty() {
-        sequences.push(StepSequence { key: SequenceKey::Pod, steps, deadline: Some(since), repeat_after: None });
+
+    let sequences = stop_all(observed, in_flight, since);
+    if !sequences.is_empty() {
+        return Plan { sequences, history, ..Plan::default() };
     }
-    Plan { sequences, history, finished, ..Plan::default() }
+
+    let steps = remove(observed, history.torn_down);
+    if steps.is_empty() {
+        return Plan { history, finished: !in_flight.contains(&SequenceKey::Pod), ..Plan::default() };
+    }
+
+    let removal = StepSequence { key: SequenceKey::Pod, steps, deadline: Some(since), repeat_after: None };
+    Plan { sequences: vec![removal], history, ..Plan::default() }
+}
+
+/// Returns the sequences that must complete before anything is removed.
+fn stop_all(observed: &Observed, in_flight: &BTreeSet<SequenceKey>, since: Timestamp) -> Vec<StepSequence> {
+    let running = observed.containers.iter().filter(|container| is_running(container));
+    let mut sequences: Vec<StepSequence> = running.map(|container| stop(container, since)).collect();
+
+    // Cancel steps in flight for volumes and for containers that are not running, which would create them again.
+    for key in in_flight.iter().filter(|key| matches!(key, SequenceKey::Container(_) | SequenceKey::Volume(_))) {
+        if sequences.iter().all(|sequence| sequence.key != *key) {
+            sequences.push(StepSequence {
+                key: key.clone(),
+                steps: Vec::new(),
+                deadline: Some(since),
+                repeat_after: None,
+            });
+        }
+    }
+
+    sequences
 }
 
 /// Records a failed step and returns when the backoff ends.
@@ -57,18 +73,19 @@ fn backoff_until(history: &mut PodHistory, results: &[StepResult], now: Timestam
     if let Some(message) = failure {
         history.step_backoffs.entry(BACKOFF_KEY.to_owned()).or_default().record_failure(message, now, RETRY_MAX);
     }
-    history.step_backoffs.get(BACKOFF_KEY).and_then(|old| old.until).filter(|until| *until > now)
+
+    history.step_backoffs.get(BACKOFF_KEY)?.active_until(now)
 }
 
-fn is_running(one: &Container) -> bool {
-    matches!(one.state, ContainerState::Running { .. })
+fn is_running(container: &Container) -> bool {
+    matches!(container.state, ContainerState::Running { .. })
 }
 
-fn stop(one: &Container, since: Timestamp) -> StepSequence {
-    let target = Target { name: one.name.clone(), attempt: one.attempt, id: Some(one.id.clone()) };
+fn stop(container: &Container, since: Timestamp) -> StepSequence {
+    let target = Target::of(container);
     let step = Step::StopContainer { target, deadline: since, grace_min: GRACE_MIN };
     StepSequence {
-        key: SequenceKey::Container(one.name.clone()),
+        key: SequenceKey::Container(container.name.clone()),
         steps: vec![step],
         deadline: Some(since),
         repeat_after: None,
@@ -76,13 +93,19 @@ fn stop(one: &Container, since: Timestamp) -> StepSequence {
 }
 
 fn remove(observed: &Observed, torn_down: bool) -> Vec<Step> {
-    let ready = observed.sandboxes.iter().filter(|one| one.ready);
-    let mut steps: Vec<Step> = ready.map(|one| Step::StopSandbox { id: one.id.clone() }).collect();
-    steps.extend(observed.sandboxes.iter().map(|one| Step::RemoveSandbox { id: one.id.clone() }));
-    steps.extend(observed.has_devices.then_some(Step::ReleaseClaims));
-    steps.extend(observed.network.as_ref().map(|_| Step::DetachNetwork));
+    let ready = observed.sandboxes.iter().filter(|sandbox| sandbox.ready);
+    let mut steps: Vec<Step> = ready.map(|sandbox| Step::StopSandbox { id: sandbox.id.clone() }).collect();
+    steps.extend(observed.sandboxes.iter().map(|sandbox| Step::RemoveSandbox { id: sandbox.id.clone() }));
+
+    if observed.has_devices {
+        steps.push(Step::ReleaseClaims);
+    }
+    if observed.network.is_some() {
+        steps.push(Step::DetachNetwork);
+    }
     if !observed.volumes.is_empty() || !torn_down {
         steps.push(Step::RemoveVolumes);
     }
+
     steps
 }

@@ -8,7 +8,6 @@ use super::launch::pod_ips;
 use super::run::PlanRun;
 use super::stop::{self, StopRequest};
 use super::view::{self, AttemptState, View};
-use crate::event::PodEvent;
 use crate::model::{Kind, Probe, RestartPolicy};
 use crate::probe::{self, Change, ProbeKind, ProbeResult, State};
 use crate::step::{Outcome, SequenceKey, Step, StepResult, Target};
@@ -62,7 +61,7 @@ pub(super) fn record(run: &mut PlanRun<'_>, target: &Target, kind: ProbeKind, st
     }
 
     if let Some((reason, text)) = probe::event_for(kind, result) {
-        run.event(PodEvent::of_container(true, reason, view.event_ref(), text));
+        run.event(view.warning(reason, text));
     }
     if change == Change::Restart {
         stop_unhealthy(run, &view, kind, probe);

@@ -7,10 +7,9 @@ use std::time::Duration;
 use super::run::PlanRun;
 use super::stop::{self, StopRequest};
 use super::view::{AttemptState, IMAGE_LABEL, View, has_other_image, needs_replacement};
-use crate::event::PodEvent;
 use crate::model::Kind;
-use crate::observed::{Container, ContainerState};
-use crate::pod_history::Backoff;
+use crate::observed::{Container, ContainerState, Exit};
+use crate::pod_history::{Backoff, exponential_delay};
 use crate::resize::applied::RESOURCES_LABEL;
 use crate::text::{between, go_duration, later, pod_name};
 
@@ -23,8 +22,8 @@ const BACKOFF_RESET: Duration = Duration::from_secs(600);
 /// Requests a stop of each container whose image changed or whose resize needs a restart. A regular init container
 /// finishes with the image that it has.
 pub(super) fn stop_outdated(run: &mut PlanRun<'_>) {
-    for view in run.views() {
-        let Some(running) = view.newest.filter(|_| view.is_running()) else { continue };
+    for view in run.views().into_iter().filter(View::is_running) {
+        let Some(running) = view.newest else { continue };
         let is_replaceable = view.kind == Kind::Main || view.is_sidecar();
         if !is_replaceable || !needs_replacement(run.input.pod, &run.history, running, view.spec) {
             continue;
@@ -40,12 +39,19 @@ pub(super) fn stop_outdated(run: &mut PlanRun<'_>) {
 }
 
 fn restart_delay(failures: u32, max_delay: Duration) -> Duration {
-    INITIAL_BACKOFF.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(max_delay)
+    exponential_delay(INITIAL_BACKOFF, failures.saturating_sub(1), max_delay)
+}
+
+/// Returns whether an exit came so soon after a restart that the backoff continues.
+fn is_crash_loop(restarts: &Backoff, exit: &Exit) -> bool {
+    restarts.last_at.is_some_and(|restarted_at| between(restarted_at, exit.finished_at) <= BACKOFF_RESET)
 }
 
 /// Returns whether an exited container is in crash loop backoff. If so, reports it and schedules a wake-up.
 pub(super) fn backoff(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
-    let (AttemptState::Exited(exit), Some(exited)) = (view.state, view.newest) else { return false };
+    let AttemptState::Exited(exit) = view.state else { return false };
+    let Some(exited) = view.newest else { return false };
+
     // A new image or new resources may fix the crash, and a restart that applies them is not a crash.
     if has_other_image(exited, view.spec) || view.resize_action(&run.input, &run.history).is_some() {
         return false;
@@ -55,9 +61,8 @@ pub(super) fn backoff(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
     let restarts = run.container_history(view.name()).restarts.clone();
     let wait = restart_delay(restarts.failures, run.input.node.config.max_restart_backoff);
     let until = later(exit.finished_at, wait);
-    let fresh = restarts.last_at.is_none_or(|last| between(last, exit.finished_at) > BACKOFF_RESET);
     // An exit time in the future means that the clock was set back, so the elapsed time is unknown.
-    if fresh || until <= now || exit.finished_at > now {
+    if !is_crash_loop(&restarts, exit) || until <= now || exit.finished_at > now {
         return false;
     }
 
@@ -66,8 +71,9 @@ pub(super) fn backoff(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
     let message = format!("back-off {} restarting failed container={name} pod={pod}", go_duration(wait));
     if run.set_waiting(view, "CrashLoopBackOff", message) {
         let text = format!("Back-off restarting failed container {name} in pod {pod}");
-        run.event(PodEvent::of_container(true, "BackOff", view.event_ref(), text));
+        run.event(view.warning("BackOff", text));
     }
+
     run.wake(until);
     true
 }
@@ -77,11 +83,12 @@ pub(super) fn backoff(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
 pub(super) fn count(run: &mut PlanRun<'_>, restarted: &Container) {
     let name = restarted.name.as_str();
     let since = run.container_history(name).since;
-    let earlier = |one: &&Container| one.name == name && (since..restarted.attempt).contains(&one.attempt);
-    let before = run.input.observed.containers.iter().filter(earlier);
-    let Some(before) = before.max_by_key(|one| one.attempt) else { return };
-    let ContainerState::Exited(exit) = &before.state else { return };
-    if [IMAGE_LABEL, RESOURCES_LABEL].iter().any(|key| before.labels.get(*key) != restarted.labels.get(*key)) {
+    let attempts = run.input.observed.containers.iter().filter(|container| container.name == name);
+    let earlier = attempts.filter(|container| (since..restarted.attempt).contains(&container.attempt));
+    let Some(previous) = earlier.max_by_key(|container| container.attempt) else { return };
+    let ContainerState::Exited(exit) = &previous.state else { return };
+
+    if [IMAGE_LABEL, RESOURCES_LABEL].iter().any(|key| previous.labels.get(*key) != restarted.labels.get(*key)) {
         run.container_history(name).restarts = Backoff::default();
         return;
     }
@@ -92,7 +99,6 @@ pub(super) fn count(run: &mut PlanRun<'_>, restarted: &Container) {
 
     let now = run.input.now;
     let restarts = &mut run.container_history(name).restarts;
-    let fresh = restarts.last_at.is_none_or(|last| between(last, exit.finished_at) > BACKOFF_RESET);
-    restarts.failures = if fresh { 1 } else { restarts.failures.saturating_add(1) };
+    restarts.failures = if is_crash_loop(restarts, exit) { restarts.failures.saturating_add(1) } else { 1 };
     restarts.last_at = Some(now);
 }

@@ -46,22 +46,28 @@ pub(super) fn advance(run: &mut PlanRun<'_>) -> bool {
     if !run.history.restarting {
         return true;
     }
+
     let views: Vec<View<'_>> = run.views().into_iter().filter(|view| view.kind != Kind::Ephemeral).collect();
-    let busy = views.iter().filter(|view| is_busy(run, view)).count();
-    if busy > 0 || must_pause(run, &views) {
+    let mut is_stopping = false;
+    for view in &views {
+        is_stopping |= plan_stop(run, view);
+    }
+    if is_stopping || must_pause(run, &views) {
         return false;
     }
+
     for view in &views {
         let history = run.container_history(view.name());
         history.since = history.attempts;
     }
+
     run.history.restarting = false;
     run.history.initialized = None;
     true
 }
 
-/// Returns whether a container has yet to stop, and plans its next step toward stopping.
-fn is_busy(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
+/// Plans a container's next step toward stopping. Returns whether it has yet to stop.
+fn plan_stop(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
     let key = view.key();
     let now = run.input.now;
 
@@ -76,19 +82,22 @@ fn is_busy(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
         _ if run.in_flight(&key) => run.urgent(key, Vec::new(), now),
         _ => return false,
     }
+
     true
 }
 
+/// Returns whether [`MIN_RESTART_INTERVAL`] has yet to pass. If so, schedules a wake-up.
 fn must_pause(run: &mut PlanRun<'_>, views: &[View<'_>]) -> bool {
     let now = run.input.now;
-    let since = views.iter().filter_map(triggering_exit).map(|exit| exit.started_at).max();
+    let start_times = views.iter().filter_map(triggering_exit).map(|exit| exit.started_at);
+    let Some(started_at) = start_times.max() else { return false };
+
     // A start time in the future means that the clock was set back.
-    let until = since
-        .filter(|since| *since <= now)
-        .map(|since| later(since, MIN_RESTART_INTERVAL))
-        .filter(|until| *until > now);
-    if let Some(until) = until {
-        run.wake(until);
+    let until = later(started_at, MIN_RESTART_INTERVAL);
+    if started_at > now || until <= now {
+        return false;
     }
-    until.is_some()
+
+    run.wake(until);
+    true
 }

@@ -27,6 +27,7 @@ fn apply_one(run: &mut PlanRun<'_>, result: &StepResult) {
         Outcome::Failed { message } => Some(message.as_str()),
         _ => None,
     };
+
     match &result.step {
         Step::PrepareVolume(volume) => super::volumes::record_result(run, volume, failure),
         // Do not reset the backoff, because the following steps may still fail.
@@ -38,19 +39,17 @@ fn apply_one(run: &mut PlanRun<'_>, result: &StepResult) {
         Step::ReleaseClaims => {
             report(run, "teardown", "FailedKillPod", "error killing pod: unprepare dynamic resources: ", failure);
         }
-        Step::AttachNetwork | Step::RunSandbox { .. } => {
+        Step::AttachNetwork => report_sandbox(run, failure),
+        Step::RunSandbox { spec, .. } => {
             report_sandbox(run, failure);
-            if let (Step::RunSandbox { spec, .. }, None) = (&result.step, failure)
-                && spec.attempt > 0
-            {
-                let text = "Pod sandbox changed, it will be killed and re-created.";
-                run.event(PodEvent::of_pod(false, "SandboxChanged", text));
+            if failure.is_none() && spec.attempt > 0 {
+                run.event(PodEvent::normal("SandboxChanged", "Pod sandbox changed, it will be killed and re-created."));
             }
         }
-        Step::PullImage { reference, container, attempt, .. } => pulled(run, result, reference, (container, *attempt)),
+        Step::PullImage { reference, container, attempt, .. } => pulled(run, result, reference, container, *attempt),
         Step::PrepareContainer { name, .. } => {
             let attempt = run.container_history(name).attempts;
-            report_create_error(run, (name, attempt), "CreateContainerConfigError", failure);
+            report_create_error(run, name, attempt, "CreateContainerConfigError", failure);
         }
         // The plan that starts the container consumes this result.
         Step::ReadEnvFiles { .. } => {}
@@ -67,27 +66,18 @@ fn apply_one(run: &mut PlanRun<'_>, result: &StepResult) {
             }
         }
         Step::Probe { target, probe_kind, .. } => probes::record(run, target, *probe_kind, result),
-        Step::ReadTerminationMessage { target, .. } => {
-            let text = if let Outcome::Text(text) = &result.outcome { text.clone() } else { String::new() };
-            let messages = &mut run.container_history(&target.name).messages;
-            messages.insert(target.attempt, text);
-            while messages.len() > MESSAGES_MAX {
-                messages.pop_first();
-            }
-        }
-        Step::StopContainer { target, .. } => {
-            let what = format!("container/{}", target.name);
-            report(run, &what, "FailedKillPod", "error killing pod: ", failure);
-        }
+        Step::ReadTerminationMessage { target, .. } => store_termination_message(run, target, &result.outcome),
+        Step::StopContainer { target, .. } => report_kill(run, &container_backoff_key(&target.name), failure),
         // The sandbox is being replaced, so the retry belongs to the setup.
         Step::StopSandbox { .. } if failure.is_some() && run.history.ending.is_none() => {
-            report(run, "sandbox", "FailedKillPod", "error killing pod: ", failure);
+            report_kill(run, "sandbox", failure);
         }
-        Step::StopSandbox { .. } | Step::RemoveSandbox { .. } | Step::DetachNetwork | Step::RemoveVolumes => {
-            report(run, "teardown", "FailedKillPod", "error killing pod: ", failure);
-            if matches!(result.step, Step::RemoveVolumes) && failure.is_none() {
-                run.history.torn_down = true;
-            }
+        Step::StopSandbox { .. } | Step::RemoveSandbox { .. } | Step::DetachNetwork => {
+            report_kill(run, "teardown", failure)
+        }
+        Step::RemoveVolumes => {
+            report_kill(run, "teardown", failure);
+            run.history.torn_down |= failure.is_none();
         }
         // Do not reset the backoff, because the following steps may still fail.
         Step::SetPodResources { .. } | Step::ResizeContainer { .. } if failure.is_none() => {}
@@ -106,27 +96,42 @@ fn apply_one(run: &mut PlanRun<'_>, result: &StepResult) {
     }
 }
 
+fn store_termination_message(run: &mut PlanRun<'_>, target: &Target, outcome: &Outcome) {
+    let text = if let Outcome::Text(text) = outcome { text.clone() } else { String::new() };
+
+    let messages = &mut run.container_history(&target.name).messages;
+    messages.insert(target.attempt, text);
+    while messages.len() > MESSAGES_MAX {
+        messages.pop_first();
+    }
+}
+
+fn report_kill(run: &mut PlanRun<'_>, backoff_key: &str, failure: Option<&str>) {
+    report(run, backoff_key, "FailedKillPod", "error killing pod: ", failure);
+}
+
 fn report_sandbox(run: &mut PlanRun<'_>, failure: Option<&str>) {
     report(run, "sandbox", "FailedCreatePodSandBox", "Failed to create pod sandbox: ", failure);
 }
 
-/// Updates the backoff for `what`, and records a warning Event if the step failed.
-fn report(run: &mut PlanRun<'_>, what: &str, reason: &'static str, prefix: &str, failure: Option<&str>) {
+/// Updates a backoff, and records a warning Event if the step failed.
+fn report(run: &mut PlanRun<'_>, backoff_key: &str, reason: &'static str, prefix: &str, failure: Option<&str>) {
     if let Some(message) = failure {
-        run.event(PodEvent::of_pod(true, reason, format!("{prefix}{message}")));
+        run.event(PodEvent::warning(reason, format!("{prefix}{message}")));
     }
-    update_backoff(run, what, failure);
+    update_backoff(run, backoff_key, failure);
 }
 
-fn update_backoff(run: &mut PlanRun<'_>, what: &str, failure: Option<&str>) {
+fn update_backoff(run: &mut PlanRun<'_>, backoff_key: &str, failure: Option<&str>) {
     match failure {
-        Some(message) => run.failed(what, message),
-        None => run.succeeded(what),
+        Some(message) => run.failed(backoff_key, message),
+        None => run.succeeded(backoff_key),
     }
 }
 
-fn pulled(run: &mut PlanRun<'_>, result: &StepResult, reference: &str, (name, attempt): (&str, u32)) {
+fn pulled(run: &mut PlanRun<'_>, result: &StepResult, reference: &str, name: &str, attempt: u32) {
     let Some((kind, _)) = run.input.pod.container(name) else { return };
+
     match &result.outcome {
         Outcome::Pulled(image) => {
             let took = between(result.started_at, result.finished_at);
@@ -136,14 +141,16 @@ fn pulled(run: &mut PlanRun<'_>, result: &StepResult, reference: &str, (name, at
                 quote(reference),
                 image.size
             );
-            run.event(PodEvent::of_container(false, "Pulled", (kind, name), text));
+            run.event(PodEvent::normal("Pulled", text).for_container(kind, name));
+
             run.history.images.remove(reference);
             run.container_history(name).pulled_for = Some(attempt);
         }
         Outcome::Failed { message } => {
             let text = format!("Failed to pull image {}: {message}", quote(reference));
-            run.event(PodEvent::of_container(true, "Failed", (kind, name), text));
-            run.event(PodEvent::of_container(true, "Failed", (kind, name), "Error: ErrImagePull"));
+            run.event(PodEvent::warning("Failed", text).for_container(kind, name));
+            run.event(PodEvent::warning("Failed", "Error: ErrImagePull".to_owned()).for_container(kind, name));
+
             let backoff = run.history.images.entry(reference.to_owned()).or_default();
             image::record_pull_failure(backoff, message.clone(), result.finished_at);
             run.container_history(name).waiting = Some(("ErrImagePull".to_owned(), message.clone()));
@@ -153,22 +160,26 @@ fn pulled(run: &mut PlanRun<'_>, result: &StepResult, reference: &str, (name, at
 }
 
 /// Reports why a container could not be created, if the step failed.
-fn report_create_error(run: &mut PlanRun<'_>, (name, attempt): (&str, u32), reason: &str, failure: Option<&str>) {
-    let (Some((kind, _)), Some(message)) = (run.input.pod.container(name), failure) else { return };
+fn report_create_error(run: &mut PlanRun<'_>, name: &str, attempt: u32, reason: &str, failure: Option<&str>) {
+    let Some(message) = failure else { return };
+    let Some((kind, _)) = run.input.pod.container(name) else { return };
+
     report_image_present(run, name, attempt);
-    run.event(PodEvent::of_container(true, "Failed", (kind, name), format!("Error: {message}")));
+    run.event(PodEvent::warning("Failed", format!("Error: {message}")).for_container(kind, name));
+
     run.container_history(name).waiting = Some((reason.to_owned(), message.to_owned()));
-    run.failed(&format!("container/{name}"), message);
+    run.failed(&container_backoff_key(name), message);
 }
 
 fn created(run: &mut PlanRun<'_>, name: &str, attempt: u32, failure: Option<&str>) {
     let Some((kind, _)) = run.input.pod.container(name) else { return };
     if failure.is_some() {
-        return report_create_error(run, (name, attempt), "CreateContainerError", failure);
+        return report_create_error(run, name, attempt, "CreateContainerError", failure);
     }
-    run.succeeded(&format!("container/{name}"));
+
+    run.succeeded(&container_backoff_key(name));
     report_image_present(run, name, attempt);
-    run.event(PodEvent::of_container(false, "Created", (kind, name), "Container created"));
+    run.event(PodEvent::normal("Created", "Container created").for_container(kind, name));
 }
 
 /// Records the "already present" Event, unless the image was pulled for this attempt.
@@ -179,8 +190,13 @@ pub(super) fn report_image_present(run: &mut PlanRun<'_>, name: &str, attempt: u
 
         let image = quote(&spec.image);
         let text = format!("Container image {image} already present on machine and can be accessed by the pod");
-        run.event(PodEvent::of_container(false, "Pulled", (kind, name), text));
+        run.event(PodEvent::normal("Pulled", text).for_container(kind, name));
     }
+}
+
+/// Returns the backoff key for failures to create or stop a container.
+pub(super) fn container_backoff_key(container: &str) -> String {
+    format!("container/{container}")
 }
 
 /// Returns the backoff key for failures to start a created container. A container that exits instead uses the crash
@@ -191,18 +207,19 @@ pub(super) fn start_backoff_key(container: &str) -> String {
 
 fn started(run: &mut PlanRun<'_>, target: &Target, failure: Option<&str>) {
     let Some((kind, _)) = run.input.pod.container(&target.name) else { return };
-    let container_ref = (kind, target.name.as_str());
+
     update_backoff(run, &start_backoff_key(&target.name), failure);
     if failure == Some(START_INTERRUPTED) {
         run.container_history(&target.name).interrupted = Some(target.attempt);
     }
+
     match failure {
         Some(message) => {
-            run.event(PodEvent::of_container(true, "Failed", container_ref, format!("Error: {message}")));
+            run.event(PodEvent::warning("Failed", format!("Error: {message}")).for_container(kind, &target.name));
             run.container_history(&target.name).waiting = Some(("RunContainerError".to_owned(), message.to_owned()));
         }
         None => {
-            run.event(PodEvent::of_container(false, "Started", container_ref, "Container started"));
+            run.event(PodEvent::normal("Started", "Container started").for_container(kind, &target.name));
             run.container_history(&target.name).waiting = None;
         }
     }
@@ -218,7 +235,7 @@ fn post_start_ended(run: &mut PlanRun<'_>, target: &Target, failure: Option<&str
 
     // The hook's output can contain secrets, so as upstream it goes into the status but not into an Event.
     let view = run.view(kind, spec);
-    run.event(PodEvent::of_container(true, REASON, view.event_ref(), "PostStartHook failed"));
+    run.event(view.warning(REASON, "PostStartHook failed".to_owned()));
     run.container_history(&target.name).waiting = Some(("PostStartHookError".to_owned(), message.to_owned()));
 
     stop::request(run, &view, StopRequest { cause: Some(REASON.to_owned()), ..StopRequest::default() });
@@ -230,6 +247,7 @@ fn pre_stop_ended(run: &mut PlanRun<'_>, target: &Target, action: &HookAction, f
 
     // A sleep that uses up the grace period has done its job.
     if failure.is_some() && !matches!(action, HookAction::Sleep(_)) {
-        run.event(PodEvent::of_container(true, "FailedPreStopHook", (kind, &target.name), "PreStopHook failed"));
+        let event = PodEvent::warning("FailedPreStopHook", "PreStopHook failed".to_owned());
+        run.event(event.for_container(kind, &target.name));
     }
 }

@@ -1,11 +1,13 @@
 //! The mutable state of one planning run.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use jiff::Timestamp;
 
 use super::view::View;
 use super::{Input, Plan};
+use crate::env::Sources;
 use crate::event::PodEvent;
 use crate::model::Kind;
 use crate::observed::Sandbox;
@@ -35,6 +37,7 @@ impl<'a> PlanRun<'a> {
     pub(crate) fn into_plan(self, status: Option<api_json::Value>) -> Plan {
         let persist = significant(&self.history) != significant(self.input.history);
         let finished = self.history.confirmed;
+
         Plan {
             sequences: self.sequences,
             events: self.events,
@@ -59,9 +62,9 @@ impl<'a> PlanRun<'a> {
     }
 
     /// Removes the sequences that contain a matching step. Returns whether there were any.
-    pub(crate) fn remove_steps(&mut self, is: fn(&Step) -> bool) -> bool {
+    pub(crate) fn remove_steps(&mut self, matches: fn(&Step) -> bool) -> bool {
         let before = self.sequences.len();
-        self.sequences.retain(|sequence| !sequence.steps.iter().any(is));
+        self.sequences.retain(|sequence| !sequence.steps.iter().any(matches));
         self.sequences.len() < before
     }
 
@@ -110,59 +113,82 @@ impl<'a> PlanRun<'a> {
 
     /// Returns the latest sandbox.
     pub(crate) fn sandbox(&self) -> Option<&'a Sandbox> {
-        self.input.observed.sandboxes.iter().max_by_key(|one| one.attempt)
+        self.input.observed.sandboxes.iter().max_by_key(|sandbox| sandbox.attempt)
+    }
+
+    /// Returns whether the pod has its own network or needs none.
+    pub(crate) fn has_network(&self) -> bool {
+        self.input.pod.spec.host_network || self.input.observed.network.is_some()
+    }
+
+    /// Returns the latest sandbox if containers can run in it.
+    pub(crate) fn usable_sandbox(&self) -> Option<&'a Sandbox> {
+        self.sandbox().filter(|sandbox| sandbox.ready && self.has_network())
+    }
+
+    /// Returns the inputs from which variables and volumes are resolved.
+    pub(crate) fn sources<'b>(&self, pod_ips: &'b [IpAddr]) -> Sources<'b>
+    where
+        'a: 'b,
+    {
+        Sources { pod: self.input.pod, pod_ips, references: self.input.references, node: self.input.node }
     }
 
     /// Records a failure and starts a backoff.
-    pub(crate) fn failed(&mut self, what: &str, message: &str) {
-        self.failed_for(what, message, RETRY_MAX);
+    pub(crate) fn failed(&mut self, backoff_key: &str, message: &str) {
+        self.failed_for(backoff_key, message, RETRY_MAX);
     }
 
     /// Records a failure and starts a backoff of at most `max_delay`.
-    pub(crate) fn failed_for(&mut self, what: &str, message: &str, max_delay: Duration) {
-        self.history.step_backoffs.entry(what.to_owned()).or_default().record_failure(
-            message,
-            self.input.now,
-            max_delay,
-        );
+    pub(crate) fn failed_for(&mut self, backoff_key: &str, message: &str, max_delay: Duration) {
+        let backoff = self.history.step_backoffs.entry(backoff_key.to_owned()).or_default();
+        backoff.record_failure(message, self.input.now, max_delay);
     }
 
     /// Clears a backoff.
-    pub(crate) fn succeeded(&mut self, what: &str) {
-        self.history.step_backoffs.remove(what);
+    pub(crate) fn succeeded(&mut self, backoff_key: &str) {
+        self.history.step_backoffs.remove(backoff_key);
     }
 
-    /// Returns whether `what` is in backoff. If so, schedules a wake-up for its end.
-    pub(crate) fn must_wait(&mut self, what: &str) -> bool {
-        let until =
-            self.history.step_backoffs.get(what).and_then(|old| old.until).filter(|until| *until > self.input.now);
-        if let Some(until) = until {
-            self.wake(until);
-        }
-        until.is_some()
+    /// Returns whether a backoff is active. If so, schedules a wake-up for its end.
+    pub(crate) fn must_wait(&mut self, backoff_key: &str) -> bool {
+        let Some(backoff) = self.history.step_backoffs.get(backoff_key) else { return false };
+        let Some(until) = backoff.active_until(self.input.now) else { return false };
+
+        self.wake(until);
+        true
     }
 
     /// Records why a container is waiting. Returns whether to record an Event, which is when the reason is new and
     /// periodically after that.
     pub(crate) fn set_waiting(&mut self, view: &View<'_>, reason: &str, message: String) -> bool {
-        let (new, now) = (Some((reason.to_owned(), message)), self.input.now);
+        let now = self.input.now;
+        let waiting = Some((reason.to_owned(), message));
         let history = self.container_history(view.name());
-        let reported_at = history.reported_at.filter(|at| history.waiting == new && *at <= now);
-        let (report, since) = match reported_at {
-            Some(at) if later(at, EVENT_REPEAT_INTERVAL) > now => (false, at),
-            _ => (true, now),
-        };
-        (history.waiting, history.reported_at) = (new, Some(since));
-        self.wake(later(since, EVENT_REPEAT_INTERVAL));
-        report
+
+        if history.waiting == waiting
+            && let Some(reported_at) = history.reported_at
+        {
+            let repeat_at = later(reported_at, EVENT_REPEAT_INTERVAL);
+            if (reported_at..repeat_at).contains(&now) {
+                self.wake(repeat_at);
+                return false;
+            }
+        }
+
+        history.waiting = waiting;
+        history.reported_at = Some(now);
+        self.wake(later(now, EVENT_REPEAT_INTERVAL));
+        true
     }
 }
 
 /// Returns the history without the fields that change with every probe result.
 fn significant(history: &PodHistory) -> PodHistory {
     let mut history = history.clone();
-    for state in history.containers.values_mut().flat_map(|one| one.probes.values_mut()) {
+    for state in history.containers.values_mut().flat_map(|container| container.probes.values_mut()) {
         *state = crate::probe::State { attempt: state.attempt, result: state.result, ..Default::default() };
     }
+
     history
 }

@@ -5,15 +5,10 @@ use super::stop::{self, StopRequest};
 use super::view::{AttemptState, View};
 use crate::model::{Kind, RestartPolicy};
 
-fn has_usable_sandbox(run: &PlanRun<'_>) -> bool {
-    let has_network = run.input.pod.spec.host_network || run.input.observed.network.is_some();
-    has_network && run.sandbox().is_some_and(|sandbox| sandbox.ready)
-}
-
 /// Returns whether the pod must end, because a new sandbox would repeat containers that may run only once.
 pub(super) fn is_fatal(run: &PlanRun<'_>) -> bool {
     let pod = run.input.pod;
-    if pod.spec.restart_policy != RestartPolicy::Never || has_usable_sandbox(run) || pod.can_restart_all() {
+    if pod.spec.restart_policy != RestartPolicy::Never || run.usable_sandbox().is_some() || pod.can_restart_all() {
         return false;
     }
 
@@ -26,7 +21,7 @@ pub(super) fn is_fatal(run: &PlanRun<'_>) -> bool {
 
 /// Gracefully stops the containers that have outlived their sandbox. Returns whether there are none.
 pub(super) fn stop_survivors(run: &mut PlanRun<'_>) -> bool {
-    if has_usable_sandbox(run) {
+    if run.usable_sandbox().is_some() {
         return true;
     }
 

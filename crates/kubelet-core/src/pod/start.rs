@@ -11,16 +11,18 @@ use crate::resources;
 use crate::step::{SequenceKey, Step};
 use crate::volume;
 
+/// The sysctls that containerd sets by default, which let any process bind any port and use ping.
+const DEFAULT_SYSCTLS: &[(&str, &str)] =
+    &[("net.ipv4.ip_unprivileged_port_start", "0"), ("net.ipv4.ping_group_range", "0 2147483647")];
+
 /// Plans the next steps of a pod that should be running.
 pub(super) fn advance(run: &mut PlanRun<'_>) {
     let has_volumes = volumes::reconcile(run);
 
-    let sandbox = run.sandbox().filter(|sandbox| sandbox.ready);
-    let attached = run.input.pod.spec.host_network || run.input.observed.network.is_some();
-    match sandbox.filter(|_| attached) {
-        Some(sandbox) => order::advance(run, sandbox),
-        None if has_volumes => prepare(run),
-        None => {}
+    if let Some(sandbox) = run.usable_sandbox() {
+        order::advance(run, sandbox);
+    } else if has_volumes {
+        prepare(run);
     }
 }
 
@@ -31,46 +33,46 @@ fn prepare(run: &mut PlanRun<'_>) {
     }
 
     let mut steps = Vec::new();
-    let old = run.sandbox();
-    steps.extend(
-        old.filter(|old| old.ready || has_live_containers(run, old))
-            .map(|old| Step::StopSandbox { id: old.id.clone() }),
-    );
+    if let Some(previous) = run.sandbox()
+        && (previous.ready || has_live_containers(run, previous))
+    {
+        steps.push(Step::StopSandbox { id: previous.id.clone() });
+    }
+
     let pod = run.input.pod;
     if !pod.spec.resource_claims.is_empty() || pod.stored_status().extended_resource_claim_status_opt().is_some() {
         steps.push(Step::PrepareClaims);
     }
-    let network = run.input.observed.network.as_ref().map(|network| network.namespace.clone());
-    if network.is_none() && !run.input.pod.spec.host_network {
+
+    if run.has_network() {
+        let spec = sandbox_spec(run);
+        steps.push(Step::SetPodResources { cgroup: spec.cgroup_parent.clone(), resources: spec.resources.clone() });
+        steps.push(Step::RunSandbox { spec: Box::new(spec), runtime_class: pod.spec.runtime_class_name.clone() });
+    } else {
         // The IP addresses and namespace path are known only in the next plan.
         steps.push(Step::AttachNetwork);
-    } else {
-        let spec = sandbox_spec(run, run.history.sandboxes, network);
-        let (cgroup, resources) = (spec.cgroup_parent.clone(), spec.resources.clone());
-        let runtime_class = pod.spec.runtime_class_name.clone();
-        steps.extend([
-            Step::SetPodResources { cgroup, resources },
-            Step::RunSandbox { spec: Box::new(spec), runtime_class },
-        ]);
     }
+
     run.add_steps(SequenceKey::Pod, steps);
 }
 
 fn has_live_containers(run: &PlanRun<'_>, sandbox: &Sandbox) -> bool {
     let alive = |state: &ContainerState| !matches!(state, ContainerState::Exited(_));
-    run.input.observed.containers.iter().any(|one| one.sandbox == sandbox.id && alive(&one.state))
+    run.input.observed.containers.iter().any(|container| container.sandbox == sandbox.id && alive(&container.state))
 }
 
-fn sandbox_spec(run: &PlanRun<'_>, attempt: u32, network: Option<std::path::PathBuf>) -> SandboxSpec {
-    let (pod, node) = (run.input.pod, run.input.node);
+fn sandbox_spec(run: &PlanRun<'_>) -> SandboxSpec {
+    let pod = run.input.pod;
+    let node = run.input.node;
     let meta = &pod.metadata;
-    let requested = pod.spec.security_context.sysctls.iter().map(|one| (sysctls::dotted(&one.name), one.value.clone()));
+    let network = if pod.spec.host_network { None } else { run.input.observed.network.as_ref() };
+
     SandboxSpec {
         pod: PodRef { uid: meta.uid.clone(), namespace: meta.namespace.clone(), name: meta.name.clone() },
-        attempt,
-        hostname: volume::hostname(pod, node).0,
+        attempt: run.history.sandboxes,
+        hostname: volume::hostname(pod, node),
         namespaces: Namespaces {
-            network: network.filter(|_| !pod.spec.host_network),
+            network: network.map(|network| network.namespace.clone()),
             host_ipc: pod.spec.host_ipc,
             host_pid: pod.spec.host_pid,
             shared_pid: pod.spec.share_process_namespace,
@@ -78,7 +80,7 @@ fn sandbox_spec(run: &PlanRun<'_>, attempt: u32, network: Option<std::path::Path
         },
         selinux_level: pod.spec.security_context.se_linux_options.level.clone(),
         handler: String::new(),
-        sysctls: default_sysctls(pod).chain(requested).collect(),
+        sysctls: pod_sysctls(pod).collect(),
         cgroup_parent: resources::cgroup_parent(&node.cgroup_root, pod),
         resources: resources::pod_resources(pod),
         annotations: meta.annotations.clone(),
@@ -86,9 +88,11 @@ fn sandbox_spec(run: &PlanRun<'_>, attempt: u32, network: Option<std::path::Path
     }
 }
 
-/// Returns the sysctls that containerd sets by default, which let any process bind any port and use ping.
-fn default_sysctls(pod: &Pod) -> impl Iterator<Item = (String, String)> {
-    let usual = [("net.ipv4.ip_unprivileged_port_start", "0"), ("net.ipv4.ping_group_range", "0 2147483647")];
-    let own = !pod.spec.host_network;
-    usual.into_iter().filter(move |_| own).map(|(name, value)| (name.to_owned(), value.to_owned()))
+/// Returns the default sysctls, followed by those of the spec.
+fn pod_sysctls(pod: &Pod) -> impl Iterator<Item = (String, String)> {
+    let defaults = if pod.spec.host_network { &[] } else { DEFAULT_SYSCTLS };
+    let defaults = defaults.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
+
+    let requested = pod.spec.security_context.sysctls.iter();
+    defaults.chain(requested.map(|sysctl| (sysctls::dotted(&sysctl.name), sysctl.value.clone())))
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::launch::pod_ips;
+use super::results::container_backoff_key;
 use super::run::PlanRun;
 use super::view::View;
-use crate::event::PodEvent;
 use crate::model::{Kind, Pod};
 use crate::pod_history::ContainerStop;
 use crate::probe;
@@ -64,7 +64,7 @@ pub(super) fn advance(run: &mut PlanRun<'_>) {
     for (index, view) in stopping.iter().enumerate().filter(|(_, view)| view.is_running()) {
         let Some(deadline) = deadline(run, view) else { continue };
         announce(run, view, "");
-        if run.must_wait(&format!("container/{}", view.name())) {
+        if run.must_wait(&container_backoff_key(view.name())) {
             continue;
         }
 
@@ -84,7 +84,7 @@ pub(super) fn advance(run: &mut PlanRun<'_>) {
 
 /// Returns when a container is killed, or `None` if it may keep running.
 fn deadline(run: &PlanRun<'_>, view: &View<'_>) -> Option<Timestamp> {
-    let stop = run.history.containers.get(view.name()).and_then(|known| known.stop.as_ref());
+    let stop = run.history.containers.get(view.name()).and_then(|history| history.stop.as_ref());
     let of_container = stop.filter(|stop| Some(stop.attempt) == view.attempt()).map(|stop| stop.deadline);
     let of_pod = run.history.ending.as_ref().map(|ending| ending.deadline);
     of_container.into_iter().chain(of_pod).min()
@@ -99,7 +99,7 @@ fn announce(run: &mut PlanRun<'_>, view: &View<'_>, cause: &str) {
     history.killing_reported = view.attempt();
 
     let message = if cause.is_empty() { format!("Stopping container {}", view.name()) } else { cause.to_owned() };
-    run.event(PodEvent::of_container(false, "Killing", view.event_ref(), message));
+    run.event(view.normal("Killing", message));
 }
 
 /// Returns the preStop hook, if it has yet to finish and there is time for it.

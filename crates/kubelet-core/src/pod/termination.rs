@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::run::PlanRun;
-use super::view::{AttemptState, View};
+use super::view::View;
 use super::{exited, sandbox_loss, stop};
 use crate::event::PodEvent;
 use crate::pod_history::{PodFailure, PodTermination};
@@ -22,7 +22,7 @@ const GRACE_SECONDS_MIN: i64 = 1;
 /// Decides whether the pod must terminate, and by when.
 pub(super) fn decide(run: &mut PlanRun<'_>) {
     evict(run);
-    deadline(run);
+    enforce_active_deadline(run);
 
     let metadata = &run.input.pod.metadata;
     if metadata.deletion_timestamp.is_some() {
@@ -63,7 +63,7 @@ fn evict(run: &mut PlanRun<'_>) {
     // A pod that is already terminating only gets an earlier deadline.
     if run.history.ending.is_none() {
         if eviction.reason == eviction::REASON {
-            run.event(PodEvent::of_pod(true, eviction::REASON, eviction.message.clone()));
+            run.event(PodEvent::warning(eviction::REASON, eviction.message.clone()));
         }
         run.history.failure =
             Some(PodFailure { reason: eviction.reason.to_owned(), message: eviction.message.clone() });
@@ -72,20 +72,22 @@ fn evict(run: &mut PlanRun<'_>) {
 }
 
 /// Enforces `activeDeadlineSeconds`.
-fn deadline(run: &mut PlanRun<'_>) {
+fn enforce_active_deadline(run: &mut PlanRun<'_>) {
     const MESSAGE: &str = "Pod was active on the node longer than the specified deadline";
-    let (Some(limit), Some(since)) = (run.input.pod.spec.active_deadline_seconds, run.history.first_seen) else {
-        return;
-    };
+
+    let Some(limit) = run.input.pod.spec.active_deadline_seconds else { return };
+    let Some(since) = run.history.first_seen else { return };
     if run.history.ending.is_some() || run.history.failure.is_some() {
         return;
     }
-    let at = later(run.history.active_since.unwrap_or(since), seconds(limit));
-    if at > run.input.now {
-        return run.wake(at);
+
+    let deadline = later(run.history.active_since.unwrap_or(since), seconds(limit));
+    if deadline > run.input.now {
+        return run.wake(deadline);
     }
+
     run.history.failure = Some(PodFailure { reason: "DeadlineExceeded".to_owned(), message: MESSAGE.to_owned() });
-    run.event(PodEvent::of_pod(false, "DeadlineExceeded", MESSAGE));
+    run.event(PodEvent::normal("DeadlineExceeded", MESSAGE));
 }
 
 /// Plans the next steps of a terminating pod.
@@ -101,56 +103,72 @@ pub(super) fn advance(run: &mut PlanRun<'_>, ending: &PodTermination) {
 /// Stops the containers and cancels their starts. Returns whether nothing is left to wait for.
 pub(super) fn stop_containers(run: &mut PlanRun<'_>, ending: &PodTermination) -> bool {
     let views = run.views();
-    let is_busy = abandon(run, &views, ending);
+    let is_busy = cancel_starts(run, &views, ending);
     stop::advance(run);
 
     !is_busy && views.iter().all(|view| view.running_since().is_none())
 }
 
 /// Cancels the steps in flight for containers that are not running. Returns whether there are any.
-fn abandon(run: &mut PlanRun<'_>, views: &[View<'_>], ending: &PodTermination) -> bool {
-    let idle = views.iter().filter(|view| !matches!(view.state, AttemptState::Running(_)));
-    let keys: Vec<SequenceKey> =
-        idle.map(|view| SequenceKey::Container(view.name().to_owned())).filter(|key| run.in_flight(key)).collect();
+fn cancel_starts(run: &mut PlanRun<'_>, views: &[View<'_>], ending: &PodTermination) -> bool {
+    let not_running = views.iter().filter(|view| !view.is_running());
+    let keys: Vec<SequenceKey> = not_running.map(View::key).filter(|key| run.in_flight(key)).collect();
+
     // In a completed pod, the only steps in flight are those that have yet to report a start. Let them finish.
-    let done = run.history.failure.is_none() && run.input.pod.metadata.deletion_timestamp.is_none();
-    let cancelled: &[SequenceKey] = if done && ending.deadline > run.input.now { &[] } else { &keys };
-    for key in cancelled {
-        run.urgent(key.clone(), Vec::new(), ending.since);
+    let has_completed = run.history.failure.is_none() && run.input.pod.metadata.deletion_timestamp.is_none();
+    if !has_completed || ending.deadline <= run.input.now {
+        for key in &keys {
+            run.urgent(key.clone(), Vec::new(), ending.since);
+        }
     }
+
     !keys.is_empty()
 }
 
 /// Releases the pod's resources. Containers are kept until the pod is deleted or its eviction is reported. Logs are
 /// kept longer.
 fn tear_down(run: &mut PlanRun<'_>) {
-    let (observed, pod) = (run.input.observed, run.input.pod);
     if super::volumes::cancel(run) || run.must_wait("teardown") || run.history.confirmed {
         return;
     }
+
+    let steps = teardown_steps(run);
+    if !steps.is_empty() {
+        // The deadline cancels any setup steps that are still in flight.
+        let since = run.history.ending.as_ref().map_or(run.input.now, |ending| ending.since);
+        run.urgent(SequenceKey::Pod, steps, since);
+    }
+}
+
+fn teardown_steps(run: &PlanRun<'_>) -> Vec<Step> {
+    let observed = run.input.observed;
+    let pod = run.input.pod;
     let deleted = pod.metadata.deletion_timestamp.is_some();
-    let ready = observed.sandboxes.iter().filter(|one| one.ready);
-    let mut steps: Vec<Step> = ready.map(|one| Step::StopSandbox { id: one.id.clone() }).collect();
+
+    let ready = observed.sandboxes.iter().filter(|sandbox| sandbox.ready);
+    let mut steps: Vec<Step> = ready.map(|sandbox| Step::StopSandbox { id: sandbox.id.clone() }).collect();
     if deleted || is_eviction_reported(run) {
         // Keep the logs, because a client may still be reading them.
-        steps.extend(observed.containers.iter().map(|one| exited::remove(one, None)));
+        steps.extend(observed.containers.iter().map(|container| exited::remove(container, None)));
     }
     if deleted {
-        steps.extend(observed.sandboxes.iter().map(|one| Step::RemoveSandbox { id: one.id.clone() }));
+        steps.extend(observed.sandboxes.iter().map(|sandbox| Step::RemoveSandbox { id: sandbox.id.clone() }));
     }
-    steps.extend(observed.has_devices.then_some(Step::ReleaseClaims));
-    steps.extend(observed.network.as_ref().map(|_| Step::DetachNetwork));
+
+    if observed.has_devices {
+        steps.push(Step::ReleaseClaims);
+    }
+    if observed.network.is_some() {
+        steps.push(Step::DetachNetwork);
+    }
     if !run.history.torn_down || !observed.volumes.is_empty() {
         steps.push(Step::RemoveVolumes);
     }
+
     if deleted && steps.is_empty() {
         steps.push(Step::ConfirmDeletion { uid: pod.metadata.uid.clone() });
     }
-    let since = run.history.ending.as_ref().map_or(run.input.now, |ending| ending.since);
-    if !steps.is_empty() {
-        // Cancel any setup steps that are still in flight.
-        run.urgent(SequenceKey::Pod, steps, since);
-    }
+    steps
 }
 
 /// Returns whether the API already shows the pod as evicted. Its containers can then be removed, which frees the disk

@@ -5,6 +5,7 @@ use jiff::Timestamp;
 
 use super::Input;
 use crate::PodHistory;
+use crate::event::PodEvent;
 use crate::model::{Container, Kind, Pod, RestartPolicy, RestartRule};
 use crate::observed::{self, ContainerState, Exit};
 use crate::probe::ProbeKind;
@@ -63,16 +64,18 @@ pub(crate) struct View<'a> {
 
 impl<'a> View<'a> {
     pub(crate) fn of(input: &Input<'a>, history: &PodHistory, kind: Kind, spec: &'a Container) -> Self {
-        let remembered = history.containers.get(&spec.name);
-        let since = remembered.map_or(0, |known| known.since);
-        let attempts = remembered.map_or(0, |known| known.attempts);
+        let container_history = history.containers.get(&spec.name);
+        let since = container_history.map_or(0, |history| history.since);
+        let attempts = container_history.map_or(0, |history| history.attempts);
 
         // If the latest attempt was removed, an earlier one must not take its place.
         let latest = since.max(attempts.saturating_sub(1));
-        let all = input.observed.containers.iter().filter(|container| container.name == spec.name);
-        let newest =
-            all.clone().filter(|container| container.attempt >= latest).max_by_key(|container| container.attempt);
-        let previous = all
+        let containers = input.observed.containers.iter().filter(|container| container.name == spec.name);
+        let newest = containers
+            .clone()
+            .filter(|container| container.attempt >= latest)
+            .max_by_key(|container| container.attempt);
+        let previous = containers
             .filter(|container| newest.is_none_or(|newest| container.attempt < newest.attempt))
             .filter_map(|container| match &container.state {
                 ContainerState::Exited(exit) => Some((container, exit)),
@@ -81,7 +84,7 @@ impl<'a> View<'a> {
             .max_by_key(|(container, _)| container.attempt);
 
         let attempt = newest.map_or(latest, |container| container.attempt);
-        let has_message = remembered.is_some_and(|known| known.messages.contains_key(&attempt));
+        let has_message = container_history.is_some_and(|history| history.messages.contains_key(&attempt));
         let state = match newest.map(|container| &container.state) {
             None if attempts > since => AttemptState::Lost,
             None => AttemptState::Absent,
@@ -91,7 +94,7 @@ impl<'a> View<'a> {
             Some(ContainerState::Exited(exit)) => AttemptState::Reading(exit),
         };
 
-        let stop = remembered.and_then(|known| known.stop.as_ref()).filter(|stop| stop.attempt == attempt);
+        let stop = container_history.and_then(|history| history.stop.as_ref()).filter(|stop| stop.attempt == attempt);
         let replaced =
             stop.is_some() && newest.is_some_and(|container| needs_replacement(input.pod, history, container, spec));
         let status = input.history.last_status.as_ref().map_or(input.pod.stored_status(), PodStatus::of);
@@ -103,7 +106,7 @@ impl<'a> View<'a> {
             previous,
             state,
             reported: reported::container(status, kind, &spec.name),
-            stopping: remembered.is_some_and(|known| known.killing_reported == Some(attempt)),
+            stopping: container_history.is_some_and(|history| history.killing_reported == Some(attempt)),
             must_restart: replaced || stop.is_some_and(|stop| stop.restart),
             replaced,
             since,
@@ -138,23 +141,28 @@ impl<'a> View<'a> {
         self.kind == Kind::Init && self.spec.is_sidecar()
     }
 
-    /// Returns the kind and name that identify the container in Events.
-    pub(crate) fn event_ref(&self) -> (Kind, &'a str) {
-        (self.kind, &self.spec.name)
+    /// Creates an informational Event about the container.
+    pub(crate) fn normal(&self, reason: &'static str, message: String) -> PodEvent {
+        PodEvent::normal(reason, message).for_container(self.kind, self.name())
+    }
+
+    /// Creates a warning about the container.
+    pub(crate) fn warning(&self, reason: &'static str, message: String) -> PodEvent {
+        PodEvent::warning(reason, message).for_container(self.kind, self.name())
     }
 
     /// Returns the latest attempt number.
     pub(crate) fn attempt(&self) -> Option<u32> {
-        self.newest.map(|one| one.attempt)
+        self.newest.map(|container| container.attempt)
     }
 
     pub(crate) fn target(&self) -> Target {
-        let id = self.newest.map(|one| one.id.clone());
+        let id = self.newest.map(|container| container.id.clone());
         Target { name: self.spec.name.clone(), attempt: self.attempt().unwrap_or_default(), id }
     }
 
     pub(crate) fn is_in(&self, sandbox: &observed::Sandbox) -> bool {
-        self.newest.is_some_and(|one| one.sandbox == sandbox.id)
+        self.newest.is_some_and(|container| container.sandbox == sandbox.id)
     }
 
     /// Returns when the container started, if it is running or its termination message is being read.
@@ -211,8 +219,8 @@ impl<'a> View<'a> {
     }
 
     /// Returns whether an earlier attempt was stopped because another container triggered a restart of all.
-    pub(crate) fn was_restarted_by_other(&self, one: &observed::Container, exit: &Exit) -> bool {
-        one.attempt < self.since && !self.restarts_all(exit)
+    pub(crate) fn was_restarted_by_other(&self, container: &observed::Container, exit: &Exit) -> bool {
+        container.attempt < self.since && !self.restarts_all(exit)
     }
 
     /// Returns whether a restart of all containers ended an earlier attempt.
@@ -222,10 +230,16 @@ impl<'a> View<'a> {
 
     /// Returns whether the startup probe has succeeded and the postStart hook has finished.
     pub(crate) fn started(&self, input: &Input<'_>, history: &PodHistory) -> bool {
-        let Some(attempt) = self.attempt().filter(|_| self.running_since().is_some()) else { return false };
-        let probed = ProbeKind::Startup.of(self.spec).is_none()
-            || result(history, self.name(), ProbeKind::Startup, attempt) == Some(true);
-        probed && !self.awaits_hook(input, history)
+        self.running_since().is_some() && self.passes(ProbeKind::Startup, history) && !self.awaits_hook(input, history)
+    }
+
+    /// Returns whether the latest attempt passes a probe. A container without the probe always does.
+    fn passes(&self, kind: ProbeKind, history: &PodHistory) -> bool {
+        if kind.of(self.spec).is_none() {
+            return true;
+        }
+
+        self.attempt().is_some_and(|attempt| result(history, self.name(), kind, attempt) == Some(true))
     }
 
     /// Returns whether the postStart hook is running, or the attempt is being stopped before the hook succeeded.
@@ -234,7 +248,8 @@ impl<'a> View<'a> {
             return false;
         }
 
-        let succeeded = history.containers.get(self.name()).is_some_and(|known| known.started_hook == self.attempt());
+        let succeeded =
+            history.containers.get(self.name()).is_some_and(|history| history.started_hook == self.attempt());
         !succeeded && (self.stopping || input.in_flight.contains(&self.key()))
     }
 
@@ -243,26 +258,30 @@ impl<'a> View<'a> {
         if self.is_regular_init() {
             return self.exit_code() == Some(0);
         }
-        let probe_kind = ProbeKind::Readiness;
-        let probed = probe_kind.of(self.spec).is_none()
-            || self.attempt().is_some_and(|attempt| result(history, self.name(), probe_kind, attempt) == Some(true));
-        (self.kind == Kind::Main || self.is_sidecar()) && probed && self.started(input, history)
+
+        self.kind != Kind::Ephemeral && self.passes(ProbeKind::Readiness, history) && self.started(input, history)
     }
 }
 
 /// Returns whether a spec change requires a new container.
-pub(crate) fn needs_replacement(pod: &Pod, history: &PodHistory, one: &observed::Container, spec: &Container) -> bool {
-    has_other_image(one, spec)
-        || (!spec.resize_policy.is_empty() && applied::action(pod, history, one, spec) == Some(ResizeAction::Restart))
+pub(crate) fn needs_replacement(
+    pod: &Pod,
+    history: &PodHistory,
+    container: &observed::Container,
+    spec: &Container,
+) -> bool {
+    has_other_image(container, spec)
+        || (!spec.resize_policy.is_empty()
+            && applied::action(pod, history, container, spec) == Some(ResizeAction::Restart))
 }
 
 /// Returns whether the spec's image differs from the container's.
-pub(crate) fn has_other_image(one: &observed::Container, spec: &Container) -> bool {
-    one.labels.get(IMAGE_LABEL).is_some_and(|image| *image != spec.image)
+pub(crate) fn has_other_image(container: &observed::Container, spec: &Container) -> bool {
+    container.labels.get(IMAGE_LABEL).is_some_and(|image| *image != spec.image)
 }
 
 /// Returns the current result of a probe for an attempt.
 pub(crate) fn result(history: &PodHistory, name: &str, probe_kind: ProbeKind, attempt: u32) -> Option<bool> {
     let state = history.containers.get(name)?.probes.get(&probe_kind)?;
-    state.result.filter(|_| state.attempt == attempt)
+    if state.attempt == attempt { state.result } else { None }
 }

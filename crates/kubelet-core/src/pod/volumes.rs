@@ -8,7 +8,6 @@ use api::gotext::quote;
 use super::launch::pod_ips;
 use super::run::PlanRun;
 use super::view::View;
-use crate::env::Sources;
 use crate::event::PodEvent;
 use crate::model::{self, Kind, Pod};
 use crate::step::{SequenceKey, Step};
@@ -24,7 +23,7 @@ const PULL_DELAY_MAX: Duration = Duration::from_secs(300);
 pub(super) fn reconcile(run: &mut PlanRun<'_>) -> bool {
     let input = run.input;
     let pod_ips = pod_ips(run);
-    let sources = Sources { pod: input.pod, pod_ips: &pod_ips, references: input.references, node: input.node };
+    let sources = run.sources(&pod_ips);
 
     let mut can_start = true;
     for spec in &input.pod.spec.volumes {
@@ -55,7 +54,7 @@ pub(super) fn reconcile(run: &mut PlanRun<'_>) -> bool {
 pub(super) fn refresh_files(run: &mut PlanRun<'_>) {
     let input = run.input;
     let pod_ips = pod_ips(run);
-    let sources = Sources { pod: input.pod, pod_ips: &pod_ips, references: input.references, node: input.node };
+    let sources = run.sources(&pod_ips);
 
     for spec in input.pod.spec.volumes.iter().filter(|spec| spec.has_generated_files()) {
         // A missing source is not reported, because it is often deleted together with the pod.
@@ -72,8 +71,8 @@ pub(super) fn refresh_files(run: &mut PlanRun<'_>) {
 fn may_be_new_local_volume(pod: &Pod, spec: &model::Volume, planned: &Result<Volume, VolumeError>) -> bool {
     match planned {
         Ok(volume) => matches!(volume.source, Source::Persistent { create: true, .. }),
-        Err(VolumeError::Waiting(_)) => spec.claim(&pod.metadata.name).is_some(),
-        Err(VolumeError::Failed(_)) => false,
+        Err(VolumeError::Waiting(_)) => spec.claim_name(&pod.metadata.name).is_some(),
+        Err(_) => false,
     }
 }
 
@@ -112,7 +111,9 @@ fn update(run: &mut PlanRun<'_>, volume: Volume) -> bool {
 }
 
 fn report_unresolved(run: &mut PlanRun<'_>, name: &str, error: &VolumeError) {
-    let VolumeError::Failed(reason) = error else { return };
+    if matches!(error, VolumeError::Waiting(_)) {
+        return;
+    }
 
     // The backoff limits only the Events. A missing object is used as soon as it appears.
     let key = source_key(name);
@@ -120,7 +121,7 @@ fn report_unresolved(run: &mut PlanRun<'_>, name: &str, error: &VolumeError) {
         return;
     }
 
-    let message = format!("MountVolume.SetUp failed for volume {} : {reason}", quote(name));
+    let message = format!("MountVolume.SetUp failed for volume {} : {error}", quote(name));
     run.failed_for(&key, &message, REPORT_INTERVAL_MAX);
     run.event(PodEvent::warning("FailedMount", message));
 

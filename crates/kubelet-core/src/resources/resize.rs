@@ -9,14 +9,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::condition;
-use api::kinds::read::{items, plain, text};
+use api::kinds::read::plain;
 use api_json::{Map, Value, json};
+use api_views::{Node, PodCondition};
+use jiff::Timestamp;
 
 use crate::model::{Container, Pod, Resources};
 use crate::node::admission::{InsufficientResource, insufficient_resource};
 use crate::pod_history::PodHistory;
 use crate::resources::{Qos, qos, total};
+use crate::status::reported;
 
 pub(crate) mod applied;
 
@@ -60,76 +62,120 @@ pub struct AdmittedPod {
     pub allocated: Arc<Pod>,
 }
 
+/// The order in which pending resizes are admitted, as upstream. The fields are compared in order, lowest first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank<'a> {
+    increases_requests: bool,
+    priority: Reverse<i64>,
+    is_guaranteed: Reverse<bool>,
+    /// Whether the status does not show the resize as pending yet.
+    is_new: bool,
+    pending_since: Option<&'a str>,
+    created_at: Option<Timestamp>,
+    name: &'a str,
+    uid: &'a str,
+}
+
 impl AdmittedPod {
     /// Pairs a pod with its allocation.
     #[must_use]
     pub fn new(desired: Arc<Pod>, allocation: &Allocation) -> Self {
-        let resized = is_requested(&desired, allocation).then(|| with_allocation(&desired, allocation).into());
-        Self { allocated: resized.unwrap_or_else(|| desired.clone()), desired }
+        let allocated = if is_requested(&desired, allocation) {
+            Arc::new(with_allocation(&desired, allocation))
+        } else {
+            desired.clone()
+        };
+
+        Self { desired, allocated }
     }
 
     fn has_pending_resize(&self) -> bool {
         !Arc::ptr_eq(&self.desired, &self.allocated) && self.desired.metadata.deletion_timestamp.is_none()
     }
 
-    /// Returns the order in which pending resizes are admitted, as upstream: those that increase no request, then by
-    /// priority, then Guaranteed pods, then the longest pending.
-    fn rank(&self) -> impl Ord + '_ {
+    fn increases_requests(&self) -> bool {
+        let desired = total::requests(&self.desired);
+        let allocated = total::requests(&self.allocated);
+
+        let nanos = |amounts: &total::Amounts, name: &str| amounts.get(name).map_or(0, |amount| amount.nanos());
+        RESIZABLE.iter().any(|name| nanos(&desired, name) > nanos(&allocated, name))
+    }
+
+    fn rank(&self) -> Rank<'_> {
         let pod = &*self.desired;
-        let (desired, allocated) = (total::requests(pod), total::requests(&self.allocated));
-        let increases = RESIZABLE.iter().any(|name| {
-            let nanos = |all: &total::Amounts| all.get(*name).map_or(0, |amount| amount.nanos());
-            nanos(&desired) > nanos(&allocated)
-        });
-        let pending = condition::find(items(&pod.status, "/conditions"), "PodResizePending");
-        let since = pending.map(|pending| text(pending, "/lastTransitionTime"));
-        let priority = Reverse(pod.spec.priority.unwrap_or_default());
-        let age = (since.is_none(), since, pod.metadata.creation_timestamp, &pod.metadata.name);
-        (increases, priority, qos(pod) != Qos::Guaranteed, age, &pod.metadata.uid)
+        let pending = reported::condition(pod.stored_status(), "PodResizePending");
+
+        Rank {
+            increases_requests: self.increases_requests(),
+            priority: Reverse(pod.spec.priority.unwrap_or_default()),
+            is_guaranteed: Reverse(qos(pod) == Qos::Guaranteed),
+            is_new: pending.is_none(),
+            pending_since: pending.map(PodCondition::last_transition_time),
+            created_at: pod.metadata.creation_timestamp,
+            name: &pod.metadata.name,
+            uid: &pod.metadata.uid,
+        }
     }
 }
 
 /// Returns whether the spec's resources differ from the allocated ones. A new pod has no allocation yet.
 #[must_use]
 pub fn is_requested(pod: &Pod, allocation: &Allocation) -> bool {
+    if allocation.is_empty() {
+        return false;
+    }
+
     let none = Resources::default();
     let differs = |name: &str, desired: &Resources| !applied::same(allocation.get(name).unwrap_or(&none), desired);
-    !allocation.is_empty()
-        && (containers(pod).any(|one| differs(&one.name, &one.resources))
-            || differs(POD_LEVEL, pod.spec.resources.as_ref().unwrap_or(&none)))
+    pod.regular_containers().any(|container| differs(&container.name, &container.resources))
+        || differs(POD_LEVEL, pod.spec.resources.as_ref().unwrap_or(&none))
 }
 
 /// Admits a resize if it fits alongside `others` and their pending resizes that take precedence.
 ///
 /// # Errors
 /// Returns why the resize is pending.
-pub fn admit_resize(pod: &AdmittedPod, others: &[AdmittedPod], node: Option<&Value>) -> Result<(), PendingResize> {
+pub fn admit_resize(pod: &AdmittedPod, others: &[AdmittedPod], node: Option<&Node>) -> Result<(), PendingResize> {
     let pending = |reason, message| Err(PendingResize { reason, message, summary: summary(&pod.desired) });
     let Some(node) = node else { return pending(DEFERRED, "The node's capacity is not known yet".to_owned()) };
+
     if let Some(InsufficientResource { name, requested, capacity, .. }) = insufficient_resource(&pod.desired, &[], node)
     {
         let message = format!("Node didn't have enough capacity: {name}, requested: {requested}, capacity: {capacity}");
         return pending("Infeasible", message);
     }
-    let mut running: Vec<Arc<Pod>> = others.iter().map(|other| other.allocated.clone()).collect();
-    let is_ahead = |at: &usize| others[*at].has_pending_resize() && others[*at].rank() < pod.rank();
-    let mut ahead: Vec<usize> = (0..others.len()).filter(is_ahead).collect();
-    ahead.sort_by_cached_key(|at| others[*at].rank());
-    for at in ahead {
-        // The other pod must fit alongside the rest, which includes this one.
-        running[at] = pod.allocated.clone();
-        let other = &others[at];
-        let fits = insufficient_resource(&other.desired, &running, node).is_none();
-        running[at] = if fits { other.desired.clone() } else { other.allocated.clone() };
+
+    let running = after_earlier_resizes(pod, others, node);
+    match insufficient_resource(&pod.desired, &running, node) {
+        Some(shortage) => pending(DEFERRED, shortage.to_string()),
+        None => Ok(()),
     }
-    insufficient_resource(&pod.desired, &running, node).map_or(Ok(()), |lack| pending(DEFERRED, lack.to_string()))
+}
+
+/// Returns the other pods as they will be once the resizes that take precedence over `pod`'s have been admitted.
+fn after_earlier_resizes(pod: &AdmittedPod, others: &[AdmittedPod], node: &Node) -> Vec<Arc<Pod>> {
+    let is_ahead = |index: &usize| others[*index].has_pending_resize() && others[*index].rank() < pod.rank();
+    let mut ahead: Vec<usize> = (0..others.len()).filter(is_ahead).collect();
+    ahead.sort_by_cached_key(|index| others[*index].rank());
+
+    let mut running: Vec<Arc<Pod>> = others.iter().map(|other| other.allocated.clone()).collect();
+    for index in ahead {
+        // The other pod must fit alongside the rest, which includes this one.
+        running[index] = pod.allocated.clone();
+        let other = &others[index];
+        let fits = insufficient_resource(&other.desired, &running, node).is_none();
+        running[index] = if fits { other.desired.clone() } else { other.allocated.clone() };
+    }
+
+    running
 }
 
 /// Returns the resources in a pod's spec.
 #[must_use]
 pub fn allocation_of(pod: &Pod) -> Allocation {
     let pod_level = pod.spec.resources.iter().map(|resources| (POD_LEVEL.to_owned(), resources.clone()));
-    containers(pod).map(|one| (one.name.clone(), one.resources.clone())).chain(pod_level).collect()
+    let containers = pod.regular_containers().map(|container| (container.name.clone(), container.resources.clone()));
+    containers.chain(pod_level).collect()
 }
 
 /// Returns a copy of the pod with the resources of `allocation`.
@@ -140,6 +186,7 @@ pub(crate) fn with_allocation(pod: &Pod, allocation: &Allocation) -> Pod {
             container.resources = allocated.clone();
         }
     }
+
     pod.spec.resources = allocation.get(POD_LEVEL).cloned();
     pod
 }
@@ -154,29 +201,29 @@ pub(crate) fn record_allocation(pod: &Pod, history: &mut PodHistory) {
     }
 }
 
-fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
-    pod.spec.init_containers.iter().chain(&pod.spec.containers)
-}
-
 /// Returns a pod's resources in the form used in Events.
 pub(crate) fn summary(pod: &Pod) -> Value {
-    let shown = |resources: &Resources| {
-        let lists = [("limits", &resources.limits), ("requests", &resources.requests)];
-        let list = |(name, list): (&str, &BTreeMap<String, Value>)| {
-            let amounts: Map = list.iter().map(|(name, one)| (name.clone(), plain(one).into())).collect();
-            (!amounts.is_empty()).then(|| (name.to_owned(), amounts.into()))
-        };
-        Value::Object(lists.into_iter().filter_map(list).collect())
-    };
-    let one = |one: &Container| json!({ "name": one.name, "resources": shown(&one.resources) });
-    let mut all = json!({ "containers": pod.spec.containers.iter().map(one).collect::<Vec<_>>() });
+    let mut summary = json!({ "containers": pod.spec.containers.iter().map(container_summary).collect::<Vec<_>>() });
     if !pod.spec.init_containers.is_empty() {
-        all["initContainers"] = pod.spec.init_containers.iter().map(one).collect();
+        summary["initContainers"] = pod.spec.init_containers.iter().map(container_summary).collect();
     }
     if pod.metadata.generation > 0 {
-        all["generation"] = pod.metadata.generation.into();
+        summary["generation"] = pod.metadata.generation.into();
     }
-    all
+
+    summary
+}
+
+fn container_summary(container: &Container) -> Value {
+    let mut resources = Map::new();
+    for (field, list) in [("limits", &container.resources.limits), ("requests", &container.resources.requests)] {
+        if !list.is_empty() {
+            let amounts: Map = list.iter().map(|(name, amount)| (name.clone(), plain(amount).into())).collect();
+            resources.insert(field, amounts.into());
+        }
+    }
+
+    json!({ "name": container.name, "resources": resources })
 }
 
 #[cfg(test)]
@@ -189,13 +236,16 @@ mod tests {
 
     /// Returns a pod that has been allocated 1 CPU.
     fn admitted(desired: &Value) -> AdmittedPod {
-        AdmittedPod::new(Pod::read(desired).unwrap().into(), &allocation_of(&Pod::read(&object("1")).unwrap()))
+        AdmittedPod::new(
+            Pod::read(api_views::Pod::of(desired)).unwrap().into(),
+            &allocation_of(&Pod::read(api_views::Pod::of(&object("1"))).unwrap()),
+        )
     }
 
     /// Admits a resize on a node with 4 CPUs and one other pod.
     fn admit(pod: &Value, other: &Value) -> Result<(), String> {
         let node = json!({ "status": { "allocatable": { "cpu": "4", "pods": "10" } } });
-        let result = admit_resize(&admitted(pod), &[admitted(other)], Some(&node));
+        let result = admit_resize(&admitted(pod), &[admitted(other)], Some(Node::of(&node)));
         result.map_err(|pending| format!("{}: {}", pending.reason, pending.message))
     }
 

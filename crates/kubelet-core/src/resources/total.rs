@@ -13,57 +13,67 @@ use crate::model::{Pod, Resources as ResourceRequirements};
 /// Amounts by resource.
 pub(crate) type Amounts = BTreeMap<String, Quantity>;
 
-/// Returns a pod's effective requests or limits, as selected by `of`, without overhead. Pod-level resources override
+/// Returns a pod's effective requests or limits, as chosen by `select`, without overhead. Pod-level resources override
 /// the containers' total.
-pub(crate) fn total(pod: &Pod, of: fn(&ResourceRequirements) -> &BTreeMap<String, Value>) -> Amounts {
-    let mut all = of_containers(pod, of);
-    all.extend(pod.spec.resources.iter().flat_map(|whole| amounts(of(whole))));
-    all
+pub(crate) fn total(pod: &Pod, select: fn(&ResourceRequirements) -> &BTreeMap<String, Value>) -> Amounts {
+    let mut sum = of_containers(pod, select);
+    if let Some(pod_level) = &pod.spec.resources {
+        sum.extend(amounts(select(pod_level)));
+    }
+    sum
 }
 
 /// Returns the largest sum of requests or limits over containers that run at the same time.
-pub(super) fn of_containers(pod: &Pod, of: fn(&ResourceRequirements) -> &BTreeMap<String, Value>) -> Amounts {
-    let (mut running, mut sidecars, mut peak) = (Amounts::new(), Amounts::new(), Amounts::new());
-    for one in &pod.spec.containers {
-        add(&mut running, of(&one.resources));
+pub(super) fn of_containers(pod: &Pod, select: fn(&ResourceRequirements) -> &BTreeMap<String, Value>) -> Amounts {
+    let mut running = Amounts::new();
+    for container in &pod.spec.containers {
+        add(&mut running, select(&container.resources));
     }
-    for one in &pod.spec.init_containers {
-        if one.is_sidecar() {
-            add(&mut running, of(&one.resources));
-            add(&mut sidecars, of(&one.resources));
+
+    let mut sidecars = Amounts::new();
+    let mut peak = Amounts::new();
+    for container in &pod.spec.init_containers {
+        if container.is_sidecar() {
+            add(&mut running, select(&container.resources));
+            add(&mut sidecars, select(&container.resources));
             raise(&mut peak, &sidecars);
         } else {
             // An init container runs alongside the sidecars that started before it.
-            let mut beside = sidecars.clone();
-            add(&mut beside, of(&one.resources));
-            raise(&mut peak, &beside);
+            let mut concurrent = sidecars.clone();
+            add(&mut concurrent, select(&container.resources));
+            raise(&mut peak, &concurrent);
         }
     }
+
     raise(&mut peak, &running);
     peak
 }
 
 /// Returns a pod's requests including overhead.
 pub(crate) fn requests(pod: &Pod) -> Amounts {
-    let mut all = total(pod, |one| &one.requests);
-    add(&mut all, &pod.spec.overhead);
-    all
+    let mut sum = total(pod, |resources| &resources.requests);
+    add(&mut sum, &pod.spec.overhead);
+    sum
 }
 
 /// Returns the limits of the pod cgroup including overhead. CPU and memory are limited only if the pod or every
 /// container has a limit.
 pub(crate) fn limits(pod: &Pod) -> Amounts {
-    let has_limit = |resources: &ResourceRequirements, name: &str| positive(&resources.limits, name).is_some();
-    let is_limited = |name: &str| {
-        pod.spec.resources.as_ref().is_some_and(|whole| has_limit(whole, name))
-            || pod.spec.init_containers.iter().chain(&pod.spec.containers).all(|one| has_limit(&one.resources, name))
-    };
-    let mut all = total(pod, |one| &one.limits);
-    all.retain(|name, _| !matches!(name.as_str(), "cpu" | "memory") || is_limited(name));
+    let mut sum = total(pod, |resources| &resources.limits);
+    sum.retain(|name, _| !matches!(name.as_str(), "cpu" | "memory") || is_limited(pod, name));
+
     for (name, overhead) in amounts(&pod.spec.overhead) {
-        all.entry(name).and_modify(|limit| *limit = limit.plus(&overhead));
+        sum.entry(name).and_modify(|limit| *limit = limit.plus(&overhead));
     }
-    all
+    sum
+}
+
+/// Returns whether the pod or every container has a limit for a resource.
+pub(super) fn is_limited(pod: &Pod, name: &str) -> bool {
+    let has_limit = |resources: &ResourceRequirements| positive(&resources.limits, name).is_some();
+
+    pod.spec.resources.as_ref().is_some_and(has_limit)
+        || pod.regular_containers().all(|container| has_limit(&container.resources))
 }
 
 /// Adds a list to a sum.
@@ -78,6 +88,7 @@ fn amounts(list: &BTreeMap<String, Value>) -> impl Iterator<Item = (String, Quan
     list.keys().filter_map(|name| Some((name.clone(), quantity(list, name)?)))
 }
 
+/// Raises each amount in `peak` to at least that in `other`.
 fn raise(peak: &mut Amounts, other: &Amounts) {
     for (name, amount) in other {
         if peak.get(name).is_none_or(|old| old.nanos() < amount.nanos()) {

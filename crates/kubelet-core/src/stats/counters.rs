@@ -2,19 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use api::kinds::read::{items, text};
-use api_json::Value;
+use api_views::{ContainerStateTerminated, PodStatus};
 
 use super::exposition::Page;
 use crate::model::{Kind, Pod};
+use crate::status::reported;
 use crate::step::{Outcome, Step, StepResult};
 
-/// The `container_type` label and the status list of each kind of container.
-const KINDS: [(Kind, &str, &str); 3] = [
-    (Kind::Main, "container", "/containerStatuses"),
-    (Kind::Init, "init_container", "/initContainerStatuses"),
-    (Kind::Ephemeral, "ephemeral_container", "/ephemeralContainerStatuses"),
-];
+/// The labels under which a container's exit is counted.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Termination {
+    container_type: &'static str,
+    exit_code: i64,
+    reason: String,
+}
 
 /// Counters of pod and container lifecycle events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,8 +28,7 @@ pub struct LifecycleCounters {
     containers: BTreeMap<&'static str, u64>,
     /// By container type and error code.
     container_errors: BTreeMap<(&'static str, &'static str), u64>,
-    /// By container type, exit code and reason.
-    terminations: BTreeMap<(&'static str, i64, String), u64>,
+    terminations: BTreeMap<Termination, u64>,
     /// Node-pressure evictions by signal.
     evictions: BTreeMap<&'static str, u64>,
 }
@@ -36,43 +36,61 @@ pub struct LifecycleCounters {
 impl LifecycleCounters {
     /// Counts the attempts to start a sandbox or container in a pod's step results.
     pub fn count_starts(&mut self, pod: &Pod, results: &[StepResult]) {
-        let user_namespaced = u64::from(pod.spec.host_users == Some(false));
         for result in results {
             let failed = matches!(result.outcome, Outcome::Failed { .. });
+
             // An attempt is counted at the step that ends it.
-            let (name, code) = match (&result.step, failed) {
-                (Step::RunSandbox { .. }, _) | (Step::AttachNetwork | Step::SetPodResources { .. }, true) => {
-                    self.pods += 1;
-                    self.pod_errors += u64::from(failed);
-                    self.user_namespaced_pods += user_namespaced;
-                    self.user_namespaced_pod_errors += user_namespaced * u64::from(failed);
-                    continue;
+            match &result.step {
+                Step::RunSandbox { .. } => self.count_sandbox(pod, failed),
+                Step::StartContainer(target) => {
+                    self.count_container(pod, &target.name, failed.then_some("RunContainerError"))
                 }
-                (Step::PullImage { container, .. }, true) => (container, "ErrImagePull"),
-                (Step::PrepareContainer { name, .. }, true) => (name, "CreateContainerConfigError"),
-                (Step::CreateContainer(spec), true) => (&spec.name, "CreateContainerError"),
-                (Step::StartContainer(target), _) => (&target.name, "RunContainerError"),
-                _ => continue,
-            };
-            let kind = pod.container(name).map(|(kind, _)| kind);
-            let Some((_, container_type, _)) = KINDS.into_iter().find(|(known, ..)| Some(*known) == kind) else {
-                continue;
-            };
-            *self.containers.entry(container_type).or_default() += 1;
-            if failed {
-                *self.container_errors.entry((container_type, code)).or_default() += 1;
-                self.user_namespaced_pod_errors += user_namespaced;
+                _ if !failed => {}
+                Step::AttachNetwork | Step::SetPodResources { .. } => self.count_sandbox(pod, failed),
+                Step::PullImage { container, .. } => self.count_container(pod, container, Some("ErrImagePull")),
+                Step::PrepareContainer { name, .. } => {
+                    self.count_container(pod, name, Some("CreateContainerConfigError"))
+                }
+                Step::CreateContainer(spec) => self.count_container(pod, &spec.name, Some("CreateContainerError")),
+                _ => {}
             }
         }
     }
 
+    fn count_sandbox(&mut self, pod: &Pod, failed: bool) {
+        self.pods += 1;
+        self.pod_errors += u64::from(failed);
+
+        if pod.spec.host_users == Some(false) {
+            self.user_namespaced_pods += 1;
+            self.user_namespaced_pod_errors += u64::from(failed);
+        }
+    }
+
+    fn count_container(&mut self, pod: &Pod, name: &str, error_code: Option<&'static str>) {
+        let Some((kind, _)) = pod.container(name) else { return };
+        *self.containers.entry(container_type(kind)).or_default() += 1;
+
+        let Some(code) = error_code else { return };
+        *self.container_errors.entry((container_type(kind), code)).or_default() += 1;
+        if pod.spec.host_users == Some(false) {
+            self.user_namespaced_pod_errors += 1;
+        }
+    }
+
     /// Counts the terminated containers that the `new` pod status has and the `old` one does not.
-    pub fn count_terminations(&mut self, old: &Value, new: &Value) {
-        for (_, container_type, list) in KINDS {
-            let is_new = |one: &&Value| terminated(old, list).all(|known| known["containerID"] != one["containerID"]);
-            for one in terminated(new, list).filter(is_new) {
-                let key =
-                    (container_type, one["exitCode"].as_i64().unwrap_or_default(), text(one, "/reason").to_owned());
+    pub fn count_terminations(&mut self, old: &PodStatus, new: &PodStatus) {
+        for kind in [Kind::Main, Kind::Init, Kind::Ephemeral] {
+            for exit in terminated(new, kind) {
+                if terminated(old, kind).any(|counted| counted.container_id() == exit.container_id()) {
+                    continue;
+                }
+
+                let key = Termination {
+                    container_type: container_type(kind),
+                    exit_code: exit.exit_code(),
+                    reason: exit.reason().to_owned(),
+                };
                 *self.terminations.entry(key).or_default() += 1;
             }
         }
@@ -100,34 +118,45 @@ impl LifecycleCounters {
         ] {
             page.family(name, "counter", help).add(&[], count);
         }
+
         let mut family = page.family("kubelet_started_containers_total", "counter", "Attempts to start a container");
         for (container_type, count) in &self.containers {
             family.add(&[("container_type", container_type)], count);
         }
+
         let mut family =
             page.family("kubelet_started_containers_errors_total", "counter", "Failed attempts to start a container");
         for ((container_type, code), count) in &self.container_errors {
             family.add(&[("code", code), ("container_type", container_type)], count);
         }
+
         let mut family = page.family("kubelet_evictions", "counter", "Pods evicted because of node pressure");
         for (signal, count) in &self.evictions {
             family.add(&[("eviction_signal", signal)], count);
         }
+
         let mut family = page.family("kubelet_terminated_containers_total", "counter", "Container terminations");
-        for ((container_type, code, reason), count) in &self.terminations {
-            family.add(
-                &[("container_type", container_type), ("exit_code", &code.to_string()), ("reason", reason)],
-                count,
-            );
+        for (Termination { container_type, exit_code, reason }, count) in &self.terminations {
+            let exit_code = exit_code.to_string();
+            family.add(&[("container_type", container_type), ("exit_code", &exit_code), ("reason", reason)], count);
         }
+    }
+}
+
+fn container_type(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Main => "container",
+        Kind::Init => "init_container",
+        Kind::Ephemeral => "ephemeral_container",
     }
 }
 
 /// Returns the current and previous terminated states in a list of container statuses. A state without a container ID
 /// describes no observed exit.
-fn terminated<'a>(status: &'a Value, list: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    let states = items(status, list).iter().flat_map(|one| [&one["state"], &one["lastState"]]);
-    states.filter_map(|state| state.get("terminated")).filter(|one| one.get("containerID").is_some())
+fn terminated(status: &PodStatus, kind: Kind) -> impl Iterator<Item = &ContainerStateTerminated> {
+    let states =
+        reported::containers(status, kind).iter().flat_map(|container| [container.state(), container.last_state()]);
+    states.filter_map(|state| state.terminated_opt()).filter(|exit| exit.container_id_opt().is_some())
 }
 
 #[cfg(test)]
@@ -146,7 +175,7 @@ mod tests {
 
     #[test]
     fn counts_starts_and_their_errors() {
-        let pod = Pod::read(&json!({"spec": {"hostUsers": false, "initContainers": [{"name": "i"}]}})).unwrap();
+        let pod = Pod::read(&json!({"spec": {"hostUsers": false, "initContainers": [{"name": "i"}]}}).into()).unwrap();
         let at = Timestamp::UNIX_EPOCH;
         let result = |step, outcome| StepResult { step, started_at: at, finished_at: at, outcome };
         let start = || Step::StartContainer(Target { name: "i".into(), ..Target::default() });
@@ -183,7 +212,7 @@ mod tests {
         };
         let mut counters = LifecycleCounters::default();
         for pair in [json!({}), status("state", "0"), status("lastState", "0"), status("lastState", "1")].windows(2) {
-            counters.count_terminations(&pair[0], &pair[1]);
+            counters.count_terminations(PodStatus::of(&pair[0]), PodStatus::of(&pair[1]));
         }
         let expect =
             r#"kubelet_terminated_containers_total{container_type="container",exit_code="139",reason="Error"} 2"#;

@@ -48,12 +48,15 @@ impl Family<'_> {
     pub(super) fn add(&mut self, labels: Labels<'_>, value: impl Display) {
         let text = &mut self.page.text;
         text.push_str(self.name);
+
         for (index, (name, value)) in labels.iter().enumerate() {
-            let _ = write!(text, "{}{name}=\"{}\"", if index == 0 { '{' } else { ',' }, escaped(value));
+            let separator = if index == 0 { '{' } else { ',' };
+            let _ = write!(text, "{separator}{name}=\"{}\"", escaped(value));
         }
         if !labels.is_empty() {
             text.push('}');
         }
+
         let _ = match self.page.at {
             Some(at) => writeln!(text, " {value} {}", at.as_millisecond()),
             None => writeln!(text, " {value}"),

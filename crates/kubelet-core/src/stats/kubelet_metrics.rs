@@ -2,22 +2,48 @@
 //!
 //! See the kubelet metrics in <https://kubernetes.io/docs/reference/instrumentation/metrics/>.
 
+use super::NodeStats;
 use super::exposition::Page;
-use super::{Claim, NodeStats};
+use crate::node::Disk;
 
-/// A volume metric family: name, help text and value getter.
-pub(super) type VolumeMetric = (&'static str, &'static str, fn(&Claim) -> Option<i64>);
+/// A gauge with one series for each mounted claim.
+pub(super) struct VolumeMetric {
+    pub(super) name: &'static str,
+    help: &'static str,
+    pub(super) value: fn(&Disk) -> Option<i64>,
+}
 
 pub(super) const VOLUME_METRICS: &[VolumeMetric] = &[
-    ("kubelet_volume_stats_capacity_bytes", "Capacity of the volume, in bytes", |one| Some(one.disk.bytes)),
-    ("kubelet_volume_stats_available_bytes", "Available bytes in the volume", |one| Some(one.disk.bytes_free)),
-    ("kubelet_volume_stats_used_bytes", "Used bytes in the volume", |one| Some(one.disk.bytes - one.disk.bytes_free)),
-    ("kubelet_volume_stats_inodes", "Total inodes in the volume", |one| count(one.disk.inodes?.1)),
-    ("kubelet_volume_stats_inodes_free", "Free inodes in the volume", |one| count(one.disk.inodes?.0)),
-    ("kubelet_volume_stats_inodes_used", "Used inodes in the volume", |one| {
-        let (free, all) = one.disk.inodes?;
-        count(all.saturating_sub(free))
-    }),
+    VolumeMetric {
+        name: "kubelet_volume_stats_capacity_bytes",
+        help: "Capacity of the volume, in bytes",
+        value: |disk| Some(disk.bytes),
+    },
+    VolumeMetric {
+        name: "kubelet_volume_stats_available_bytes",
+        help: "Available bytes in the volume",
+        value: |disk| Some(disk.bytes_free),
+    },
+    VolumeMetric {
+        name: "kubelet_volume_stats_used_bytes",
+        help: "Used bytes in the volume",
+        value: |disk| Some(disk.bytes - disk.bytes_free),
+    },
+    VolumeMetric {
+        name: "kubelet_volume_stats_inodes",
+        help: "Total inodes in the volume",
+        value: |disk| count(disk.inodes?.total),
+    },
+    VolumeMetric {
+        name: "kubelet_volume_stats_inodes_free",
+        help: "Free inodes in the volume",
+        value: |disk| count(disk.inodes?.free),
+    },
+    VolumeMetric {
+        name: "kubelet_volume_stats_inodes_used",
+        help: "Used inodes in the volume",
+        value: |disk| count(disk.inodes?.used()),
+    },
 ];
 
 /// Renders the number of running pods and containers, the lifecycle counters, and the usage of each mounted claim.
@@ -26,19 +52,21 @@ pub fn kubelet_metrics(stats: &NodeStats) -> String {
     let mut page = Page::default();
     page.family("kubelet_node_name", "gauge", "The node's name").add(&[("node", &stats.node)], 1);
     page.family("kubelet_running_pods", "gauge", "Number of running pods").add(&[], stats.pods.len());
-    let running: usize = stats.pods.iter().map(|pod| pod.containers.len()).sum();
+
     let mut containers = page.family("kubelet_running_containers", "gauge", "Number of running containers");
-    containers.add(&[("container_state", "running")], running);
+    containers.add(&[("container_state", "running")], stats.containers().count());
+
     stats.counters.render(&mut page);
-    for (name, help, value) in VOLUME_METRICS {
-        let mut family = page.family(name, "gauge", help);
-        for pod in &stats.pods {
-            for claim in &pod.claims {
-                let labels = [("namespace", pod.namespace.as_str()), ("persistentvolumeclaim", &claim.name)];
-                value(claim).into_iter().for_each(|value| family.add(&labels, value));
+
+    for metric in VOLUME_METRICS {
+        let mut family = page.family(metric.name, "gauge", metric.help);
+        for (pod, claim) in stats.claims() {
+            if let Some(value) = (metric.value)(&claim.disk) {
+                family.add(&[("namespace", &pod.namespace), ("persistentvolumeclaim", &claim.name)], value);
             }
         }
     }
+
     page.text()
 }
 

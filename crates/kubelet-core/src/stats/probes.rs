@@ -7,8 +7,13 @@ use container_types::PodRef;
 use super::exposition::Page;
 use crate::probe::{ProbeKind, ProbeResult};
 
-/// A container name, and the `probe_type` and `result` labels.
-type Series = (String, &'static str, &'static str);
+/// The labels that distinguish a pod's counters.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Series {
+    container: String,
+    probe_type: &'static str,
+    result: &'static str,
+}
 
 /// Counters of probe results, by pod UID.
 #[derive(Debug, Default)]
@@ -17,18 +22,15 @@ pub struct ProbeCounters(BTreeMap<String, (PodRef, BTreeMap<Series, u64>)>);
 impl ProbeCounters {
     /// Counts one result.
     pub fn count(&mut self, pod: PodRef, container: &str, kind: ProbeKind, result: &ProbeResult) {
-        let kind = match kind {
-            ProbeKind::Startup => "Startup",
-            ProbeKind::Liveness => "Liveness",
-            ProbeKind::Readiness => "Readiness",
-        };
         let result = match result {
             ProbeResult::Success | ProbeResult::Warning(_) => "successful",
             ProbeResult::Failure(_) => "failed",
             ProbeResult::Error(_) => "unknown",
         };
+        let series = Series { container: container.to_owned(), probe_type: kind.as_str(), result };
+
         let (_, counts) = self.0.entry(pod.uid.clone()).or_insert((pod, BTreeMap::new()));
-        *counts.entry((container.to_owned(), kind, result)).or_default() += 1;
+        *counts.entry(series).or_default() += 1;
     }
 
     /// Removes the counters of a deleted pod.
@@ -41,19 +43,21 @@ impl ProbeCounters {
     pub fn render(&self) -> String {
         let mut page = Page::default();
         let mut family = page.family("prober_probe_total", "counter", "Probe results");
+
         for (pod, counts) in self.0.values() {
-            for ((container, kind, result), count) in counts {
+            for (Series { container, probe_type, result }, count) in counts {
                 let labels = [
                     ("container", container.as_str()),
                     ("namespace", &pod.namespace),
                     ("pod", &pod.name),
                     ("pod_uid", &pod.uid),
-                    ("probe_type", kind),
+                    ("probe_type", probe_type),
                     ("result", result),
                 ];
                 family.add(&labels, count);
             }
         }
+
         page.text()
     }
 }

@@ -7,54 +7,72 @@ use jiff::Timestamp;
 
 use super::{Claim, Container, Device, NodeStats, Pod, Usage};
 use crate::node::Disk;
+use crate::resources::NANOS_PER_UNIT;
+
+/// The time between two snapshots.
+#[derive(Clone, Copy)]
+struct Window {
+    end: Timestamp,
+    /// Zero if there is no earlier snapshot.
+    nanos: i128,
+}
+
+impl Window {
+    /// Returns the CPU usage within the window, in nanocores.
+    fn cpu_rate(self, usage: &Usage, previous: Option<&Usage>) -> Option<u64> {
+        if self.nanos <= 0 {
+            return None;
+        }
+
+        let used = usage.cpu_nanos.checked_sub(previous?.cpu_nanos)?;
+        u64::try_from(i128::from(used) * NANOS_PER_UNIT / self.nanos).ok()
+    }
+}
 
 /// Returns the usage of the node and its pods. CPU rates are computed against the earlier snapshot `before`.
 #[must_use]
 pub fn summary(stats: &NodeStats, before: Option<&NodeStats>) -> Value {
-    let at = stats.at;
-    let rate = |now: &Usage, then: Option<&Usage>| rate(now, then?, at, before?.at);
-    let (disk, images) = &stats.disks;
+    let nanos = before.map_or(0, |before| stats.at.duration_since(before.at).as_nanos());
+    let window = Window { end: stats.at, nanos };
+
+    let previous = |pod: &Pod| before?.pod(&pod.uid);
+    let pods: Vec<Value> = stats.pods.iter().map(|pod| pod_summary(window, pod, previous(pod))).collect();
+
+    json!({ "node": node_summary(window, stats, before), "pods": pods })
+}
+
+fn node_summary(window: Window, stats: &NodeStats, previous: Option<&NodeStats>) -> Value {
+    let at = window.end;
     let mut memory = memory(at, &stats.usage);
-    memory["availableBytes"] = stats.memory.1.into();
-    let pods = stats.pods.iter().map(|pod| {
-        let old = before.and_then(|before| before.pods.iter().find(|one| one.uid == pod.uid));
-        let containers = pod.containers.iter().map(|one| {
-            let old = old.and_then(|old| old.containers.iter().find(|other| other.id == one.id));
-            container(at, one, rate(&one.usage, old.map(|old| &old.usage)))
-        });
-        self::pod(at, pod, rate(&pod.usage, old.map(|old| &old.usage)), containers.collect())
-    });
+    memory["availableBytes"] = stats.memory_bytes_available.into();
+
     let mut node = json!({
         "nodeName": stats.node,
         "startTime": format_time(stats.started_at),
-        "cpu": cpu(at, &stats.usage, rate(&stats.usage, before.map(|before| &before.usage))),
+        "cpu": cpu(window, &stats.usage, previous.map(|previous| &previous.usage)),
         "memory": memory,
-        "fs": file_system(at, disk),
-        "runtime": { "imageFs": file_system(at, images.as_ref().unwrap_or(disk)) },
+        "fs": file_system(at, &stats.disk),
+        "runtime": { "imageFs": file_system(at, &stats.image_disk.unwrap_or(stats.disk)) },
     });
-    let mut set = |name: &str, value: Option<Value>| value.into_iter().for_each(|value| node[name] = value.clone());
-    set("network", network(at, &stats.devices));
-    set(
-        "rlimit",
-        stats.processes.map(|(now, most)| json!({ "time": format_time(at), "maxpid": most, "curproc": now })),
-    );
-    json!({ "node": node, "pods": pods.collect::<Vec<_>>() })
+    if let Some(network) = network(at, &stats.devices) {
+        node["network"] = network;
+    }
+    if let Some(pids) = stats.processes {
+        node["rlimit"] = json!({ "time": format_time(at), "maxpid": pids.limit, "curproc": pids.used });
+    }
+
+    node
 }
 
 fn format_time(at: Timestamp) -> String {
     at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// Returns the CPU usage between two snapshots, in nanocores.
-fn rate(now: &Usage, then: &Usage, at: Timestamp, before: Timestamp) -> Option<u64> {
-    let passed = u128::try_from(at.duration_since(before).as_nanos()).ok().filter(|passed| *passed > 0)?;
-    let used = u128::from(now.cpu_nanos.checked_sub(then.cpu_nanos)?);
-    u64::try_from(used * 1_000_000_000 / passed).ok()
-}
-
-fn cpu(at: Timestamp, usage: &Usage, rate: Option<u64>) -> Value {
-    let mut cpu = json!({ "time": format_time(at), "usageCoreNanoSeconds": usage.cpu_nanos });
-    rate.into_iter().for_each(|rate| cpu["usageNanoCores"] = rate.into());
+fn cpu(window: Window, usage: &Usage, previous: Option<&Usage>) -> Value {
+    let mut cpu = json!({ "time": format_time(window.end), "usageCoreNanoSeconds": usage.cpu_nanos });
+    if let Some(rate) = window.cpu_rate(usage, previous) {
+        cpu["usageNanoCores"] = rate.into();
+    }
     cpu
 }
 
@@ -66,25 +84,38 @@ fn memory(at: Timestamp, usage: &Usage) -> Value {
     })
 }
 
-fn container(at: Timestamp, one: &Container, rate: Option<u64>) -> Value {
+fn container_summary(window: Window, container: &Container, previous: Option<&Container>) -> Value {
     json!({
-        "name": one.name, "startTime": format_time(one.started_at),
-        "cpu": cpu(at, &one.usage, rate), "memory": memory(at, &one.usage),
+        "name": container.name,
+        "startTime": format_time(container.started_at),
+        "cpu": cpu(window, &container.usage, previous.map(|previous| &previous.usage)),
+        "memory": memory(window.end, &container.usage),
     })
 }
 
-fn pod(at: Timestamp, pod: &Pod, rate: Option<u64>, containers: Vec<Value>) -> Value {
+fn pod_summary(window: Window, pod: &Pod, previous: Option<&Pod>) -> Value {
+    let at = window.end;
+
+    let mut containers = Vec::new();
+    for container in &pod.containers {
+        let previous = previous.and_then(|pod| pod.container(&container.id));
+        containers.push(container_summary(window, container, previous));
+    }
+
     let mut entry = json!({
         "podRef": { "name": pod.name, "namespace": pod.namespace, "uid": pod.uid },
         "startTime": format_time(pod.started_at),
         "containers": containers,
-        "cpu": cpu(at, &pod.usage, rate),
+        "cpu": cpu(window, &pod.usage, previous.map(|previous| &previous.usage)),
         "memory": memory(at, &pod.usage),
     });
-    network(at, &pod.devices).into_iter().for_each(|network| entry["network"] = network.clone());
+    if let Some(network) = network(at, &pod.devices) {
+        entry["network"] = network;
+    }
     if !pod.claims.is_empty() {
         entry["volume"] = pod.claims.iter().map(|claim| volume(at, &pod.namespace, claim)).collect();
     }
+
     entry
 }
 
@@ -100,25 +131,27 @@ fn file_system(at: Timestamp, disk: &Disk) -> Value {
         "time": format_time(at), "capacityBytes": disk.bytes, "availableBytes": disk.bytes_free,
         "usedBytes": disk.bytes - disk.bytes_free,
     });
-    if let Some((free, all)) = disk.inodes {
-        entry["inodesFree"] = free.into();
-        entry["inodes"] = all.into();
-        entry["inodesUsed"] = all.saturating_sub(free).into();
+    if let Some(inodes) = disk.inodes {
+        entry["inodesFree"] = inodes.free.into();
+        entry["inodes"] = inodes.total.into();
+        entry["inodesUsed"] = inodes.used().into();
     }
+
     entry
 }
 
 /// Returns the network stats, with the first interface as the default one.
 fn network(at: Timestamp, devices: &[Device]) -> Option<Value> {
-    let each = |device: &Device| {
+    let interface = |device: &Device| {
         let Device { name, received, sent } = device;
         json!({
             "name": name, "rxBytes": received.bytes, "rxErrors": received.errors,
             "txBytes": sent.bytes, "txErrors": sent.errors,
         })
     };
-    let mut first = each(devices.first()?);
+
+    let mut first = interface(devices.first()?);
     first["time"] = format_time(at).into();
-    first["interfaces"] = devices.iter().map(each).collect();
+    first["interfaces"] = devices.iter().map(interface).collect();
     Some(first)
 }

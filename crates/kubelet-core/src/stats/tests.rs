@@ -1,6 +1,7 @@
 //! Tests of the stats endpoints for a node with one pod.
 
 use super::*;
+use crate::node::Inodes;
 
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
@@ -9,7 +10,7 @@ fn at(second: i64) -> Timestamp {
 /// Returns the stats of a node with one pod that has used `cpu_nanos` of CPU time.
 fn node_stats(second: i64, cpu_nanos: u64) -> NodeStats {
     let usage = Usage { cpu_nanos, memory: 4096, working_set: 3000, resident: 2048, ..Usage::default() };
-    let disk = Disk { bytes: 100, bytes_free: 60, inodes: Some((7, 10)) };
+    let disk = Disk { bytes: 100, bytes_free: 60, inodes: Some(Inodes { free: 7, total: 10 }) };
     let container = Container {
         name: "c".into(),
         id: "1".into(),
@@ -38,10 +39,12 @@ fn node_stats(second: i64, cpu_nanos: u64) -> NodeStats {
         started_at: at(1),
         usage,
         cpus: 2,
-        memory: (8192, 4096),
-        processes: Some((3, 100)),
+        memory_bytes: 8192,
+        memory_bytes_available: 4096,
+        processes: Some(Pids { used: 3, limit: 100 }),
         devices: Vec::new(),
-        disks: (disk, None),
+        disk,
+        image_disk: None,
         pods: vec![pod],
     }
 }

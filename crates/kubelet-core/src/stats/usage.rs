@@ -25,20 +25,23 @@ pub fn usage(now: &NodeStats, before: &NodeStats) -> Value {
     let nanos = since(now.at, before.at);
     let node =
         rate(&now.usage, before.usage.cpu_nanos, nanos).map(|usage| metrics_object(now.at, nanos, "usage", usage));
-    let pods: Vec<Value> = now.pods.iter().filter_map(|one| pod(one, now.at, before)).collect();
+    let pods: Vec<Value> = now.pods.iter().filter_map(|pod| pod_metrics(pod, now.at, before)).collect();
+
     json!({ "node": node, "pods": pods })
 }
 
-fn pod(pod: &Pod, at: Timestamp, before: &NodeStats) -> Option<Value> {
-    let old = before.pods.iter().find(|one| one.uid == pod.uid);
+fn pod_metrics(pod: &Pod, at: Timestamp, before: &NodeStats) -> Option<Value> {
+    let previous_pod = before.pod(&pod.uid);
+
     let mut window = 0;
     let mut containers = Vec::new();
-    for one in &pod.containers {
-        let old = old.and_then(|old| old.containers.iter().find(|other| other.id == one.id));
-        let (usage, nanos) = container(one, old, at, before.at)?;
+    for container in &pod.containers {
+        let previous = previous_pod.and_then(|pod| pod.container(&container.id));
+        let (usage, nanos) = container_usage(container, previous, at, before.at)?;
         window = window.max(nanos);
-        containers.push(json!({ "name": one.name, "usage": usage }));
+        containers.push(json!({ "name": container.name, "usage": usage }));
     }
+
     let mut metrics = metrics_object(at, window, "containers", containers.into());
     metrics["metadata"] = json!({ "name": pod.name, "namespace": pod.namespace });
     Some(metrics)
@@ -46,27 +49,39 @@ fn pod(pod: &Pod, at: Timestamp, before: &NodeStats) -> Option<Value> {
 
 /// Returns a container's usage and its window. A container that is missing from the earlier snapshot is measured from
 /// its start.
-fn container(one: &Container, old: Option<&Container>, at: Timestamp, before: Timestamp) -> Option<(Value, i128)> {
-    let (used, then) = old.map_or((0, one.started_at), |old| (old.usage.cpu_nanos, before));
-    let nanos = since(at, then);
+fn container_usage(
+    container: &Container,
+    previous: Option<&Container>,
+    at: Timestamp,
+    before: Timestamp,
+) -> Option<(Value, i128)> {
     // An empty working set means that the container has exited.
-    (one.usage.working_set > 0).then_some(())?;
-    Some((rate(&one.usage, used, nanos)?, nanos))
+    if container.usage.working_set <= 0 {
+        return None;
+    }
+
+    let window = since(at, if previous.is_some() { before } else { container.started_at });
+    let previous_cpu_nanos = previous.map_or(0, |previous| previous.usage.cpu_nanos);
+    Some((rate(&container.usage, previous_cpu_nanos, window)?, window))
 }
 
 fn since(at: Timestamp, then: Timestamp) -> i128 {
     at.duration_since(then).as_nanos()
 }
 
-fn rate(usage: &Usage, used: u64, nanos: i128) -> Option<Value> {
-    let grown = usage.cpu_nanos.checked_sub(used).filter(|_| nanos >= WINDOW_MIN)?;
-    let cpu = Quantity::from_nanos(i128::from(grown) * SECOND / nanos, Format::DecimalSi);
+fn rate(usage: &Usage, previous_cpu_nanos: u64, window: i128) -> Option<Value> {
+    if window < WINDOW_MIN {
+        return None;
+    }
+
+    let used = usage.cpu_nanos.checked_sub(previous_cpu_nanos)?;
+    let cpu = Quantity::from_nanos(i128::from(used) * SECOND / window, Format::DecimalSi);
     let memory = Quantity::from_nanos(i128::from(usage.working_set) * SECOND, Format::BinarySi);
     Some(json!({ "cpu": cpu.to_string(), "memory": memory.to_string() }))
 }
 
-fn metrics_object(at: Timestamp, window: i128, field: &str, what: Value) -> Value {
-    json!({ "timestamp": meta::time(at), "window": duration(window), field: what })
+fn metrics_object(at: Timestamp, window: i128, field: &str, value: Value) -> Value {
+    json!({ "timestamp": meta::time(at), "window": duration(window), field: value })
 }
 
 /// Formats a duration like Go, with millisecond precision.

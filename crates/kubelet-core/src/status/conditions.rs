@@ -12,6 +12,10 @@ use crate::pod::resize;
 use crate::pod::run::PlanRun;
 use crate::{eviction, shutdown};
 
+/// Conditions that are present only during a resize.
+const RESIZE_PENDING: &str = "PodResizePending";
+const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
+
 /// A condition without timestamps.
 struct Condition {
     kind: &'static str,
@@ -34,53 +38,56 @@ pub(super) fn render(
 ) -> Vec<Value> {
     let containers_ready = containers_ready(run, phase, inits, mains);
     let ready = pod_ready(run, &containers_ready);
-    let mut own =
+    let mut computed =
         vec![sandboxed(run, phase), initialized(run, phase, inits, mains), ready, containers_ready, scheduled()];
-    own.extend(resizing(run));
-    own.extend(disrupted(run));
-    own.extend(restarting(run, phase));
+    computed.extend(resize_pending(run));
+    computed.extend(resize_in_progress(run));
+    computed.extend(disrupted(run));
+    computed.extend(restarting(run, phase));
 
-    let is_own = |kind: &str| RESIZE.contains(&kind) || own.iter().any(|condition| condition.kind == kind);
-    let foreign = run.input.pod.stored_status().conditions().iter().filter(|stored| !is_own(stored.type_()));
-    own.iter().map(|condition| timed(run, condition)).chain(foreign.map(PodCondition::to_value)).collect()
-}
-
-fn find<'a>(status: &'a PodStatus, kind: &str) -> Option<&'a PodCondition> {
-    status.conditions().iter().find(|condition| condition.type_() == kind)
+    let is_managed = |kind: &str| {
+        matches!(kind, RESIZE_PENDING | RESIZE_IN_PROGRESS) || computed.iter().any(|condition| condition.kind == kind)
+    };
+    let foreign = run.input.pod.stored_status().conditions().iter().filter(|stored| !is_managed(stored.type_()));
+    computed.iter().map(|condition| timed(run, condition)).chain(foreign.map(PodCondition::to_value)).collect()
 }
 
 /// Returns a condition of the stored or the last computed status, if it had this value.
 fn earlier<'a>(run: &'a PlanRun<'_>, kind: &str, value: &str) -> Option<&'a PodCondition> {
     let computed = run.history.last_status.as_ref().map(PodStatus::of);
     let statuses = [run.input.pod.stored_status()].into_iter().chain(computed);
-    statuses.filter_map(|status| find(status, kind)).find(|condition| condition.status() == value)
+    statuses.filter_map(|status| reported::condition(status, kind)).find(|condition| condition.status() == value)
 }
 
 /// Renders a condition. The transition time is preserved while the status is unchanged.
-fn timed(run: &PlanRun<'_>, one: &Condition) -> Value {
-    let status = if one.holds { "True" } else { "False" };
-    let same = earlier(run, one.kind, status).map(PodCondition::as_ref);
+fn timed(run: &PlanRun<'_>, condition: &Condition) -> Value {
+    let status = if condition.holds { "True" } else { "False" };
+    let unchanged = earlier(run, condition.kind, status).map(PodCondition::as_ref);
 
     let generation = run.input.pod.metadata.generation;
-    let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     json!({
-        "type": one.kind, "status": status, "reason": some(one.reason), "message": some(&one.message),
-        "lastTransitionTime": condition::transition_time(same, status, run.input.now),
+        "type": condition.kind, "status": status,
+        "reason": non_empty(condition.reason), "message": non_empty(&condition.message),
+        "lastTransitionTime": condition::transition_time(unchanged, status, run.input.now),
         "observedGeneration": (generation > 0).then_some(generation),
     })
 }
 
-/// Conditions that are present only during a resize.
-const RESIZE: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
+fn resize_pending(run: &PlanRun<'_>) -> Option<Condition> {
+    let pending = run.input.pending?;
+    Some(condition(RESIZE_PENDING, true, pending.reason, pending.message.clone()))
+}
 
-/// Returns the conditions for a pending or ongoing resize.
-fn resizing(run: &PlanRun<'_>) -> Vec<Condition> {
-    let [pending, running] = RESIZE;
-    let waits = run.input.pending.map(|why| condition(pending, true, why.reason, why.message.clone()));
-    let failure = run.history.step_backoffs.get(resize::BACKOFF_KEY).map(|failure| failure.message.clone());
-    let reason = if failure.is_some() { "Error" } else { "" };
-    let runs = resize::is_in_progress(run);
-    waits.into_iter().chain(runs.then(|| condition(running, true, reason, failure.unwrap_or_default()))).collect()
+fn resize_in_progress(run: &PlanRun<'_>) -> Option<Condition> {
+    if !resize::is_in_progress(run) {
+        return None;
+    }
+
+    Some(match run.history.step_backoffs.get(resize::BACKOFF_KEY) {
+        Some(failure) => condition(RESIZE_IN_PROGRESS, true, "Error", failure.message.clone()),
+        None => condition(RESIZE_IN_PROGRESS, true, "", String::new()),
+    })
 }
 
 /// Returns `DisruptionTarget` for a pod that node pressure or a shutdown terminated, so that failure policies can ignore
@@ -92,6 +99,7 @@ fn disrupted(run: &PlanRun<'_>) -> Option<Condition> {
         shutdown::REASON => true,
         _ => false,
     };
+
     is_disruption.then(|| condition("DisruptionTarget", true, "TerminationByKubelet", failure.message.clone()))
 }
 
@@ -102,11 +110,11 @@ fn restarting(run: &PlanRun<'_>, phase: Phase) -> Option<Condition> {
         return None;
     }
 
-    let why = "container exited with restart policy rule".to_owned();
+    let message = "container exited with restart policy rule".to_owned();
     Some(match phase {
         Phase::Succeeded => condition(KIND, false, "PodCompleted", String::new()),
         Phase::Failed => condition(KIND, false, "PodFailed", String::new()),
-        _ if run.history.restarting => condition(KIND, true, "RestartAllContainersStarted", why),
+        _ if run.history.restarting => condition(KIND, true, "RestartAllContainersStarted", message),
         _ => condition(KIND, false, "", String::new()),
     })
 }
@@ -116,8 +124,7 @@ fn scheduled() -> Condition {
 }
 
 fn sandboxed(run: &PlanRun<'_>, phase: Phase) -> Condition {
-    let network = run.input.pod.spec.host_network || run.input.observed.network.is_some();
-    let holds = !phase.is_terminal() && network && run.sandbox().is_some_and(|one| one.ready);
+    let holds = !phase.is_terminal() && run.usable_sandbox().is_some();
     condition("PodReadyToStartContainers", holds, "", String::new())
 }
 
@@ -162,12 +169,13 @@ fn containers_ready(
     }
 
     let inits = run.input.pod.spec.init_containers.iter().zip(inits);
-    let sidecars = inits.filter(|(spec, _)| spec.is_sidecar()).map(|(_, one)| one);
+    let sidecars = inits.filter(|(spec, _)| spec.is_sidecar()).map(|(_, status)| status);
     let all = sidecars.chain(mains);
     let unready: Vec<&str> = all.filter(|status| !status.ready()).map(ContainerStatus::name).collect();
     if unready.is_empty() {
         return condition(KIND, true, "", String::new());
     }
+
     condition(KIND, false, "ContainersNotReady", format!("containers with unready status: {}", names(&unready)))
 }
 
@@ -177,10 +185,11 @@ fn pod_ready(run: &PlanRun<'_>, containers: &Condition) -> Condition {
     if !containers.holds {
         return condition(KIND, false, containers.reason, containers.message.clone());
     }
+
     let mut closed = Vec::new();
     for gate in &run.input.pod.spec.readiness_gates {
         let name = quote(&gate.condition_type);
-        match find(run.input.pod.stored_status(), &gate.condition_type) {
+        match reported::condition(run.input.pod.stored_status(), &gate.condition_type) {
             None => closed.push(format!("corresponding condition of pod readiness gate {name} does not exist.")),
             Some(stored) if stored.status() != "True" => {
                 let status = stored.status();
@@ -189,6 +198,7 @@ fn pod_ready(run: &PlanRun<'_>, containers: &Condition) -> Condition {
             Some(_) => {}
         }
     }
+
     if closed.is_empty() {
         return condition(KIND, true, "", String::new());
     }

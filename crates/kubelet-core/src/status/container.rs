@@ -4,27 +4,24 @@ use std::collections::BTreeMap;
 
 use api::meta::time;
 use api::quantity::Quantity;
-use api_json::{Map, Value, json};
-use api_views::{ContainerState, ContainerStatus};
+use api_json::{Value, json};
+use api_views::{ContainerState, ContainerStatus, ResourceHealth, ResourceRequirements, VolumeMountStatus};
 
 use super::reported;
 use crate::image;
-use crate::model::{Kind, RestartPolicy, VolumeMount};
+use crate::model::{Kind, Resources, RestartPolicy, VolumeMount};
 use crate::observed::{Container, DeviceHealth, Exit, start_error};
 use crate::pod::run::PlanRun;
 use crate::pod::view::{AttemptState, EXIT_LOST, EXIT_UNOBSERVED, View};
-use crate::pod_history::ContainerHistory;
 use crate::resize::applied;
-use crate::resources::quantity;
-
-const NANOS_PER_BYTE: i128 = 1_000_000_000;
+use crate::resources::{NANOS_PER_UNIT, quantity};
 
 /// Returns one container's status. `is_initialized` means that the pod's init containers have completed.
 pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, is_initialized: bool) -> ContainerStatus {
     let mut status = details(run, view);
-    status.insert("ready", view.ready(&run.input, &run.history).into());
+    status.set_ready(view.ready(&run.input, &run.history));
     if view.kind != Kind::Ephemeral {
-        status.insert("started", view.started(&run.input, &run.history).into());
+        status.set_started(view.started(&run.input, &run.history));
     }
 
     let (mut state, last_state) = states(run, view);
@@ -32,15 +29,15 @@ pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, is_initialized: bool) -
         if is_initialized && view.newest.is_none() && !view.restarting {
             // No record of it is left, but the main containers start only after it has succeeded.
             state = json!({"terminated": {"exitCode": 0, "reason": "Completed"}});
-            status.insert("ready", true.into());
+            status.set_ready(true);
         } else if let Some(stored) = final_state(run, view) {
             state = last_state.clone().unwrap_or_else(|| stored.to_value());
         }
     }
 
-    status.insert("state", state);
-    status.insert("lastState", last_state.unwrap_or_else(|| json!({})));
-    Value::Object(status).into()
+    status.set_state(state);
+    status.set_last_state(last_state.unwrap_or_else(|| json!({})));
+    status
 }
 
 /// Returns an init container's stored state if the API server requires it to stay terminated. The container still runs
@@ -56,70 +53,83 @@ fn final_state<'a>(run: &PlanRun<'a>, view: &View<'_>) -> Option<&'a ContainerSt
 }
 
 /// Returns the fields that describe the attempt rather than its state.
-fn details(run: &PlanRun<'_>, view: &View<'_>) -> Map {
+fn details(run: &PlanRun<'_>, view: &View<'_>) -> ContainerStatus {
     if let (AttemptState::Lost, Some(status)) = (view.state, view.reported)
         && reported::exit(status).is_some()
     {
-        return status.as_object().cloned().unwrap_or_default();
+        return status.clone();
     }
 
-    let mut status = Map::new();
-    status.insert("name", view.name().into());
-    status.insert("restartCount", restarts(run, view).into());
-    match view.newest {
-        Some(one) => {
-            status.insert("image", one.image.as_str().into());
-            status.insert("imageID", image::id(&one.image, &one.repo_digest).into());
-            status.insert("containerID", container_id(run, one).into());
-            if let Some(user) = &one.user {
-                let groups = Some(&user.additional_gids).filter(|groups| !groups.is_empty());
-                let linux = json!({"uid": user.uid, "gid": user.gid, "supplementalGroups": groups});
-                status.insert("user", json!({"linux": linux}));
-            }
-        }
-        None => {
-            status.insert("image", view.spec.image.as_str().into());
-            status.insert("imageID", "".into());
-        }
+    let mut status = ContainerStatus::from(json!({}));
+    status.set_name(view.name());
+    status.set_restart_count(restarts(run, view));
+
+    if let Some(container) = view.newest {
+        status.set_image(&container.image);
+        status.set_image_id(image::id(&container.image, &container.repo_digest));
+        status.set_container_id(container_id(run, container));
+        set_user(container, &mut status);
+        set_resources(view, &mut status);
+    } else {
+        status.set_image(&view.spec.image);
+        status.set_image_id("");
     }
 
-    if view.newest.is_some() {
-        resources(view, &mut status);
+    if !view.spec.volume_mounts.is_empty() {
+        let mounts: Vec<_> = view.spec.volume_mounts.iter().map(mount_status).collect();
+        status.set_volume_mounts(mounts);
     }
-    mounts(view, &mut status);
+    if let Some(resources) = run.input.observed.devices.get(view.name()) {
+        let resources: Vec<_> = resources.iter().map(|(name, devices)| resource_status(name, devices)).collect();
+        status.set_allocated_resources_status(resources);
+    }
 
-    if let Some(devices) = run.input.observed.devices.get(view.name()) {
-        let of = |(name, ids): (&String, &BTreeMap<String, DeviceHealth>)| {
-            let all: Vec<Value> = ids.iter().map(|(id, health)| device_status(id, health)).collect();
-            json!({"name": name, "resources": all})
-        };
-        status.insert("allocatedResourcesStatus", devices.iter().map(of).collect());
-    }
     status
 }
 
-fn device_status(id: &str, health: &DeviceHealth) -> Value {
-    let mut status = json!({"resourceID": id, "health": health.status});
+fn set_user(container: &Container, status: &mut ContainerStatus) {
+    let Some(user) = &container.user else { return };
+
+    let linux = status.user_mut().linux_mut();
+    linux.set_uid(user.uid);
+    linux.set_gid(user.gid);
+    if !user.additional_gids.is_empty() {
+        linux.set_supplemental_groups(&user.additional_gids);
+    }
+}
+
+fn resource_status(name: &str, devices: &BTreeMap<String, DeviceHealth>) -> Value {
+    let devices: Vec<_> = devices.iter().map(|(id, health)| device_status(id, health)).collect();
+    json!({"name": name, "resources": devices})
+}
+
+fn device_status(id: &str, health: &DeviceHealth) -> ResourceHealth {
+    let mut status = ResourceHealth::from(json!({"resourceID": id, "health": health.status}));
     if !health.message.is_empty() {
-        status["message"] = health.message.as_str().into();
+        status.set_message(&health.message);
     }
     status
 }
 
 fn restarts(run: &PlanRun<'_>, view: &View<'_>) -> u32 {
+    if let Some(attempt) = view.attempt() {
+        return attempt;
+    }
+    let Some(history) = run.history.containers.get(view.name()) else { return 0 };
+
     // A container that is about to restart with all others already counts as restarted.
-    let known = |one: &ContainerHistory| one.attempts.saturating_sub(u32::from(one.attempts > one.since));
-    view.attempt().unwrap_or_else(|| run.history.containers.get(view.name()).map_or(0, known))
+    if history.attempts > history.since { history.attempts - 1 } else { history.attempts }
 }
 
-fn container_id(run: &PlanRun<'_>, one: &Container) -> String {
-    format!("{}://{}", run.input.node.runtime, one.id)
+fn container_id(run: &PlanRun<'_>, container: &Container) -> String {
+    format!("{}://{}", run.input.node.runtime, container.id)
 }
 
 /// Returns `state` and `lastState`.
 fn states(run: &PlanRun<'_>, view: &View<'_>) -> (Value, Option<Value>) {
-    let reason = run.history.containers.get(view.name()).and_then(|known| known.waiting.as_ref());
+    let reason = run.history.containers.get(view.name()).and_then(|history| history.waiting.as_ref());
     let earlier = earlier_exit(run, view);
+
     if view.awaits_hook(&run.input, &run.history) {
         return (waiting(run, reason), earlier);
     }
@@ -186,14 +196,16 @@ fn waiting(run: &PlanRun<'_>, reason: Option<&(String, String)>) -> Value {
     }
 }
 
-fn terminated(run: &PlanRun<'_>, one: &Container, exit: &Exit) -> Value {
-    let termination_message = run.history.containers.get(&one.name).and_then(|known| known.messages.get(&one.attempt));
-    let message = exit
-        .message
-        .as_deref()
-        .map(start_error)
-        .or_else(|| termination_message.cloned())
-        .filter(|text| !text.is_empty());
+fn terminated(run: &PlanRun<'_>, container: &Container, exit: &Exit) -> Value {
+    let message = match &exit.message {
+        Some(error) => Some(start_error(error)),
+        None => {
+            let history = run.history.containers.get(&container.name);
+            history.and_then(|history| history.messages.get(&container.attempt)).cloned()
+        }
+    };
+    let message = message.filter(|text| !text.is_empty());
+
     let reason = match exit.code {
         _ if exit.oom_killed => "OOMKilled",
         _ if exit.message.is_some() => "StartError",
@@ -201,53 +213,61 @@ fn terminated(run: &PlanRun<'_>, one: &Container, exit: &Exit) -> Value {
         Some(0) => "Completed",
         Some(_) => "Error",
     };
+
     json!({
         "exitCode": exit.code.unwrap_or(EXIT_UNOBSERVED), "reason": reason, "message": message,
-        "startedAt": time(exit.started_at), "finishedAt": time(exit.finished_at), "containerID": container_id(run, one),
+        "startedAt": time(exit.started_at), "finishedAt": time(exit.finished_at),
+        "containerID": container_id(run, container),
     })
 }
 
 /// Adds the actual and the allocated resources. A container that is not running reports the allocated ones for both.
-fn resources(view: &View<'_>, status: &mut Map) {
-    let given = &view.spec.resources;
-    let running = view.newest.filter(|_| matches!(view.state, AttemptState::Running(_)));
-    let has = running.and_then(applied::resources).filter(|has| !applied::same(has, given));
-    let mut has = has.unwrap_or_else(|| given.clone());
+fn set_resources(view: &View<'_>, status: &mut ContainerStatus) {
+    let allocated = &view.spec.resources;
+    let actual = match view.newest {
+        Some(container) if view.is_running() => running_resources(container, allocated),
+        _ => allocated.clone(),
+    };
+
+    let mut resources = ResourceRequirements::from(json!({}));
+    if !actual.limits.is_empty() {
+        resources.set_limits(json!(actual.limits));
+    }
+    if !actual.requests.is_empty() {
+        resources.set_requests(json!(actual.requests));
+    }
+    status.set_resources(resources);
+
+    if !allocated.requests.is_empty() {
+        status.set_allocated_resources(json!(allocated.requests));
+    }
+}
+
+/// Returns the resources that a running container has, in the spec's notation if they are the allocated ones.
+fn running_resources(container: &Container, allocated: &Resources) -> Resources {
+    let mut actual = match applied::resources(container) {
+        Some(applied) if !applied::same(&applied, allocated) => applied,
+        _ => allocated.clone(),
+    };
 
     // A cgroup holds whole bytes, which a limit such as `0.1Gi` is not.
-    let nanos = quantity(&has.limits, "memory").map_or(0, |limit| limit.nanos());
-    if running.is_some()
-        && nanos % NANOS_PER_BYTE != 0
-        && let Ok(bytes) = (nanos / NANOS_PER_BYTE + 1).to_string().parse::<Quantity>()
+    let nanos = quantity(&actual.limits, "memory").map_or(0, |limit| limit.nanos());
+    if nanos % NANOS_PER_UNIT != 0
+        && let Ok(bytes) = (nanos / NANOS_PER_UNIT + 1).to_string().parse::<Quantity>()
     {
-        has.limits.insert("memory".to_owned(), bytes.to_string().into());
+        actual.limits.insert("memory".to_owned(), bytes.to_string().into());
     }
 
-    let mut shown = Map::new();
-    for (field, list) in [("limits", &has.limits), ("requests", &has.requests)] {
-        if !list.is_empty() {
-            shown.insert(field, json!(list));
-        }
-    }
-    status.insert("resources", shown.into());
-    if !given.requests.is_empty() {
-        status.insert("allocatedResources", json!(given.requests));
-    }
+    actual
 }
 
-fn mounts(view: &View<'_>, status: &mut Map) {
-    if !view.spec.volume_mounts.is_empty() {
-        status.insert("volumeMounts", view.spec.volume_mounts.iter().map(mount_status).collect());
-    }
-}
-
-fn mount_status(mount: &VolumeMount) -> Value {
-    let mut status = json!({"name": mount.name, "mountPath": mount.mount_path});
+fn mount_status(mount: &VolumeMount) -> VolumeMountStatus {
+    let mut status = VolumeMountStatus::from(json!({"name": mount.name, "mountPath": mount.mount_path}));
     if mount.read_only {
         // The status has the outcome, so it is never `IfPossible`.
         let is_recursive = matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"));
-        status["readOnly"] = true.into();
-        status["recursiveReadOnly"] = if is_recursive { "Enabled" } else { "Disabled" }.into();
+        status.set_read_only(true);
+        status.set_recursive_read_only(if is_recursive { "Enabled" } else { "Disabled" });
     }
     status
 }

@@ -1,17 +1,24 @@
 //! Reads a status that was reported earlier. It is all that remains of a container that was removed.
 
-use api_views::{ContainerStateTerminated, ContainerStatus, PodStatus};
+use api_views::{ContainerStateTerminated, ContainerStatus, PodCondition, PodStatus};
 
 use crate::model::Kind;
 
+pub(crate) fn condition<'a>(status: &'a PodStatus, kind: &str) -> Option<&'a PodCondition> {
+    status.conditions().iter().find(|condition| condition.type_() == kind)
+}
+
 /// Returns a container's entry in a pod's status.
 pub(crate) fn container<'a>(status: &'a PodStatus, kind: Kind, name: &str) -> Option<&'a ContainerStatus> {
-    let statuses = match kind {
+    containers(status, kind).iter().find(|status| status.name() == name)
+}
+
+pub(crate) fn containers(status: &PodStatus, kind: Kind) -> &[ContainerStatus] {
+    match kind {
         Kind::Init => status.init_container_statuses(),
         Kind::Main => status.container_statuses(),
         Kind::Ephemeral => status.ephemeral_container_statuses(),
-    };
-    statuses.iter().find(|status| status.name() == name)
+    }
 }
 
 /// Returns how the latest attempt exited. While a container waits to restart, that is in `lastState`.

@@ -7,16 +7,15 @@
 
 use std::path::Path;
 
-use api::gotext::quote;
 use api::kinds::persistent_volume_claim::BIND_COMPLETED;
 use api::kinds::storage_class::{HOLD_RESTORING, LOCAL, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LIMITED, LOCAL_NODE};
 use api::meta;
-use api_views::{OwnerReference, PersistentVolume, PersistentVolumeClaim};
+use api_views::{PersistentVolume, PersistentVolumeClaim};
 
 use super::content::require;
 use super::csi::{storage_bytes, strings};
-use super::location::{self, Location, NO_DRIVER, is_on_root_mismatch};
-use super::{CsiVolume, Export, HostCheck, Source, VolumeError};
+use super::location::{self, Location, is_on_root_mismatch};
+use super::{ClaimError, CsiVolume, Export, HostCheck, Source, VolumeError};
 use crate::env::Sources;
 use crate::model::{NfsSource, Pod, Volume};
 
@@ -44,22 +43,23 @@ fn bound_volume<'a>(
     claim: &PersistentVolumeClaim,
 ) -> Result<&'a PersistentVolume, VolumeError> {
     let pod = &sources.pod.metadata;
-    let key = format!("{}/{}", pod.namespace, meta::name(claim));
-    let failed = |reason: &str| Err(VolumeError::Failed(format!("error processing PVC {key}: {reason}")));
+    let key = format!("{}/{}", pod.namespace, claim.metadata().name());
+    let failed = |cause| Err(VolumeError::Claim { claim: key.clone(), cause });
 
-    let is_owned = meta::controller_of(claim).is_some_and(|owner| OwnerReference::of(owner).uid() == pod.uid);
+    let controller = claim.metadata().owner_references().iter().find(|owner| owner.controller());
+    let is_owned = controller.is_some_and(|owner| owner.uid() == pod.uid);
     if spec.ephemeral.is_some() && !is_owned {
-        return failed(&format!("PVC {key} was not created for pod {}/{} (pod is not owner)", pod.namespace, pod.name));
+        return failed(ClaimError::NotOwned { claim: key.clone(), pod: format!("{}/{}", pod.namespace, pod.name) });
     }
 
     let name = claim.spec().volume_name();
-    if name.is_empty() || meta::annotation(claim, BIND_COMPLETED).is_none() {
-        return failed("PVC is not bound");
+    if name.is_empty() || meta::annotation(claim.as_value(), BIND_COMPLETED).is_none() {
+        return failed(ClaimError::Unbound);
     }
 
     let volume = PersistentVolume::of(require(sources.references.volume(name), "persistentvolume", name)?);
-    if volume.spec().claim_ref().uid() != meta::uid(claim) {
-        return failed(&format!("PV {name} is bound to another claim"));
+    if volume.spec().claim_ref().uid() != claim.metadata().uid() {
+        return failed(ClaimError::BoundElsewhere(name.to_owned()));
     }
 
     Ok(volume)
@@ -71,16 +71,12 @@ fn is_block(volume: &PersistentVolume) -> bool {
 
 /// Rejects a block volume that is mounted, and a file system that is used as a device.
 fn check_mode(pod: &Pod, name: &str, is_block: bool) -> Result<(), VolumeError> {
-    let failed = |mode: &str, field: &str| {
-        Err(VolumeError::Failed(format!("volume {name} has volumeMode {mode}, but is specified in {field}")))
-    };
-
     for (_, container) in pod.all_containers() {
         if is_block && container.volume_mounts.iter().any(|mount| mount.name == name) {
-            return failed("Block", "volumeMounts");
+            return Err(VolumeError::BlockAsMount(name.to_owned()));
         }
         if !is_block && container.volume_devices.iter().any(|device| device.name == name) {
-            return failed("Filesystem", "volumeDevices");
+            return Err(VolumeError::FilesystemAsDevice(name.to_owned()));
         }
     }
 
@@ -88,13 +84,8 @@ fn check_mode(pod: &Pod, name: &str, is_block: bool) -> Result<(), VolumeError> 
 }
 
 fn block_device(volume: &PersistentVolume) -> Result<Location, VolumeError> {
-    let name = meta::name(volume);
-    let Some(local) = volume.spec().local_opt() else {
-        return Err(VolumeError::Failed(format!(
-            "volume {} has volumeMode Block, which is supported only for local volumes and external CSI drivers",
-            quote(name)
-        )));
-    };
+    let name = volume.metadata().name();
+    let local = volume.spec().local_opt().ok_or_else(|| VolumeError::BlockUnsupported(name.to_owned()))?;
 
     Ok(Location {
         path: local.path().into(),
@@ -110,7 +101,7 @@ fn in_tree(
     volume: &PersistentVolume,
     read_only: bool,
 ) -> Result<Location, VolumeError> {
-    let name = meta::name(volume);
+    let name = volume.metadata().name();
 
     if let Some(nfs) = volume.spec().nfs_opt() {
         let read_only = read_only || nfs.read_only();
@@ -123,7 +114,7 @@ fn in_tree(
         return Ok(location::host_path(sources, host_path.path(), host_path.type_()));
     }
 
-    let local = volume.spec().local_opt().ok_or_else(|| VolumeError::Failed(NO_DRIVER.to_owned()))?;
+    let local = volume.spec().local_opt().ok_or(VolumeError::NoDriver)?;
     let on_root_mismatch = is_on_root_mismatch(sources);
     Ok(Location {
         path: local.path().into(),
@@ -135,25 +126,25 @@ fn in_tree(
 
 /// Locates a volume of the built-in driver.
 fn built_in(sources: &Sources<'_>, volume: &PersistentVolume) -> Result<Location, VolumeError> {
-    let name = meta::name(volume);
+    let name = volume.metadata().name();
     let handle = volume.spec().csi().volume_handle();
-    let failed = |reason: &str| Err(VolumeError::Failed(format!("volume {} {reason}", quote(name))));
+    let annotation = |key| meta::annotation(volume.as_value(), key);
 
     if !is_plain(handle) {
-        return Err(VolumeError::Failed(NO_DRIVER.to_owned()));
+        return Err(VolumeError::NoDriver);
     }
-    if let Some(node) = meta::annotation(volume, LOCAL_NODE).filter(|node| *node != sources.node.name) {
-        return failed(&format!("is now on node {node}"));
+    if let Some(node) = annotation(LOCAL_NODE).filter(|node| *node != sources.node.name) {
+        return Err(VolumeError::Moved { volume: name.to_owned(), node: node.to_owned() });
     }
-    if meta::annotation(volume, LOCAL_HOLD) == Some(HOLD_RESTORING) {
-        return failed("is being restored; see the events of its claim");
+    if annotation(LOCAL_HOLD) == Some(HOLD_RESTORING) {
+        return Err(VolumeError::Restoring(name.to_owned()));
     }
 
-    let is_limited = meta::annotation(volume, LOCAL_LIMITED) == Some("true");
+    let is_limited = annotation(LOCAL_LIMITED) == Some("true");
     let capacity = storage_bytes(volume.spec().capacity()).and_then(|bytes| u64::try_from(bytes).ok());
     let source = Source::Persistent {
-        create: meta::annotation(volume, LOCAL_INITIALIZED).is_none(),
-        size_limit: capacity.filter(|_| is_limited),
+        create: annotation(LOCAL_INITIALIZED).is_none(),
+        size_limit: if is_limited { capacity } else { None },
         on_root_mismatch: is_on_root_mismatch(sources),
     };
 

@@ -33,8 +33,7 @@ pub(super) fn config_map(
         data.insert(key.clone(), value.as_str().unwrap_or_default().into());
     }
 
-    select(data, &spec.items, mode, spec.optional)
-        .map_err(|item| VolumeError::Failed(format!("configmap references non-existent config key: {}", item.key)))
+    select(data, &spec.items, mode, spec.optional).map_err(|item| VolumeError::ConfigMapKeyNotFound(item.key.clone()))
 }
 
 pub(super) fn secret(sources: &Sources<'_>, spec: &SecretSource, mode: Option<u32>) -> Result<Vec<File>, VolumeError> {
@@ -44,7 +43,7 @@ pub(super) fn secret(sources: &Sources<'_>, spec: &SecretSource, mode: Option<u3
     };
 
     select(decode(secret.data()), &spec.items, mode, spec.optional)
-        .map_err(|item| VolumeError::Failed(format!("references non-existent secret key: {}", item.key)))
+        .map_err(|item| VolumeError::SecretKeyNotFound(item.key.clone()))
 }
 
 pub(super) fn downward(
@@ -61,8 +60,8 @@ pub(super) fn downward(
             (None, None) => Ok(String::new()),
         };
         let text = text.map_err(|error| match error {
-            EnvError::Waiting(what) => VolumeError::Waiting(what),
-            EnvError::Config(message) => VolumeError::Failed(message),
+            EnvError::Waiting(field) => VolumeError::Waiting(field),
+            error => VolumeError::DownwardApi(error),
         })?;
 
         files.push(file(item.path.clone(), item.mode.or(mode), text.into_bytes()));
@@ -85,11 +84,11 @@ pub(super) fn normalize(files: Vec<File>) -> Vec<File> {
 }
 
 /// Returns a referenced object, or the reason why it is not available.
-pub(super) fn require<'a>(reference: &'a Reference, kind: &str, name: &str) -> Result<&'a Value, VolumeError> {
+pub(super) fn require<'a>(reference: &'a Reference, kind: &'static str, name: &str) -> Result<&'a Value, VolumeError> {
     match reference {
         Reference::Found(object) => Ok(object),
         Reference::Unknown => Err(VolumeError::Waiting(format!("{kind} {}", quote(name)))),
-        Reference::Missing => Err(VolumeError::Failed(format!("{kind} {} not found", quote(name)))),
+        Reference::Missing => Err(VolumeError::ObjectNotFound { kind, name: name.to_owned() }),
     }
 }
 

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use api::condition;
 use api::quantity::Quantity;
-use api::{condition, meta};
 use api_json::{Map, Value};
 use api_views::{PersistentVolume, PersistentVolumeClaim, SecretReference};
 
@@ -104,7 +104,7 @@ impl CsiVolume {
         Self {
             driver: csi.driver().to_owned(),
             handle: csi.volume_handle().to_owned(),
-            name: meta::name(volume).to_owned(),
+            name: volume.metadata().name().to_owned(),
             read_only,
             fs_type: csi.fs_type().to_owned(),
             attributes: attributes.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.into()))).collect(),
@@ -140,9 +140,9 @@ fn expansion(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option
         return None;
     }
 
-    let has_failed = condition::holds(claim, "NodeResizeError");
+    let has_failed = condition::holds(claim.as_value(), "NodeResizeError");
     Some(Expansion {
-        claim: (meta::namespace(claim).to_owned(), meta::name(claim).to_owned()),
+        claim: (claim.metadata().namespace().to_owned(), claim.metadata().name().to_owned()),
         bytes,
         tracks_status: tracks_status && !is_reported,
         is_reported,

@@ -4,11 +4,30 @@
 
 use std::collections::BTreeMap;
 
-use api::kinds::read::{is_true, items, text};
-use api_json::Value;
+use api_views::CSIDriver;
 
 use super::CsiVolume;
+use super::csi::strings;
 use crate::model::Pod;
+
+/// A driver does not support a volume's lifecycle mode. The message matches upstream.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("volume mode {mode:?} not supported by driver {driver} ({})", self.explanation())]
+pub struct UnsupportedMode {
+    mode: &'static str,
+    driver: String,
+    /// `None` if the driver has no CSIDriver object.
+    supported: Option<Vec<String>>,
+}
+
+impl UnsupportedMode {
+    fn explanation(&self) -> String {
+        match &self.supported {
+            Some(modes) => format!("only supports {modes:?}"),
+            None => "no CSIDriver object".to_owned(),
+        }
+    }
+}
 
 /// The spec of a CSIDriver. The default applies to drivers without such an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +46,8 @@ pub struct CsiDriverSpec {
     pub requires_republish: bool,
     /// `volumeLifecycleModes`.
     modes: Vec<String>,
-    is_known: bool,
+    /// Whether the driver has a CSIDriver object.
+    has_object: bool,
 }
 
 impl Default for CsiDriverSpec {
@@ -40,7 +60,7 @@ impl Default for CsiDriverSpec {
             has_secret_tokens: false,
             requires_republish: false,
             modes: vec!["Persistent".to_owned()],
-            is_known: false,
+            has_object: false,
         }
     }
 }
@@ -48,36 +68,34 @@ impl Default for CsiDriverSpec {
 impl CsiDriverSpec {
     /// Reads the spec of a CSIDriver object.
     #[must_use]
-    pub fn read(driver: &Value) -> Self {
-        let token =
-            |one: &Value| (text(one, "/audience").to_owned(), one.get("expirationSeconds").and_then(Value::as_i64));
-        let modes = items(driver, "/spec/volumeLifecycleModes").iter();
+    pub fn read(driver: &CSIDriver) -> Self {
+        let spec = driver.spec();
+        let requests = spec.token_requests().iter();
+
         Self {
-            attach_required: driver.pointer("/spec/attachRequired").and_then(Value::as_bool).unwrap_or(true),
-            pod_info_on_mount: is_true(driver, "/spec/podInfoOnMount"),
-            group_policy: text(driver, "/spec/fsGroupPolicy").to_owned(),
-            tokens: items(driver, "/spec/tokenRequests").iter().map(token).collect(),
-            has_secret_tokens: is_true(driver, "/spec/serviceAccountTokenInSecrets"),
-            requires_republish: is_true(driver, "/spec/requiresRepublish"),
-            modes: modes.filter_map(|one| one.as_str().map(str::to_owned)).collect(),
-            is_known: true,
+            attach_required: spec.attach_required_opt().unwrap_or(true),
+            pod_info_on_mount: spec.pod_info_on_mount(),
+            group_policy: spec.fs_group_policy().to_owned(),
+            tokens: requests.map(|request| (request.audience().to_owned(), request.expiration_seconds_opt())).collect(),
+            has_secret_tokens: spec.service_account_token_in_secrets(),
+            requires_republish: spec.requires_republish(),
+            modes: strings(spec.volume_lifecycle_modes()),
+            has_object: true,
         }
     }
 
     /// Checks that the driver supports the volume's lifecycle mode.
     ///
     /// # Errors
-    /// Returns upstream's error message if it does not.
-    pub fn permit(&self, volume: &CsiVolume) -> Result<(), String> {
-        let (mode, driver) = (if volume.is_ephemeral() { "Ephemeral" } else { "Persistent" }, &volume.driver);
-        if self.modes.iter().any(|one| one == mode) {
+    /// Fails if it does not.
+    pub fn permit(&self, volume: &CsiVolume) -> Result<(), UnsupportedMode> {
+        let mode = if volume.is_ephemeral() { "Ephemeral" } else { "Persistent" };
+        if self.modes.iter().any(|supported| supported == mode) {
             return Ok(());
         }
-        let why = match self.is_known {
-            false => "no CSIDriver object".to_owned(),
-            true => format!("only supports {:?}", self.modes),
-        };
-        Err(format!("volume mode {mode:?} not supported by driver {driver} ({why})"))
+
+        let supported = if self.has_object { Some(self.modes.clone()) } else { None };
+        Err(UnsupportedMode { mode, driver: volume.driver.clone(), supported })
     }
 
     /// Returns the pod information to add to the volume attributes.
@@ -86,22 +104,26 @@ impl CsiDriverSpec {
         if !self.pod_info_on_mount {
             return BTreeMap::new();
         }
-        let rows = [
+
+        let attributes = [
             ("pod.name", pod.metadata.name.clone()),
             ("pod.namespace", pod.metadata.namespace.clone()),
             ("pod.uid", pod.metadata.uid.clone()),
             ("serviceAccount.name", pod.spec.service_account_name.clone()),
             ("ephemeral", volume.is_ephemeral().to_string()),
         ];
-        rows.into_iter().map(|(key, value)| (format!("csi.storage.k8s.io/{key}"), value)).collect()
+        attributes.into_iter().map(|(key, value)| (format!("csi.storage.k8s.io/{key}"), value)).collect()
     }
 
     /// Returns whether the kubelet applies `fsGroup` to the volume.
     #[must_use]
     pub fn applies_fs_group(&self, volume: &CsiVolume) -> bool {
+        if volume.read_only || volume.is_device {
+            return false;
+        }
+
         let is_single_node = || volume.access_modes.iter().any(|mode| mode.starts_with("ReadWriteOnce"));
         match self.group_policy.as_str() {
-            _ if volume.read_only || volume.is_device => false,
             "None" => false,
             "File" => true,
             _ => !volume.fs_type.is_empty() && (volume.is_ephemeral() || is_single_node()),
@@ -111,12 +133,12 @@ impl CsiDriverSpec {
 
 #[cfg(test)]
 mod tests {
-    use api_json::json;
+    use api_json::{Value, json};
 
     use super::*;
 
     fn driver_spec(spec: Value) -> CsiDriverSpec {
-        CsiDriverSpec::read(&json!({ "spec": spec }))
+        CsiDriverSpec::read(&json!({ "spec": spec }).into())
     }
 
     #[test]
@@ -125,7 +147,7 @@ mod tests {
         let claimed = CsiVolume { handle: "h".into(), ..own.clone() };
         assert_eq!(CsiDriverSpec::default().permit(&claimed), Ok(()));
         let check = |driver_spec: CsiDriverSpec, volume: &CsiVolume, expect: &str| {
-            assert_eq!(driver_spec.permit(volume).unwrap_err(), expect);
+            assert_eq!(driver_spec.permit(volume).unwrap_err().to_string(), expect);
         };
         check(
             CsiDriverSpec::default(),
@@ -165,7 +187,7 @@ mod tests {
     #[test]
     fn passes_pod_info_on_mount() {
         let metadata = json!({ "name": "p", "namespace": "n", "uid": "u" });
-        let pod = Pod::read(&json!({ "metadata": metadata, "spec": { "serviceAccountName": "sa" } })).unwrap();
+        let pod = Pod::read(&json!({ "metadata": metadata, "spec": { "serviceAccountName": "sa" } }).into()).unwrap();
         let info = driver_spec(json!({ "podInfoOnMount": true })).pod_info(&pod, &CsiVolume::default());
         assert_eq!(info["csi.storage.k8s.io/ephemeral"], "true");
         assert_eq!(info["csi.storage.k8s.io/serviceAccount.name"], "sa");

@@ -2,16 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use api::gotext::quote;
 use api::quantity::Quantity;
 
-use super::{Medium, VolumeError};
+use super::{Medium, MediumError, VolumeError};
 use crate::env::Sources;
 use crate::model::{EmptyDir, Pod};
 use crate::resources::{memory_limit, quantity};
 
 pub(super) fn medium(sources: &Sources<'_>, spec: &EmptyDir) -> Result<Medium, VolumeError> {
-    let failed = |reason: &str| Err(VolumeError::Failed(format!("medium {}: {reason}", quote(&spec.medium))));
+    let failed = |cause| Err(VolumeError::Medium { medium: spec.medium.clone(), cause });
 
     let named_size = match spec.medium.as_str() {
         "" => return Ok(Medium::Disk),
@@ -20,7 +19,7 @@ pub(super) fn medium(sources: &Sources<'_>, spec: &EmptyDir) -> Result<Medium, V
         other => match other.strip_prefix("HugePages-").and_then(parse_size) {
             Some(size) => Some(size),
             // Falling back to the disk would write data there that was meant to stay in memory.
-            None => return failed("unknown storage medium; use Memory or HugePages, or omit it for the disk"),
+            None => return failed(MediumError::Unknown),
         },
     };
 
@@ -28,8 +27,8 @@ pub(super) fn medium(sources: &Sources<'_>, spec: &EmptyDir) -> Result<Medium, V
     let candidates: Vec<u64> = requested.filter(|size| named_size.is_none_or(|named| named == *size)).collect();
     match candidates[..] {
         [size] => Ok(Medium::HugePages(size)),
-        [] => failed("the pod requests no such huge pages"),
-        _ => failed("the pod requests several page sizes; name one, such as HugePages-2Mi"),
+        [] => failed(MediumError::NotRequested),
+        _ => failed(MediumError::AmbiguousPageSize),
     }
 }
 

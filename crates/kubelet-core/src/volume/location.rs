@@ -6,9 +6,6 @@ use super::{CsiVolume, Export, HostCheck, Source, VolumeError, claim};
 use crate::env::Sources;
 use crate::model::{NfsSource, Volume};
 
-/// The error for an unsupported volume type.
-pub(super) const NO_DRIVER: &str = "no volume plugin matched: this node has no driver for this kind of volume";
-
 /// The directory for image volumes inside a pod's directory. It is separate so that they can be released without the
 /// pod spec.
 pub const IMAGES: &str = "images";
@@ -36,7 +33,7 @@ pub fn path(sources: &Sources<'_>, spec: &Volume) -> Option<PathBuf> {
 pub(super) fn locate(sources: &Sources<'_>, spec: &Volume) -> Result<Location, VolumeError> {
     let metadata = &sources.pod.metadata;
 
-    if let Some((claim_name, _)) = spec.claim(&metadata.name) {
+    if let Some(claim_name) = spec.claim_name(&metadata.name) {
         return claim::locate(sources, spec, &claim_name);
     }
     if let Some(source) = &spec.csi {

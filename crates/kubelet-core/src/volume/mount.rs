@@ -209,7 +209,7 @@ impl Mounts {
             read_only: container.spec.security_context.read_only_root_filesystem,
         };
         self.add_file(sandbox_file("resolv.conf", "/etc/resolv.conf", resolv_conf.to_string()));
-        self.add_file(sandbox_file("hostname", "/etc/hostname", format!("{}\n", hostname(pod, node).0)));
+        self.add_file(sandbox_file("hostname", "/etc/hostname", format!("{}\n", hostname(pod, node))));
     }
 
     fn add_termination_log(&mut self, sources: &Sources<'_>, container: NewContainer<'_>) {

@@ -4,23 +4,12 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use super::location::{NO_DRIVER, locate};
-use super::{Content, File, Medium, Source, Volume, content, empty_dir, nesting, token};
+use super::location::locate;
+use super::{Content, File, Medium, Source, Volume, VolumeError, content, empty_dir, nesting, token};
 use crate::env::Sources;
 use crate::model::{self, Container, Projected};
 use crate::observed::Token;
 use crate::text::fingerprint;
-
-/// The reason why a volume cannot be set up yet.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum VolumeError {
-    /// A referenced object has not been fetched yet. Plan again once it has.
-    #[error("waiting for {0}")]
-    Waiting(String),
-    /// A referenced object is missing, or the volume is invalid.
-    #[error("{0}")]
-    Failed(String),
-}
 
 /// Returns the desired state of a volume. `tokens` are those that the pod already has.
 ///
@@ -47,7 +36,7 @@ pub fn plan(
         Source::Persistent { .. } => !location.read_only,
         Source::Empty { .. } | Source::Files { .. } | Source::Csi(_) => true,
     };
-    let fs_group = sources.pod.spec.security_context.fs_group.filter(|_| takes_group);
+    let fs_group = if takes_group { sources.pod.spec.security_context.fs_group } else { None };
 
     Ok(Volume {
         name: spec.name.clone(),
@@ -90,7 +79,7 @@ fn inline_source(sources: &Sources<'_>, spec: &model::Volume) -> Result<Source, 
     } else if let Some(projected) = &spec.projected {
         projected_files(sources, &spec.name, projected)?
     } else {
-        return Err(VolumeError::Failed(NO_DRIVER.to_owned()));
+        return Err(VolumeError::NoDriver);
     };
 
     Ok(Source::Files {

@@ -26,8 +26,10 @@ fn node() -> NodeInfo {
 }
 
 fn pod(spec: Value) -> Pod {
-    Pod::read(&json!({"metadata": {"name": "p", "namespace": "n", "uid": "u", "labels": {"a": "b"}}, "spec": spec}))
-        .unwrap()
+    Pod::read(
+        &json!({"metadata": {"name": "p", "namespace": "n", "uid": "u", "labels": {"a": "b"}}, "spec": spec}).into(),
+    )
+    .unwrap()
 }
 
 fn references() -> References {
@@ -346,7 +348,7 @@ fn hosts_file_lists_pod_and_aliases() {
         "# Kubernetes-managed hosts file (host network).\n127.0.0.1 localhost\n"
     );
     let long = pod(json!({"hostname": format!("{}-x", "a".repeat(62))}));
-    assert_eq!(hostname(&long, &node()).0, "a".repeat(62));
+    assert_eq!(hostname(&long, &node()), "a".repeat(62));
 }
 
 #[test]

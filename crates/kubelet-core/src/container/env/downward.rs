@@ -10,7 +10,8 @@ use api::quantity::Quantity;
 use api_json::Value;
 
 use super::{EnvError, Sources};
-use crate::model::{Container, ResourceFieldRef};
+use crate::model::{Container, Metadata, ResourceFieldRef};
+use crate::resources::{MILLIS_PER_CPU, quantity};
 
 /// Returns a pod field such as `metadata.name`, `metadata.labels['app']` or `status.podIP`. A whole map is rendered as
 /// `key="value"` lines.
@@ -18,11 +19,13 @@ use crate::model::{Container, ResourceFieldRef};
 /// # Errors
 /// Fails if the field is unsupported or the pod has no IP address yet.
 pub fn field(sources: &Sources<'_>, path: &str) -> Result<String, EnvError> {
-    let (meta, spec) = (&sources.pod.metadata, &sources.pod.spec);
+    let meta = &sources.pod.metadata;
+    let spec = &sources.pod.spec;
     let addresses = |list: &[IpAddr]| {
         let texts: Vec<String> = list.iter().map(ToString::to_string).collect();
         if texts.is_empty() { Err(EnvError::Waiting(path.to_owned())) } else { Ok(texts) }
     };
+
     Ok(match path {
         "metadata.name" => meta.name.clone(),
         "metadata.namespace" => meta.namespace.clone(),
@@ -36,16 +39,20 @@ pub fn field(sources: &Sources<'_>, path: &str) -> Result<String, EnvError> {
         "status.hostIPs" => addresses(&sources.node.addresses)?.join(","),
         "status.podIP" => addresses(sources.pod_ips)?.swap_remove(0),
         "status.podIPs" => addresses(sources.pod_ips)?.join(","),
-        _ => {
-            let entry = |prefix: &str, map: &BTreeMap<String, String>| {
-                let key = path.strip_prefix(prefix)?.strip_prefix("['")?.strip_suffix("']")?;
-                Some(map.get(key).cloned().unwrap_or_default())
-            };
-            let found =
-                entry("metadata.labels", &meta.labels).or_else(|| entry("metadata.annotations", &meta.annotations));
-            found.ok_or_else(|| EnvError::Config(format!("unsupported fieldPath: {path}")))?
-        }
+        _ => map_entry(meta, path).ok_or_else(|| EnvError::UnsupportedField(path.to_owned()))?,
     })
+}
+
+/// Resolves a path such as `metadata.labels['app']`. A missing key has an empty value.
+fn map_entry(meta: &Metadata, path: &str) -> Option<String> {
+    let (field, key) = path.strip_suffix("']")?.split_once("['")?;
+    let map = match field {
+        "metadata.labels" => &meta.labels,
+        "metadata.annotations" => &meta.annotations,
+        _ => return None,
+    };
+
+    Some(map.get(key).cloned().unwrap_or_default())
 }
 
 fn lines(map: &BTreeMap<String, String>) -> String {
@@ -58,38 +65,50 @@ fn lines(map: &BTreeMap<String, String>) -> String {
 ///
 /// # Errors
 /// Fails if the container or the resource does not exist.
-pub fn resource(sources: &Sources<'_>, own: &Container, from: &ResourceFieldRef) -> Result<String, EnvError> {
-    let container = if from.container_name.is_empty() || from.container_name == own.name {
-        own
+pub fn resource(sources: &Sources<'_>, current: &Container, from: &ResourceFieldRef) -> Result<String, EnvError> {
+    let container = if from.container_name.is_empty() || from.container_name == current.name {
+        current
     } else {
-        let found = sources.pod.container(&from.container_name).map(|(_, container)| container);
-        found.ok_or_else(|| EnvError::Config(format!("container {} not found", from.container_name)))?
+        let named = sources.pod.container(&from.container_name).map(|(_, container)| container);
+        named.ok_or_else(|| EnvError::ContainerNotFound(from.container_name.clone()))?
     };
-    let unsupported = || EnvError::Config(format!("unsupported container resource : {}", from.resource));
+
+    let unsupported = || EnvError::UnsupportedResource(from.resource.clone());
     let (list, name) = from.resource.split_once('.').ok_or_else(unsupported)?;
-    let get = |list: &BTreeMap<String, Value>| crate::resources::quantity(list, name);
+
     let resources = &container.resources;
     let amount = match list {
         // A container without a limit gets no huge pages, whatever the node has.
-        "limits" if name.starts_with("hugepages-") => get(&resources.limits),
-        "limits" => {
-            let mut limits =
-                [resources].into_iter().chain(&sources.pod.spec.resources).filter_map(|one| get(&one.limits));
-            limits.find(|limit| !limit.is_zero()).or_else(|| get(&sources.node.allocatable))
-        }
+        "limits" if name.starts_with("hugepages-") => quantity(&resources.limits, name),
+        "limits" => effective_limit(sources, container, name),
         // The API server defaults a missing request to the limit.
-        "requests" => get(&resources.requests).or_else(|| get(&resources.limits)),
+        "requests" => quantity(&resources.requests, name).or_else(|| quantity(&resources.limits, name)),
         _ => return Err(unsupported()),
     };
+
     Ok(in_units(name, amount, &from.divisor))
 }
 
+fn effective_limit(sources: &Sources<'_>, container: &Container, name: &str) -> Option<Quantity> {
+    let limit_in = |limits| quantity(limits, name).filter(|limit| !limit.is_zero());
+
+    limit_in(&container.resources.limits)
+        .or_else(|| limit_in(&sources.pod.spec.resources.as_ref()?.limits))
+        .or_else(|| quantity(&sources.node.allocatable, name))
+}
+
+/// Divides an amount by a divisor, which defaults to one unit, and rounds up.
 fn in_units(name: &str, amount: Option<Quantity>, divisor: &Value) -> String {
     let Some(amount) = amount else { return "0".to_owned() };
     let divisor = Quantity::from_json(divisor).ok().filter(|divisor| divisor.nanos() > 0);
+
     // CPU is counted in millicores, everything else in whole units.
-    let (amount, one) = if name == "cpu" { (amount.milli_value(), 1_000) } else { (amount.value(), 1) };
-    let divisor = divisor.map_or(one, |divisor| if name == "cpu" { divisor.milli_value() } else { divisor.value() });
-    let (amount, divisor) = (i128::from(amount), i128::from(divisor.max(1)));
-    ((amount + divisor - 1) / divisor).to_string()
+    let (amount, divisor) = if name == "cpu" {
+        (amount.milli_value(), divisor.map_or(MILLIS_PER_CPU, |divisor| divisor.milli_value()))
+    } else {
+        (amount.value(), divisor.map_or(1, |divisor| divisor.value()))
+    };
+
+    let divisor = i128::from(divisor.max(1));
+    ((i128::from(amount) + divisor - 1) / divisor).to_string()
 }

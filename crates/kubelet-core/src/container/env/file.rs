@@ -7,8 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-
-use api::gotext::quote;
+use std::str::Lines;
 
 use super::{EnvError, Sources};
 use crate::model::{Container, FileKeyRef};
@@ -19,6 +18,8 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum file size in bytes. A process cannot start with a larger environment.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
+
+const BLANKS: [char; 2] = [' ', '\t'];
 
 /// A file in a volume that containers can write to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,43 +53,41 @@ impl std::fmt::Debug for EnvFiles {
 
 /// Returns the files that a container's variables reference.
 pub fn referenced_files(sources: &Sources<'_>, container: &Container) -> Vec<EnvFile> {
-    let from = container.env.iter().filter(|one| one.value.is_empty());
-    let refs = from.filter_map(|one| one.value_from.as_ref()?.file_key_ref.as_ref());
-    let mut files: Vec<EnvFile> = refs.filter_map(|one| file(sources, one)).collect();
+    let indirect = container.env.iter().filter(|variable| variable.value.is_empty());
+    let refs = indirect.filter_map(|variable| variable.value_from.as_ref()?.file_key_ref.as_ref());
+
+    let mut files: Vec<EnvFile> = refs.filter_map(|key_ref| file(sources, key_ref)).collect();
     files.sort_unstable();
     files.dedup();
     files
 }
 
 fn file(sources: &Sources<'_>, from: &FileKeyRef) -> Option<EnvFile> {
-    let volume = sources.pod.spec.volumes.iter().find(|one| one.name == from.volume_name)?;
+    let volume = sources.pod.spec.volumes.iter().find(|volume| volume.name == from.volume_name)?;
     Some(EnvFile { root: volume::path(sources, volume)?, path: from.path.clone() })
 }
 
 /// Returns a variable's value, or `None` if it is optional and missing. The error messages match upstream.
 pub(super) fn value(sources: &Sources<'_>, files: &EnvFiles, from: &FileKeyRef) -> Result<Option<String>, EnvError> {
-    let Some(file) = file(sources, from) else {
-        let why = format!("cannot find the volume {} referenced by FileKeyRef", quote(&from.volume_name));
-        return Err(EnvError::Config(why));
-    };
-    // Give no details, because the malformed text may be next to a secret.
-    let unreadable = || EnvError::Config("couldn't parse env file".to_owned());
+    let file = file(sources, from).ok_or_else(|| EnvError::VolumeNotFound(from.volume_name.clone()))?;
     let text = match files.0.get(&file) {
         None => return Err(EnvError::Waiting(file.path)),
         // Upstream's code fails here, which contradicts its API documentation of `optional`.
         Some(FileText::Missing) if from.optional => return Ok(None),
-        Some(FileText::Missing | FileText::Unreadable) => return Err(unreadable()),
+        Some(FileText::Missing | FileText::Unreadable) => return Err(EnvError::UnreadableFile),
         Some(FileText::Read(text)) => text,
     };
-    match parse(text, &from.key).map_err(|Malformed| unreadable())? {
-        value if !value.is_empty() => Ok(Some(value)),
-        _ if from.optional => Ok(None),
-        _ => {
-            let path = file.root.join(file.path.trim_start_matches('/'));
-            let (key, path) = (quote(&from.key), quote(&path.to_string_lossy()));
-            Err(EnvError::Config(format!("environment variable key {key} not found in file {path}")))
-        }
+
+    let value = parse(text, &from.key).map_err(|Malformed| EnvError::UnreadableFile)?;
+    if !value.is_empty() {
+        return Ok(Some(value));
     }
+    if from.optional {
+        return Ok(None);
+    }
+
+    let path = file.root.join(file.path.trim_start_matches('/'));
+    Err(EnvError::FileKeyNotFound { key: from.key.clone(), path })
 }
 
 /// The file has a syntax error in the part that was parsed.
@@ -97,50 +96,54 @@ struct Malformed;
 
 /// Returns the value of `key`, or an empty string if it is missing. Parsing stops at the first match.
 fn parse(text: &str, key: &str) -> Result<String, Malformed> {
-    let blank = [' ', '\t'];
     let mut lines = text.lines();
-    let mut next = move || match lines.next() {
-        Some(line) if line.len() >= LINE_BYTES_MAX => Err(Malformed),
-        line => Ok(line),
-    };
-    while let Some(line) = next()? {
-        let line = line.trim_start_matches(blank);
+    while let Some(line) = next_line(&mut lines)? {
+        let line = line.trim_start_matches(BLANKS);
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         let (name, value) = line.split_once('=').ok_or(Malformed)?;
-        if name.is_empty() || name.ends_with(blank) {
+        if name.is_empty() || name.ends_with(BLANKS) {
             return Err(Malformed);
         }
-        let value = if value.starts_with(blank) {
+
+        let value = if value.starts_with(BLANKS) {
             // A shell would treat the rest of the line as a command.
             String::new()
         } else {
-            quoted(value, &mut next)?
+            quoted(value, &mut lines)?
         };
         if name == key {
             return Ok(value);
         }
     }
+
     Ok(String::new())
 }
 
+fn next_line<'a>(lines: &mut Lines<'a>) -> Result<Option<&'a str>, Malformed> {
+    match lines.next() {
+        Some(line) if line.len() >= LINE_BYTES_MAX => Err(Malformed),
+        line => Ok(line),
+    }
+}
+
 /// Parses a single-quoted value, which may span lines. Only a comment may follow it.
-fn quoted<'a>(
-    value: &'a str,
-    next: &mut impl FnMut() -> Result<Option<&'a str>, Malformed>,
-) -> Result<String, Malformed> {
+fn quoted<'a>(value: &'a str, lines: &mut Lines<'a>) -> Result<String, Malformed> {
     let mut rest = value.strip_prefix('\'').ok_or(Malformed)?;
-    let mut found = String::new();
+    let mut unquoted = String::new();
+
     loop {
         if let Some((last, after)) = rest.split_once('\'') {
-            found.push_str(last);
-            let after = after.trim_start_matches([' ', '\t']);
-            return if after.is_empty() || after.starts_with('#') { Ok(found) } else { Err(Malformed) };
+            unquoted.push_str(last);
+            let after = after.trim_start_matches(BLANKS);
+            return if after.is_empty() || after.starts_with('#') { Ok(unquoted) } else { Err(Malformed) };
         }
-        found.push_str(rest);
-        found.push('\n');
-        rest = next()?.ok_or(Malformed)?;
+
+        unquoted.push_str(rest);
+        unquoted.push('\n');
+        rest = next_line(lines)?.ok_or(Malformed)?;
     }
 }
 

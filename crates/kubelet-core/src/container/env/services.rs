@@ -6,58 +6,63 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use api::kinds::read;
-use api::meta;
 use api_json::Value;
+use api_views::Service;
 
 /// Returns the variables for the Services in a namespace, and for `default/kubernetes`, which every pod gets.
 #[must_use]
 pub fn services(all: &[Arc<Value>], namespace: &str, links: bool) -> BTreeMap<String, String> {
-    let is_master = |service: &Value| meta::namespace(service) == "default" && meta::name(service) == "kubernetes";
-    let mut chosen: BTreeMap<&str, &Value> = BTreeMap::new();
-    for service in all.iter().filter(|service| has_address(service)) {
-        if links && meta::namespace(service) == namespace {
-            chosen.insert(meta::name(service), service);
+    let mut visible: BTreeMap<&str, &Service> = BTreeMap::new();
+    for object in all {
+        let service = Service::of(object);
+        if service.spec().cluster_ip().parse::<IpAddr>().is_err() {
+            continue;
+        }
+
+        let metadata = service.metadata();
+        if links && metadata.namespace() == namespace {
+            visible.insert(metadata.name(), service);
+        } else if metadata.namespace() == "default" && metadata.name() == "kubernetes" {
+            // A Service named `kubernetes` in the pod's namespace takes precedence.
+            visible.entry("kubernetes").or_insert(service);
         }
     }
-    for service in all.iter().filter(|service| has_address(service) && is_master(service)) {
-        // A Service named `kubernetes` in the pod's namespace takes precedence.
-        chosen.entry("kubernetes").or_insert(service);
-    }
-    chosen.values().flat_map(|service| variables(service)).collect()
+
+    visible.values().flat_map(|service| variables(service)).collect()
 }
 
-fn has_address(service: &Value) -> bool {
-    read::text(service, "/spec/clusterIP").parse::<IpAddr>().is_ok()
-}
+fn variables(service: &Service) -> Vec<(String, String)> {
+    let prefix = upper(service.metadata().name());
+    let address = service.spec().cluster_ip();
+    let ports = service.spec().ports();
 
-fn variables(service: &Value) -> Vec<(String, String)> {
-    let prefix = upper(meta::name(service));
-    let address = read::text(service, "/spec/clusterIP");
-    let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
-    let ports = read::items(service, "/spec/ports");
-    let number = |port: &Value| port.get("port").and_then(Value::as_u64).unwrap_or_default();
-    let mut found = vec![(format!("{prefix}_SERVICE_HOST"), address.to_owned())];
+    let mut variables = vec![(format!("{prefix}_SERVICE_HOST"), address.to_owned())];
     if let Some(first) = ports.first() {
-        found.push((format!("{prefix}_SERVICE_PORT"), number(first).to_string()));
+        variables.push((format!("{prefix}_SERVICE_PORT"), first.port().to_string()));
     }
-    for port in ports.iter().filter(|port| !read::text(port, "/name").is_empty()) {
-        found.push((format!("{prefix}_SERVICE_PORT_{}", upper(read::text(port, "/name"))), number(port).to_string()));
+    for port in ports.iter().filter(|port| !port.name().is_empty()) {
+        variables.push((format!("{prefix}_SERVICE_PORT_{}", upper(port.name())), port.port().to_string()));
     }
-    for (at, port) in ports.iter().enumerate() {
-        let protocol = Some(read::text(port, "/protocol")).filter(|text| !text.is_empty()).unwrap_or("TCP");
-        let (lower, number) = (protocol.to_lowercase(), number(port));
-        let url = format!("{lower}://{host}:{number}");
-        if at == 0 {
-            found.push((format!("{prefix}_PORT"), url.clone()));
+
+    // The remaining variables imitate Docker's container links.
+    let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
+    for (index, port) in ports.iter().enumerate() {
+        let number = port.port();
+        let protocol = if port.protocol().is_empty() { "TCP" } else { port.protocol() };
+        let scheme = protocol.to_lowercase();
+        let url = format!("{scheme}://{host}:{number}");
+        if index == 0 {
+            variables.push((format!("{prefix}_PORT"), url.clone()));
         }
-        let one = format!("{prefix}_PORT_{number}_{}", protocol.to_uppercase());
-        found.push((one.clone(), url));
-        found.push((format!("{one}_PROTO"), lower));
-        found.push((format!("{one}_PORT"), number.to_string()));
-        found.push((format!("{one}_ADDR"), address.to_owned()));
+
+        let port_prefix = format!("{prefix}_PORT_{number}_{}", protocol.to_uppercase());
+        variables.push((port_prefix.clone(), url));
+        variables.push((format!("{port_prefix}_PROTO"), scheme));
+        variables.push((format!("{port_prefix}_PORT"), number.to_string()));
+        variables.push((format!("{port_prefix}_ADDR"), address.to_owned()));
     }
-    found
+
+    variables
 }
 
 fn upper(name: &str) -> String {

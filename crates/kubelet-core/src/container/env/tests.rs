@@ -40,7 +40,7 @@ fn check(container: Value, expect: Result<&[(&str, &str)], &str>) -> Vec<PodEven
         "metadata": {"name": "p", "namespace": "n", "uid": "u", "labels": {"app": "x"}},
         "spec": {"nodeName": "n1", "containers": [container], "volumes": [{"name": "v", "emptyDir": {}}]},
     });
-    let pod = Pod::read(&pod).unwrap();
+    let pod = Pod::read(api_views::Pod::of(&pod)).unwrap();
     let node = NodeInfo {
         addresses: vec![[192, 0, 2, 1].into()],
         pods_dir: "/pods".into(),
@@ -174,7 +174,7 @@ fn service_variables_match_upstream() {
 fn missing_limit_defaults_to_pod_level_limit() {
     let check = |own: Value, pod_level: Value, expect: &str| {
         let spec = json!({"resources": {"limits": pod_level}, "containers": [{"resources": {"limits": own}}]});
-        let (pod, references) = (Pod::read(&json!({"spec": spec})).unwrap(), references());
+        let (pod, references) = (Pod::read(&json!({"spec": spec}).into()).unwrap(), references());
         let node = NodeInfo { allocatable: BTreeMap::from([("cpu".into(), json!("4"))]), ..NodeInfo::default() };
         let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
         let from = api_json::from_value(json!({"resource": "limits.cpu"})).unwrap();

@@ -20,16 +20,12 @@ pub fn check(probe: &Probe, container: &Container, pod_ip: Option<IpAddr>) -> Ch
     } else if let Some(get) = &probe.http_get {
         http(get, container, pod_ip, "kube-probe/1.36")
     } else if let Some(tcp) = &probe.tcp_socket {
-        match (container.port(&tcp.port), host(&tcp.host, pod_ip)) {
-            (Some(port), Some(host)) => Check::Tcp { host, port },
-            (port, _) => impossible(port, &tcp.port),
-        }
+        let Some(port) = container.port(&tcp.port) else { return invalid_port(&tcp.port) };
+        let Some(host) = host(&tcp.host, pod_ip) else { return no_pod_ip() };
+        Check::Tcp { host, port }
     } else if let Some(grpc) = &probe.grpc {
-        let service = grpc.service.clone().unwrap_or_default();
-        match host("", pod_ip) {
-            Some(host) => Check::Grpc { host, port: grpc.port, service },
-            None => impossible(Some(grpc.port), &Value::Null),
-        }
+        let Some(ip) = pod_ip else { return no_pod_ip() };
+        Check::Grpc { host: ip.to_string(), port: grpc.port, service: grpc.service.clone().unwrap_or_default() }
     } else {
         Check::Impossible { message: "missing probe handler".to_owned() }
     }
@@ -51,21 +47,22 @@ pub fn hook(handler: &LifecycleHandler, container: &Container, pod_ip: Option<Ip
 }
 
 fn http(get: &HttpGet, container: &Container, pod_ip: Option<IpAddr>, agent: &str) -> Check {
-    let (Some(port), Some(host)) = (container.port(&get.port), host(&get.host, pod_ip)) else {
-        return impossible(container.port(&get.port), &get.port);
-    };
+    let Some(port) = container.port(&get.port) else { return invalid_port(&get.port) };
+    let Some(host) = host(&get.host, pod_ip) else { return no_pod_ip() };
 
     let mut headers: Vec<(String, String)> =
         get.http_headers.iter().map(|header| (header.name.clone(), header.value.clone())).collect();
     for (name, value) in [("User-Agent", agent), ("Accept", "*/*")] {
-        if !headers.iter().any(|(one, _)| one.eq_ignore_ascii_case(name)) {
+        if !headers.iter().any(|(existing, _)| existing.eq_ignore_ascii_case(name)) {
             headers.push((name.to_owned(), value.to_owned()));
         }
     }
+
     // An empty value suppresses the default header.
     headers.retain(|(name, value)| {
         !(value.is_empty() && ["user-agent", "accept"].contains(&name.to_lowercase().as_str()))
     });
+
     Check::Http(HttpCheck { tls: get.scheme == "HTTPS", host, port, path: get.path.clone(), headers })
 }
 
@@ -73,11 +70,14 @@ fn host(given: &str, pod_ip: Option<IpAddr>) -> Option<String> {
     if given.is_empty() { pod_ip.map(|ip| ip.to_string()) } else { Some(given.to_owned()) }
 }
 
-fn impossible(port: Option<u16>, spec_port: &Value) -> Check {
-    let message = match (port, spec_port) {
-        (None, Value::String(name)) => format!("strconv.Atoi: parsing {}: invalid syntax", quote(name)),
-        (None, other) => format!("invalid port number: {other}"),
-        (Some(_), _) => "the pod has no IP address yet".to_owned(),
+fn no_pod_ip() -> Check {
+    Check::Impossible { message: "the pod has no IP address yet".to_owned() }
+}
+
+fn invalid_port(port: &Value) -> Check {
+    let message = match port {
+        Value::String(name) => format!("strconv.Atoi: parsing {}: invalid syntax", quote(name)),
+        other => format!("invalid port number: {other}"),
     };
     Check::Impossible { message }
 }

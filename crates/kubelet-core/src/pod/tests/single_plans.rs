@@ -12,7 +12,7 @@ use crate::{Input, Outcome, PodHistory, SequenceKey, Step, StepResult, StepSeque
 
 /// Computes one plan for `world` with the given sequences in flight and results.
 fn once(world: &World, history: &PodHistory, in_flight: &[SequenceKey], results: &[StepResult]) -> crate::Plan {
-    let pod = Pod::read(world.object.as_ref().unwrap()).unwrap();
+    let pod = Pod::read(api_views::Pod::of(world.object.as_ref().unwrap())).unwrap();
     let in_flight: BTreeSet<SequenceKey> = in_flight.iter().cloned().collect();
     plan(&Input {
         pod: &pod,

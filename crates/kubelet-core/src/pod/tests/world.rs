@@ -242,7 +242,7 @@ impl World {
             "the pod does not converge: {:#?}",
             &self.steps[self.steps.len().saturating_sub(20)..]
         );
-        let pod = Pod::read(self.object.as_ref().expect("the pod exists")).unwrap();
+        let pod = Pod::read(api_views::Pod::of(self.object.as_ref().expect("the pod exists"))).unwrap();
         let results = std::mem::take(&mut self.results);
         let in_flight: BTreeSet<SequenceKey> = self.flights.iter().map(|flight| flight.key.clone()).collect();
         let input = Input {

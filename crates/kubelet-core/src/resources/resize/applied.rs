@@ -24,7 +24,7 @@ type ResourceList = BTreeMap<String, Value>;
 #[serde(rename_all = "camelCase")]
 struct AppliedResources {
     #[serde(flatten)]
-    own: Resources,
+    container: Resources,
     /// The pod-level limits, which apply where the container has none. Earlier releases did not record them.
     pod_limits: Option<ResourceList>,
 }
@@ -38,56 +38,71 @@ pub(crate) enum ResizeAction {
 
 /// Returns the label that records a container's resources.
 pub(crate) fn label(pod: &Pod, spec: &Container) -> Option<(String, String)> {
-    let pod_limits = pod.spec.resources.as_ref().map(|whole| whole.limits.clone()).unwrap_or_default();
-    let applied = AppliedResources { own: spec.resources.clone(), pod_limits: Some(pod_limits) };
+    let pod_limits = pod.spec.resources.as_ref().map(|pod_level| pod_level.limits.clone()).unwrap_or_default();
+    let applied = AppliedResources { container: spec.resources.clone(), pod_limits: Some(pod_limits) };
+
     let text = serde_json::to_string(&applied).ok().filter(|text| text.len() <= RESOURCES_LABEL_MAX)?;
     Some((RESOURCES_LABEL.to_owned(), text))
 }
 
-fn read(one: &observed::Container) -> Option<AppliedResources> {
-    serde_json::from_str(one.labels.get(RESOURCES_LABEL)?).ok()
+fn read(container: &observed::Container) -> Option<AppliedResources> {
+    serde_json::from_str(container.labels.get(RESOURCES_LABEL)?).ok()
 }
 
 /// Returns the container's own applied requests and limits.
-pub(crate) fn resources(one: &observed::Container) -> Option<Resources> {
-    read(one).map(|applied| applied.own)
+pub(crate) fn resources(container: &observed::Container) -> Option<Resources> {
+    read(container).map(|applied| applied.container)
 }
 
 /// Returns how to resize a container, or `None` if it already has the resources in the spec.
 pub(crate) fn action(
     pod: &Pod,
     history: &PodHistory,
-    one: &observed::Container,
+    container: &observed::Container,
     spec: &Container,
 ) -> Option<ResizeAction> {
-    let applied = read(one)?;
+    let applied = read(container)?;
     let actuated = history.actuated.as_ref().unwrap_or(&history.allocated).get(POD_LEVEL);
-    let applied_pod_limits = applied.pod_limits.as_ref().or(actuated.map(|whole| &whole.limits));
-    let pod_limits = pod.spec.resources.as_ref().map(|whole| &whole.limits);
-    let changed = RESIZABLE
-        .into_iter()
-        .filter(|name| amounts(&applied.own, applied_pod_limits, name) != amounts(&spec.resources, pod_limits, name));
-    let restarts = |name: &str| {
-        spec.resize_policy
-            .iter()
-            .any(|policy| policy.resource_name == name && policy.restart_policy == "RestartContainer")
-    };
-    match changed.map(restarts).max() {
-        Some(true) => Some(ResizeAction::Restart),
-        Some(false) => Some(ResizeAction::InPlace),
-        // A new limit that equals the inherited one changes only the label.
-        None => (!same(&applied.own, &spec.resources)).then_some(ResizeAction::InPlace),
+    let applied_pod_limits = applied.pod_limits.as_ref().or(actuated.map(|pod_level| &pod_level.limits));
+    let pod_limits = pod.spec.resources.as_ref().map(|pod_level| &pod_level.limits);
+
+    let mut action = None;
+    for name in RESIZABLE {
+        if amounts(&applied.container, applied_pod_limits, name) == amounts(&spec.resources, pod_limits, name) {
+            continue;
+        }
+        if requires_restart(spec, name) {
+            return Some(ResizeAction::Restart);
+        }
+        action = Some(ResizeAction::InPlace);
     }
+
+    // A new limit that equals the inherited one changes only the label.
+    if !same(&applied.container, &spec.resources) {
+        return Some(ResizeAction::InPlace);
+    }
+
+    action
+}
+
+fn requires_restart(spec: &Container, resource: &str) -> bool {
+    let mut policies = spec.resize_policy.iter();
+    policies.any(|policy| policy.resource_name == resource && policy.restart_policy == "RestartContainer")
 }
 
 /// Returns whether the CPU and memory amounts are equal, regardless of notation.
-pub(crate) fn same(one: &Resources, other: &Resources) -> bool {
-    one == other || RESIZABLE.iter().all(|name| amounts(one, None, name) == amounts(other, None, name))
+pub(crate) fn same(left: &Resources, right: &Resources) -> bool {
+    left == right || RESIZABLE.iter().all(|name| amounts(left, None, name) == amounts(right, None, name))
 }
 
-/// Returns the request and the effective limit of a resource. Zero means none.
-fn amounts(own: &Resources, pod_limits: Option<&ResourceList>, name: &str) -> (i128, i128) {
+/// The request and the effective limit of a resource, in billionths of a unit.
+#[derive(PartialEq)]
+struct Amounts {
+    request: Option<i128>,
+    limit: Option<i128>,
+}
+
+fn amounts(resources: &Resources, pod_limits: Option<&ResourceList>, name: &str) -> Amounts {
     let nanos = |list: &ResourceList| quantity(list, name).map(|amount| amount.nanos()).filter(|nanos| *nanos > 0);
-    let limit = nanos(&own.limits).or_else(|| nanos(pod_limits?));
-    (nanos(&own.requests).unwrap_or_default(), limit.unwrap_or_default())
+    Amounts { request: nanos(&resources.requests), limit: nanos(&resources.limits).or_else(|| nanos(pod_limits?)) }
 }
