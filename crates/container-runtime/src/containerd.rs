@@ -41,6 +41,7 @@ use containerd_client::services::v1::{
     Container as Record, CreateNamespaceRequest, GetContainerRequest, ListContainersRequest, Namespace, PublishRequest,
     SubscribeRequest, UpdateContainerRequest,
 };
+use containerd_client::types::Envelope;
 use futures::StreamExt;
 use handlers::InstalledHandlers;
 use hyper_util::rt::TokioIo;
@@ -53,7 +54,7 @@ pub(crate) use shims::processes::ShimProcess;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Status, Streaming};
 
 use crate::keyed_mutex::KeyedMutex;
 use crate::linux::cgroup::Cgroups;
@@ -231,6 +232,24 @@ impl Containerd {
         }
     }
 
+    /// Subscribes to task events, and returns once the subscription is active.
+    async fn subscribe(&self) -> Result<Streaming<Envelope>, RuntimeError> {
+        let namespace = &self.shared.config.namespace;
+        let topics = ["topic~=\"^/tasks/\"".to_owned(), format!("topic==\"{SUBSCRIBED}\"")];
+        let filters = topics.iter().map(|topic| format!("namespace=={namespace},{topic}")).collect();
+
+        let mut client = EventsClient::new(self.channel());
+        let mut subscribing = pin!(client.subscribe(self.request_without_timeout(SubscribeRequest { filters })));
+        for _ in 0..SUBSCRIBE_TRIES {
+            self.publish_subscribed().await?;
+            if let Ok(response) = timeout(SUBSCRIBE_PERIOD, &mut subscribing).await {
+                return Ok(response.map_err(self.call_error("subscribe to events"))?.into_inner());
+            }
+        }
+
+        Err(RuntimeError::Refused { call: "subscribe to events", message: "no response".to_owned() })
+    }
+
     /// Publishes a marker event. containerd acknowledges a subscription only with its first event, so this confirms
     /// that it is active.
     async fn publish_subscribed(&self) -> Result<(), RuntimeError> {
@@ -243,7 +262,7 @@ impl Containerd {
     async fn record(&self, id: &str) -> Result<Option<Record>, RuntimeError> {
         let request = self.request(GetContainerRequest { id: id.to_owned() });
         match ContainersClient::new(self.channel()).get(request).await {
-            Ok(found) => Ok(found.into_inner().container),
+            Ok(response) => Ok(response.into_inner().container),
             Err(status) if status.code() == Code::NotFound => Ok(None),
             Err(status) => Err(self.call_error("read a container")(status)),
         }
@@ -263,11 +282,13 @@ impl Containerd {
         let request = self.request(ListContainersRequest { filters });
         let mut client = ContainersClient::new(self.channel());
         let mut listed = client.list_stream(request).await.map_err(self.call_error("list containers"))?.into_inner();
-        let mut found = Vec::new();
-        while let Some(one) = listed.message().await.map_err(self.call_error("list containers"))? {
-            found.extend(one.container);
+
+        let mut records = Vec::new();
+        while let Some(message) = listed.message().await.map_err(self.call_error("list containers"))? {
+            records.extend(message.container);
         }
-        Ok(found)
+
+        Ok(records)
     }
 
     /// Sets labels on a record. A missing record is not an error.
@@ -276,6 +297,7 @@ impl Containerd {
         let labels = entries.into_iter().map(|(key, value)| (key.as_ref().to_owned(), value)).collect();
         let record = Record { id: id.to_owned(), labels, ..Record::default() };
         let update_mask = Some(prost_types::FieldMask { paths });
+
         let request = self.request(UpdateContainerRequest { container: Some(record), update_mask });
         match ContainersClient::new(self.channel()).update(request).await {
             Err(status) if status.code() != Code::NotFound => Err(self.call_error("label a container")(status)),
@@ -291,6 +313,7 @@ impl ContainerRuntime for Containerd {
         request.set_timeout(CALL_TIMEOUT);
         let response =
             VersionClient::new(self.channel()).version(request).await.map_err(self.call_error("report its version"))?;
+
         let version = response.into_inner().version;
         // Strip distribution suffixes, as in 1.6.20~ds1.
         let plain = version.split(['~', ' ']).next().unwrap_or_default().trim_start_matches('v').to_owned();
@@ -302,7 +325,7 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn image(&self, reference: &str) -> Result<Option<Image>, RuntimeError> {
-        Ok(self.find_image(reference).await?.map(|found| found.image))
+        Ok(self.find_image(reference).await?.map(|local| local.image))
     }
 
     async fn import(&self, archive: &Path) -> Result<Vec<Image>, RuntimeError> {
@@ -344,14 +367,15 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn create_userns_network(&self, users: &UserNamespaceSpec) -> Result<NamespaceHolder, RuntimeError> {
-        let (pins, users) = (self.shared.pins.clone(), users.clone());
+        let pins = self.shared.pins.clone();
+        let users = users.clone();
         sandbox::blocking("create a pod's user namespace", move || pins.hold(&users)).await
     }
 
     async fn handlers(&self) -> Result<BTreeMap<String, bool>, RuntimeError> {
         let shared = self.shared.clone();
-        let all = move || Ok(handlers::all(&shared.config.config, &shared.installed));
-        sandbox::blocking("list the runtime handlers", all).await
+        let list = move || Ok(handlers::all(&shared.config.config, &shared.installed));
+        sandbox::blocking("list the runtime handlers", list).await
     }
 
     async fn check_host(&self) -> HostReport {
@@ -409,14 +433,16 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn set_cgroup_limits(&self, cgroup: &Path, resources: &Resources) -> Result<(), RuntimeError> {
-        let (cgroups, cgroup, resources) = (self.shared.cgroups.clone(), cgroup.to_owned(), resources.clone());
+        let cgroups = self.shared.cgroups.clone();
+        let cgroup = cgroup.to_owned();
+        let resources = resources.clone();
         sandbox::blocking("set cgroup limits", move || cgroups.set_limits(&cgroup, &resources)).await
     }
 
     async fn usage(&self, paths: Vec<PathBuf>) -> Result<BTreeMap<PathBuf, CgroupUsage>, RuntimeError> {
         let cgroups = self.shared.cgroups.clone();
-        let of = move |cgroup: PathBuf| cgroups.usage(&cgroup).map(|usage| (cgroup, usage));
-        sandbox::blocking("read cgroup usage", move || Ok(paths.into_iter().filter_map(of).collect())).await
+        let with_usage = move |cgroup: PathBuf| cgroups.usage(&cgroup).map(|usage| (cgroup, usage));
+        sandbox::blocking("read cgroup usage", move || Ok(paths.into_iter().filter_map(with_usage).collect())).await
     }
 
     async fn mount_image(
@@ -467,22 +493,10 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn events(&self) -> Result<Events, RuntimeError> {
-        let namespace = &self.shared.config.namespace;
-        let topics = ["topic~=\"^/tasks/\"".to_owned(), format!("topic==\"{SUBSCRIBED}\"")];
-        let filters = topics.iter().map(|topic| format!("namespace=={namespace},{topic}")).collect();
-        let mut client = EventsClient::new(self.channel());
-        let mut subscribing = pin!(client.subscribe(self.request_without_timeout(SubscribeRequest { filters })));
-        let subscribed = 'answered: {
-            for _ in 0..SUBSCRIBE_TRIES {
-                self.publish_subscribed().await?;
-                if let Ok(response) = timeout(SUBSCRIBE_PERIOD, &mut subscribing).await {
-                    break 'answered response.map_err(self.call_error("subscribe to events"))?;
-                }
-            }
-            return Err(RuntimeError::Refused { call: "subscribe to events", message: "no response".to_owned() });
-        };
+        let envelopes = self.subscribe().await?;
+
         // The stream ends when the connection is lost. The caller then subscribes again.
-        let events = subscribed.into_inner().take_while(|envelope| futures::future::ready(envelope.is_ok()));
+        let events = envelopes.take_while(|envelope| futures::future::ready(envelope.is_ok()));
         let events = events.filter_map(|envelope| {
             let event = envelope.ok().and_then(|envelope| envelope.event);
             futures::future::ready(event.and_then(tasks::container_event))
@@ -498,9 +512,9 @@ fn stored_spec(record: &Record) -> serde_json::Value {
 
 /// Quotes a string for a containerd filter, which uses Go's syntax.
 fn quoted(text: &str) -> String {
-    let escaped = |one: char| match one {
-        '"' | '\\' | ..' ' => format!("\\x{:02x}", u32::from(one)),
-        _ => one.to_string(),
+    let escaped = |character: char| match character {
+        '"' | '\\' | ..' ' => format!("\\x{:02x}", u32::from(character)),
+        _ => character.to_string(),
     };
     format!("\"{}\"", text.chars().map(escaped).collect::<String>())
 }

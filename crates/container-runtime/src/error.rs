@@ -68,7 +68,7 @@ pub enum RuntimeError {
     Interrupted(String),
     /// The node has no runtime handler that can run the pod.
     #[error("failed to get sandbox runtime: {0}")]
-    NoHandler(String),
+    NoHandler(HandlerError),
     /// The sandbox's kernel or VM could not be started or stopped.
     #[error("pod sandbox error: {message}")]
     Sandbox {
@@ -93,6 +93,29 @@ pub enum RuntimeError {
         #[source]
         source: io::Error,
     },
+}
+
+/// The reason why a RuntimeClass handler cannot run a pod.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HandlerError {
+    /// One of containerd's configuration files is not valid TOML.
+    #[error("cannot parse {0}")]
+    Config(PathBuf),
+    /// The handler is neither configured nor installed.
+    #[error(
+        "no runtime for {handler:?} is configured: install {install_hint} on this node, or configure it in {config}"
+    )]
+    NotFound {
+        /// The handler's name.
+        handler: String,
+        /// The binary that would provide it.
+        install_hint: String,
+        /// containerd's configuration file.
+        config: PathBuf,
+    },
+    /// The pod has `hostUsers: false`, but the handler runs its own kernel.
+    #[error("RuntimeClass handler {0:?} does not support user namespaces")]
+    NoUserNamespaces(String),
 }
 
 impl RuntimeError {

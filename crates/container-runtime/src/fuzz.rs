@@ -20,10 +20,8 @@ pub fn registry_response(bytes: &[u8]) {
     use crate::image::spec::{Configuration, Index, Manifest};
 
     if let Ok(value) = http::HeaderValue::from_bytes(bytes) {
-        crate::image::registry::challenge::choose(&http::HeaderMap::from_iter([(
-            http::header::WWW_AUTHENTICATE,
-            value,
-        )]));
+        let headers = http::HeaderMap::from_iter([(http::header::WWW_AUTHENTICATE, value)]);
+        crate::image::registry::challenge::choose(&headers);
     }
 
     _ = crate::image::go_json::from_slice(bytes).map(Index::select);

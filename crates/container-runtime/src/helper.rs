@@ -1,7 +1,7 @@
 //! Helper processes that outlive Mesh. The binary that uses this crate runs them as subcommands through
 //! [`helper_main`].
 
-use std::ffi::OsString;
+use std::error::Error;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -12,10 +12,7 @@ use crate::{log, pause};
 /// users.
 #[must_use]
 pub fn helper_main() -> Option<ExitCode> {
-    let mut args = std::env::args_os();
-    let (name, subcommand) = (args.next()?, args.next());
-    let argument = args.next().unwrap_or_default();
-    match run(&name, subcommand, &argument, args.next())? {
+    match run()? {
         Ok(()) => Some(ExitCode::SUCCESS),
         Err(error) => {
             eprintln!("error: {error}");
@@ -24,24 +21,24 @@ pub fn helper_main() -> Option<ExitCode> {
     }
 }
 
-fn run(
-    name: &OsString,
-    subcommand: Option<OsString>,
-    argument: &OsString,
-    more: Option<OsString>,
-) -> Option<Result<(), String>> {
-    if name == pause::NAME {
-        return Some(pause::run_init().map_err(|error| error.to_string()));
+/// Returns `None` if the command line names no helper.
+fn run() -> Option<Result<(), Box<dyn Error>>> {
+    let mut args = std::env::args_os();
+    if args.next()? == pause::NAME {
+        return Some(pause::run_init().map_err(Box::from));
     }
-    match subcommand?.to_str()? {
-        log::SUBCOMMAND => Some(log::logger_main(&argument.to_string_lossy()).map_err(|error| error.to_string())),
-        pause::SUBCOMMAND => Some(
-            pause::spawn_init(Path::new(argument), more.as_deref().map(Path::new)).map_err(|error| error.to_string()),
-        ),
-        user_namespace::SUBCOMMAND => {
-            Some(user_namespace::run_helper(Path::new(argument)).map_err(|error| error.to_string()))
-        }
-        freezer::SUBCOMMAND => Some(freezer::run_helper(std::env::args_os().skip(2))),
-        _ => None,
+
+    let subcommand = args.next()?;
+    if subcommand == freezer::SUBCOMMAND {
+        return Some(freezer::run_helper(args).map_err(Box::from));
     }
+
+    let argument = args.next().unwrap_or_default();
+    let result = match subcommand.to_str()? {
+        log::SUBCOMMAND => log::logger_main(&argument.to_string_lossy()),
+        pause::SUBCOMMAND => pause::spawn_init(Path::new(&argument), args.next().as_deref().map(Path::new)),
+        user_namespace::SUBCOMMAND => user_namespace::run_helper(Path::new(&argument)),
+        _ => return None,
+    };
+    Some(result.map_err(Box::from))
 }

@@ -18,6 +18,7 @@ impl KeyedMutex {
         let lock = {
             let mut locks = self.locks.lock();
             locks.retain(|_, lock| lock.strong_count() > 0);
+
             match locks.get(key).and_then(Weak::upgrade) {
                 Some(lock) => lock,
                 None => {
@@ -27,6 +28,7 @@ impl KeyedMutex {
                 }
             }
         };
+
         lock.lock_owned().await
     }
 }

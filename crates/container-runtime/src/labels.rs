@@ -95,6 +95,7 @@ impl Identity {
             labels.insert(SANDBOX_ID.to_owned(), sandbox.to_string());
             labels.insert(NAME.to_owned(), name.clone());
         }
+
         labels.extend(self.caller.iter().map(|(key, value)| (of_caller(key), value.clone())));
         labels
     }
@@ -107,8 +108,10 @@ impl Identity {
             CONTAINER => Some((SandboxId::from(text(SANDBOX_ID)?), text(NAME)?)),
             _ => return None,
         };
+
         let caller =
             labels.iter().filter_map(|(key, value)| Some((key.strip_prefix(CALLER)?.to_owned(), value.clone())));
+
         Some(Self {
             pod: PodRef { uid: text(UID)?, namespace: text(NAMESPACE)?, name: text(POD)? },
             attempt: text(ATTEMPT)?.parse().ok()?,
@@ -132,8 +135,13 @@ pub(crate) fn process_user(oci_spec: &serde_json::Value) -> Option<(String, Stri
 /// Encodes an exit as labels.
 pub(crate) fn exit_to_labels(exit: &Exit) -> Vec<(&'static str, String)> {
     let mut labels = vec![(FINISHED_AT, exit.finished_at.to_string()), (OOM_KILLED, exit.oom_killed.to_string())];
-    labels.extend(exit.code.map(|code| (EXIT_CODE, code.to_string())));
-    labels.extend(exit.message.as_ref().map(|message| (MESSAGE, shortened(message))));
+    if let Some(code) = exit.code {
+        labels.push((EXIT_CODE, code.to_string()));
+    }
+    if let Some(message) = &exit.message {
+        labels.push((MESSAGE, shortened(message)));
+    }
+
     labels
 }
 

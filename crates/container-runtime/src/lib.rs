@@ -27,7 +27,7 @@ pub use container_types::{
     Seccomp, Security, UserNamespaceSpec, Version,
 };
 pub use containerd::{Containerd, ContainerdConfig, PurgeSummary};
-pub use error::RuntimeError;
+pub use error::{HandlerError, RuntimeError};
 pub use exec::{Exec, ExecControl, TerminalSize};
 pub use helper::helper_main;
 pub use image::archive::{ArchiveError, ArchiveImages, PlatformImage, read_archive};

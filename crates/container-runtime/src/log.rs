@@ -16,7 +16,7 @@ mod reader;
 mod rotate;
 mod watcher;
 
-pub(crate) use attach_server::HEAD_BYTES;
+pub(crate) use attach_server::{HEAD_BYTES, STDERR_FRAME};
 pub use container_types::log::log_path;
 pub(crate) use jobs::{FIFOS, LogJobs};
 pub use line::{Entry, Stream};

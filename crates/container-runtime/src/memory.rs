@@ -37,6 +37,9 @@ const FIRST_PID: u32 = 1_000_000;
 const KILLED: i32 = 128 + 9;
 const TERMINATED: i32 = 128 + 15;
 
+/// The exit code of a container that failed to start.
+const NOT_STARTED: i32 = 128;
+
 /// A fake runtime. Clones share their state, like several clients of one runtime.
 #[derive(Clone, Debug)]
 pub struct MemoryRuntime {
@@ -91,7 +94,7 @@ impl MemoryRuntime {
     /// # Panics
     /// Panics if the reference is invalid.
     pub fn add_image(&self, reference: &str, config: ImageConfig) {
-        let image = made(reference, config);
+        let image = fake_image(reference, config);
         self.shared.state.lock().images.insert(image.reference.clone(), image);
     }
 
@@ -100,7 +103,7 @@ impl MemoryRuntime {
     /// # Panics
     /// Panics if the reference is invalid.
     pub fn publish(&self, reference: &str, config: ImageConfig, credentials: Option<Credentials>) {
-        self.shared.state.lock().registry.add(made(reference, config), credentials);
+        self.shared.state.lock().registry.add(fake_image(reference, config), credentials);
     }
 
     /// Makes a running container exit with `code`.
@@ -112,29 +115,27 @@ impl MemoryRuntime {
     pub fn reboot(&self) {
         let running: Vec<ContainerId> = {
             let mut state = self.shared.state.lock();
-            state.sandboxes.values_mut().for_each(|sandbox| sandbox.ready = false);
+            for sandbox in state.sandboxes.values_mut() {
+                sandbox.ready = false;
+            }
             state.containers.keys().cloned().collect()
         };
-        running.iter().for_each(|id| self.end(id, None, false));
+
+        for id in &running {
+            self.end(id, None, false);
+        }
     }
 
     fn end(&self, id: &ContainerId, code: Option<i32>, oom_killed: bool) {
-        let ended = {
-            let mut state = self.shared.state.lock();
-            let entry = state.containers.get_mut(id);
-            entry.is_some_and(|entry| match entry.container.state {
-                ContainerState::Running { started_at, .. } => {
-                    let finished_at = clock::now();
-                    let exit = Exit { code, oom_killed, started_at, finished_at, message: None };
-                    entry.container.state = ContainerState::Exited(exit);
-                    true
-                }
-                _ => false,
-            })
-        };
-        if ended {
-            self.notify(id);
-        }
+        let mut state = self.shared.state.lock();
+        let Some(entry) = state.containers.get_mut(id) else { return };
+        let ContainerState::Running { started_at, .. } = entry.container.state else { return };
+
+        let exit = Exit { code, oom_killed, started_at, finished_at: clock::now(), message: None };
+        entry.container.state = ContainerState::Exited(exit);
+        drop(state);
+
+        self.notify(id);
     }
 
     fn notify(&self, id: &ContainerId) {
@@ -157,12 +158,12 @@ impl MemoryRuntime {
 
     fn containers_of(&self, sandbox: &SandboxId) -> Vec<ContainerId> {
         let state = self.shared.state.lock();
-        let of = state.containers.values().filter(|entry| entry.container.sandbox == *sandbox);
-        of.map(|entry| entry.container.id.clone()).collect()
+        let entries = state.containers.values().filter(|entry| entry.container.sandbox == *sandbox);
+        entries.map(|entry| entry.container.id.clone()).collect()
     }
 }
 
-fn made(reference: &str, config: ImageConfig) -> Image {
+fn fake_image(reference: &str, config: ImageConfig) -> Image {
     let reference = crate::containerd::full(reference).expect("the test's image reference is valid");
     let digest = crate::image::spec::sha256(reference.as_bytes());
     Image { reference, digest, size: 1, config }
@@ -189,18 +190,20 @@ impl ContainerRuntime for MemoryRuntime {
 
     async fn import(&self, archive: &Path) -> Result<Vec<Image>, RuntimeError> {
         let archived = crate::image::archive::read(archive)?;
-        let mut found = Vec::new();
+
+        let mut images = Vec::new();
         for image in archived {
             let config = ImageConfig::from(Configuration::parse(&image.config_bytes)?);
             let size = image.manifest.layers.iter().map(|layer| layer.size).sum();
             for name in image.names {
                 let reference = crate::containerd::full(&name)?;
-                found.push(Image { reference, digest: image.target.digest.clone(), size, config: config.clone() });
+                images.push(Image { reference, digest: image.target.digest.clone(), size, config: config.clone() });
             }
         }
+
         let mut state = self.shared.state.lock();
-        state.images.extend(found.iter().map(|image| (image.reference.clone(), image.clone())));
-        Ok(found)
+        state.images.extend(images.iter().map(|image| (image.reference.clone(), image.clone())));
+        Ok(images)
     }
 
     async fn pull(&self, reference: &str, credentials: Option<&Credentials>) -> Result<Image, PullError> {
@@ -209,6 +212,7 @@ impl ContainerRuntime for MemoryRuntime {
             reason: error.to_string(),
         };
         let reference = crate::containerd::full(reference).map_err(invalid)?;
+
         let mut state = self.shared.state.lock();
         let image = state.registry.find(reference, credentials)?;
         state.images.insert(image.reference.clone(), image.clone());
@@ -216,18 +220,20 @@ impl ContainerRuntime for MemoryRuntime {
     }
 
     async fn blob(&self, reference: &str, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
-        let found = self.image(reference).await?.filter(|image| image.digest == digest);
-        Ok(found.map(|image| stream::iter([Ok(fake_registry::bytes(&image.config))]).boxed()))
+        let image = self.image(reference).await?.filter(|image| image.digest == digest);
+        Ok(image.map(|image| stream::iter([Ok(fake_registry::bytes(&image.config))]).boxed()))
     }
 
     async fn receive(&self, reference: &str, digest: &str, source: &dyn BlobSource) -> Result<Image, PullError> {
         let failed = |reason: String| PullError::Unreachable { reference: reference.to_owned(), reason };
-        let part = source.blob(digest).await.map_err(|error| failed(error.to_string()))?;
-        let bytes: Vec<Bytes> = part.try_collect().await.map_err(|error| failed(error.to_string()))?;
+        let blob = source.blob(digest).await.map_err(|error| failed(error.to_string()))?;
+        let bytes: Vec<Bytes> = blob.try_collect().await.map_err(|error| failed(error.to_string()))?;
+
         let of_runtime = PullError::runtime(reference);
         let config = Configuration::parse(&bytes.concat()).map_err(&of_runtime)?.into();
         let full_ref = crate::containerd::full(reference).map_err(&of_runtime)?;
         let image = Image { reference: full_ref, digest: digest.to_owned(), size: 1, config };
+
         self.shared.state.lock().images.insert(image.reference.clone(), image.clone());
         Ok(image)
     }
@@ -240,8 +246,9 @@ impl ContainerRuntime for MemoryRuntime {
 
     async fn run_sandbox(&self, spec: &SandboxSpec) -> Result<SandboxId, RuntimeError> {
         oci::check_sysctls(spec.sysctls.keys(), &spec.namespaces)?;
+
         let id = SandboxId::of(&spec.pod.uid, spec.attempt);
-        let made = Sandbox {
+        let sandbox = Sandbox {
             id: id.clone(),
             pod: spec.pod.clone(),
             attempt: spec.attempt,
@@ -249,12 +256,16 @@ impl ContainerRuntime for MemoryRuntime {
             created_at: clock::now(),
             labels: spec.labels.clone(),
         };
-        self.shared.state.lock().sandboxes.entry(id.clone()).or_insert(made).ready = true;
+
+        self.shared.state.lock().sandboxes.entry(id.clone()).or_insert(sandbox).ready = true;
         Ok(id)
     }
 
     async fn stop_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError> {
-        self.containers_of(id).iter().for_each(|container| self.end(container, Some(KILLED), false));
+        for container in self.containers_of(id) {
+            self.end(&container, Some(KILLED), false);
+        }
+
         if let Some(sandbox) = self.shared.state.lock().sandboxes.get_mut(id) {
             sandbox.ready = false;
         }
@@ -263,6 +274,7 @@ impl ContainerRuntime for MemoryRuntime {
 
     async fn remove_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError> {
         self.stop_sandbox(id).await?;
+
         let mut state = self.shared.state.lock();
         state.containers.retain(|_, entry| entry.container.sandbox != *id);
         state.sandboxes.remove(id);
@@ -274,24 +286,28 @@ impl ContainerRuntime for MemoryRuntime {
     }
 
     async fn sandboxes_of_pod(&self, uid: &str) -> Result<Vec<Sandbox>, RuntimeError> {
-        Ok(self.shared.state.lock().sandboxes.values().filter(|one| one.pod.uid == uid).cloned().collect())
+        Ok(self.shared.state.lock().sandboxes.values().filter(|sandbox| sandbox.pod.uid == uid).cloned().collect())
     }
 
     async fn create(&self, spec: &ContainerSpec) -> Result<ContainerId, RuntimeError> {
         let id = ContainerId::of(&spec.sandbox, &spec.name, spec.attempt);
         let reference = crate::containerd::full(&spec.image)?;
+
         let mut state = self.shared.state.lock();
         if state.containers.contains_key(&id) {
             return Ok(id);
         }
+
         let sandbox = state.sandboxes.get(&spec.sandbox).ok_or_else(|| not_found("sandbox", &spec.sandbox))?;
         if !sandbox.ready {
             let id = spec.sandbox.to_string();
             return Err(RuntimeError::Conflict { what: "sandbox", id, state: "is stopped" });
         }
+
         let image = state.images.get(&reference);
         let image = image.ok_or_else(|| RuntimeError::ImageMissing(spec.image.clone()))?;
         let command = oci::arguments(spec, &image.config)?;
+
         let container = Container {
             id: id.clone(),
             sandbox: spec.sandbox.clone(),
@@ -306,9 +322,10 @@ impl ContainerRuntime for MemoryRuntime {
             user: None,
             labels: spec.labels.clone(),
         };
+
         let program = state.programs.get(&command).cloned().unwrap_or_default();
-        let (stdin, stdin_once) = (spec.stdin, spec.stdin_once && !spec.tty);
-        state.containers.insert(id.clone(), FakeContainer { container, program, stdin, stdin_once });
+        let entry = FakeContainer { container, program, stdin: spec.stdin, stdin_once: spec.stdin_once && !spec.tty };
+        state.containers.insert(id.clone(), entry);
         Ok(id)
     }
 
@@ -317,15 +334,17 @@ impl ContainerRuntime for MemoryRuntime {
             let mut state = self.shared.state.lock();
             state.last_pid += 1;
             let pid = state.last_pid;
+
             let entry = state.containers.get_mut(id).ok_or_else(|| not_found("container", id))?;
             if entry.container.state != ContainerState::Created {
                 return Ok(());
             }
+
             let now = clock::now();
             entry.container.state = match &entry.program.cannot_start {
                 None => ContainerState::Running { started_at: now, pid },
                 Some(message) => ContainerState::Exited(Exit {
-                    code: Some(128),
+                    code: Some(NOT_STARTED),
                     oom_killed: false,
                     started_at: now,
                     finished_at: now,
@@ -335,6 +354,7 @@ impl ContainerRuntime for MemoryRuntime {
             entry.program.clone()
         };
         self.notify(id);
+
         if let Some(message) = program.cannot_start {
             return Err(RuntimeError::Start { message });
         }
@@ -362,6 +382,7 @@ impl ContainerRuntime for MemoryRuntime {
     async fn stop(&self, id: &ContainerId, grace: Duration) -> Result<(), RuntimeError> {
         let program = self.shared.state.lock().containers.get(id).map(|entry| entry.program.clone());
         let Some(program) = program else { return Ok(()) };
+
         if !grace.is_zero() {
             if !program.ignores_stop {
                 self.end(id, Some(program.exits_when_stopped.unwrap_or(TERMINATED)), false);
@@ -369,6 +390,7 @@ impl ContainerRuntime for MemoryRuntime {
             // The container may exit during the grace period.
             let _ = timeout(grace, self.wait(id)).await;
         }
+
         self.end(id, Some(KILLED), false);
         Ok(())
     }
@@ -385,7 +407,13 @@ impl ContainerRuntime for MemoryRuntime {
 
     async fn containers_of_pod(&self, uid: &str) -> Result<Vec<Container>, RuntimeError> {
         let state = self.shared.state.lock();
-        Ok(state.containers.values().map(|entry| &entry.container).filter(|one| one.pod.uid == uid).cloned().collect())
+        Ok(state
+            .containers
+            .values()
+            .map(|entry| &entry.container)
+            .filter(|container| container.pod.uid == uid)
+            .cloned()
+            .collect())
     }
 
     async fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<Exec, RuntimeError> {
@@ -395,6 +423,7 @@ impl ContainerRuntime for MemoryRuntime {
         if !self.runs(id) {
             return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
         }
+
         let program = self.shared.state.lock().programs.get(&spec.command).cloned().unwrap_or_default();
         match program.cannot_start.clone() {
             Some(message) => Err(RuntimeError::Exec { message }),
@@ -411,30 +440,37 @@ impl ContainerRuntime for MemoryRuntime {
         if !self.runs(id) {
             return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
         }
+
         // Its startup output was printed before the attach.
         let program = FakeProgram { prints: String::new(), ..program };
         let echoing = run(program, &ExecSpec { stdin, tty: true, command: Vec::new() });
         let Exec { exit: input_ended, .. } = echoing;
-        let (leaves, left) = oneshot::channel();
+
+        let (on_detach, detached) = oneshot::channel();
         if stdin {
-            let (runtime, id) = (self.clone(), id.clone());
+            let runtime = self.clone();
+            let id = id.clone();
             tokio::spawn(async move {
                 let _ = input_ended.await;
-                match once {
+                if once {
                     // The program exits when its input ends.
-                    true => runtime.end(&id, Some(0), false),
-                    false => drop(leaves.send(())),
+                    runtime.end(&id, Some(0), false);
+                } else {
+                    let _ = on_detach.send(());
                 }
             });
         }
-        let (runtime, id) = (self.clone(), id.clone());
+
+        let runtime = self.clone();
+        let id = id.clone();
         let exit = async move {
             tokio::select! {
                 () = runtime.wait(&id) => {}
-                Ok(()) = left => {}
+                Ok(()) = detached => {}
             }
             Ok(0)
         };
+
         let Exec { stdin, stdout, stderr, control, .. } = echoing;
         Ok(Exec { stdin, stdout, stderr, control, exit: Box::pin(exit) })
     }

@@ -151,11 +151,11 @@ pub(crate) fn check_sysctls<'a>(
     namespaces: &Namespaces,
 ) -> Result<(), RuntimeError> {
     for name in names {
-        let network = name.starts_with(NETWORK_SYSCTLS) && namespaces.network.is_some();
-        let ipc = IPC_SYSCTLS.iter().any(|prefix| name.starts_with(prefix)) && !namespaces.host_ipc;
+        let is_pod_network = name.starts_with(NETWORK_SYSCTLS) && namespaces.network.is_some();
+        let is_pod_ipc = IPC_SYSCTLS.iter().any(|prefix| name.starts_with(prefix)) && !namespaces.host_ipc;
         // A slash maps to a dot in the path, so two adjacent separators could form `..`.
-        let plain = name.split(['.', '/']).all(|part| !part.is_empty());
-        if !plain || !(network || ipc) {
+        let is_well_formed = name.split(['.', '/']).all(|part| !part.is_empty());
+        if !is_well_formed || !(is_pod_network || is_pod_ipc) {
             return Err(RuntimeError::Invalid {
                 field: "sysctl",
                 value: name.clone(),
@@ -163,30 +163,32 @@ pub(crate) fn check_sysctls<'a>(
             });
         }
     }
+
     Ok(())
 }
 
 fn namespaces(input: &Input<'_>) -> Vec<Value> {
-    let mut all = vec![json!({ "type": "mount" })];
+    let mut namespaces = vec![json!({ "type": "mount" })];
     if let Some(users) = &input.namespaces.users {
-        all.push(json!({ "type": "user", "path": users.path }));
+        namespaces.push(json!({ "type": "user", "path": users.path }));
     }
     if let Some(network) = &input.namespaces.network {
-        all.push(json!({ "type": "network", "path": network }));
-        all.push(json!({ "type": "uts", "path": input.uts }));
+        namespaces.push(json!({ "type": "network", "path": network }));
+        namespaces.push(json!({ "type": "uts", "path": input.uts }));
     }
     if !input.namespaces.host_ipc {
-        all.push(json!({ "type": "ipc", "path": input.ipc }));
+        namespaces.push(json!({ "type": "ipc", "path": input.ipc }));
     }
     match &input.pid {
         _ if input.namespaces.host_pid => {}
-        Some(path) => all.push(json!({ "type": "pid", "path": path })),
-        None => all.push(json!({ "type": "pid" })),
+        Some(path) => namespaces.push(json!({ "type": "pid", "path": path })),
+        None => namespaces.push(json!({ "type": "pid" })),
     }
     if input.cgroup_unified && !input.spec.security.privileged {
-        all.push(json!({ "type": "cgroup" }));
+        namespaces.push(json!({ "type": "cgroup" }));
     }
-    all
+
+    namespaces
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub(crate) const PID: &str = "pid";
 pub(crate) const LOCK_FILE: &str = "pause";
 
 /// The UID and GID of the init process, as in Kubernetes' pause container.
-const PAUSE_ID: u32 = 65_535;
+pub(crate) const PAUSE_ID: u32 = 65_535;
 
 /// What the init process prints once it has dropped its privileges. Any other output is an error message.
 const READY: &[u8] = b"\n";
@@ -49,10 +49,11 @@ const MESSAGE_MAX: usize = 512;
 pub(crate) fn start(program: &Path, dir: &Path, users: Option<&UserNamespaceSpec>) -> io::Result<()> {
     let mut command = Command::new(program);
     command.arg(SUBCOMMAND).arg(dir).args(users.map(|users| &users.path)).stdin(Stdio::null()).stdout(Stdio::null());
-    let ended = command.stderr(Stdio::piped()).output()?;
-    if !ended.status.success() {
-        return Err(io::Error::other(String::from_utf8_lossy(&ended.stderr).trim().to_owned()));
+    let output = command.stderr(Stdio::piped()).output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
     }
+
     // Pin it here, because the helper cannot mount on the host from inside the pod's user namespace.
     let namespace = format!("/proc/{}/ns/pid", host_pid(dir)?);
     let pin = dir.join(PID);
@@ -68,14 +69,15 @@ fn host_pid(dir: &Path) -> io::Result<i32> {
 
 /// Returns whether the init process is alive, or `None` if the sandbox has none.
 pub(crate) fn is_alive(dir: &Path) -> io::Result<Option<bool>> {
-    match File::open(dir.join(LOCK_FILE)) {
-        Ok(lock_file) => match lock_file.try_lock() {
-            Err(TryLockError::WouldBlock) => Ok(Some(true)),
-            Err(TryLockError::Error(error)) => Err(error),
-            Ok(()) => Ok(Some(false)),
-        },
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
+    let lock_file = match File::open(dir.join(LOCK_FILE)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        result => result?,
+    };
+
+    match lock_file.try_lock() {
+        Ok(()) => Ok(Some(false)),
+        Err(TryLockError::WouldBlock) => Ok(Some(true)),
+        Err(TryLockError::Error(error)) => Err(error),
     }
 }
 
@@ -84,6 +86,7 @@ pub(crate) fn end(dir: &Path) -> io::Result<()> {
     if is_alive(dir)? != Some(true) {
         return Ok(());
     }
+
     kill(Pid::from_raw(host_pid(dir)?), Signal::SIGKILL)?;
     File::open(dir.join(LOCK_FILE))?.lock()
 }
@@ -96,25 +99,28 @@ pub(crate) fn spawn_init(dir: &Path, users: Option<&Path>) -> io::Result<()> {
              and is started by mesh"
         )));
     }
+
     let lock_file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(dir.join(LOCK_FILE))?;
     lock_file.lock()?;
+
     if let Some(users) = users {
         setns(File::open(users)?, CloneFlags::CLONE_NEWUSER)?;
         // Become root in the user namespace, because only root keeps its capabilities across exec.
-        setgroups(&[])?;
-        setresgid(Gid::from_raw(0), Gid::from_raw(0), Gid::from_raw(0))?;
-        setresuid(Uid::from_raw(0), Uid::from_raw(0), Uid::from_raw(0))?;
+        switch_user(0)?;
     }
+
     unshare(CloneFlags::CLONE_NEWPID)?;
     let mut command = Command::new("/proc/self/exe");
     command.arg0(NAME).current_dir("/").stdin(lock_file).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut init = command.spawn()?;
+
     let mut output = [0; MESSAGE_MAX];
     let length = init.stdout.take().map_or(Ok(0), |mut out| out.read(&mut output))?;
     if output[..length] != *READY {
-        let why = String::from_utf8_lossy(&output[..length]);
-        return Err(io::Error::other(format!("the pod's init process did not start: {why}")));
+        let message = String::from_utf8_lossy(&output[..length]);
+        return Err(io::Error::other(format!("the pod's init process did not start: {message}")));
     }
+
     Ok(())
 }
 
@@ -125,14 +131,20 @@ pub(crate) fn run_init() -> io::Result<()> {
             "{NAME} must be PID 1 of a pod; this command is internal and is started by mesh"
         )));
     }
+
     let children = SigSet::from(Signal::SIGCHLD);
     let prepared = children.thread_block().map_err(io::Error::from).and_then(|()| drop_privileges());
-    let message = prepared.as_ref().map_or_else(|error| error.to_string().into_bytes(), |()| READY.to_vec());
-    io::stdout().write_all(&message)?;
+
+    match &prepared {
+        Ok(()) => io::stdout().write_all(READY)?,
+        Err(error) => io::stdout().write_all(error.to_string().as_bytes())?,
+    }
     io::stdout().flush()?;
     prepared?;
+
     loop {
         children.wait()?;
+        // One signal can stand for several exits.
         while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|status| status != WaitStatus::StillAlive) {}
     }
 }
@@ -142,21 +154,36 @@ fn drop_privileges() -> io::Result<()> {
     // This is the host PID, because `/proc` is still the host's.
     let host_pid = fs::read_link("/proc/self")?;
     File::from(io::stdin().as_fd().try_clone_to_owned()?).write_all(host_pid.as_os_str().as_encoded_bytes())?;
+
+    enter_empty_root()?;
+    switch_user(PAUSE_ID)?;
+    prctl::set_no_new_privs()?;
+
+    // Prevent other processes from reading its memory or binary, or tracing it.
+    Ok(prctl::set_dumpable(false)?)
+}
+
+/// Moves this process into a mount namespace that has only an empty, read-only root.
+fn enter_empty_root() -> nix::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
-    let (nothing, hidden) = (None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE);
-    mount(nothing, "/", nothing, hidden, nothing)?;
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
+
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC | MsFlags::MS_RDONLY;
     // Any directory that every user can access works as the mount point.
     mount(Some(SUBCOMMAND), "/proc", Some("tmpfs"), flags, Some("size=4k,nr_inodes=1"))?;
+
     chdir("/proc")?;
     pivot_root(".", ".")?;
     umount2(".", MntFlags::MNT_DETACH)?;
-    chdir("/")?;
+    chdir("/")
+}
+
+/// Sets all user and group IDs to `id`, and drops the supplemental groups.
+fn switch_user(id: u32) -> nix::Result<()> {
+    let user = Uid::from_raw(id);
+    let group = Gid::from_raw(id);
+
     setgroups(&[])?;
-    let (user, group) = (Uid::from_raw(PAUSE_ID), Gid::from_raw(PAUSE_ID));
     setresgid(group, group, group)?;
-    setresuid(user, user, user)?;
-    prctl::set_no_new_privs()?;
-    // Prevent other processes from reading its memory or binary, or tracing it.
-    Ok(prctl::set_dumpable(false)?)
+    setresuid(user, user, user)
 }

@@ -12,17 +12,16 @@ pub(crate) fn parse(text: &str) -> Option<i32> {
     if let Ok(number) = text.parse() {
         return (1..=*REAL_TIME.end()).contains(&number).then_some(number);
     }
+
     let upper = text.to_ascii_uppercase();
     let name = upper.strip_prefix("SIG").unwrap_or(&upper);
-    for (prefix, base) in [("RTMIN", REAL_TIME.start()), ("RTMAX", REAL_TIME.end())] {
-        let offset: i8 = match name.strip_prefix(prefix) {
-            None => continue,
-            Some("") => 0,
-            Some(offset) if offset.starts_with(['+', '-']) => offset.parse().ok()?,
-            Some(_) => return None,
-        };
-        return Some(base + i32::from(offset)).filter(|number| REAL_TIME.contains(number));
+    if let Some(offset) = name.strip_prefix("RTMIN") {
+        return real_time(*REAL_TIME.start(), offset);
     }
+    if let Some(offset) = name.strip_prefix("RTMAX") {
+        return real_time(*REAL_TIME.end(), offset);
+    }
+
     let name = match name {
         "CLD" => "CHLD",
         "IOT" => "ABRT",
@@ -30,6 +29,19 @@ pub(crate) fn parse(text: &str) -> Option<i32> {
         other => other,
     };
     format!("SIG{name}").parse().ok().map(|signal: Signal| signal as i32)
+}
+
+/// Applies an offset such as `+3`, which may be empty, to a real-time signal.
+fn real_time(base: i32, offset: &str) -> Option<i32> {
+    if offset.is_empty() {
+        return Some(base);
+    }
+    if !offset.starts_with(['+', '-']) {
+        return None;
+    }
+
+    let number = base + i32::from(offset.parse::<i8>().ok()?);
+    REAL_TIME.contains(&number).then_some(number)
 }
 
 #[cfg(test)]

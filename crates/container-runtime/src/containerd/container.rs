@@ -25,14 +25,20 @@ impl Containerd {
     /// collection.
     pub(super) async fn rootfs(&self, id: &str, chain: &str) -> Result<Vec<Mount>, RuntimeError> {
         let mut snapshots = SnapshotsClient::new(self.channel());
-        let (snapshotter, key) = (self.snapshotter(), id.to_owned());
-        let (parent, labels) = (chain.to_owned(), Default::default());
-        let prepare = PrepareSnapshotRequest { snapshotter: snapshotter.clone(), key: key.clone(), parent, labels };
+        let snapshotter = self.snapshotter();
+        let key = id.to_owned();
+        let prepare = PrepareSnapshotRequest {
+            snapshotter: snapshotter.clone(),
+            key: key.clone(),
+            parent: chain.to_owned(),
+            labels: Default::default(),
+        };
+
         match snapshots.prepare(self.request(prepare)).await {
             Ok(prepared) => Ok(prepared.into_inner().mounts),
             Err(status) if status.code() == Code::AlreadyExists => {
-                let there = snapshots.mounts(self.request(MountsRequest { snapshotter, key })).await;
-                Ok(there.map_err(self.call_error("find a root filesystem"))?.into_inner().mounts)
+                let response = snapshots.mounts(self.request(MountsRequest { snapshotter, key })).await;
+                Ok(response.map_err(self.call_error("find a root filesystem"))?.into_inner().mounts)
             }
             Err(status) => Err(self.call_error("create a root filesystem")(status)),
         }
@@ -41,7 +47,7 @@ impl Containerd {
     pub(super) async fn writable_layer_of(&self, id: &ContainerId) -> Result<Option<PathBuf>, RuntimeError> {
         let request = MountsRequest { snapshotter: self.snapshotter(), key: id.to_string() };
         match SnapshotsClient::new(self.channel()).mounts(self.request(request)).await {
-            Ok(there) => Ok(layer_dirs(&there.into_inner().mounts).into_iter().next()),
+            Ok(response) => Ok(layer_dirs(&response.into_inner().mounts).into_iter().next()),
             Err(status) if status.code() == Code::NotFound => Ok(None),
             Err(status) => Err(self.call_error("find a root filesystem")(status)),
         }
@@ -80,6 +86,16 @@ impl Containerd {
         self.record(id.as_str()).await?.ok_or_else(missing)
     }
 
+    /// Returns a container's record, or fails if its task is not alive.
+    pub(super) async fn running_record(&self, id: &ContainerId) -> Result<Record, RuntimeError> {
+        let record = self.existing(id).await?;
+        if !self.task(id.as_str()).await?.is_some_and(|task| is_alive(&task)) {
+            return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
+        }
+
+        Ok(record)
+    }
+
     pub(super) async fn stop_container(&self, id: &ContainerId, grace: Duration) -> Result<(), RuntimeError> {
         // A start whose caller was dropped may be about to create the task.
         drop(self.shared.operations.lock(id.as_str()).await);
@@ -90,7 +106,10 @@ impl Containerd {
         let mut has_exited = !is_alive(&task);
         if !has_exited && !grace.is_zero() && !is_waiting(&task) {
             self.signal_once(id, stop_signal(&record)).await?;
-            has_exited = timeout(grace, self.wait(id.as_str())).await.ok().transpose()?.is_some();
+            if let Ok(result) = timeout(grace, self.wait(id.as_str())).await {
+                result?;
+                has_exited = true;
+            }
         }
 
         if !has_exited {
@@ -155,15 +174,17 @@ impl Containerd {
         let records = self.records(labels::CONTAINER, pod.map(|uid| (labels::UID, uid))).await?;
         let may_run = |record: &&Record| labels::exit_from_labels(&record.labels).is_none();
         let tasks = self.tasks_of(records.iter().filter(may_run).collect()).await?;
-        let mut found = Vec::with_capacity(records.len());
+
+        let mut containers = Vec::with_capacity(records.len());
         for record in records {
             let Some(identity) = Identity::from_labels(&record.labels) else { continue };
             let Some((sandbox, name)) = identity.container.clone() else { continue };
             // The container was removed during the listing.
             let Some(state) = self.state(&record, tasks.get(&record.id)).await? else { continue };
-            found.push(container(record, identity, sandbox, name, state));
+            containers.push(container(record, identity, sandbox, name, state));
         }
-        Ok(found)
+
+        Ok(containers)
     }
 
     /// Returns a container's state. A newly noticed exit is stored in the record.
@@ -171,19 +192,21 @@ impl Containerd {
         if let Some(exit) = labels::exit_from_labels(&record.labels) {
             return Ok(Some(ContainerState::Exited(exit)));
         }
+
         match task {
             Some(task) if is_waiting(task) => Ok(Some(ContainerState::Created)),
             Some(task) if is_alive(task) => Ok(Some(running(record, task))),
             None if !record.labels.contains_key(labels::STARTED_AT) => Ok(Some(ContainerState::Created)),
-            _ => self.ended(&record.id).await,
+            _ => self.confirm_exit(&record.id).await,
         }
     }
 
     /// Confirms an exit. The record and the task were not read atomically, so read the task and then the record again.
     /// See [`Self::reap`] and [`Self::start_task`] for the order of their writes.
-    async fn ended(&self, id: &str) -> Result<Option<ContainerState>, RuntimeError> {
+    async fn confirm_exit(&self, id: &str) -> Result<Option<ContainerState>, RuntimeError> {
         let task = self.task(id).await?;
         let Some(record) = self.record(id).await? else { return Ok(None) };
+
         match task {
             Some(task) if is_waiting(&task) => Ok(Some(ContainerState::Created)),
             Some(task) if is_alive(&task) => Ok(Some(running(&record, &task))),
@@ -198,6 +221,9 @@ fn running(record: &Record, task: &Process) -> ContainerState {
 }
 
 fn container(record: Record, identity: Identity, sandbox: SandboxId, name: String, state: ContainerState) -> Container {
+    let image_digest = record.labels.get(labels::IMAGE_DIGEST).cloned().unwrap_or_default();
+    let repo_digest = record.labels.get(labels::REPO_DIGEST).unwrap_or(&image_digest).clone();
+
     Container {
         id: ContainerId::from(record.id),
         sandbox,
@@ -205,13 +231,8 @@ fn container(record: Record, identity: Identity, sandbox: SandboxId, name: Strin
         name,
         attempt: identity.attempt,
         image: record.image,
-        repo_digest: record
-            .labels
-            .get(labels::REPO_DIGEST)
-            .or(record.labels.get(labels::IMAGE_DIGEST))
-            .cloned()
-            .unwrap_or_default(),
-        image_digest: record.labels.get(labels::IMAGE_DIGEST).cloned().unwrap_or_default(),
+        repo_digest,
+        image_digest,
         created_at: time(record.created_at.as_ref()).unwrap_or(Timestamp::UNIX_EPOCH),
         state,
         user: record.labels.get(labels::PROCESS_USER).and_then(|user| serde_json::from_str(user).ok()),
@@ -229,12 +250,17 @@ fn stop_signal(record: &Record) -> i32 {
 pub(super) fn layer_dirs(rootfs: &[Mount]) -> Vec<PathBuf> {
     let mut dirs: Vec<PathBuf> = Vec::new();
     for mount in rootfs {
-        let named = |name: &str| mount.options.iter().find_map(|option| option.strip_prefix(name)?.strip_prefix('='));
-        dirs.extend(named("upperdir").map(PathBuf::from));
-        dirs.extend(named("lowerdir").into_iter().flat_map(|lower| lower.split(':')).map(PathBuf::from));
+        let option = |name: &str| mount.options.iter().find_map(|option| option.strip_prefix(name)?.strip_prefix('='));
+        if let Some(upper) = option("upperdir") {
+            dirs.push(upper.into());
+        }
+        if let Some(lower) = option("lowerdir") {
+            dirs.extend(lower.split(':').map(PathBuf::from));
+        }
         if mount.r#type == "bind" {
             dirs.push(PathBuf::from(&mount.source));
         }
     }
+
     dirs
 }

@@ -115,7 +115,9 @@ impl NewContainer {
         let user = users.resolve(&self.spec.security, &self.image.image.config.user)?;
 
         // With a snapshotter whose layers are not directories, an empty volume would hide the image's files.
-        if let Some(dir) = self.anonymous_volumes_dir().filter(|_| !layers.is_empty()) {
+        if !layers.is_empty()
+            && let Some(dir) = self.anonymous_volumes_dir()
+        {
             let volumes = anonymous_volumes::create(&dir, &self.image.image.config.volumes, layers, &self.spec.mounts);
             self.spec.mounts.extend(volumes.map_err(RuntimeError::host("create the volumes that the image declares"))?);
         }
@@ -149,7 +151,7 @@ impl NewContainer {
     }
 
     fn anonymous_volumes_dir(&self) -> Option<PathBuf> {
-        self.spec.anonymous_volumes_dir.clone().filter(|_| !self.image.image.config.volumes.is_empty())
+        if self.image.image.config.volumes.is_empty() { None } else { self.spec.anonymous_volumes_dir.clone() }
     }
 
     fn relabel_volumes(&self, labels: &SeLinuxLabels) -> Result<(), RuntimeError> {
@@ -173,9 +175,10 @@ impl NewContainer {
         let devices = oci::devices::of_container(spec, &user, has_host_devices.then_some(Path::new("/dev")))?;
 
         let open_files_max = inherited::open_files_max(&shared.config.socket);
-        let cgroup_mount_options = match spec.security.privileged && uses_host_kernel {
-            true => inherited::cgroup_mount_options().map_err(RuntimeError::host("read the mount table"))?,
-            false => Vec::new(),
+        let cgroup_mount_options = if spec.security.privileged && uses_host_kernel {
+            inherited::cgroup_mount_options().map_err(RuntimeError::host("read the mount table"))?
+        } else {
+            Vec::new()
         };
 
         let mut oci_spec = oci::container(&oci::Input {
@@ -233,10 +236,10 @@ impl NewContainer {
             (labels::ANONYMOUS_VOLUMES, self.anonymous_volumes_dir().map(|dir| dir.display().to_string())),
         ];
 
-        let mut all = identity.to_labels();
-        all.extend(labels::process_user(oci_spec));
-        all.extend(settings.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
-        Ok(all)
+        let mut labels = identity.to_labels();
+        labels.extend(labels::process_user(oci_spec));
+        labels.extend(settings.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+        Ok(labels)
     }
 
     fn runtime(&self) -> Result<Runtime, RuntimeError> {
@@ -247,8 +250,8 @@ impl NewContainer {
             // A change of the default handler, or of a running sandbox kernel's, applies only to new sandboxes.
             Some(runtime) if handler.is_empty() || has_container(&self.sandbox) => runtime.clone(),
             _ => {
-                let found = handlers::find(&shared.config.config, &shared.installed, handler);
-                found.map_err(RuntimeError::NoHandler)?.runtime()
+                let resolved = handlers::find(&shared.config.config, &shared.installed, handler);
+                resolved.map_err(RuntimeError::NoHandler)?.runtime()
             }
         };
 

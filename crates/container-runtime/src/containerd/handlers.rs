@@ -18,6 +18,7 @@ use prost_types::Any;
 use toml_edit::{DocumentMut, Item, TableLike};
 
 use super::SHIM;
+use crate::HandlerError;
 
 /// The handler that every node has.
 const RUNC: &str = "runc";
@@ -80,12 +81,15 @@ impl RuntimeHandler {
 
     /// Returns the pod annotations that are passed to the shim.
     pub(super) fn allowed_annotations(&self, annotations: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-        let fits = |name: &str| {
-            self.annotations
-                .iter()
-                .any(|one| one.strip_suffix('*').map_or(one == name, |start| name.starts_with(start)))
-        };
-        annotations.iter().filter(|(name, _)| fits(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
+        let allowed = annotations.iter().filter(|(name, _)| self.allows_annotation(name));
+        allowed.map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+
+    fn allows_annotation(&self, name: &str) -> bool {
+        self.annotations.iter().any(|pattern| match pattern.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
+            None => pattern == name,
+        })
     }
 }
 
@@ -99,42 +103,56 @@ pub(super) fn needs_sandbox_container(runtime: Option<&Runtime>) -> bool {
 ///
 /// # Errors
 /// Fails with a suggested fix if the handler is not available on this node.
-pub(super) fn find(config: &Path, installed: &InstalledHandlers, handler: &str) -> Result<RuntimeHandler, String> {
+pub(super) fn find(
+    config: &Path,
+    installed: &InstalledHandlers,
+    handler: &str,
+) -> Result<RuntimeHandler, HandlerError> {
     let documents = read(config)?;
     let default = settings(&documents, "default_runtime_name").filter_map(Item::as_str).last();
     let section = |handler: &str| settings(&documents, "runtimes").filter_map(|table| table.get(handler)).last();
+
     // An operator who has configured runc expects it to be used.
     let automatic = if section(RUNC).is_none() && installed.prefers_crun() { "crun" } else { RUNC };
-    let handler = [Some(handler), default].into_iter().flatten().find(|name| !name.is_empty()).unwrap_or(automatic);
-    if let Some(found) = section(handler) {
-        return Ok(configured(found));
+    let default = default.filter(|name| !name.is_empty()).unwrap_or(automatic);
+    let handler = if handler.is_empty() { default } else { handler };
+
+    if let Some(section) = section(handler) {
+        return Ok(configured(section));
     }
     if handler == RUNC {
         return Ok(RuntimeHandler::runc_compatible(None));
     }
-    installed.find(handler).ok_or_else(|| {
-        format!(
-            "no runtime for {handler:?} is configured: install {} on this node, or configure it in {}",
-            InstalledHandlers::install_hint(handler),
-            config.display()
-        )
+
+    installed.find(handler).ok_or_else(|| HandlerError::NotFound {
+        handler: handler.to_owned(),
+        install_hint: InstalledHandlers::install_hint(handler),
+        config: config.to_owned(),
     })
 }
 
 /// Returns every handler that [`find`] can resolve, and whether it supports user namespaces. The default handler has
 /// the empty name and comes first.
 pub(super) fn all(config: &Path, installed: &InstalledHandlers) -> BTreeMap<String, bool> {
+    // Each source overrides the earlier ones, which matches the precedence in `find`.
+    let mut handlers = installed.all();
+    for name in ["", RUNC] {
+        handlers.insert(name.to_owned(), RuntimeHandler::runc_compatible(None));
+    }
+
     let documents = read(config).unwrap_or_default();
-    let named = settings(&documents, "runtimes").filter_map(Item::as_table_like).flat_map(TableLike::iter);
-    let named = named.map(|(name, found)| (name.to_owned(), configured(found)));
-    let usual = ["", RUNC].map(|name| (name.to_owned(), RuntimeHandler::runc_compatible(None)));
-    let default = find(config, installed, "").ok().map(|resolved| (String::new(), resolved));
-    let all = installed.all().into_iter().chain(usual).chain(named).chain(default);
-    all.map(|(name, resolved)| (name, !needs_sandbox_container(Some(&resolved.runtime())))).collect()
+    for (name, section) in settings(&documents, "runtimes").filter_map(Item::as_table_like).flat_map(TableLike::iter) {
+        handlers.insert(name.to_owned(), configured(section));
+    }
+    if let Ok(default) = find(config, installed, "") {
+        handlers.insert(String::new(), default);
+    }
+
+    handlers.into_iter().map(|(name, handler)| (name, !needs_sandbox_container(Some(&handler.runtime())))).collect()
 }
 
 /// Returns the CRI plugin's `enable_selinux` setting, if the configuration has it.
-pub(super) fn enable_selinux(config: &Path) -> Result<Option<bool>, String> {
+pub(super) fn enable_selinux(config: &Path) -> Result<Option<bool>, HandlerError> {
     let documents = read(config)?;
     let plugins = documents.iter().filter_map(|document| document.get("plugins"));
     let sections = plugins.flat_map(|all| PLUGINS.iter().filter_map(|plugin| all.get(*plugin)));
@@ -143,14 +161,19 @@ pub(super) fn enable_selinux(config: &Path) -> Result<Option<bool>, String> {
 }
 
 /// Reads the configuration file and its imports.
-fn read(config: &Path) -> Result<Vec<DocumentMut>, String> {
-    let (mut files, mut documents) = (vec![config.to_owned()], Vec::new());
-    while let Some(path) = files.get(documents.len()).filter(|_| documents.len() < FILES_MAX) {
+fn read(config: &Path) -> Result<Vec<DocumentMut>, HandlerError> {
+    let mut files = vec![config.to_owned()];
+    let mut documents = Vec::new();
+
+    while documents.len() < FILES_MAX
+        && let Some(path) = files.get(documents.len())
+    {
         let text = fs::read_to_string(path).unwrap_or_default();
-        let document: DocumentMut = text.parse().map_err(|_| format!("cannot parse {}", path.display()))?;
+        let document: DocumentMut = text.parse().map_err(|_| HandlerError::Config(path.clone()))?;
         files.extend(imports(&document, config));
         documents.push(document);
     }
+
     Ok(documents)
 }
 
@@ -171,40 +194,61 @@ fn any(options: &Options) -> Any {
     Any { type_url: "containerd.runc.v1.Options".to_owned(), value: options.encode_to_vec() }
 }
 
-fn configured(found: &Item) -> RuntimeHandler {
-    let text = |item: Option<&Item>| item.and_then(Item::as_str).unwrap_or_default().to_owned();
-    let option = |name: &str| text(found.get("options").and_then(|options| options.get(name)));
-    let named = [text(found.get("runtime_path")), text(found.get("runtime_type"))];
-    let mut resolved = match named.into_iter().find(|name| !name.is_empty()).filter(|name| name != SHIM) {
-        None => RuntimeHandler::runc_compatible(Some(option("BinaryName").as_str()).filter(|name| !name.is_empty())),
+/// Reads a handler from its section of containerd's configuration.
+fn configured(section: &Item) -> RuntimeHandler {
+    let option = |name: &str| non_empty_text(section.get("options")?, name);
+
+    let shim = non_empty_text(section, "runtime_path").or(non_empty_text(section, "runtime_type"));
+    let mut handler = match shim {
+        None | Some(SHIM) => RuntimeHandler::runc_compatible(option("BinaryName")),
         Some(shim) => RuntimeHandler::by_shim(shim),
     };
-    let shim_options = ShimOptions { type_url: option("TypeUrl"), config_path: option("ConfigPath") };
-    if resolved.shim != SHIM && shim_options != ShimOptions::default() {
-        resolved.options =
+
+    let shim_options = ShimOptions {
+        type_url: option("TypeUrl").unwrap_or_default().to_owned(),
+        config_path: option("ConfigPath").unwrap_or_default().to_owned(),
+    };
+    if handler.shim != SHIM && shim_options != ShimOptions::default() {
+        handler.options =
             Some(Any { type_url: "runtimeoptions.v1.Options".to_owned(), value: shim_options.encode_to_vec() });
     }
-    resolved.hides_devices = found.get("privileged_without_host_devices").and_then(Item::as_bool).unwrap_or_default();
-    let patterns = found.get("pod_annotations").and_then(Item::as_array).into_iter().flatten();
-    resolved.annotations = patterns.filter_map(|one| Some(one.as_str()?.to_owned())).collect();
-    resolved
+
+    handler.hides_devices = section.get("privileged_without_host_devices").and_then(Item::as_bool).unwrap_or_default();
+    handler.annotations = texts(section.get("pod_annotations")).map(str::to_owned).collect();
+    handler
+}
+
+fn non_empty_text<'a>(table: &'a Item, key: &str) -> Option<&'a str> {
+    table.get(key)?.as_str().filter(|text| !text.is_empty())
+}
+
+fn texts(list: Option<&Item>) -> impl Iterator<Item = &str> {
+    list.and_then(Item::as_array).into_iter().flatten().filter_map(|value| value.as_str())
 }
 
 /// Returns the imported files. The last path component may be a pattern such as `*.toml`.
 fn imports(document: &DocumentMut, config: &Path) -> Vec<PathBuf> {
     let config_dir = config.parent().unwrap_or(Path::new("/"));
-    let named = document.get("imports").and_then(Item::as_array).into_iter().flatten().filter_map(|one| one.as_str());
-    let expand = |path: PathBuf| match path.file_name().and_then(|name| name.to_str()?.strip_prefix('*')) {
-        None => vec![path.clone()],
-        Some(end) => {
-            let entries = fs::read_dir(path.parent().unwrap_or(config_dir)).into_iter().flatten().flatten();
-            let mut found: Vec<_> =
-                entries.map(|one| one.path()).filter(|one| one.to_string_lossy().ends_with(end)).collect();
-            found.sort();
-            found
+
+    let mut files = Vec::new();
+    for import in texts(document.get("imports")) {
+        let path = config_dir.join(import);
+        match path.file_name().and_then(|name| name.to_str()?.strip_prefix('*')) {
+            Some(suffix) => files.extend(files_ending_in(path.parent().unwrap_or(config_dir), suffix)),
+            None => files.push(path),
         }
-    };
-    named.flat_map(|path| expand(config_dir.join(path))).collect()
+    }
+
+    files
+}
+
+fn files_ending_in(dir: &Path, suffix: &str) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
+
+    let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    files.retain(|path| path.to_string_lossy().ends_with(suffix));
+    files.sort();
+    files
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use tracing::{debug, warn};
 use super::sandbox::{SPEC_TYPE, blocking};
 use super::streams::stdio::IdlePipe;
 use super::{Containerd, Record, handlers};
-use crate::{HostPart, HostProblem, HostReport, RuntimeError, labels};
+use crate::{HandlerError, HostPart, HostProblem, HostReport, RuntimeError, labels};
 
 /// The value of [`labels::KIND`] that keeps a test container out of the lists of sandboxes and containers.
 const KIND: &str = "host-check";
@@ -38,7 +38,7 @@ const LOG_PIPE_FIX: &str = "containerd must be able to open files in Mesh's stat
 #[derive(Debug, thiserror::Error)]
 enum CheckError {
     #[error("the default runtime handler is not usable: {0}")]
-    Handler(String),
+    Handler(HandlerError),
     #[error("containerd cannot store a container: {}", .0.message())]
     Record(Status),
     #[error("containerd's snapshotter cannot provide a root filesystem: {}", .0.message())]
@@ -140,6 +140,10 @@ impl Containerd {
             return Ok(());
         }
 
+        self.create_test_task(id, rootfs).await
+    }
+
+    async fn create_test_task(&self, id: &str, rootfs: Vec<Mount>) -> Result<(), CheckError> {
         let streams = self.streams(id);
         let pipe = blocking("create a pipe", move || IdlePipe::create(&streams)).await;
         let pipe = pipe.map_err(|error| CheckError::LogPipe(error.to_string()))?;

@@ -12,7 +12,7 @@ use container_types::hex;
 use containerd_client::services::v1::content_client::ContentClient;
 use containerd_client::services::v1::images_client::ImagesClient;
 use containerd_client::services::v1::{
-    DeleteImageRequest, GetImageRequest, Image as Named, ListImagesRequest, ReadContentRequest,
+    DeleteImageRequest, GetImageRequest, Image as ImageRecord, ListImagesRequest, ReadContentRequest,
 };
 use sha2::{Digest, Sha256};
 use tonic::Code;
@@ -68,29 +68,33 @@ pub(super) fn chains(diff_ids: &[String]) -> Vec<String> {
         };
         chains.push(chain);
     }
+
     chains
 }
 
 impl Containerd {
-    async fn image_records(&self) -> Result<Vec<Named>, RuntimeError> {
+    async fn image_records(&self) -> Result<Vec<ImageRecord>, RuntimeError> {
         let request = self.request(ListImagesRequest::default());
         let listed = ImagesClient::new(self.channel()).list(request).await.map_err(self.call_error("list images"))?;
         Ok(listed.into_inner().images)
     }
 
     pub(super) async fn list_images(&self) -> Result<Vec<Image>, RuntimeError> {
-        let mut found = Vec::new();
-        for named in self.image_records().await? {
-            found.extend(self.found(named).await?.map(|found| found.image));
+        let mut images = Vec::new();
+        for record in self.image_records().await? {
+            if let Some(local) = self.load_image(record).await? {
+                images.push(local.image);
+            }
         }
-        Ok(found)
+
+        Ok(images)
     }
 
     pub(super) async fn find_image(&self, reference: &str) -> Result<Option<LocalImage>, RuntimeError> {
         let request = self.request(GetImageRequest { name: full(reference)? });
         match ImagesClient::new(self.channel()).get(request).await {
             Ok(response) => match response.into_inner().image {
-                Some(named) => self.found(named).await,
+                Some(record) => self.load_image(record).await,
                 None => Ok(None),
             },
             Err(status) if status.code() == Code::NotFound => self.find_by_digest(reference).await,
@@ -100,18 +104,20 @@ impl Containerd {
 
     /// Finds `repository@digest` among the images that were stored under another name in the same repository.
     async fn find_by_digest(&self, reference: &str) -> Result<Option<LocalImage>, RuntimeError> {
-        let Ok(wanted) = reference::parse(reference) else { return Ok(None) };
-        let Some(digest) = wanted.digest() else { return Ok(None) };
+        let Ok(requested) = reference::parse(reference) else { return Ok(None) };
+        let Some(digest) = requested.digest() else { return Ok(None) };
 
-        for named in self.image_records().await? {
-            let Ok(name) = reference::parse(&named.name) else { continue };
-            if name.registry() != wanted.registry() || name.repository() != wanted.repository() {
+        for record in self.image_records().await? {
+            let Ok(name) = reference::parse(&record.name) else { continue };
+            if name.registry() != requested.registry() || name.repository() != requested.repository() {
                 continue;
             }
 
-            let Some(found) = self.found(Named { name: wanted.whole(), ..named }).await? else { continue };
-            if found.repo_digest == digest || found.image.digest == digest {
-                return Ok(Some(found));
+            let Some(local) = self.load_image(ImageRecord { name: requested.whole(), ..record }).await? else {
+                continue;
+            };
+            if local.repo_digest == digest || local.image.digest == digest {
+                return Ok(Some(local));
             }
         }
 
@@ -127,37 +133,42 @@ impl Containerd {
     }
 
     /// Loads an image's details. Returns `None` if its content is incomplete or is for another platform.
-    async fn found(&self, named: Named) -> Result<Option<LocalImage>, RuntimeError> {
-        let Some(target) = named.target else { return Ok(None) };
+    async fn load_image(&self, record: ImageRecord) -> Result<Option<LocalImage>, RuntimeError> {
+        let Some(target) = record.target else { return Ok(None) };
         let Some(details) = self.details(&target.digest).await? else { return Ok(None) };
 
-        let repo_digest = named.labels.get(labels::TAG_DIGEST).unwrap_or(&target.digest).clone();
+        let repo_digest = record.labels.get(labels::TAG_DIGEST).unwrap_or(&target.digest).clone();
         let image =
-            Image { reference: named.name, digest: target.digest, size: details.size, config: details.config.clone() };
+            Image { reference: record.name, digest: target.digest, size: details.size, config: details.config.clone() };
         Ok(Some(LocalImage { image, chain: details.chain.clone(), repo_digest }))
     }
 
     async fn details(&self, digest: &str) -> Result<Option<Arc<Details>>, RuntimeError> {
-        if let Some(known) = self.shared.images.lock().get(digest) {
-            return Ok(Some(known.clone()));
+        if let Some(cached) = self.shared.images.lock().get(digest) {
+            return Ok(Some(cached.clone()));
         }
+
         let Some(manifest) = self.content(digest).await? else { return Ok(None) };
         let Ok(manifest) = go_json::from_slice::<Manifest>(&manifest) else { return Ok(None) };
         let Some(config) = self.content(&manifest.config.digest).await? else { return Ok(None) };
         let Ok(config) = Configuration::parse(&config) else { return Ok(None) };
+
         let details = Arc::new(Details {
             chain: chains(&config.rootfs.diff_ids).pop().unwrap_or_default(),
             size: manifest.layers.iter().map(|layer| layer.size).sum(),
             config: config.into(),
         });
+
         let mut cache = self.shared.images.lock();
         if cache.len() >= CACHE_IMAGES_MAX {
             cache.clear();
         }
         cache.insert(digest.to_owned(), details.clone());
+
         Ok(Some(details))
     }
 
+    /// Reads a manifest or configuration. Returns `None` if it is missing or too large.
     pub(super) async fn content(&self, digest: &str) -> Result<Option<Vec<u8>>, RuntimeError> {
         let request = self.request(ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 0 });
         let mut stream = match ContentClient::new(self.channel()).read(request).await {
@@ -165,6 +176,7 @@ impl Containerd {
             Err(status) if status.code() == Code::NotFound => return Ok(None),
             Err(status) => return Err(self.call_error("read content")(status)),
         };
+
         let mut content = Vec::new();
         loop {
             match stream.message().await {

@@ -39,19 +39,9 @@ impl Containerd {
             }
             self.collect_leaks().await?;
 
-            let request = self.request(ListImagesRequest { filters: Vec::new() });
-            let images =
-                ImagesClient::new(self.channel()).list(request).await.map_err(self.call_error("list images"))?;
-            for image in images.into_inner().images {
-                let delete = DeleteImageRequest { name: image.name, sync: false, target: None };
-                match ImagesClient::new(self.channel()).delete(self.request(delete)).await {
-                    Err(status) if status.code() != Code::NotFound => {
-                        return Err(self.call_error("remove an image")(status));
-                    }
-                    _ => summary.images += 1,
-                }
-            }
+            summary.images = self.delete_all_images().await?;
             self.collect_garbage().await?;
+
             let name = self.shared.config.namespace.clone();
             match NamespacesClient::new(self.channel()).delete(self.request(DeleteNamespaceRequest { name })).await {
                 Err(status) if status.code() != Code::NotFound => Err(self.call_error("delete the namespace")(status)),
@@ -60,15 +50,37 @@ impl Containerd {
         })
     }
 
+    /// Returns the number of images.
+    async fn delete_all_images(&self) -> Result<usize, RuntimeError> {
+        let mut client = ImagesClient::new(self.channel());
+        let request = self.request(ListImagesRequest { filters: Vec::new() });
+        let images = client.list(request).await.map_err(self.call_error("list images"))?.into_inner().images;
+
+        let count = images.len();
+        for image in images {
+            let request = self.request(DeleteImageRequest { name: image.name, sync: false, target: None });
+            if let Err(status) = client.delete(request).await
+                && status.code() != Code::NotFound
+            {
+                return Err(self.call_error("remove an image")(status));
+            }
+        }
+
+        Ok(count)
+    }
+
     /// Deletes all leases and waits for garbage collection, because only an empty namespace can be deleted.
     async fn collect_garbage(&self) -> Result<(), RuntimeError> {
+        // Deleting a lease triggers the collection, so there must be at least one.
         self.lease().await?;
+
         let request = self.request(ListRequest { filters: Vec::new() });
         let listed = LeasesClient::new(self.channel()).list(request).await.map_err(self.call_error("list leases"))?;
         for lease in listed.into_inner().leases {
             let request = self.request_without_timeout(DeleteRequest { id: lease.id, sync: true });
             LeasesClient::new(self.channel()).delete(request).await.map_err(self.call_error("delete a lease"))?;
         }
+
         Ok(())
     }
 }

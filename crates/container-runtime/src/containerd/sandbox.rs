@@ -11,7 +11,7 @@ use super::handlers::{self, RuntimeHandler};
 use super::sandbox_container::{has_container, runs};
 use super::{Containerd, time};
 use crate::labels::{self, Identity};
-use crate::{ContainerId, RuntimeError, Sandbox, SandboxId, SandboxSpec, oci};
+use crate::{ContainerId, HandlerError, RuntimeError, Sandbox, SandboxId, SandboxSpec, oci};
 
 /// The type URL of a container spec.
 pub(super) const SPEC_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Spec";
@@ -20,12 +20,12 @@ impl Containerd {
     pub(super) async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<SandboxId, RuntimeError> {
         oci::check_sysctls(spec.sysctls.keys(), &spec.namespaces)?;
         let id = SandboxId::of(&spec.pod.uid, spec.attempt);
+
         let handler = handlers::find(&self.shared.config.config, &self.shared.installed, &spec.handler);
         let handler = handler.map_err(RuntimeError::NoHandler)?;
         let has_container = handlers::needs_sandbox_container(Some(&handler.runtime()));
         if has_container && spec.namespaces.users.is_some() {
-            let why = format!("RuntimeClass handler {:?} does not support user namespaces", spec.handler);
-            return Err(RuntimeError::NoHandler(why));
+            return Err(RuntimeError::NoHandler(HandlerError::NoUserNamespaces(spec.handler.clone())));
         }
 
         // Create the record first, because namespaces without one would leak.
@@ -89,16 +89,18 @@ impl Containerd {
     pub(super) async fn list_sandboxes(&self, pod: Option<&str>) -> Result<Vec<Sandbox>, RuntimeError> {
         let records = self.records(labels::SANDBOX, pod.map(|uid| (labels::UID, uid))).await?;
         let tasks = self.tasks_of(records.iter().filter(|record| has_container(record)).collect()).await?;
-        let found = records.into_iter().filter_map(|record| {
+
+        let sandboxes = records.into_iter().filter_map(|record| {
             let runs = runs(&record, tasks.get(&record.id));
             self.sandbox(record, runs)
         });
-        Ok(found.collect())
+        Ok(sandboxes.collect())
     }
 
     fn sandbox(&self, record: Record, runs: bool) -> Option<Sandbox> {
         let identity = Identity::from_labels(&record.labels)?;
         let id = SandboxId::from(record.id);
+
         Some(Sandbox {
             ready: runs && self.shared.pins.is_intact(&id),
             id,
@@ -140,6 +142,7 @@ fn sandbox_record(
 ) -> Record {
     let identity =
         Identity { pod: spec.pod.clone(), attempt: spec.attempt, container: None, caller: spec.labels.clone() };
+
     let mut labels = identity.to_labels();
     labels.insert(labels::CGROUP.to_owned(), spec.cgroup_parent.display().to_string());
     labels.insert(labels::HANDLER.to_owned(), spec.handler.clone());
@@ -148,6 +151,7 @@ fn sandbox_record(
     if handler.hides_devices {
         labels.insert(labels::HIDES_DEVICES.to_owned(), true.to_string());
     }
+
     Record {
         id: id.to_string(),
         labels,
@@ -163,6 +167,5 @@ pub(super) async fn blocking<T: Send + 'static>(
     action: &'static str,
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, RuntimeError> {
-    let done = spawn_blocking(work).await.map_err(std::io::Error::other).and_then(|done| done);
-    done.map_err(RuntimeError::host(action))
+    spawn_blocking(work).await.map_err(std::io::Error::other).flatten().map_err(RuntimeError::host(action))
 }

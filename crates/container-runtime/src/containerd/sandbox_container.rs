@@ -18,15 +18,14 @@ use super::handlers::{self, RuntimeHandler};
 use super::sandbox::blocking;
 use super::tasks::{is_alive, is_waiting};
 use super::{Containerd, Record};
-use crate::oci::sandbox as described;
-use crate::{RuntimeError, SandboxId, SandboxSpec, pause};
+use crate::{RuntimeError, SandboxId, SandboxSpec, oci, pause};
 
 /// The shared root filesystem under the state directory, and the binary in it.
 const ROOT: &str = "pause";
 const PROGRAM: &str = "pause";
 
 /// Mount points for the OCI runtime, which cannot create them in a read-only root.
-const POINTS: [&str; 4] = ["dev/shm", "etc", "proc", "sys"];
+const MOUNT_POINTS: [&str; 4] = ["dev/shm", "etc", "proc", "sys"];
 
 /// How long to wait for a killed sandbox kernel to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,15 +34,15 @@ impl Containerd {
     /// Returns the OCI spec of a sandbox container.
     pub(super) fn describe_sandbox(&self, id: &SandboxId, spec: &SandboxSpec, handler: &RuntimeHandler) -> Value {
         let pins = &self.shared.pins;
-        let environment = described::SandboxEnv {
+        let environment = oci::sandbox::SandboxEnv {
             ipc: &pins.ipc(id),
             uts: &pins.uts(id),
             shm: &pins.shm(id),
             program: &format!("/{PROGRAM}"),
-            oom_score_adj: self.shared.host.clamp_oom_score_adj(described::OOM_SCORE),
+            oom_score_adj: self.shared.host.clamp_oom_score_adj(oci::sandbox::OOM_SCORE),
             unified: self.shared.cgroups.is_unified(),
         };
-        described::container(id, spec, &environment, handler.allowed_annotations(&spec.annotations))
+        oci::sandbox::container(id, spec, &environment, handler.allowed_annotations(&spec.annotations))
     }
 
     /// Starts the sandbox container if its shim needs one and it is not running.
@@ -56,9 +55,11 @@ impl Containerd {
             Some(_) => self.end_task(id.as_str()).await?,
             None => {}
         }
+
         let dir = self.shared.config.state.join(ROOT);
         let source = dir.display().to_string();
         blocking("create the sandbox's root filesystem", move || write_root(&dir)).await?;
+
         let options = ["rbind", "ro"].map(str::to_owned).to_vec();
         let rootfs = vec![Mount { r#type: "bind".to_owned(), source, options, ..Mount::default() }];
         let create = CreateTaskRequest { container_id: record.id.clone(), rootfs, ..CreateTaskRequest::default() };
@@ -67,6 +68,7 @@ impl Containerd {
             Err(status) if status.code() != Code::AlreadyExists => return Err(sandbox_error(status)),
             _ => {}
         }
+
         let start = StartRequest { container_id: record.id, exec_id: String::new() };
         match self.tasks().start(self.request(start)).await {
             Ok(_) => Ok(()),
@@ -93,6 +95,7 @@ impl Containerd {
             let ended = timeout(EXIT_TIMEOUT, self.wait(id)).await;
             ended.map_err(|_| RuntimeError::Sandbox { message: format!("did not exit within {EXIT_TIMEOUT:?}") })??;
         }
+
         self.delete_task(id).await
     }
 }
@@ -117,11 +120,16 @@ fn write_root(dir: &Path) -> std::io::Result<()> {
     if dir.join(PROGRAM).exists() {
         return Ok(());
     }
+
     let unknown = || std::io::Error::other("no pause binary is available for this architecture");
     let program = pause::program::bytes().ok_or_else(unknown)?;
-    POINTS.iter().try_for_each(|point| fs::create_dir_all(dir.join(point)))?;
-    let new = dir.join(format!("{PROGRAM}.{:?}", std::thread::current().id()));
-    fs::write(&new, program)?;
-    fs::set_permissions(&new, fs::Permissions::from_mode(0o755))?;
-    fs::rename(new, dir.join(PROGRAM))
+
+    for mount_point in MOUNT_POINTS {
+        fs::create_dir_all(dir.join(mount_point))?;
+    }
+
+    let temporary = dir.join(format!("{PROGRAM}.{:?}", std::thread::current().id()));
+    fs::write(&temporary, program)?;
+    fs::set_permissions(&temporary, fs::Permissions::from_mode(0o755))?;
+    fs::rename(temporary, dir.join(PROGRAM))
 }

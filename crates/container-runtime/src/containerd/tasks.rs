@@ -32,7 +32,7 @@ impl Containerd {
     pub(super) async fn task(&self, id: &str) -> Result<Option<Process>, RuntimeError> {
         let request = self.request(GetRequest { container_id: id.to_owned(), exec_id: String::new() });
         match self.tasks().get(request).await {
-            Ok(found) => Ok(found.into_inner().process),
+            Ok(response) => Ok(response.into_inner().process),
             Err(status) if status.code() == Code::NotFound => Ok(None),
             Err(status) => Err(self.call_error("read a task")(status)),
         }
@@ -45,20 +45,22 @@ impl Containerd {
         if records.len() > SINGLE_QUERIES_MAX {
             return self.all_tasks().await;
         }
-        let mut found = HashMap::new();
+
+        let mut tasks = HashMap::new();
         for record in records {
             let Ok(task) = self.task(&record.id).await else { return self.all_tasks().await };
-            found.extend(task.map(|task| (record.id.clone(), task)));
+            tasks.extend(task.map(|task| (record.id.clone(), task)));
         }
-        Ok(found)
+
+        Ok(tasks)
     }
 
     async fn all_tasks(&self) -> Result<HashMap<String, Process>, RuntimeError> {
         let request = self.request(ListTasksRequest::default());
         let listed = self.tasks().list(request).await.map_err(self.call_error("list tasks"))?.into_inner().tasks;
-        let by_id =
-            |task: Process| (if task.id.is_empty() { task.container_id.clone() } else { task.id.clone() }, task);
-        Ok(listed.into_iter().map(by_id).collect())
+
+        let id_of = |task: &Process| if task.id.is_empty() { task.container_id.clone() } else { task.id.clone() };
+        Ok(listed.into_iter().map(|task| (id_of(&task), task)).collect())
     }
 
     /// Creates and starts a container's task. Distinguishes faults of the container from runtime errors.
@@ -75,22 +77,12 @@ impl Containerd {
             terminal,
             ..CreateTaskRequest::default()
         };
-        let started = async {
-            match self.create_task(record, create).await {
-                Err(status) if status.code() != Code::AlreadyExists => return Err(status),
-                _ => {}
-            }
-            // Record the start time only while the task exists, so that a start time without a task means that it was
-            // lost.
-            let started_at = vec![(labels::STARTED_AT, clock::now().to_string())];
-            self.label(id, started_at).await.map_err(|error| Status::unavailable(error.to_string()))?;
-            let start = StartRequest { container_id: id.clone(), exec_id: String::new() };
-            self.tasks().start(self.request(start)).await
-        };
-        let Err(status) = started.await else { return Ok(()) };
+
+        let Err(status) = self.create_and_start(record, create).await else { return Ok(()) };
         if !is_the_containers_fault(&status) {
             return Err(self.call_error("start a container")(status));
         }
+
         let message = status.message().to_owned();
         let now = clock::now();
         let failed = Exit {
@@ -100,9 +92,25 @@ impl Containerd {
             finished_at: now,
             message: Some(message.clone()),
         };
+
         self.label(id, labels::exit_to_labels(&failed)).await?;
         self.delete_task(id).await?;
         Err(RuntimeError::Start { message })
+    }
+
+    async fn create_and_start(&self, record: &Record, create: CreateTaskRequest) -> Result<(), Status> {
+        if let Err(status) = self.create_task(record, create).await
+            && status.code() != Code::AlreadyExists
+        {
+            return Err(status);
+        }
+
+        // Record the start time only while the task exists, so that a start time without a task means that it was lost.
+        let started_at = vec![(labels::STARTED_AT, clock::now().to_string())];
+        self.label(&record.id, started_at).await.map_err(|error| Status::unavailable(error.to_string()))?;
+
+        let start = StartRequest { container_id: record.id.clone(), exec_id: String::new() };
+        self.tasks().start(self.request(start)).await.map(drop)
     }
 
     /// Updates a container's resources and labels.
@@ -114,7 +122,10 @@ impl Containerd {
     ) -> Result<(), RuntimeError> {
         let record = self.existing(id).await?;
         let used = record.labels.get(labels::CGROUP).and_then(|cgroup| self.shared.cgroups.memory(Path::new(cgroup)));
-        if let Some((used, limit)) = used.zip(resources.memory_bytes_max).filter(|(used, limit)| used > limit) {
+        if let Some(used) = used
+            && let Some(limit) = resources.memory_bytes_max
+            && used > limit
+        {
             let message = format!("attempting to set memory limit ({limit}) below current usage ({used})");
             return Err(RuntimeError::Refused { call: "resize a container", message });
         }
@@ -132,6 +143,7 @@ impl Containerd {
             UpdateTaskRequest { container_id: id.to_string(), resources: Some(encoded), annotations: HashMap::new() };
         let result = self.tasks().update(self.request(update)).await;
         self.unless_gone(id.as_str(), "resize a container", result).await?;
+
         let labels = labels.iter().map(|(key, value)| (labels::of_caller(key), value.clone())).collect();
         self.label(id.as_str(), labels).await
     }
@@ -157,6 +169,7 @@ impl Containerd {
             self.delete_task(&record.id).await?;
             return Ok(exit);
         }
+
         let finished_at =
             task.and_then(|task| time(task.exited_at.as_ref())).map_or_else(clock::now, clock::of_machine);
         let cgroup = record.labels.get(labels::CGROUP);
@@ -167,6 +180,7 @@ impl Containerd {
             finished_at,
             message: None,
         };
+
         self.label(&record.id, labels::exit_to_labels(&exit)).await?;
         self.delete_task(&record.id).await?;
         Ok(exit)
@@ -214,7 +228,10 @@ pub(super) fn container_event(event: prost_types::Any) -> Option<ContainerEvent>
         "containerd.events.TaskExit" => {
             let exit = TaskExit::decode(&event.value[..]).ok()?;
             // Other exits belong to exec processes.
-            (exit.id == exit.container_id).then_some(exit.container_id)?
+            if exit.id != exit.container_id {
+                return None;
+            }
+            exit.container_id
         }
         _ => return None,
     };

@@ -34,9 +34,14 @@ const DEPTH_MAX: usize = 4;
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
+
+/// Enough of a file to recognize each of [`COMPRESSIONS`].
+const MAGIC_BYTES: u64 = 8;
+
 /// The first bytes of compressed files, with the program that decompresses them.
 const COMPRESSIONS: [(&[u8], &str); 4] =
-    [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
+    [(GZIP_MAGIC, "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
 
 /// The reason why an archive cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -108,19 +113,30 @@ pub(crate) struct ArchivedImage {
 /// Lists the images in an archive.
 pub(crate) fn read(path: &Path) -> Result<Vec<ArchivedImage>, ArchiveError> {
     let mut tar = Tar::new(File::open(path)?)?;
-    let images = if let Some(index) = tar.json::<Index>("index.json")? {
-        let named = best_entries(&index).map(|entry| layout(&mut tar, entry));
-        merge(named.collect::<Result<Vec<_>, _>>()?.into_iter().flatten())
+
+    let mut images = Vec::new();
+    if let Some(index) = tar.json::<Index>("index.json")? {
+        for entry in best_entries(&index) {
+            if let Some(image) = layout(&mut tar, entry)? {
+                merge(&mut images, image);
+            }
+        }
     } else if let Some(saved) = tar.json::<Vec<DockerSaveEntry>>("manifest.json")? {
-        saved.iter().take(IMAGES_MAX).map(|entry| docker(&mut tar, entry)).collect::<Result<Vec<_>, _>>()?
+        for entry in saved.iter().take(IMAGES_MAX) {
+            images.push(docker(&mut tar, entry)?);
+        }
     } else {
         return Err(ArchiveError::Unknown);
-    };
-    match images.iter().any(|image| image.names.is_empty()) {
-        true => Err(ArchiveError::Nameless),
-        false if images.is_empty() => Err(ArchiveError::Platform(architecture())),
-        false => Ok(images),
     }
+
+    if images.is_empty() {
+        return Err(ArchiveError::Platform(architecture()));
+    }
+    if images.iter().any(|image| image.names.is_empty()) {
+        return Err(ArchiveError::Nameless);
+    }
+
+    Ok(images)
 }
 
 /// Returns the entries of `index.json`, except those whose name has another entry that suits this host better.
@@ -132,16 +148,12 @@ fn best_entries(index: &Index) -> impl Iterator<Item = &Descriptor> {
     })
 }
 
-/// Merges images with the same digest. An index lists an image once per name.
-fn merge(images: impl Iterator<Item = ArchivedImage>) -> Vec<ArchivedImage> {
-    let mut merged: Vec<ArchivedImage> = Vec::new();
-    for image in images {
-        match merged.iter_mut().find(|known| known.repo_digest == image.repo_digest) {
-            Some(known) => known.names.extend(image.names),
-            None => merged.push(image),
-        }
+/// Adds an image, or only its names if its digest is already listed. An index lists an image once per name.
+fn merge(images: &mut Vec<ArchivedImage>, image: ArchivedImage) {
+    match images.iter_mut().find(|existing| existing.repo_digest == image.repo_digest) {
+        Some(existing) => existing.names.extend(image.names),
+        None => images.push(image),
     }
-    merged
 }
 
 /// Reads an entry of an OCI layout. Returns `None` if it is for another platform.
@@ -150,11 +162,10 @@ fn layout(tar: &mut Tar<impl Read + Seek>, entry: &Descriptor) -> Result<Option<
     let Some((target, manifest_bytes)) = manifest(tar, entry)? else { return Ok(None) };
     let manifest: Manifest = parse(&target.digest, &manifest_bytes)?;
     let config_bytes = tar.blob(&manifest.config.digest)?;
-    let layers = manifest.layers.iter().map(|layer| {
-        let (offset, size) = tar.locate(&blob_path(&layer.digest))?;
-        if size == layer.size { Ok(offset) } else { Err(damaged(&layer.digest, "has the wrong size")) }
-    });
+
+    let layers = manifest.layers.iter().map(|layer| tar.layer_offset(&layer.digest, layer.size));
     let layers = layers.collect::<Result<_, _>>()?;
+
     Ok(Some(ArchivedImage {
         names,
         repo_digest: entry.digest.clone(),
@@ -182,27 +193,31 @@ fn manifest(
         let mut index: Index = parse(&entry.digest, &bytes)?;
         index.manifests.retain(|entry| tar.find(&blob_path(&entry.digest)).is_some());
         match index.select() {
-            Some(found) => entry = found,
+            Some(selected) => entry = selected,
             None => return Ok(None),
         }
     }
+
     Err(damaged(&entry.digest, "is nested too deeply"))
 }
 
 /// Reads an entry of a `docker save` archive and generates its manifest.
 fn docker(tar: &mut Tar<impl Read + Seek>, saved: &DockerSaveEntry) -> Result<ArchivedImage, ArchiveError> {
-    let (mut layers, mut offsets) = (Vec::new(), Vec::new());
+    let mut layers = Vec::new();
+    let mut offsets = Vec::new();
     for name in &saved.layers {
-        let (offset, size) = tar.locate(name)?;
-        let (digest, gzip) = tar.digest(offset, size)?;
-        layers.push(Descriptor::new(&format!("{LAYER}{}", if gzip { "+gzip" } else { "" }), digest, size));
-        offsets.push(offset);
+        let extent = tar.locate(name)?;
+        layers.push(tar.describe_layer(extent)?);
+        offsets.push(extent.offset);
     }
-    let config_bytes = tar.small(&saved.config)?.ok_or_else(|| damaged(&saved.config, "is missing"))?;
+
+    let config_bytes = tar.read_document(&saved.config)?.ok_or_else(|| damaged(&saved.config, "is missing"))?;
     let config = Descriptor::new(CONFIG, sha256(&config_bytes), config_bytes.len() as u64);
+
     let manifest = Manifest { schema_version: 2, media_type: MANIFEST.to_owned(), config, layers };
     let manifest_bytes = serde_json::to_vec(&manifest).map_err(io::Error::from)?;
     let target = Descriptor::new(MANIFEST, sha256(&manifest_bytes), manifest_bytes.len() as u64);
+
     let names = saved.repo_tags.clone().unwrap_or_default();
     Ok(ArchivedImage {
         names,
@@ -227,53 +242,73 @@ fn blob_path(digest: &str) -> String {
     format!("blobs/{}", digest.replace(':', "/"))
 }
 
+/// Rejects a file that is empty or compressed.
+fn check_magic(file: &mut (impl Read + Seek)) -> Result<(), ArchiveError> {
+    let mut magic = Vec::new();
+    file.rewind()?;
+    file.take(MAGIC_BYTES).read_to_end(&mut magic)?;
+    if magic.is_empty() {
+        return Err(ArchiveError::Empty);
+    }
+
+    match COMPRESSIONS.iter().find(|(prefix, _)| magic.starts_with(prefix)) {
+        Some((_, program)) => Err(ArchiveError::Compressed(program)),
+        None => Ok(()),
+    }
+}
+
+/// The position of a file's contents in the archive.
+#[derive(Clone, Copy)]
+struct Extent {
+    offset: u64,
+    size: u64,
+}
+
 /// A tar file with an index of its entries.
 struct Tar<R> {
     file: R,
-    entries: HashMap<String, (u64, u64)>,
+    entries: HashMap<String, Extent>,
     links: HashMap<String, String>,
 }
 
 impl<R: Read + Seek> Tar<R> {
     fn new(mut file: R) -> Result<Self, ArchiveError> {
-        let (mut entries, mut links, mut last) = (HashMap::new(), HashMap::new(), None);
         let length = file.seek(SeekFrom::End(0))?;
-        let mut magic = Vec::new();
+        check_magic(&mut file)?;
         file.rewind()?;
-        (&mut file).take(8).read_to_end(&mut magic)?;
-        if magic.is_empty() {
-            return Err(ArchiveError::Empty);
-        }
-        if let Some((_, program)) = COMPRESSIONS.iter().find(|(start, _)| magic.starts_with(start)) {
-            return Err(ArchiveError::Compressed(program));
-        }
-        file.rewind()?;
+
+        let mut entries = HashMap::new();
+        let mut links = HashMap::new();
+        let mut last_name = None;
         let mut archive = tar::Archive::new(file);
         for entry in archive.entries_with_seek()? {
-            let entry = entry.map_err(|error| match (error.raw_os_error(), last.take()) {
+            let entry = entry.map_err(|error| match (error.raw_os_error(), last_name.take()) {
                 (Some(_), _) => ArchiveError::Io(error),
-                (None, Some(last)) => ArchiveError::Truncated(last),
+                (None, Some(last_name)) => ArchiveError::Truncated(last_name),
                 (None, None) => ArchiveError::NotTar,
             })?;
+
             let name = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
             if entry.raw_file_position().saturating_add(entry.size()) > length {
                 return Err(ArchiveError::Truncated(name));
             }
-            last = Some(name.clone());
+            last_name = Some(name.clone());
+
             if let Some(target) = entry.link_name()? {
                 let dir = Path::new(&name).parent().unwrap_or(Path::new(""));
                 links.insert(name.clone(), normalize(&dir.join(target)));
             } else {
-                entries.insert(name, (entry.raw_file_position(), entry.size()));
+                entries.insert(name, Extent { offset: entry.raw_file_position(), size: entry.size() });
             }
             if entries.len() + links.len() > ENTRIES_MAX {
                 return Err(damaged("list of files", "is too long"));
             }
         }
+
         Ok(Self { file: archive.into_inner(), entries, links })
     }
 
-    fn find(&self, name: &str) -> Option<(u64, u64)> {
+    fn find(&self, name: &str) -> Option<Extent> {
         let mut name = name;
         for _ in 0..DEPTH_MAX {
             match self.links.get(name) {
@@ -281,41 +316,56 @@ impl<R: Read + Seek> Tar<R> {
                 None => break,
             }
         }
+
         self.entries.get(name).copied()
     }
 
-    fn locate(&self, name: &str) -> Result<(u64, u64), ArchiveError> {
+    fn locate(&self, name: &str) -> Result<Extent, ArchiveError> {
         self.find(name).ok_or_else(|| damaged(name, "is missing"))
     }
 
-    fn small(&mut self, name: &str) -> Result<Option<Vec<u8>>, ArchiveError> {
-        let Some((offset, size)) = self.find(name) else { return Ok(None) };
-        if size > JSON_BYTES_MAX {
+    /// Returns the offset of a layer in an OCI layout, after checking its size.
+    fn layer_offset(&self, digest: &str, size: u64) -> Result<u64, ArchiveError> {
+        let extent = self.locate(&blob_path(digest))?;
+        if extent.size == size { Ok(extent.offset) } else { Err(damaged(digest, "has the wrong size")) }
+    }
+
+    fn open(&mut self, extent: Extent) -> io::Result<impl Read> {
+        self.file.seek(SeekFrom::Start(extent.offset))?;
+        Ok((&mut self.file).take(extent.size))
+    }
+
+    fn read_document(&mut self, name: &str) -> Result<Option<Vec<u8>>, ArchiveError> {
+        let Some(extent) = self.find(name) else { return Ok(None) };
+        if extent.size > JSON_BYTES_MAX {
             return Err(damaged(name, "is too large"));
         }
-        self.file.seek(SeekFrom::Start(offset))?;
+
         let mut bytes = Vec::new();
-        (&mut self.file).take(size).read_to_end(&mut bytes)?;
+        self.open(extent)?.read_to_end(&mut bytes)?;
         Ok(Some(bytes))
     }
 
     fn json<T: serde::de::DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, ArchiveError> {
-        self.small(name)?.map(|bytes| parse(name, &bytes)).transpose()
+        self.read_document(name)?.map(|bytes| parse(name, &bytes)).transpose()
     }
 
     fn blob(&mut self, digest: &str) -> Result<Vec<u8>, ArchiveError> {
-        let bytes = self.small(&blob_path(digest))?.ok_or_else(|| damaged(digest, "is missing"))?;
+        let bytes = self.read_document(&blob_path(digest))?.ok_or_else(|| damaged(digest, "is missing"))?;
         if has_digest(&bytes, digest) { Ok(bytes) } else { Err(damaged(digest, "does not match its digest")) }
     }
 
-    /// Returns a layer's digest and whether it is gzip-compressed.
-    fn digest(&mut self, offset: u64, size: u64) -> Result<(String, bool), ArchiveError> {
-        let (mut hasher, mut magic) = (Sha256::new(), [0; 2]);
-        self.file.seek(SeekFrom::Start(offset))?;
-        (&mut self.file).take(size.min(2)).read_exact(&mut magic[..usize::try_from(size.min(2)).unwrap_or(2)])?;
-        self.file.seek(SeekFrom::Start(offset))?;
-        io::copy(&mut (&mut self.file).take(size), &mut hasher)?;
-        Ok((format!("sha256:{}", hex(&hasher.finalize())), magic == [0x1f, 0x8b]))
+    /// Hashes a layer, and detects whether it is gzip-compressed.
+    fn describe_layer(&mut self, extent: Extent) -> io::Result<Descriptor> {
+        let mut magic = Vec::new();
+        self.open(extent)?.take(MAGIC_BYTES).read_to_end(&mut magic)?;
+        let compression = if magic.starts_with(GZIP_MAGIC) { "+gzip" } else { "" };
+
+        let mut hasher = Sha256::new();
+        io::copy(&mut self.open(extent)?, &mut hasher)?;
+        let digest = format!("sha256:{}", hex(&hasher.finalize()));
+
+        Ok(Descriptor::new(&format!("{LAYER}{compression}"), digest, extent.size))
     }
 }
 
@@ -329,5 +379,6 @@ fn normalize(path: &Path) -> String {
             _ => {}
         }
     }
+
     parts.join("/")
 }

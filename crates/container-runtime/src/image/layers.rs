@@ -27,11 +27,13 @@ const OPAQUE: &str = "trusted.overlay.opaque";
 /// `bytes_max`, or `None` if there is no such file.
 pub(crate) fn read(layers: &[PathBuf], path: &str, bytes_max: u64) -> Option<String> {
     let layers: Vec<File> = layers.iter().filter_map(|layer| File::open(layer).ok()).collect();
+
     let mut text = Vec::new();
     find(&layers, Path::new(path))?.take(bytes_max + 1).read_to_end(&mut text).ok()?;
     if text.len() as u64 > bytes_max {
         text.truncate(text.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
     }
+
     Some(String::from_utf8_lossy(&text).into_owned())
 }
 
@@ -45,33 +47,38 @@ fn find(layers: &[File], path: &Path) -> Option<File> {
 /// Follows the symlinks in an existing path, and returns it relative to the image's root.
 fn resolve(layers: &[File], path: &Path) -> Option<PathBuf> {
     // A stack of the remaining path components.
-    let mut waiting = parts(path);
-    let mut at = PathBuf::new();
+    let mut remaining = parts(path);
+    let mut resolved = PathBuf::new();
     let mut links = 0;
-    while let Some(part) = waiting.pop() {
+
+    while let Some(part) = remaining.pop() {
         if part == ".." {
-            at.pop();
+            resolved.pop();
             continue;
         }
-        at.push(part);
-        let (layer, found) = lookup(layers, &at)?;
-        if found.is_symlink() {
-            links += 1;
-            let target = nix::fcntl::readlinkat(open(layer, &at, OFlag::O_PATH)?.as_fd(), "").ok()?;
-            let target = PathBuf::from(target);
-            if target.is_absolute() {
-                at.clear()
-            } else {
-                _ = at.pop()
-            }
-            waiting.extend(parts(&target));
+
+        resolved.push(part);
+        let (layer, metadata) = lookup(layers, &resolved)?;
+        if !metadata.is_symlink() {
+            continue;
         }
+
+        links += 1;
         if links > LINKS_MAX {
             return None;
         }
+
+        let link = open(layer, &resolved, OFlag::O_PATH)?;
+        let target = PathBuf::from(nix::fcntl::readlinkat(link.as_fd(), "").ok()?);
+        if target.is_absolute() {
+            resolved.clear();
+        } else {
+            resolved.pop();
+        }
+        remaining.extend(parts(&target));
     }
 
-    Some(at).filter(|path| !path.as_os_str().is_empty())
+    Some(resolved).filter(|path| !path.as_os_str().is_empty())
 }
 
 /// Returns a path's components in reverse order, including `..`.
@@ -85,29 +92,34 @@ fn parts(path: &Path) -> Vec<OsString> {
 
 /// Returns the topmost layer that provides a symlink-free path, and the entry's metadata.
 fn lookup<'a>(layers: &'a [File], path: &Path) -> Option<(&'a File, fs::Metadata)> {
+    // The layers that contribute to the directory that has been reached so far.
     let mut merged: Vec<&File> = layers.iter().collect();
-    let mut so_far = PathBuf::new();
+    let mut prefix = PathBuf::new();
     let mut top = None;
+
     for part in path.components() {
-        so_far.push(part);
-        let mut showing = Vec::new();
+        prefix.push(part);
+        let mut visible = Vec::new();
         top = None;
+
         for layer in merged {
-            let Some(entry) = open(layer, &so_far, OFlag::O_PATH) else { continue };
+            let Some(entry) = open(layer, &prefix, OFlag::O_PATH) else { continue };
             let metadata = entry.metadata().ok()?;
             let is_whiteout = metadata.file_type().is_char_device() && metadata.rdev() == 0;
             if is_whiteout || (top.is_some() && !metadata.is_dir()) {
                 break;
             }
-            showing.push(layer);
-            let ends = !metadata.is_dir() || is_opaque(&entry);
+
+            visible.push(layer);
+            let hides_lower_layers = !metadata.is_dir() || is_opaque(&entry);
             top.get_or_insert((layer, metadata));
-            if ends {
+            if hides_lower_layers {
                 break;
             }
         }
-        merged = showing;
+        merged = visible;
     }
+
     top
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use oci_spec::distribution::ParseError;
 use serde::{Deserialize, Serialize};
 
 use crate::image::go_json;
@@ -18,10 +19,33 @@ pub const JSON_BYTES_MAX: u64 = 4 << 20;
 /// Maximum layers of an image. Docker has the same limit.
 pub const LAYERS_MAX: usize = 128;
 
+const SHA256_DIGITS: usize = 64;
+
 /// An invalid name, manifest or configuration.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Invalid(String);
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum Invalid {
+    #[error("invalid image name {name:?}: {cause}")]
+    Reference { name: String, cause: ParseError },
+    #[error("invalid image name {0:?}: an image is pushed under a tag, not a digest")]
+    NameHasDigest(String),
+    #[error("invalid image name {0:?}: expected {REGISTRY}/NAMESPACE/NAME:TAG")]
+    NameFormat(String),
+    #[error("{0:?} is not a SHA-256 digest")]
+    Digest(String),
+    #[error("malformed manifest: {0}")]
+    Manifest(String),
+    #[error("the image has {0} layers, but must have 1 to {LAYERS_MAX}")]
+    LayerCount(usize),
+    #[error("the image's configuration is larger than {JSON_BYTES_MAX} bytes")]
+    ConfigurationSize,
+    #[error("malformed image configuration: {0}")]
+    Configuration(String),
+    #[error("the image is for {0:?}, not for Linux")]
+    Platform(String),
+    #[error("the manifest has {listed} layers, but the configuration has {expected}")]
+    LayerMismatch { listed: usize, expected: usize },
+}
 
 /// The name of a pushed image: `mesh.internal/<namespace>/<repository>:<tag>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +64,7 @@ impl PushedName {
     pub fn parse(text: &str) -> Option<(Self, Option<String>)> {
         let parsed = reference::parse(text).ok().filter(|parsed| parsed.registry() == REGISTRY)?;
         let (namespace, repository) = parsed.repository().split_once('/')?;
+
         let tag = parsed.tag().unwrap_or("latest").to_owned();
         let name = Self { namespace: namespace.to_owned(), repository: repository.to_owned(), tag };
         Some((name, parsed.digest().map(str::to_owned)))
@@ -51,15 +76,15 @@ impl PushedName {
     /// # Errors
     /// Fails if the name is invalid or has a digest.
     pub fn of_local(local: &str, namespace: &str) -> Result<Self, Invalid> {
-        let invalid = |why: &dyn fmt::Display| Invalid(format!("invalid image name {local:?}: {why}"));
-        let parsed = reference::parse(local).map_err(|error| invalid(&error))?;
+        let parsed = reference::parse(local).map_err(|cause| Invalid::Reference { name: local.to_owned(), cause })?;
         let (Some(tag), None) = (parsed.tag(), parsed.digest()) else {
-            return Err(invalid(&"an image is pushed under a tag, not a digest"));
+            return Err(Invalid::NameHasDigest(local.to_owned()));
         };
+
         let repository = match parsed.registry() {
             REGISTRY => {
-                let why = format!("expected {REGISTRY}/NAMESPACE/NAME:TAG");
-                return Self::parse(local).map(|(name, _)| name).ok_or_else(|| invalid(&why));
+                let (name, _) = Self::parse(local).ok_or_else(|| Invalid::NameFormat(local.to_owned()))?;
+                return Ok(name);
             }
             "docker.io" => parsed.repository().strip_prefix("library/").unwrap_or(parsed.repository()),
             _ => parsed.repository(),
@@ -75,7 +100,7 @@ impl PushedName {
         let text = format!("{REGISTRY}/{namespace}/{name}");
         match Self::parse(&text) {
             Some((parsed, None)) if parsed.namespace == namespace && parsed.name() == name => Ok(parsed),
-            _ => Err(Invalid(format!("invalid image name {text:?}: expected {REGISTRY}/NAMESPACE/NAME:TAG"))),
+            _ => Err(Invalid::NameFormat(text)),
         }
     }
 
@@ -122,10 +147,10 @@ impl TryFrom<String> for Digest {
     type Error = Invalid;
 
     fn try_from(text: String) -> Result<Self, Invalid> {
-        let is_hex = |hex: &str| hex.len() == 64 && hex.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        match text.strip_prefix("sha256:").is_some_and(is_hex) {
-            true => Ok(Self(text)),
-            false => Err(Invalid(format!("{text:?} is not a SHA-256 digest"))),
+        let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+        match text.strip_prefix("sha256:") {
+            Some(hex) if hex.len() == SHA256_DIGITS && hex.bytes().all(is_digit) => Ok(Self(text)),
+            _ => Err(Invalid::Digest(text)),
         }
     }
 }
@@ -172,16 +197,15 @@ impl ManifestBlobs {
     /// # Errors
     /// Fails if it is malformed or exceeds a limit.
     pub fn parse(manifest: &[u8]) -> Result<Self, Invalid> {
-        let manifest: Manifest =
-            go_json::from_slice(manifest).map_err(|error| Invalid(format!("malformed manifest: {error}")))?;
+        let manifest: Manifest = go_json::from_slice(manifest).map_err(|error| Invalid::Manifest(error.to_string()))?;
         if !(1..=LAYERS_MAX).contains(&manifest.layers.len()) {
-            let count = manifest.layers.len();
-            return Err(Invalid(format!("the image has {count} layers, but must have 1 to {LAYERS_MAX}")));
+            return Err(Invalid::LayerCount(manifest.layers.len()));
         }
         if manifest.config.size > JSON_BYTES_MAX {
-            return Err(Invalid(format!("the image's configuration is larger than {JSON_BYTES_MAX} bytes")));
+            return Err(Invalid::ConfigurationSize);
         }
-        let blob = |one: Descriptor| Ok(Blob { digest: one.digest.try_into()?, size: one.size });
+
+        let blob = |descriptor: Descriptor| Ok(Blob { digest: descriptor.digest.try_into()?, size: descriptor.size });
         let layers = manifest.layers.into_iter().map(blob).collect::<Result<_, Invalid>>()?;
         Ok(Self { config: blob(manifest.config)?, layers })
     }
@@ -192,15 +216,16 @@ impl ManifestBlobs {
     /// Fails if the configuration is malformed, is not for Linux, or has a different number of layers.
     pub fn architecture(&self, config: &[u8]) -> Result<String, Invalid> {
         const NAME_BYTES_MAX: usize = 32;
+
         let Configuration { architecture, os, rootfs } =
-            go_json::from_slice(config).map_err(|error| Invalid(format!("malformed image configuration: {error}")))?;
+            go_json::from_slice(config).map_err(|error| Invalid::Configuration(error.to_string()))?;
         if os != "linux" || !(1..=NAME_BYTES_MAX).contains(&architecture.len()) {
-            return Err(Invalid(format!("the image is for {:?}, not for Linux", format!("{os}/{architecture}"))));
+            return Err(Invalid::Platform(format!("{os}/{architecture}")));
         }
-        let (listed, expected) = (self.layers.len(), rootfs.diff_ids.len());
-        if listed != expected {
-            return Err(Invalid(format!("the manifest has {listed} layers, but the configuration has {expected}")));
+        if self.layers.len() != rootfs.diff_ids.len() {
+            return Err(Invalid::LayerMismatch { listed: self.layers.len(), expected: rootfs.diff_ids.len() });
         }
+
         Ok(architecture)
     }
 }
@@ -216,7 +241,7 @@ mod tests {
                 assert_eq!(name.to_string(), expect);
                 assert_eq!(PushedName::parse(expect), Some((name, None)));
             }
-            (Err(error), Err(expect)) => assert!(error.0.contains(expect), "{error}"),
+            (Err(error), Err(expect)) => assert!(error.to_string().contains(expect), "{error}"),
             (got, _) => panic!("{local}: {got:?}"),
         };
         check("app", Ok("mesh.internal/dev/app:latest"));

@@ -33,31 +33,51 @@ pub(crate) fn parse(text: &str) -> Result<Reference, ParseError> {
     if text.is_empty() {
         return Err(ParseError::NameEmpty);
     }
-    let (rest, digest) = text.split_once('@').map_or((text, None), |(rest, digest)| (rest, Some(digest)));
-    // A colon before the last slash belongs to a port.
-    let last = rest.rfind('/').map_or(0, |slash| slash + 1);
-    let (name, tag) = match rest[last..].split_once(':') {
-        Some((name, tag)) => (&rest[..last + name.len()], Some(tag)),
-        None => (rest, None),
-    };
+
+    let (rest, digest) = split_optional(text, '@');
+    let (name, tag) = split_tag(rest);
     if !is_name(name) || !tag.is_none_or(is_tag) || !digest.is_none_or(is_digest) {
         return Err(ParseError::ReferenceInvalidFormat);
     }
+
     let (registry, repository) = split_name(name);
     if repository.len() > NAME_BYTES_MAX {
         return Err(ParseError::NameTooLong);
     }
     if let Some((algorithm, digits)) = digest.and_then(|digest| digest.split_once(':')) {
-        let known = DIGESTS.iter().find(|(known, _)| *known == algorithm).ok_or(ParseError::DigestUnsupported)?;
-        if digits.len() != known.1 {
+        let (_, length) = DIGESTS.iter().find(|(name, _)| *name == algorithm).ok_or(ParseError::DigestUnsupported)?;
+        if digits.len() != *length {
             return Err(ParseError::DigestInvalidLength);
         }
     }
+
     Ok(match (tag.map(str::to_owned), digest.map(str::to_owned)) {
         (Some(tag), Some(digest)) => Reference::with_tag_and_digest(registry, repository, tag, digest),
         (None, Some(digest)) => Reference::with_digest(registry, repository, digest),
         (tag, None) => Reference::with_tag(registry, repository, tag.unwrap_or_else(|| "latest".to_owned())),
     })
+}
+
+/// Splits at the first `separator`, if there is one.
+fn split_optional(text: &str, separator: char) -> (&str, Option<&str>) {
+    match text.split_once(separator) {
+        Some((before, after)) => (before, Some(after)),
+        None => (text, None),
+    }
+}
+
+fn split_tag(text: &str) -> (&str, Option<&str>) {
+    // A colon before the last slash belongs to a port.
+    let last_component = text.rfind('/').map_or(0, |slash| slash + 1);
+    let (name, tag) = split_optional(&text[last_component..], ':');
+    (&text[..last_component + name.len()], tag)
+}
+
+fn split_port(host: &str) -> (&str, Option<&str>) {
+    // A colon before the bracket belongs to an IPv6 address.
+    let bracket = host.rfind(']').unwrap_or(0);
+    let (rest, port) = split_optional(&host[bracket..], ':');
+    (&host[..bracket + rest.len()], port)
 }
 
 /// Splits a name into registry and repository.
@@ -68,36 +88,44 @@ fn split_name(name: &str) -> (String, String) {
     };
     let (registry, repository) = name.split_once('/').filter(|(first, _)| is_registry(first)).unwrap_or((HUB, name));
     let registry = if registry == HUB_LEGACY { HUB } else { registry };
-    let owned = registry != HUB || repository.contains('/');
-    let repository = if owned { repository.to_owned() } else { format!("{HUB_OWNER}/{repository}") };
+
+    let is_official = registry == HUB && !repository.contains('/');
+    let repository = if is_official { format!("{HUB_OWNER}/{repository}") } else { repository.to_owned() };
     (registry.to_owned(), repository)
 }
 
 fn is_name(name: &str) -> bool {
-    let (first, rest) = name.split_once('/').map_or((name, None), |(first, rest)| (first, Some(rest)));
-    (is_part(first) || rest.is_some() && is_host(first)) && rest.is_none_or(|rest| rest.split('/').all(is_part))
+    match name.split_once('/') {
+        Some((first, rest)) => (is_part(first) || is_host(first)) && rest.split('/').all(is_part),
+        None => is_part(name),
+    }
 }
 
 /// Validates a path component: lowercase letters and digits, separated by a dot, one or two underscores, or dashes.
 fn is_part(part: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let mut between = part.split(is_plain).filter(|between| !between.is_empty());
-    part.starts_with(is_plain)
-        && part.ends_with(is_plain)
-        && between.all(|between| [".", "_", "__"].contains(&between) || between.bytes().all(|byte| byte == b'-'))
+    let is_separator = |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|byte| byte == b'-');
+
+    let mut separators = part.split(is_plain).filter(|text| !text.is_empty());
+    part.starts_with(is_plain) && part.ends_with(is_plain) && separators.all(is_separator)
 }
 
 /// Validates a host: a DNS name in any case or a bracketed IPv6 address, with an optional port.
 fn is_host(host: &str) -> bool {
-    let colon = host.rfind(']').map_or(host.find(':'), |end| host[end..].find(':').map(|colon| end + colon));
-    let (name, port) = colon.map_or((host, None), |colon| (&host[..colon], Some(&host[colon + 1..])));
-    let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
-    let is_label = |label: &str| {
-        let is_plain = |c: char| c.is_ascii_alphanumeric();
-        label.starts_with(is_plain) && label.ends_with(is_plain) && label.chars().all(|c| is_plain(c) || c == '-')
-    };
-    address.map_or_else(|| name.split('.').all(is_label), |address| address.parse::<Ipv6Addr>().is_ok())
-        && port.is_none_or(|port| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()))
+    let (name, port) = split_port(host);
+    if port.is_some_and(|port| port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit())) {
+        return false;
+    }
+
+    match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
+        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+        None => name.split('.').all(is_label),
+    }
+}
+
+fn is_label(label: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric();
+    label.starts_with(is_plain) && label.ends_with(is_plain) && label.chars().all(|c| is_plain(c) || c == '-')
 }
 
 fn is_tag(tag: &str) -> bool {
@@ -110,11 +138,11 @@ pub(crate) fn is_digest(digest: &str) -> bool {
     let is_word = |word: &str| {
         word.starts_with(|c: char| c.is_ascii_alphabetic()) && word.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };
-    digest.split_once(':').is_some_and(|(algorithm, digits)| {
-        algorithm.split(['-', '_', '+', '.']).all(is_word)
-            && digits.len() >= DIGITS_MIN
-            && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
-    })
+
+    let Some((algorithm, digits)) = digest.split_once(':') else { return false };
+    algorithm.split(['-', '_', '+', '.']).all(is_word)
+        && digits.len() >= DIGITS_MIN
+        && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 #[cfg(test)]

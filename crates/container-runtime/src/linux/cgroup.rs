@@ -50,6 +50,12 @@ pub(crate) enum Cgroups {
     PerController(PathBuf),
 }
 
+/// The hierarchy that has the hugetlb controller. On some hybrid hosts it is v2, unlike the others.
+struct HugeTlb {
+    root: PathBuf,
+    is_v2: bool,
+}
+
 impl Cgroups {
     pub(crate) fn detect() -> Self {
         Self::at(Path::new(ROOT))
@@ -108,6 +114,7 @@ impl Cgroups {
                 memory_events: self.memory_events(cgroup),
             },
         };
+
         files.read(self.is_unified())
     }
 
@@ -126,37 +133,45 @@ impl Cgroups {
     pub(crate) fn set_limits(&self, cgroup: &Path, resources: &Resources) -> io::Result<()> {
         let cgroup = relative(cgroup);
         match self {
-            Self::Unified(root) => set_all(&create_nested(root, cgroup, &CONTROLLERS)?, &unified(resources)),
-            Self::PerController(_) => CONTROLLERS.iter().try_for_each(|controller| {
-                let Some(hierarchy) = self.hierarchy(controller) else { return Ok(()) };
-                set_all(&create_nested(&hierarchy, cgroup, &[])?, &of_controller(controller, resources))
-            }),
-        }?;
-        let Some((bounds, (root, is_v2))) = resources.huge_pages.as_ref().zip(self.huge_pages()) else { return Ok(()) };
-        let dir = create_nested(&root, cgroup, if is_v2 { &["hugetlb"] } else { &[] })?;
-        set_all(&dir, &huge_pages::settings(bounds, is_v2))
-    }
-
-    /// Returns the hierarchy of the hugetlb controller and whether it is v2, as on some hybrid hosts.
-    fn huge_pages(&self) -> Option<(PathBuf, bool)> {
-        let counts = |root: &Path| {
-            let controllers = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
-            controllers.split_whitespace().any(|one| one == "hugetlb")
-        };
-        match self {
-            Self::Unified(root) => counts(root).then(|| (root.clone(), true)),
-            Self::PerController(root) => {
-                let (own, hybrid) = (root.join("hugetlb"), root.join("unified"));
-                // systemd leaves an empty directory for a controller that it could not mount.
-                if own.join("tasks").exists() { Some((own, false)) } else { counts(&hybrid).then_some((hybrid, true)) }
+            Self::Unified(root) => set_all(&create_nested(root, cgroup, &CONTROLLERS)?, &unified(resources))?,
+            Self::PerController(_) => {
+                for controller in CONTROLLERS {
+                    let Some(hierarchy) = self.hierarchy(controller) else { continue };
+                    set_all(&create_nested(&hierarchy, cgroup, &[])?, &of_controller(controller, resources))?;
+                }
             }
         }
+
+        if let Some(limits) = &resources.huge_pages
+            && let Some(HugeTlb { root, is_v2 }) = self.hugetlb()
+        {
+            let dir = create_nested(&root, cgroup, if is_v2 { &["hugetlb"] } else { &[] })?;
+            set_all(&dir, &huge_pages::settings(limits, is_v2))?;
+        }
+
+        Ok(())
+    }
+
+    fn hugetlb(&self) -> Option<HugeTlb> {
+        if !self.is_unified()
+            && let Some(root) = self.hierarchy("hugetlb")
+        {
+            return Some(HugeTlb { root, is_v2: false });
+        }
+
+        let root = match self {
+            Self::Unified(root) => root.clone(),
+            Self::PerController(root) => root.join("unified"),
+        };
+        let controllers = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
+        let has_controller = controllers.split_whitespace().any(|controller| controller == "hugetlb");
+        has_controller.then_some(HugeTlb { root, is_v2: true })
     }
 
     /// Returns whether the OCI runtime can limit huge pages. It expects hugetlb on the same cgroup version as the other
     /// controllers.
     pub(crate) fn has_huge_pages(&self) -> bool {
-        self.huge_pages().is_some_and(|(_, is_v2)| is_v2 == self.is_unified())
+        self.hugetlb().is_some_and(|hugetlb| hugetlb.is_v2 == self.is_unified())
     }
 
     /// Kills all processes in a cgroup and removes it with its descendants, such as those that a killed shim left
@@ -169,6 +184,7 @@ impl Cgroups {
         if cgroup.as_os_str().is_empty() {
             return Ok(());
         }
+
         let roots = match self {
             Self::Unified(root) => vec![root.clone()],
             Self::PerController(root) => {
@@ -176,10 +192,12 @@ impl Cgroups {
                 entries.filter(|path| path.is_dir()).collect()
             }
         };
+
         for root in roots {
             // Co-mounted controllers are symlinks to one hierarchy, so the cgroup may already be removed.
             remove_when_empty(&root.join(cgroup))?;
         }
+
         Ok(())
     }
 }
@@ -195,49 +213,71 @@ fn read(path: PathBuf) -> String {
 /// Cgroup files and the values to write to them, in order.
 type Settings = Vec<(Cow<'static, str>, String)>;
 
+fn or_max(limit: Option<i64>) -> String {
+    limit.map_or_else(|| "max".to_owned(), |limit| limit.to_string())
+}
+
 /// Returns the settings for cgroup v2.
 fn unified(resources: &Resources) -> Settings {
-    let or_max = |bound: Option<i64>| bound.map_or_else(|| "max".to_owned(), |bound| bound.to_string());
-    let mut all = vec![
+    let mut settings = vec![
         ("cpu.max".into(), format!("{} {}", or_max(resources.cpu_quota), resources.cpu_period.unwrap_or(CPU_PERIOD))),
         ("memory.max".into(), or_max(resources.memory_bytes_max)),
         ("pids.max".into(), or_max(resources.pids_max)),
     ];
-    all.extend(resources.cpu_shares.map(|shares| ("cpu.weight".into(), weight(shares).to_string())));
-    all
+    if let Some(shares) = resources.cpu_shares {
+        settings.push(("cpu.weight".into(), weight(shares).to_string()));
+    }
+
+    settings
 }
 
 /// Returns the settings for one cgroup v1 controller.
 fn of_controller(controller: &str, resources: &Resources) -> Settings {
-    let bound = |bound: Option<i64>| bound.unwrap_or(-1).to_string();
+    const UNLIMITED: i64 = -1;
+
+    let mut settings = Settings::new();
+    let mut set = |file: &'static str, value: String| settings.push((file.into(), value));
     match controller {
         "cpu" => {
-            let shares = resources.cpu_shares.map(|shares| ("cpu.shares".into(), shares.to_string()));
-            let period = resources.cpu_period.map(|period| ("cpu.cfs_period_us".into(), period.to_string()));
-            shares.into_iter().chain(period).chain([("cpu.cfs_quota_us".into(), bound(resources.cpu_quota))]).collect()
+            if let Some(shares) = resources.cpu_shares {
+                set("cpu.shares", shares.to_string());
+            }
+            if let Some(period) = resources.cpu_period {
+                set("cpu.cfs_period_us", period.to_string());
+            }
+            set("cpu.cfs_quota_us", resources.cpu_quota.unwrap_or(UNLIMITED).to_string());
         }
-        "memory" => vec![("memory.limit_in_bytes".into(), bound(resources.memory_bytes_max))],
-        _ => vec![("pids.max".into(), resources.pids_max.map_or_else(|| "max".to_owned(), |pids| pids.to_string()))],
+        "memory" => set("memory.limit_in_bytes", resources.memory_bytes_max.unwrap_or(UNLIMITED).to_string()),
+        _ => set("pids.max", or_max(resources.pids_max)),
     }
+
+    settings
 }
 
-/// Converts shares (2 to 262,144) to a weight (1 to 10,000), as the OCI runtime does.
+/// Scales v1 shares linearly to a v2 weight, as the OCI runtime does.
 fn weight(shares: u64) -> u64 {
-    1 + (shares.clamp(2, 262_144) - 2) * 9_999 / 262_142
+    const SHARES_MIN: u64 = 2;
+    const SHARES_MAX: u64 = 262_144;
+    const WEIGHT_MIN: u64 = 1;
+    const WEIGHT_MAX: u64 = 10_000;
+
+    let above_min = shares.clamp(SHARES_MIN, SHARES_MAX) - SHARES_MIN;
+    WEIGHT_MIN + above_min * (WEIGHT_MAX - WEIGHT_MIN) / (SHARES_MAX - SHARES_MIN)
 }
 
 /// Creates a cgroup and its ancestors, enabling the v2 `controllers` in each ancestor.
 fn create_nested(root: &Path, cgroup: &Path, controllers: &[&str]) -> io::Result<PathBuf> {
-    let mut above = root.to_owned();
+    let mut dir = root.to_owned();
     for part in cgroup.components() {
         for controller in controllers {
             // The controller may be attached to another hierarchy.
-            let _ = fs::write(above.join("cgroup.subtree_control"), format!("+{controller}"));
+            let _ = fs::write(dir.join("cgroup.subtree_control"), format!("+{controller}"));
         }
-        above.push(part);
-        make(&above)?;
+        dir.push(part);
+        make(&dir)?;
     }
-    Ok(above)
+
+    Ok(dir)
 }
 
 /// Creates a cgroup that every user can traverse, which a container with a user namespace needs to mount its own. An
@@ -259,6 +299,7 @@ fn set_all(cgroup: &Path, settings: &Settings) -> io::Result<()> {
             Ok(()) => {}
         }
     }
+
     Ok(())
 }
 
@@ -271,17 +312,21 @@ fn remove_when_empty(cgroup: &Path) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy && started.elapsed() < EXIT_TIMEOUT => {
                 thread::sleep(REMOVE_RETRY_DELAY);
             }
-            ended => return ended,
+            result => return result,
         }
     }
 }
 
 /// Removes a cgroup after its descendants.
 fn remove_tree(cgroup: &Path, depth: usize) -> io::Result<()> {
-    let below = fs::read_dir(cgroup).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
-    for child in below.filter(|path| path.is_dir() && depth > 0) {
-        remove_tree(&child, depth - 1)?;
+    if depth > 0
+        && let Ok(entries) = fs::read_dir(cgroup)
+    {
+        for child in entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()) {
+            remove_tree(&child, depth - 1)?;
+        }
     }
+
     kill_all(cgroup);
     match fs::remove_dir(cgroup) {
         // For a controller that it could not mount, systemd leaves a read-only directory. There, removing a missing

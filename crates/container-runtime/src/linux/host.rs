@@ -50,6 +50,10 @@ const CAPABILITIES: &[&str] = &[
     "CHECKPOINT_RESTORE",
 ];
 
+/// The kernel's range of OOM score adjustments.
+const OOM_SCORE_ADJ_MIN: i32 = -1000;
+const OOM_SCORE_ADJ_MAX: i32 = 1000;
+
 /// What the host can grant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Host {
@@ -70,6 +74,7 @@ impl Host {
         let cpus = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
         let throttles = cpus.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
         let thermal_throttles = throttles.map(|path| path.display().to_string()).collect();
+
         Ok(Self { thermal_throttles, ..Self::parse(&read("status")?, &read("oom_score_adj")?) })
     }
 
@@ -78,8 +83,10 @@ impl Host {
         let bounding = bounding.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
         let capabilities = CAPABILITIES.iter().enumerate().filter(|(bit, _)| bounding & (1 << bit) != 0);
         let capabilities: Vec<&'static str> = capabilities.map(|(_, name)| *name).collect();
+
         let restricted = !capabilities.contains(&"SYS_RESOURCE");
-        let oom_score_adj_min = if restricted { oom_score_adj.trim().parse().unwrap_or(0) } else { -1000 };
+        let oom_score_adj_min = if restricted { oom_score_adj.trim().parse().unwrap_or(0) } else { OOM_SCORE_ADJ_MIN };
+
         let seccomp = status.lines().any(|line| line.starts_with("Seccomp:"));
         Self { capabilities, oom_score_adj_min, seccomp, thermal_throttles: Vec::new() }
     }
@@ -101,7 +108,7 @@ impl Host {
 
     /// Clamps an OOM score adjustment to the possible range.
     pub(crate) fn clamp_oom_score_adj(&self, requested: i32) -> i32 {
-        requested.clamp(self.oom_score_adj_min, 1000)
+        requested.clamp(self.oom_score_adj_min, OOM_SCORE_ADJ_MAX)
     }
 
     /// Returns whether `name` is a known capability, without the `CAP_` prefix.

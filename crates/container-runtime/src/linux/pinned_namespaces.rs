@@ -77,57 +77,74 @@ impl PinnedNamespaces {
         if self.is_intact(id) {
             return Ok(());
         }
+
         self.remove(id)?;
         let dir = self.dir(id);
         fs::create_dir_all(&dir)?;
+
         let held = spec.namespaces.users.as_ref().map(|users| self.hold(users)).transpose()?;
         if spec.namespaces.shared_pid {
             pause::start(&self.helper, &dir, spec.namespaces.users.as_ref())?;
         }
+
         let spec = spec.clone();
         // Namespaces are per thread, so use a temporary thread to enter the new ones.
-        let made =
-            thread::Builder::new().name("namespaces".into()).spawn(move || in_thread(&dir, &spec, held.as_ref()))?;
-        made.join().map_err(|_| io::Error::other("the thread that creates namespaces panicked"))??;
+        let thread = thread::Builder::new()
+            .name("namespaces".into())
+            .spawn(move || create_and_pin(&dir, &spec, held.as_ref()))?;
+        thread.join().map_err(|_| io::Error::other("the thread that creates namespaces panicked"))??;
+
         fs::write(self.dir(id).join(MARKER), boot_id()?)
     }
 
     /// Returns whether all of a sandbox's namespaces still exist.
     pub(crate) fn is_intact(&self, id: &SandboxId) -> bool {
         let dir = self.dir(id);
-        let marked = fs::read_to_string(dir.join(MARKER)).ok();
-        let is_mounted = |name: &&str| {
-            let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
-            device(&dir.join(name)).is_none_or(|found| Some(found) != device(&dir))
-        };
-        let lives = || pause::is_alive(&dir).is_ok_and(|lives| lives != Some(false));
-        marked.is_some() && marked == boot_id().ok() && [IPC, UTS, SHM, PID].iter().all(is_mounted) && lives()
+        let Ok(marker) = fs::read_to_string(dir.join(MARKER)) else { return false };
+        if !boot_id().is_ok_and(|boot_id| boot_id == marker) {
+            return false;
+        }
+        if [IPC, UTS, SHM, PID].iter().any(|name| has_lost_mount(&dir, name)) {
+            return false;
+        }
+
+        matches!(pause::is_alive(&dir), Ok(Some(true) | None))
     }
 
     /// Removes a sandbox's namespaces. Blocking.
     pub(crate) fn remove(&self, id: &SandboxId) -> io::Result<()> {
         let dir = self.dir(id);
         pause::end(&dir)?;
+
         for name in [IPC, UTS, SHM, PID] {
             match umount2(&dir.join(name), MntFlags::MNT_DETACH) {
                 Ok(()) | Err(Errno::ENOENT | Errno::EINVAL) => {}
                 Err(error) => return Err(error.into()),
             }
         }
+
         for name in [MARKER, IPC, UTS, PID, LOCK_FILE] {
             ignore_not_found(fs::remove_file(dir.join(name)))?;
         }
         ignore_not_found(fs::remove_dir(dir.join(SHM)))?;
-        for shown in fs::read_dir(dir.join(IDMAPPED)).into_iter().flatten() {
-            user_namespace::unmount_idmapped(&shown?.path())?;
+
+        for entry in fs::read_dir(dir.join(IDMAPPED)).into_iter().flatten() {
+            user_namespace::unmount_idmapped(&entry?.path())?;
         }
         ignore_not_found(fs::remove_dir(dir.join(IDMAPPED)))?;
+
         ignore_not_found(fs::remove_dir(dir))
     }
 
     fn dir(&self, id: &SandboxId) -> PathBuf {
         self.root.join(id.as_str())
     }
+}
+
+/// Returns whether a mount point exists with nothing mounted on it. It is then on the same device as its directory.
+fn has_lost_mount(dir: &Path, name: &str) -> bool {
+    let Ok(mount_point) = fs::metadata(dir.join(name)) else { return false };
+    fs::metadata(dir).is_ok_and(|dir| dir.dev() == mount_point.dev())
 }
 
 fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
@@ -146,16 +163,19 @@ fn enter(kind: CloneFlags, name: &str, held: Option<&NamespaceHolder>) -> io::Re
     Ok(())
 }
 
-fn in_thread(dir: &Path, spec: &SandboxSpec, held: Option<&NamespaceHolder>) -> io::Result<()> {
+/// Creates and pins a sandbox's namespaces. The calling thread stays in them.
+fn create_and_pin(dir: &Path, spec: &SandboxSpec, held: Option<&NamespaceHolder>) -> io::Result<()> {
     if let Some(network) = &spec.namespaces.network {
         setns(File::open(network)?, CloneFlags::CLONE_NEWNET)?;
         enter(CloneFlags::CLONE_NEWUTS, UTS, held)?;
         sethostname(&spec.hostname)?;
         pin(dir, UTS)?;
     }
+
     if !spec.namespaces.host_ipc {
         enter(CloneFlags::CLONE_NEWIPC, IPC, held)?;
         pin(dir, IPC)?;
+
         let shm = dir.join(SHM);
         fs::create_dir_all(&shm)?;
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
@@ -163,6 +183,7 @@ fn in_thread(dir: &Path, spec: &SandboxSpec, held: Option<&NamespaceHolder>) -> 
         let options = format!("{SHM_OPTIONS},uid={owner},gid={owner}");
         mount(Some("shm"), &shm, Some("tmpfs"), flags, Some(options.as_str()))?;
     }
+
     set_sysctls(&spec.sysctls)
 }
 

@@ -5,6 +5,8 @@
 
 use crate::CgroupUsage;
 
+const NANOS_PER_MICRO: u64 = 1000;
+
 /// The contents of a cgroup's stats files. A missing file is empty.
 #[derive(Debug, Default)]
 pub(crate) struct Files {
@@ -25,20 +27,29 @@ impl Files {
     pub(crate) fn read(&self, unified: bool) -> Option<CgroupUsage> {
         let cpu = |name| stat_value(&self.cpu, name);
         // On cgroup v1, the counters that include descendants have a `total_` prefix.
-        let stat = |name: &str| match unified {
-            true => stat_value(&self.memory_stat, name),
-            false => stat_value(&self.memory_stat, &format!("total_{name}")),
+        let stat = |name: &str| {
+            if unified {
+                stat_value(&self.memory_stat, name)
+            } else {
+                stat_value(&self.memory_stat, &format!("total_{name}"))
+            }
         };
         let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+
         let memory = self.memory.trim().parse().ok()?;
         Some(CgroupUsage {
-            cpu_nanos: match unified {
-                true => cpu("usage_usec").saturating_mul(1000),
-                false => self.cpu_nanos.trim().parse().unwrap_or(0),
+            cpu_nanos: if unified {
+                cpu("usage_usec").saturating_mul(NANOS_PER_MICRO)
+            } else {
+                self.cpu_nanos.trim().parse().unwrap_or(0)
             },
             periods: cpu("nr_periods"),
             throttled: cpu("nr_throttled"),
-            throttled_nanos: if unified { cpu("throttled_usec").saturating_mul(1000) } else { cpu("throttled_time") },
+            throttled_nanos: if unified {
+                cpu("throttled_usec").saturating_mul(NANOS_PER_MICRO)
+            } else {
+                cpu("throttled_time")
+            },
             memory,
             working_set: memory.saturating_sub(signed(stat("inactive_file"))).max(0),
             resident: signed(stat(if unified { "anon" } else { "rss" })),

@@ -48,14 +48,16 @@ pub(crate) trait UserNamespace {
 
 impl UserNamespace for UserNamespaceSpec {
     fn ensure_exists(&self, program: &Path) -> io::Result<()> {
-        if statfs(&self.path).is_ok_and(|found| found.filesystem_type() == NSFS_MAGIC) {
+        if statfs(&self.path).is_ok_and(|stats| stats.filesystem_type() == NSFS_MAGIC) {
             return Ok(());
         }
+
         let holder = NamespaceHolder::start(program, None)?;
         let map = format!("0 {} {}", self.first, self.count);
         for file in ["uid_map", "gid_map"] {
             fs::write(holder.proc_dir().join(file), &map)?;
         }
+
         File::create(&self.path)?;
         Ok(mount(Some(&holder.namespace("user")), &self.path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
     }
@@ -70,16 +72,18 @@ impl UserNamespace for UserNamespaceSpec {
         let tree = open_tree(CWD, from, flags)?;
         let mapped = mount_setattr_idmap(tree.as_fd(), File::open(&self.path)?);
         mapped.map_err(|error| io::Error::new(error.kind(), idmap_error_message(from, &error)))?;
-        match fs::metadata(from)?.is_dir() {
-            true => fs::create_dir_all(to)?,
-            false => drop(File::create(to)?),
+
+        if fs::metadata(from)?.is_dir() {
+            fs::create_dir_all(to)?;
+        } else {
+            File::create(to)?;
         }
         Ok(move_mount(tree.as_fd(), "", CWD, to, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?)
     }
 }
 
 fn idmap_error_message(path: &Path, error: &io::Error) -> String {
-    let kind = statfs(path).map_or(0, |found| found.filesystem_type().0);
+    let kind = statfs(path).map_or(0, |stats| stats.filesystem_type().0);
     format!(
         "cannot mount {} for a pod with `hostUsers: false`: its filesystem (type {kind:#x}) or this kernel \
          does not support idmapped mounts: {error}",
@@ -93,16 +97,21 @@ pub(crate) fn unmount_idmapped(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
+
     for entry in entries {
         let path = entry?.path();
+        // Several mounts can be stacked on one path.
         while make_private(&path)? {
             umount2(&path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?;
         }
-        match fs::symlink_metadata(&path)?.is_dir() {
-            true => fs::remove_dir(&path)?,
-            false => fs::remove_file(&path)?,
+
+        if fs::symlink_metadata(&path)?.is_dir() {
+            fs::remove_dir(&path)?;
+        } else {
+            fs::remove_file(&path)?;
         }
     }
+
     fs::remove_dir(dir)
 }
 
@@ -127,11 +136,13 @@ impl NamespaceHolder {
         let mut command = Command::new(program);
         command.arg(SUBCOMMAND).args(users).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn()?;
+
         let mut output = [0];
         let read_result = child.stdout.as_mut().map_or(Ok(0), |out| out.read(&mut output));
         if read_result.is_ok() && output == [READY] {
             return Ok(Self(Some(child)));
         }
+
         let stderr = child.wait_with_output()?.stderr;
         let stderr = String::from_utf8_lossy(&stderr).trim().trim_start_matches("error: ").to_owned();
         Err(io::Error::other(format!("this kernel does not support user namespaces for pods: {stderr}")))
@@ -144,7 +155,10 @@ impl NamespaceHolder {
     }
 
     fn proc_dir(&self) -> PathBuf {
-        Path::new("/proc").join(self.0.as_ref().map_or_else(|| "self".to_owned(), |child| child.id().to_string()))
+        match &self.0 {
+            Some(child) => format!("/proc/{}", child.id()).into(),
+            None => "/proc/self".into(),
+        }
     }
 }
 
@@ -166,6 +180,7 @@ pub(crate) fn run_helper(users: &Path) -> io::Result<()> {
         setns(File::open(users)?, CloneFlags::CLONE_NEWUSER)?;
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS)?;
     }
+
     io::stdout().write_all(&[READY])?;
     io::stdout().flush()?;
     io::copy(&mut io::stdin(), &mut io::sink()).map(drop)

@@ -18,15 +18,16 @@ impl Assembler {
     /// Consumes bytes that were read at `time` and appends the completed entries to `out`.
     pub(super) fn push(&mut self, read: &[u8], time: &str, out: &mut Vec<u8>) {
         for piece in read.split_inclusive(|byte| *byte == b'\n') {
-            let (mut rest, ends) = piece.strip_suffix(b"\n").map_or((piece, false), |line| (line, true));
+            let mut rest = piece.strip_suffix(b"\n").unwrap_or(piece);
             while self.unfinished.len() + rest.len() > CONTENT_BYTES_MAX {
                 let (fits, more) = rest.split_at(CONTENT_BYTES_MAX - self.unfinished.len());
                 self.unfinished.extend_from_slice(fits);
                 self.flush(true, time, out);
                 rest = more;
             }
+
             self.unfinished.extend_from_slice(rest);
-            if ends {
+            if piece.ends_with(b"\n") {
                 self.flush(false, time, out);
             }
         }

@@ -23,6 +23,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The length of a frame header.
 pub(crate) const HEAD_BYTES: usize = 5;
 
+/// The first byte of a frame.
+const STDOUT_FRAME: u8 = 1;
+pub(crate) const STDERR_FRAME: u8 = 2;
+
 /// An empty frame for no stream. A client that has received it gets all later output.
 const GREETING: [u8; HEAD_BYTES] = [0; HEAD_BYTES];
 
@@ -41,34 +45,41 @@ impl AttachServer {
             fs::create_dir_all(dir)?;
         }
         let _ = fs::remove_file(path);
+
         let socket = UnixListener::bind(path)?;
         fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
         socket.set_nonblocking(true)?;
+
         Ok(Self { path: path.to_owned(), socket, clients: Vec::new() })
     }
 
     /// Registers a client, if one is waiting.
     pub(super) fn accept(&mut self) {
         let Ok((mut client, _)) = self.socket.accept() else { return };
-        let fits = self.clients.len() < CLIENTS_MAX && client.set_write_timeout(Some(TIMEOUT)).is_ok();
-        if fits && client.write_all(&GREETING).is_ok() {
+        if self.clients.len() >= CLIENTS_MAX {
+            return;
+        }
+
+        if client.set_write_timeout(Some(TIMEOUT)).is_ok() && client.write_all(&GREETING).is_ok() {
             self.clients.push(client);
         }
     }
 
     /// Sends output to all clients, and drops those that do not accept it.
-    pub(super) fn broadcast(&mut self, stream: Stream, part: &[u8]) {
-        if self.clients.is_empty() || part.is_empty() {
+    pub(super) fn broadcast(&mut self, stream: Stream, chunk: &[u8]) {
+        if self.clients.is_empty() || chunk.is_empty() {
             return;
         }
+
         let number = match stream {
-            Stream::Stdout => 1,
-            Stream::Stderr => 2,
+            Stream::Stdout => STDOUT_FRAME,
+            Stream::Stderr => STDERR_FRAME,
         };
-        let mut frame = Vec::with_capacity(HEAD_BYTES + part.len());
+        let mut frame = Vec::with_capacity(HEAD_BYTES + chunk.len());
         frame.push(number);
-        frame.extend_from_slice(&u32::try_from(part.len()).unwrap_or(u32::MAX).to_be_bytes());
-        frame.extend_from_slice(part);
+        frame.extend_from_slice(&u32::try_from(chunk.len()).unwrap_or(u32::MAX).to_be_bytes());
+        frame.extend_from_slice(chunk);
+
         self.clients.retain_mut(|client| client.write_all(&frame).is_ok());
     }
 }

@@ -31,7 +31,23 @@ pub(super) enum Step {
 pub(super) struct LogCursor {
     path: PathBuf,
     file: File,
-    identity: (u64, u64),
+    identity: FileId,
+}
+
+/// Identifies a file across renames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct FileId {
+    device: u64,
+    inode: u64,
+}
+
+/// The result of searching one file for its last lines.
+#[derive(Debug, PartialEq, Eq)]
+enum Tail {
+    /// The lines start at this offset.
+    StartsAt(u64),
+    /// The file has only this many lines.
+    TooShort(u64),
 }
 
 impl LogCursor {
@@ -40,44 +56,52 @@ impl LogCursor {
         let Some(mut count) = tail else {
             return Self::start(path, oldest(path)?);
         };
+
         let mut rotated = rotate::rotated(path)?;
-        let mut chain = Self::start(path, File::open(path)?)?;
+        let mut cursor = Self::start(path, File::open(path)?)?;
         loop {
-            match last_lines(&mut chain.file, count)? {
-                Ok(start) => {
-                    chain.file.seek(SeekFrom::Start(start))?;
-                    return Ok(chain);
+            match last_lines(&mut cursor.file, count)? {
+                Tail::StartsAt(start) => {
+                    cursor.file.seek(SeekFrom::Start(start))?;
+                    return Ok(cursor);
                 }
-                Err(lines) => count -= lines,
+                Tail::TooShort(lines) => count -= lines,
             }
+
             let older = rotated.pop().map(|number| File::open(rotate::numbered(path, number)));
             let Some(Ok(older)) = older else {
-                chain.file.seek(SeekFrom::Start(0))?;
-                return Ok(chain);
+                cursor.file.seek(SeekFrom::Start(0))?;
+                return Ok(cursor);
             };
-            chain = Self::start(path, older)?;
+            cursor = Self::start(path, older)?;
         }
     }
 
     /// Opens a log shortly before the first entry at or after `since`, or at its oldest retained byte.
     pub(super) fn open_since(path: &Path, since: &str) -> io::Result<Self> {
         let mut rotated = rotate::rotated(path)?;
-        let mut chain = Self::start(path, File::open(path)?)?;
-        while !is_before(&mut chain.file, 0, since)?.is_some_and(|(_, before)| before) {
+        let mut cursor = Self::start(path, File::open(path)?)?;
+
+        // Go back to the newest file that starts before `since`.
+        while entry_older_than(&mut cursor.file, 0, since)?.is_none() {
             let older = rotated.pop().map(|number| File::open(rotate::numbered(path, number)));
             let Some(Ok(older)) = older else { break };
-            chain = Self::start(path, older)?;
+            cursor = Self::start(path, older)?;
         }
-        let (mut low, mut high) = (0, chain.file.metadata()?.len());
+
+        // Bisect it.
+        let mut low = 0;
+        let mut high = cursor.file.metadata()?.len();
         while high - low > READ_BYTES as u64 {
             let middle = low + (high - low) / 2;
-            match is_before(&mut chain.file, middle, since)? {
-                Some((start, true)) => low = start,
-                _ => high = middle,
+            match entry_older_than(&mut cursor.file, middle, since)? {
+                Some(start) => low = start,
+                None => high = middle,
             }
         }
-        chain.file.seek(SeekFrom::Start(low))?;
-        Ok(chain)
+
+        cursor.file.seek(SeekFrom::Start(low))?;
+        Ok(cursor)
     }
 
     fn start(path: &Path, file: File) -> io::Result<Self> {
@@ -89,26 +113,28 @@ impl LogCursor {
     pub(super) fn step(&mut self, buffer: &mut Vec<u8>) -> io::Result<Step> {
         // Check the lock and the file identity before reading, so that data written just before a rotation or exit is
         // not missed.
-        let written = self.is_written();
-        let current = fs::metadata(&self.path).ok().map(|found| identity(&found));
+        let has_writer = self.has_writer();
+        let current = fs::metadata(&self.path).ok().map(|metadata| identity(&metadata));
         if self.read(buffer)? > 0 {
             return Ok(Step::Read);
         }
+
         match current {
             Some(current) if current != self.identity => {
                 *self = Self::start(&self.path, self.successor()?)?;
                 Ok(if self.read(buffer)? > 0 { Step::Read } else { Step::CaughtUp })
             }
-            _ if written => Ok(Step::CaughtUp),
+            _ if has_writer => Ok(Step::CaughtUp),
             _ => Ok(Step::Ended),
         }
     }
 
     /// Returns whether a logger holds this file's lock. It releases a full file only after locking the next.
-    fn is_written(&self) -> bool {
+    fn has_writer(&self) -> bool {
         if self.file.try_lock_shared().is_err() {
             return true;
         }
+
         let _ = self.file.unlock();
         false
     }
@@ -121,12 +147,14 @@ impl LogCursor {
     fn successor(&self) -> io::Result<File> {
         let rotated = rotate::rotated(&self.path)?;
         let is_this = |number: &u64| {
-            fs::metadata(rotate::numbered(&self.path, *number)).is_ok_and(|found| identity(&found) == self.identity)
+            fs::metadata(rotate::numbered(&self.path, *number))
+                .is_ok_and(|metadata| identity(&metadata) == self.identity)
         };
         let next = match rotated.iter().position(is_this) {
             Some(this) => rotated.get(this + 1),
             None => rotated.first(),
         };
+
         match next.map(|number| File::open(rotate::numbered(&self.path, *number))) {
             Some(Ok(file)) => Ok(file),
             Some(Err(_)) => oldest(&self.path),
@@ -135,17 +163,22 @@ impl LogCursor {
     }
 }
 
-/// Returns the offset of the first entry after `from` and whether it is older than `time`. Returns `None` if there is
-/// no entry nearby.
-fn is_before(file: &mut File, from: u64, time: &str) -> io::Result<Option<(u64, bool)>> {
+/// Returns the offset of the first entry after `from`, if there is one nearby and it is older than `time`.
+fn entry_older_than(file: &mut File, from: u64, time: &str) -> io::Result<Option<u64>> {
     let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(from))?;
     file.take(READ_BYTES as u64).read_to_end(&mut bytes)?;
-    let line_start = bytes.iter().position(|byte| *byte == b'\n').map(|end| end + 1);
-    let start = if from == 0 { Some(0) } else { line_start };
-    let Some(start) = start else { return Ok(None) };
+
+    // Except at the start of the file, `from` may be in the middle of an entry.
+    let mut start = 0;
+    if from > 0 {
+        let Some(newline) = bytes.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
+        start = newline + 1;
+    }
+
     let entry = bytes[start..].split(|byte| *byte == b'\n').next().and_then(Entry::parse);
-    Ok(entry.map(|entry| (from + start as u64, entry.time < time)))
+    let is_older = entry.is_some_and(|entry| entry.time < time);
+    Ok(is_older.then_some(from + start as u64))
 }
 
 fn oldest(path: &Path) -> io::Result<File> {
@@ -155,6 +188,7 @@ fn oldest(path: &Path) -> io::Result<File> {
             Some(number) => File::open(rotate::numbered(path, *number)),
             None => File::open(path),
         };
+
         tries += 1;
         match oldest {
             Err(error) if error.kind() == io::ErrorKind::NotFound && tries < OPEN_TRIES => {}
@@ -163,15 +197,18 @@ fn oldest(path: &Path) -> io::Result<File> {
     }
 }
 
-fn identity(metadata: &fs::Metadata) -> (u64, u64) {
-    (metadata.dev(), metadata.ino())
+fn identity(metadata: &fs::Metadata) -> FileId {
+    FileId { device: metadata.dev(), inode: metadata.ino() }
 }
 
-/// Returns the offset of the last `count` lines, or `Err` with the number of lines if there are fewer. A line ends with
-/// a non-partial entry.
-fn last_lines(file: &mut File, count: u64) -> io::Result<Result<u64, u64>> {
+/// Finds the last `count` lines. A line ends with a non-partial entry.
+fn last_lines(file: &mut File, count: u64) -> io::Result<Tail> {
+    // The end offsets of the latest lines, and of the line before them.
     let mut ends: VecDeque<u64> = VecDeque::new();
-    let (mut offset, mut lines, mut unfinished) = (0, 0, false);
+    let mut offset = 0;
+    let mut lines = 0;
+    let mut unfinished = false;
+
     let mut reader = io::BufReader::with_capacity(READ_BYTES, &mut *file);
     let mut line = Vec::new();
     loop {
@@ -180,6 +217,7 @@ fn last_lines(file: &mut File, count: u64) -> io::Result<Result<u64, u64>> {
         if read == 0 {
             break;
         }
+
         offset += read as u64;
         unfinished = Entry::parse(&line).is_none_or(|entry| entry.partial);
         if !unfinished {
@@ -190,17 +228,19 @@ fn last_lines(file: &mut File, count: u64) -> io::Result<Result<u64, u64>> {
             }
         }
     }
-    let found = lines + u64::from(unfinished);
-    if found < count {
-        return Ok(Err(found));
+
+    let total = lines + u64::from(unfinished);
+    if total < count {
+        return Ok(Tail::TooShort(total));
     }
     if count == 0 {
-        return Ok(Ok(offset));
+        return Ok(Tail::StartsAt(offset));
     }
+
     // An incomplete last line counts too.
     let complete = usize::try_from(count - u64::from(unfinished)).unwrap_or(usize::MAX);
     let before = ends.len().saturating_sub(complete);
-    Ok(Ok(if before == 0 { 0 } else { ends[before - 1] }))
+    Ok(Tail::StartsAt(if before == 0 { 0 } else { ends[before - 1] }))
 }
 
 #[cfg(test)]
@@ -214,8 +254,11 @@ mod tests {
         let mut file = tempfile::tempfile().expect("a file");
         io::Write::write_all(&mut file, text.as_bytes()).expect("writes");
         file.rewind().expect("rewinds");
-        let found = last_lines(&mut file, count).expect("reads");
-        assert_eq!(found.map(|start| &text[start as usize..]), expect, "{count} of {text:?}");
+        let found = match last_lines(&mut file, count).expect("reads") {
+            Tail::StartsAt(start) => Ok(&text[start as usize..]),
+            Tail::TooShort(lines) => Err(lines),
+        };
+        assert_eq!(found, expect, "{count} of {text:?}");
     }
 
     #[test]

@@ -46,19 +46,24 @@ impl LogJobs {
 
     /// Returns once a logger has opened the container's FIFOs and log. It is safe to repeat.
     pub(crate) fn start(self: &Arc<Self>, dir: &Path, config: &LogConfig) -> io::Result<()> {
-        let (mut logger, job) = (self.logger.lock(), dir.join(JOB));
+        let mut logger = self.logger.lock();
+
+        let job = dir.join(JOB);
         if !job.exists() {
-            let new = job.with_extension("new");
-            fs::write(&new, serde_json::to_vec(config)?)?;
-            fs::rename(new, &job)?;
+            let temporary = job.with_extension("new");
+            fs::write(&temporary, serde_json::to_vec(config)?)?;
+            fs::rename(temporary, &job)?;
         }
+
         self.submit(&mut logger, &job)
     }
 
     /// Restarts the jobs that no logger holds. Until then their output waits in the pipes.
     pub(crate) fn resume(self: &Arc<Self>) {
         let mut logger = self.logger.lock();
-        for job in fs::read_dir(&self.root).into_iter().flatten().flatten().map(|dir| dir.path().join(JOB)) {
+        let Ok(dirs) = fs::read_dir(&self.root) else { return };
+
+        for job in dirs.flatten().map(|dir| dir.path().join(JOB)) {
             // Closing would not release the lock while another thread is between fork and exec.
             let is_orphaned = File::open(&job).is_ok_and(|file| file.try_lock().is_ok() && file.unlock().is_ok());
             if is_orphaned && let Err(error) = self.submit(&mut logger, &job) {
@@ -71,6 +76,7 @@ impl LogJobs {
     pub(crate) fn finish(&self, dir: &Path) -> io::Result<()> {
         let logger = self.logger.lock();
         let job = File::open(dir.join(JOB));
+
         // Usually the job is done, and there is neither a file nor a reader.
         let _ = fs::remove_file(dir.join(JOB));
         for name in FIFOS {
@@ -78,9 +84,15 @@ impl LogJobs {
             let _ = OpenOptions::new().write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(dir.join(name));
         }
         drop(logger);
-        job.map_or(Ok(()), |job| job.lock())
+
+        // The logger holds the job's lock until it has written all output.
+        if let Ok(job) = job {
+            job.lock()?;
+        }
+        Ok(())
     }
 
+    /// Sends a job to the current logger, or to a new one if that does not respond.
     fn submit(self: &Arc<Self>, logger: &mut Option<Connection>, job: &Path) -> io::Result<()> {
         let failure = match logger.as_mut().map(|connection| request(connection, job)) {
             Some(Ok(failure)) => failure,
@@ -91,6 +103,7 @@ impl LogJobs {
                 failure
             }
         };
+
         failure.map_or(Ok(()), |message| Err(io::Error::other(message)))
     }
 
@@ -106,17 +119,24 @@ impl LogJobs {
             .stdout(theirs)
             .stderr(Stdio::null())
             .spawn()?;
+
         let mut connection = BufReader::new(ours);
         let response = request(&mut connection, job);
+
         // Replacing a logger that never worked would be a busy loop.
-        let jobs = response.is_ok().then(|| Arc::downgrade(self));
+        let has_worked = response.is_ok();
+        let jobs = Arc::downgrade(self);
         thread::Builder::new().name("logger".into()).spawn(move || {
-            let status = child.wait().ok().filter(|status| !status.success());
-            if let (Some(status), Some(jobs)) = (status, jobs.and_then(|jobs| jobs.upgrade())) {
+            let Ok(status) = child.wait() else { return };
+            if has_worked
+                && !status.success()
+                && let Some(jobs) = jobs.upgrade()
+            {
                 tracing::warn!(%status, "the container logger died; starting another");
                 jobs.resume();
             }
         })?;
+
         Ok((connection, response?))
     }
 }
@@ -124,9 +144,11 @@ impl LogJobs {
 /// Sends a job, and returns the logger's error message if it could not start the job.
 fn request(connection: &mut Connection, job: &Path) -> io::Result<Option<String>> {
     writeln!(connection.get_mut(), "{}", serde_json::to_string(job)?)?;
+
     let mut response = String::new();
     if connection.read_line(&mut response)? == 0 {
         return Err(io::Error::other("the logger process exited"));
     }
+
     Ok(serde_json::from_str(&response)?)
 }

@@ -33,12 +33,15 @@ pub(crate) fn logger_main(argument: &str) -> io::Result<()> {
 
 fn serve_jobs() -> io::Result<()> {
     close_inherited()?;
+
     // A container takes five descriptors.
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
+
     thread::scope(|scope| {
         for line in io::stdin().lines() {
-            let error = start_job(scope, serde_json::from_str(&line?)?).err().map(|error| error.to_string());
+            let job = serde_json::from_str(&line?)?;
+            let error = start_job(scope, job).err().map(|error| error.to_string());
             writeln!(io::stdout(), "{}", serde_json::to_string(&error)?)?;
         }
         Ok(())
@@ -49,10 +52,12 @@ fn serve_jobs() -> io::Result<()> {
 fn close_inherited() -> io::Result<()> {
     let entries = fs::read_dir("/proc/self/fd")?.flatten();
     let open: Vec<RawFd> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+
     for descriptor in open.into_iter().filter(|descriptor| *descriptor > nix::libc::STDERR_FILENO) {
         // One of them was the directory's, and is closed already.
         let _ = nix::unistd::close(descriptor);
     }
+
     Ok(())
 }
 
@@ -67,7 +72,9 @@ fn start_job<'scope>(scope: &'scope Scope<'scope, '_>, path: PathBuf) -> io::Res
         Ok(()) | Err(TryLockError::WouldBlock) => return Ok(()),
         Err(TryLockError::Error(error)) => return Err(error),
     }
-    let pump = Pump::open(&serde_json::from_str(&io::read_to_string(&job)?)?)?;
+
+    let config = serde_json::from_str(&io::read_to_string(&job)?)?;
+    let pump = Pump::open(&config)?;
     let run = move || {
         // After an error, the job stays and is resumed.
         let _ = pump.run().and_then(|()| fs::remove_file(&path));
@@ -81,10 +88,12 @@ fn serve_one(config: &str) -> io::Result<()> {
     let invalid = "invalid logger configuration; this command is internal and is started by mesh";
     let config: LogConfig =
         serde_json::from_str(config).map_err(|_| io::Error::new(ErrorKind::InvalidInput, invalid))?;
+
     let pump = Pump::open(&config)?;
     if config.input.is_none() {
         fs::write(READY, [0])?;
     }
+
     pump.run()
 }
 

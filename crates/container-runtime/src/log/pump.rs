@@ -77,8 +77,11 @@ impl Pump {
     pub(super) fn open(config: &LogConfig) -> io::Result<Self> {
         let log = RotatingFile::open(config.path.clone(), config.bytes_max, config.files_max);
         let log = log.map_err(with_path(&config.path))?;
-        let attach = config.attach_socket.as_deref().map(|path| AttachServer::open(path).map_err(with_path(path)));
-        let attach = attach.transpose()?;
+        let attach = match &config.attach_socket {
+            Some(path) => Some(AttachServer::open(path).map_err(with_path(path))?),
+            None => None,
+        };
+
         let paths = config.input.clone().unwrap_or_else(|| INHERITED.map(PathBuf::from));
         let mut sources = Vec::new();
         for (path, stream) in paths.iter().zip([Stream::Stdout, Stream::Stderr]) {
@@ -90,6 +93,7 @@ impl Pump {
             }
             sources.push(Source { pipe, stream, assembler: Assembler::new(stream) });
         }
+
         Ok(Self { sources, attach, log })
     }
 
@@ -98,13 +102,21 @@ impl Pump {
         let mut buffer = vec![0; READ_BYTES];
         while !self.sources.is_empty() {
             let mut ready = self.wait()?.into_iter();
+
             let mut sources = std::mem::take(&mut self.sources);
-            sources.retain_mut(|source| ready.next() != Some(true) || self.copy(source, &mut buffer));
+            sources.retain_mut(|source| {
+                let is_ready = ready.next() == Some(true);
+                if is_ready { self.copy(source, &mut buffer) } else { true }
+            });
             self.sources = sources;
-            if let (Some(attach), Some(true)) = (&mut self.attach, ready.next()) {
+
+            if let Some(attach) = &mut self.attach
+                && ready.next() == Some(true)
+            {
                 attach.accept();
             }
         }
+
         Ok(())
     }
 
@@ -112,10 +124,11 @@ impl Pump {
     /// writer yet would look like its end, but Linux does not report such a FIFO as ready.
     fn wait(&self) -> io::Result<Vec<bool>> {
         let pipes = self.sources.iter().map(|source| source.pipe.as_fd());
-        let all = pipes.chain(self.attach.as_ref().map(AsFd::as_fd));
-        let mut all: Vec<PollFd<'_>> = all.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
-        match poll(&mut all, PollTimeout::NONE) {
-            Ok(_) | Err(Errno::EINTR) => Ok(all.iter().map(|fd| fd.any().unwrap_or(true)).collect()),
+        let fds = pipes.chain(self.attach.as_ref().map(AsFd::as_fd));
+        let mut fds: Vec<PollFd<'_>> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+
+        match poll(&mut fds, PollTimeout::NONE) {
+            Ok(_) | Err(Errno::EINTR) => Ok(fds.iter().map(|fd| fd.any().unwrap_or(true)).collect()),
             Err(error) => Err(error.into()),
         }
     }
@@ -127,13 +140,16 @@ impl Pump {
             Err(error) if matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::WouldBlock) => return true,
             Err(_) => &[],
         };
+
         let now = clock::now();
-        let (time, mut entries) = (line::format_time(now), Vec::new());
+        let time = line::format_time(now);
+        let mut entries = Vec::new();
         if chunk.is_empty() {
             source.assembler.finish(&time, &mut entries);
         } else {
             source.assembler.push(chunk, &time, &mut entries);
         }
+
         if let Some(attach) = &mut self.attach {
             attach.broadcast(source.stream, chunk);
         }
@@ -141,6 +157,7 @@ impl Pump {
             // There is nowhere to report the error, because the log itself is what failed.
             let _ = self.log.write(&entries, now);
         }
+
         !chunk.is_empty()
     }
 }

@@ -64,24 +64,25 @@ impl LogReader {
     /// # Errors
     /// Returns [`LogError::Missing`] if it does not exist.
     pub async fn open(path: &Path, options: ReadOptions, watcher: &LogWatcher) -> Result<Self, LogError> {
-        let name = path.display().to_string();
         let to_log_error = |error: io::Error| match error.kind() {
-            io::ErrorKind::NotFound => LogError::Missing(name),
+            io::ErrorKind::NotFound => LogError::Missing(path.display().to_string()),
             _ => LogError::Io(error),
         };
+
         // Start watching before reading, so that no change is missed.
-        let watched = options.follow.then(|| watcher.watch(path.parent().unwrap_or(Path::new("/"))));
-        let (path, tail, since) = (path.to_owned(), options.tail, options.since.map(line::format_time));
+        let dir = path.parent().unwrap_or(Path::new("/"));
+        let changed = if options.follow { Some(watcher.watch(dir).map_err(to_log_error)?) } else { None };
+
+        let path = path.to_owned();
+        let tail = options.tail;
+        let since = options.since.map(line::format_time);
         let opened = blocking(move || match (tail, since) {
             (None, Some(since)) => LogCursor::open_since(&path, &since),
             _ => LogCursor::open(&path, tail),
         });
-        let opened = opened.await;
-        let (changed, chain) = match (watched.transpose(), opened) {
-            (Ok(changed), Ok(chain)) => (changed, chain),
-            (Err(error), _) | (_, Err(error)) => return Err(to_log_error(error)),
-        };
-        Ok(Self { position: Some(Position::new(chain, &options)), changed })
+        let cursor = opened.await.map_err(to_log_error)?;
+
+        Ok(Self { position: Some(Position::new(cursor, &options)), changed })
     }
 
     /// Returns the next lines, up to about 64 KiB. Returns `None` at the end of the log or, when following, once the
@@ -94,16 +95,22 @@ impl LogReader {
             if let Some(changed) = &mut self.changed {
                 changed.mark_unchanged();
             }
+
             let Some(mut position) = self.position.take() else { return Ok(None) };
             let (position, read) =
                 blocking(move || position.read().map(|read| (position, read))).await.map_err(LogError::Io)?;
             let Read { output, step } = read;
+
             let ended = position.is_full() || step == Step::Ended || (step == Step::CaughtUp && self.changed.is_none());
             self.position = (!ended).then_some(position);
+
             if !output.is_empty() {
                 return Ok(Some(output.into()));
             }
-            if let (false, Step::CaughtUp, Some(changed)) = (ended, step, &mut self.changed) {
+            if !ended
+                && step == Step::CaughtUp
+                && let Some(changed) = &mut self.changed
+            {
                 let _ = timeout(RESYNC_PERIOD, changed.changed()).await;
             }
         }
@@ -113,7 +120,7 @@ impl LogReader {
 /// A reader's position and filters.
 #[derive(Debug)]
 struct Position {
-    chain: LogCursor,
+    cursor: LogCursor,
     /// Bytes of an incomplete entry.
     unparsed: Vec<u8>,
     /// Whether the next entry starts a line.
@@ -123,9 +130,9 @@ struct Position {
     entries: bool,
     stream: Option<Stream>,
     /// Remaining bytes to return.
-    left: u64,
+    bytes_left: u64,
     /// Remaining lines to return. Lines written after the log was opened are not part of the requested tail.
-    lines: u64,
+    lines_left: u64,
 }
 
 struct Read {
@@ -134,39 +141,45 @@ struct Read {
 }
 
 impl Position {
-    fn new(chain: LogCursor, options: &ReadOptions) -> Self {
+    fn new(cursor: LogCursor, options: &ReadOptions) -> Self {
         Self {
-            chain,
+            cursor,
             unparsed: Vec::new(),
             at_line_start: true,
             since: options.since.map(line::format_time),
             timestamps: options.timestamps,
             entries: options.entries,
             stream: options.stream,
-            left: options.limit_bytes.unwrap_or(u64::MAX),
-            lines: options.tail.filter(|_| !options.follow).unwrap_or(u64::MAX),
+            bytes_left: options.limit_bytes.unwrap_or(u64::MAX),
+            lines_left: if options.follow { u64::MAX } else { options.tail.unwrap_or(u64::MAX) },
         }
     }
 
     fn is_full(&self) -> bool {
-        self.left == 0 || self.lines == 0
+        self.bytes_left == 0 || self.lines_left == 0
     }
 
     fn read(&mut self) -> io::Result<Read> {
-        let step = self.chain.step(&mut self.unparsed)?;
+        let step = self.cursor.step(&mut self.unparsed)?;
         let unparsed = std::mem::take(&mut self.unparsed);
-        let (mut output, mut rest) = (Vec::new(), unparsed.as_slice());
-        while let Some(end) = rest.iter().position(|byte| *byte == b'\n').filter(|_| self.lines > 0) {
+
+        let mut output = Vec::new();
+        let mut rest = unparsed.as_slice();
+        while self.lines_left > 0
+            && let Some(end) = rest.iter().position(|byte| *byte == b'\n')
+        {
             if let Some(entry) = Entry::parse(&rest[..end]) {
                 self.show(&entry, &mut output);
-                self.lines -= u64::from(!entry.partial);
+                self.lines_left -= u64::from(!entry.partial);
             }
             rest = &rest[end + 1..];
         }
+
         // Data longer than an entry without a newline is corrupt, so discard it.
         self.unparsed = if rest.len() > ENTRY_BYTES_MAX { Vec::new() } else { rest.to_vec() };
-        output.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
-        self.left -= output.len() as u64;
+
+        output.truncate(usize::try_from(self.bytes_left).unwrap_or(usize::MAX));
+        self.bytes_left -= output.len() as u64;
         Ok(Read { output, step })
     }
 
@@ -174,14 +187,17 @@ impl Position {
         if self.stream.is_some_and(|stream| stream != entry.stream) {
             return;
         }
+
         // Track line starts even for skipped entries, so that the rest of a skipped line gets no timestamp.
         let at_line_start = std::mem::replace(&mut self.at_line_start, !entry.partial);
         if self.since.as_deref().is_some_and(|since| entry.time < since) {
             return;
         }
+
         if self.entries {
             return entry.write(output);
         }
+
         if self.timestamps && at_line_start {
             output.extend_from_slice(entry.time.as_bytes());
             output.push(b' ');

@@ -44,7 +44,7 @@ pub(super) struct RotatingFile {
     /// The total size of the rotated files when last counted.
     rotated_bytes: u64,
     /// When the file became full.
-    full: Option<Timestamp>,
+    full_since: Option<Timestamp>,
     /// Whether stdout and stderr are in the middle of a line. Fluent Bit does not join partial lines across files.
     within_line: [bool; 2],
     /// Whether the last write stopped in the middle of an entry, as on a full disk.
@@ -57,8 +57,10 @@ impl RotatingFile {
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir)?;
         }
+
         let file = OpenOptions::new().create(true).append(true).read(true).mode(FILE_MODE).open(&path)?;
         lock(&file)?;
+
         let size = file.metadata()?.len();
         let rotated_bytes = sizes(&path)?.iter().map(|(_, bytes)| bytes).sum();
         Ok(Self {
@@ -68,7 +70,7 @@ impl RotatingFile {
             file,
             size,
             rotated_bytes,
-            full: None,
+            full_since: None,
             within_line: [false; 2],
             torn: false,
         })
@@ -84,16 +86,21 @@ impl RotatingFile {
         if self.rotated_bytes > 0 && self.rotated_bytes + self.size + more > self.total_max() {
             self.prune(self.size + more)?;
         }
+
         if self.torn {
             self.file.write_all(b"\n")?;
         }
         let written = self.file.write_all(entries);
         self.torn = written.is_err();
+
         self.size = self.file.metadata()?.len();
-        self.full = self.full.or((self.size >= self.bytes_max).then_some(now));
+        if self.size >= self.bytes_max {
+            self.full_since.get_or_insert(now);
+        }
         if let Some(last) = entries.rsplit(|byte| *byte == b'\n').nth(1).and_then(Entry::parse) {
             self.within_line[usize::from(last.stream == Stream::Stderr)] = last.partial;
         }
+
         written
     }
 
@@ -106,8 +113,12 @@ impl RotatingFile {
     fn is_due(&self, more: u64, now: Timestamp) -> bool {
         // The latest rotated file is always kept, so two files must fit in the total.
         let size_max = (self.total_max() / 2).clamp(self.bytes_max, self.bytes_max.saturating_add(EXCESS_BYTES_MAX));
-        let has_waited = self.full.is_some_and(|since| now.duration_since(since) >= GRACE);
-        has_waited && self.within_line == [false; 2] || self.size > 0 && self.size + more > size_max
+        if self.size > 0 && self.size + more > size_max {
+            return true;
+        }
+
+        let has_waited = self.full_since.is_some_and(|since| now.duration_since(since) >= GRACE);
+        has_waited && !self.within_line.contains(&true)
     }
 
     /// Rotates the file. The next one is locked before the full one is released, so one is always locked.
@@ -115,25 +126,35 @@ impl RotatingFile {
         let next = suffixed(&self.path, "next");
         let file = OpenOptions::new().create(true).truncate(true).write(true).read(true).mode(FILE_MODE).open(&next)?;
         file.lock()?;
+
         let sequence = rotated(&self.path)?.last().map_or(1, |last| last + 1);
         fs::rename(&self.path, numbered(&self.path, sequence))?;
         fs::rename(&next, &self.path)?;
-        (self.file, self.size, self.full, self.torn) = (file, 0, None, false);
+
+        self.file = file;
+        self.size = 0;
+        self.full_since = None;
+        self.torn = false;
         self.prune(0)
     }
 
     /// Removes the oldest files while there are too many or `size` more bytes do not fit. The newest is kept, because a
     /// reader may still be using it.
     fn prune(&mut self, size: u64) -> io::Result<()> {
-        let all = sizes(&self.path)?;
-        self.rotated_bytes = all.iter().map(|(_, bytes)| bytes).sum();
-        for ((number, bytes), left) in all.iter().zip((2..=all.len()).rev()) {
-            if left < self.files_max && self.rotated_bytes + size <= self.total_max() {
+        let files = sizes(&self.path)?;
+        self.rotated_bytes = files.iter().map(|(_, bytes)| bytes).sum();
+
+        for (index, (number, bytes)) in files.iter().enumerate() {
+            let remaining = files.len() - index;
+            let is_within_limits = remaining < self.files_max && self.rotated_bytes + size <= self.total_max();
+            if remaining == 1 || is_within_limits {
                 break;
             }
+
             fs::remove_file(numbered(&self.path, *number))?;
             self.rotated_bytes -= bytes;
         }
+
         Ok(())
     }
 }
@@ -147,18 +168,19 @@ impl Drop for RotatingFile {
 
 /// Returns the numbers of the rotated files in ascending order.
 pub(super) fn rotated(path: &Path) -> io::Result<Vec<u64>> {
-    let Some((dir, name)) = path.parent().zip(path.file_name().and_then(|name| name.to_str())) else {
-        return Ok(Vec::new());
-    };
-    let mut found = Vec::new();
+    let Some(dir) = path.parent() else { return Ok(Vec::new()) };
+    let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return Ok(Vec::new()) };
+
+    let mut numbers = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?.file_name();
         let number: Option<u64> =
             entry.to_str().and_then(|entry| entry.strip_prefix(name)?.strip_prefix('.')?.parse().ok());
-        found.extend(number);
+        numbers.extend(number);
     }
-    found.sort_unstable();
-    Ok(found)
+
+    numbers.sort_unstable();
+    Ok(numbers)
 }
 
 /// Returns the path of a rotated file.
@@ -180,6 +202,7 @@ fn lock(file: &File) -> io::Result<()> {
             Err(TryLockError::Error(error)) => return Err(error),
         }
     }
+
     Err(io::Error::other("another container is writing to this log; each attempt needs its own file"))
 }
 

@@ -66,6 +66,7 @@ impl LogWatcher {
     pub fn watch(&self, dir: &Path) -> io::Result<watch::Receiver<()>> {
         let mut dirs = self.shared.dirs.lock();
         let inotify = &self.shared.source.get_ref().0;
+
         dirs.retain(|_, (descriptor, sender)| {
             let used = sender.receiver_count() > 0;
             if !used {
@@ -74,12 +75,14 @@ impl LogWatcher {
             }
             used
         });
+
         if let Some((_, sender)) = dirs.get(dir) {
             return Ok(sender.subscribe());
         }
         if dirs.len() >= DIRS_MAX {
             return Err(io::Error::other(format!("{DIRS_MAX} directories are already being watched")));
         }
+
         let events = AddWatchFlags::IN_MODIFY
             | AddWatchFlags::IN_CREATE
             | AddWatchFlags::IN_MOVED_TO
@@ -87,6 +90,7 @@ impl LogWatcher {
             | AddWatchFlags::IN_DELETE
             | AddWatchFlags::IN_DELETE_SELF;
         let descriptor = inotify.add_watch(dir, events)?;
+
         let (sender, receiver) = watch::channel(());
         dirs.insert(dir.to_owned(), (descriptor, sender));
         Ok(receiver)
@@ -99,6 +103,7 @@ async fn read(source: Arc<AsyncFd<Source>>, dirs: Arc<Mutex<Dirs>>) {
             continue;
         };
         let Ok(events) = events else { return };
+
         let dirs = dirs.lock();
         for (descriptor, sender) in dirs.values() {
             let is_relevant = |event: &nix::sys::inotify::InotifyEvent| {

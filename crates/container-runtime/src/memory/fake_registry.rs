@@ -19,12 +19,12 @@ impl FakeRegistry {
     }
 
     /// Responds like a registry. A registry exists if it has any image.
-    pub(super) fn find(&self, reference: String, who: Option<&Credentials>) -> Result<Image, PullError> {
+    pub(super) fn find(&self, reference: String, credentials: Option<&Credentials>) -> Result<Image, PullError> {
         match self.images.get(&reference) {
             Some((image, None)) => Ok(image.clone()),
-            Some((image, required)) if required.as_ref() == who => Ok(image.clone()),
+            Some((image, required)) if required.as_ref() == credentials => Ok(image.clone()),
             Some(_) => Err(PullError::Unauthorized { reference, reason: "authorization failed".to_owned() }),
-            None if self.images.keys().any(|known| host(known) == host(&reference)) => {
+            None if self.images.keys().any(|published| host(published) == host(&reference)) => {
                 Err(PullError::NotFound { reference })
             }
             None => {

@@ -27,9 +27,11 @@ pub struct FakeProgram {
 pub(super) fn run(program: FakeProgram, spec: &ExecSpec) -> Exec {
     /// The capacity of a pipe.
     const STREAM_BYTES: usize = 64 * 1024;
+
     let (stdout, mut printed) = tokio::io::duplex(STREAM_BYTES);
     let (stdin, mut input) = tokio::io::duplex(STREAM_BYTES);
     let (exited, exit) = tokio::sync::oneshot::channel();
+
     let has_input = spec.stdin;
     tokio::spawn(async move {
         use tokio::io::AsyncWriteExt;
@@ -40,6 +42,7 @@ pub(super) fn run(program: FakeProgram, spec: &ExecSpec) -> Exec {
         }
         let _ = exited.send(program.exits.unwrap_or(0));
     });
+
     Exec {
         stdin: spec.stdin.then(|| Box::new(stdin) as _),
         stdout: Box::new(stdout),

@@ -47,10 +47,12 @@ impl Device {
     /// Returns the cgroup rule that allows the device. A FIFO needs none.
     pub(super) fn rule(&self) -> Option<Value> {
         let Self { kind, major, minor, .. } = self;
-        let access = if self.access.is_empty() { "rwm" } else { &self.access };
+        if *kind == DeviceKind::Fifo {
+            return None;
+        }
 
-        (*kind != DeviceKind::Fifo)
-            .then(|| json!({ "allow": true, "type": kind, "major": major, "minor": minor, "access": access }))
+        let access = if self.access.is_empty() { "rwm" } else { &self.access };
+        Some(json!({ "allow": true, "type": kind, "major": major, "minor": minor, "access": access }))
     }
 
     /// Describes a file on the host, or returns `None` if it is no device.
@@ -117,9 +119,10 @@ pub(crate) fn of_container(
 /// Resolves a request. A directory stands for all devices in it.
 fn of_request(request: &HostDevice) -> Result<Vec<Device>, RuntimeError> {
     let path = container_path(&request.target);
-    let devices = match request.source.is_dir() {
-        true => in_directory(&request.source, &path)?,
-        false => vec![Device { path, ..Device::read(&request.source)? }],
+    let devices = if request.source.is_dir() {
+        in_directory(&request.source, &path)?
+    } else {
+        vec![Device { path, ..Device::read(&request.source)? }]
     };
 
     Ok(devices.into_iter().map(|device| Device { access: request.access.clone(), ..device }).collect())

@@ -48,7 +48,9 @@ pub(super) fn build(input: &Input<'_>, capabilities: &[String]) -> Result<Value,
     }
 
     // Without a label, the policy moves the process to its privileged type.
-    if let Some(labels) = input.selinux.filter(|_| !security.privileged) {
+    if !security.privileged
+        && let Some(labels) = input.selinux
+    {
         process["selinuxLabel"] = json!(labels.process.to_string());
     }
 

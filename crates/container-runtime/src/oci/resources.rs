@@ -12,18 +12,22 @@ const CPU_PERIOD: u64 = 100_000;
 
 /// Returns a new container's cgroup settings.
 pub(super) fn build(input: &Input<'_>) -> Value {
-    let mut all = linux_resources(&input.spec.resources, input.cgroup_unified);
+    let mut resources = linux_resources(&input.spec.resources, input.cgroup_unified);
     if input.has_swap {
-        forbid_swap(&mut all);
+        forbid_swap(&mut resources);
     }
 
     let privileged = input.spec.security.privileged;
     let mut rules = vec![json!({ "allow": privileged, "access": "rwm" })];
-    rules.extend(input.devices.iter().filter(|_| !privileged).filter_map(Device::rule));
-    all["devices"] = rules.into();
+    if !privileged {
+        rules.extend(input.devices.iter().filter_map(Device::rule));
+    }
+    resources["devices"] = rules.into();
 
-    if let Some(pages) = input.spec.resources.huge_pages.as_ref().filter(|_| input.has_huge_pages) {
-        all["hugepageLimits"] = huge_pages::limits(pages);
+    if input.has_huge_pages
+        && let Some(pages) = &input.spec.resources.huge_pages
+    {
+        resources["hugepageLimits"] = huge_pages::limits(pages);
     }
 
     if input.cgroup_unified {
@@ -32,32 +36,36 @@ pub(super) fn build(input: &Input<'_>) -> Value {
         if input.has_swap {
             unified["memory.swap.max"] = "0".into();
         }
-        all["unified"] = unified;
+        resources["unified"] = unified;
     }
 
-    all
+    resources
 }
 
 /// Converts resources to the OCI format. A missing CPU quota is set explicitly to unlimited, in case it was limited
 /// before.
 pub(crate) fn linux_resources(requested: &Resources, unified: bool) -> Value {
-    let mut cpu = serde_json::Map::new();
-    cpu.extend(requested.cpu_shares.map(|shares| ("shares".to_owned(), json!(shares))));
-    cpu.insert("quota".to_owned(), json!(requested.cpu_quota.unwrap_or(-1)));
+    let mut cpu = json!({});
+    if let Some(shares) = requested.cpu_shares {
+        cpu["shares"] = shares.into();
+    }
+    cpu["quota"] = requested.cpu_quota.unwrap_or(-1).into();
 
     // Cgroup v2 rejects a period without a quota.
-    let period = requested.cpu_period.or((!unified).then_some(CPU_PERIOD));
-    cpu.extend(period.map(|period| ("period".to_owned(), json!(period))));
+    let default_period = if unified { None } else { Some(CPU_PERIOD) };
+    if let Some(period) = requested.cpu_period.or(default_period) {
+        cpu["period"] = period.into();
+    }
 
-    let mut all = json!({ "cpu": cpu });
+    let mut resources = json!({ "cpu": cpu });
     if let Some(bytes) = requested.memory_bytes_max {
-        all["memory"] = json!({ "limit": bytes });
+        resources["memory"] = json!({ "limit": bytes });
     }
     if let Some(pids) = requested.pids_max {
-        all["pids"] = json!({ "limit": pids });
+        resources["pids"] = json!({ "limit": pids });
     }
 
-    all
+    resources
 }
 
 /// Sets the limit on memory plus swap to the memory limit. Cgroup v1 has no limit on swap alone.

@@ -10,6 +10,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{MASKED, PATH, READ_ONLY, linux_resources};
+use crate::pause::PAUSE_ID;
 use crate::{Resources, SandboxId, SandboxSpec};
 
 const TYPE: &str = "io.kubernetes.cri.container-type";
@@ -41,6 +42,49 @@ pub(crate) fn container(
     sandbox_env: &SandboxEnv<'_>,
     pod_annotations: BTreeMap<String, String>,
 ) -> Value {
+    let shm = if spec.namespaces.host_ipc { Path::new("/dev/shm") } else { sandbox_env.shm };
+    let resources =
+        linux_resources(&Resources { cpu_shares: Some(CPU_SHARES), ..Resources::default() }, sandbox_env.unified);
+
+    let mut oci_spec = json!({
+        "ociVersion": "1.0.2",
+        "root": { "path": "rootfs", "readonly": true },
+        "process": {
+            "args": [sandbox_env.program],
+            "cwd": "/",
+            "env": [PATH],
+            "user": { "uid": PAUSE_ID, "gid": PAUSE_ID },
+            "noNewPrivileges": true,
+            "oomScoreAdj": sandbox_env.oom_score_adj,
+        },
+        "mounts": [
+            filesystem("/proc", "proc", &["nosuid", "noexec", "nodev"]),
+            filesystem("/dev", "tmpfs", &["nosuid", "strictatime", "mode=755", "size=65536k"]),
+            filesystem("/sys", "sysfs", &["nosuid", "noexec", "nodev", "ro"]),
+            { "destination": "/dev/shm", "type": "bind", "source": shm, "options": ["rbind", "nosuid", "nodev", "noexec"] },
+        ],
+        "linux": {
+            "cgroupsPath": spec.cgroup_parent.join(id.as_str()),
+            "namespaces": namespaces(spec, sandbox_env),
+            "resources": resources,
+            "maskedPaths": MASKED,
+            "readonlyPaths": READ_ONLY,
+        },
+        "annotations": annotations(id, spec, pod_annotations),
+    });
+    if spec.namespaces.network.is_some() {
+        // A sandbox kernel cannot see the UTS namespace that holds the hostname.
+        oci_spec["hostname"] = spec.hostname.clone().into();
+    }
+
+    oci_spec
+}
+
+fn filesystem(target: &str, kind: &str, options: &[&str]) -> Value {
+    json!({ "destination": target, "type": kind, "source": kind, "options": options })
+}
+
+fn namespaces(spec: &SandboxSpec, sandbox_env: &SandboxEnv<'_>) -> Vec<Value> {
     let mut namespaces = vec![json!({ "type": "mount" })];
     if let Some(network) = &spec.namespaces.network {
         namespaces.push(json!({ "type": "network", "path": network }));
@@ -52,41 +96,8 @@ pub(crate) fn container(
     if !spec.namespaces.host_pid {
         namespaces.push(json!({ "type": "pid" }));
     }
-    let system = |target: &str, kind: &str, options: &[&str]| json!({ "destination": target, "type": kind, "source": kind, "options": options });
-    let shm = if spec.namespaces.host_ipc { Path::new("/dev/shm") } else { sandbox_env.shm };
-    let least =
-        linux_resources(&Resources { cpu_shares: Some(CPU_SHARES), ..Resources::default() }, sandbox_env.unified);
-    let mut oci_spec = json!({
-        "ociVersion": "1.0.2",
-        "root": { "path": "rootfs", "readonly": true },
-        "process": {
-            "args": [sandbox_env.program],
-            "cwd": "/",
-            "env": [PATH],
-            "user": { "uid": 65535, "gid": 65535 },
-            "noNewPrivileges": true,
-            "oomScoreAdj": sandbox_env.oom_score_adj,
-        },
-        "mounts": [
-            system("/proc", "proc", &["nosuid", "noexec", "nodev"]),
-            system("/dev", "tmpfs", &["nosuid", "strictatime", "mode=755", "size=65536k"]),
-            system("/sys", "sysfs", &["nosuid", "noexec", "nodev", "ro"]),
-            { "destination": "/dev/shm", "type": "bind", "source": shm, "options": ["rbind", "nosuid", "nodev", "noexec"] },
-        ],
-        "linux": {
-            "cgroupsPath": spec.cgroup_parent.join(id.as_str()),
-            "namespaces": namespaces,
-            "resources": least,
-            "maskedPaths": MASKED,
-            "readonlyPaths": READ_ONLY,
-        },
-        "annotations": annotations(id, spec, pod_annotations),
-    });
-    if spec.namespaces.network.is_some() {
-        // A sandbox kernel cannot see the UTS namespace that holds the hostname.
-        oci_spec["hostname"] = spec.hostname.clone().into();
-    }
-    oci_spec
+
+    namespaces
 }
 
 fn annotations(
@@ -94,34 +105,32 @@ fn annotations(
     spec: &SandboxSpec,
     pod_annotations: BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
-    let (pod, resources) = (&spec.pod, &spec.resources);
-    let mut all = pod_annotations;
-    let mut set = |name: &str, value: String| drop(all.insert(name.to_owned(), value));
+    let SandboxSpec { pod, resources, .. } = spec;
+    let mut annotations = pod_annotations;
+    let mut set = |name: &str, value: String| drop(annotations.insert(name.to_owned(), value));
+
     set(TYPE, "sandbox".to_owned());
     set(SANDBOX, id.to_string());
     set("io.kubernetes.cri.sandbox-namespace", pod.namespace.clone());
     set("io.kubernetes.cri.sandbox-name", pod.name.clone());
     set("io.kubernetes.cri.sandbox-uid", pod.uid.clone());
+
     // Shims size their VMs from these annotations.
-    let amounts = [
-        ("io.kubernetes.cri.sandbox-cpu-period", resources.cpu_period.map(|period| period.to_string())),
-        ("io.kubernetes.cri.sandbox-cpu-quota", resources.cpu_quota.map(|quota| quota.to_string())),
-        ("io.kubernetes.cri.sandbox-cpu-shares", resources.cpu_shares.map(|shares| shares.to_string())),
-        ("io.kubernetes.cri.sandbox-memory", resources.memory_bytes_max.map(|bytes| bytes.to_string())),
-    ];
-    for (name, amount) in amounts {
-        set(name, amount.unwrap_or_else(|| "0".to_owned()));
-    }
-    all
+    set("io.kubernetes.cri.sandbox-cpu-period", resources.cpu_period.unwrap_or(0).to_string());
+    set("io.kubernetes.cri.sandbox-cpu-quota", resources.cpu_quota.unwrap_or(0).to_string());
+    set("io.kubernetes.cri.sandbox-cpu-shares", resources.cpu_shares.unwrap_or(0).to_string());
+    set("io.kubernetes.cri.sandbox-memory", resources.memory_bytes_max.unwrap_or(0).to_string());
+
+    annotations
 }
 
 /// Returns the annotations for a container in the sandbox with the given spec.
 pub(crate) fn container_annotations(sandbox: &Value, name: &str, image: &str) -> Value {
-    let mut all = sandbox["annotations"].clone();
-    all[TYPE] = "container".into();
-    all[CONTAINER_NAME] = name.into();
-    all[IMAGE_NAME] = image.into();
-    all
+    let mut annotations = sandbox["annotations"].clone();
+    annotations[TYPE] = "container".into();
+    annotations[CONTAINER_NAME] = name.into();
+    annotations[IMAGE_NAME] = image.into();
+    annotations
 }
 
 #[cfg(test)]

@@ -61,7 +61,7 @@ pub(crate) fn filter(profile: &Seccomp, capabilities: &[String], host: &Host) ->
         Seccomp::RuntimeDefault => Ok(host.has_seccomp().then(|| default(capabilities))),
         Seccomp::Localhost(file) => Err(invalid(&file.to_string_lossy(), "the profile file was not loaded")),
         Seccomp::Profile { name, .. } if !host.has_seccomp() => Err(invalid(name, "seccomp is not supported")),
-        Seccomp::Profile { name, text } => parse(text).map(Some).map_err(|why| invalid(name, why)),
+        Seccomp::Profile { name, text } => parse(text).map(Some).map_err(|error| invalid(name, error)),
     }
 }
 
@@ -75,23 +75,29 @@ fn parse(text: &[u8]) -> Result<Value, serde_json::Error> {
 }
 
 fn default(capabilities: &[String]) -> Value {
-    let has = |capability: &str| capabilities.iter().any(|one| one == capability);
+    let has = |capability: &str| capabilities.iter().any(|granted| granted == capability);
+
     let mut names: Vec<&str> = SYSCALLS.split_whitespace().collect();
-    for (_, more) in GATED.iter().filter(|(capability, _)| has(capability)) {
-        names.extend(more.split_whitespace());
+    for (_, syscalls) in GATED.iter().filter(|(capability, _)| has(capability)) {
+        names.extend(syscalls.split_whitespace());
     }
     names.sort_unstable();
     names.dedup();
+
     let mut rules = vec![json!({ "names": names, "action": "SCMP_ACT_ALLOW" })];
     rules.extend(PERSONALITIES.map(|domain| allow_if("personality", domain.into(), "SCMP_CMP_EQ", None)));
+
+    // These are the socket families below, between and above the two denied ones.
     let families = [(AF_ALG, "SCMP_CMP_LT"), (AF_ALG + 1, "SCMP_CMP_EQ"), (AF_VSOCK, "SCMP_CMP_GT")];
     rules.extend(families.map(|(family, op)| allow_if("socket", family, op, None)));
+
     if !has("CAP_SYS_ADMIN") {
         rules.push(allow_if("clone", CLONE_NAMESPACES, "SCMP_CMP_MASKED_EQ", Some(0)));
         // A filter cannot inspect the flags of `clone3`, which are behind a pointer. `ENOSYS` makes C libraries fall
         // back to `clone`.
         rules.push(json!({ "names": ["clone3"], "action": "SCMP_ACT_ERRNO", "errnoRet": ENOSYS }));
     }
+
     json!({
         "defaultAction": "SCMP_ACT_ERRNO",
         "defaultErrnoRet": EPERM,

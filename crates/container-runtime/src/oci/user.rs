@@ -72,7 +72,7 @@ impl UserDatabase {
 
             // As in containerd, the group that is named after the user is only ever the primary group.
             let is_member = name != user && members.split(',').any(|member| member == user);
-            gid.parse().ok().filter(|_| is_member)
+            if is_member { gid.parse().ok() } else { None }
         });
 
         groups.collect()

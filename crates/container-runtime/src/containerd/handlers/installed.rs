@@ -57,11 +57,12 @@ impl InstalledHandlers {
     /// Searches this process's `PATH`, which usually matches containerd's.
     pub(in super::super) fn here(is_unified: bool) -> Self {
         let mut dirs: Vec<PathBuf> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
-        for usual in STANDARD_DIRS.map(PathBuf::from) {
-            if !dirs.contains(&usual) {
-                dirs.push(usual);
+        for dir in STANDARD_DIRS.map(PathBuf::from) {
+            if !dirs.contains(&dir) {
+                dirs.push(dir);
             }
         }
+
         Self::within(dirs, is_unified)
     }
 
@@ -76,11 +77,10 @@ impl InstalledHandlers {
 
     /// Returns what to install for a handler.
     pub(super) fn install_hint(handler: &str) -> String {
-        let known = RUNC_COMPATIBLE.iter().find(|(name, _)| *name == handler);
-        known.map_or_else(
-            || format!("its shim (for example containerd-shim-{handler}-v2)"),
-            |(_, program)| (*program).to_owned(),
-        )
+        match RUNC_COMPATIBLE.iter().find(|(name, _)| *name == handler) {
+            Some((_, binary)) => (*binary).to_owned(),
+            None => format!("its shim (for example containerd-shim-{handler}-v2)"),
+        }
     }
 
     /// Returns all installed handlers.
@@ -96,6 +96,7 @@ impl InstalledHandlers {
     /// Reads the directories again if they have changed.
     fn current(&self) -> MutexGuard<'_, Scan> {
         let changed = self.dirs.iter().filter_map(|dir| fs::metadata(dir).ok()?.modified().ok()).max();
+
         let mut scan = self.scan.lock();
         if changed.is_none() || scan.changed != changed {
             let prefers_crun = self.is_unified
@@ -103,6 +104,7 @@ impl InstalledHandlers {
                 && self.crun_version().is_some_and(|text| is_suitable_crun(&text));
             *scan = Scan { changed, handlers: self.find_handlers(), prefers_crun };
         }
+
         scan
     }
 
@@ -111,17 +113,25 @@ impl InstalledHandlers {
     }
 
     fn crun_version(&self) -> Option<String> {
-        String::from_utf8(Command::new(self.path_of("crun")?).arg("--version").output().ok()?.stdout).ok()
+        let output = Command::new(self.path_of("crun")?).arg("--version").output().ok()?;
+        String::from_utf8(output.stdout).ok()
     }
 
     fn find_handlers(&self) -> Handlers {
-        let known = RUNC_COMPATIBLE.iter().filter(|(_, program)| self.path_of(program).is_some());
-        let known = known.map(|(name, program)| ((*name).to_owned(), RuntimeHandler::runc_compatible(Some(program))));
+        let mut handlers = Handlers::new();
+        for (name, binary) in RUNC_COMPATIBLE {
+            if self.path_of(binary).is_some() {
+                handlers.insert(name.to_owned(), RuntimeHandler::runc_compatible(Some(binary)));
+            }
+        }
+
         let files = self.dirs.iter().filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
-        let mut shims: Vec<_> = files.filter_map(|file| Some(file.file_name().to_str()?.to_owned())).collect();
+        let mut file_names: Vec<_> = files.filter_map(|file| Some(file.file_name().to_str()?.to_owned())).collect();
         // After sorting, the highest version of each shim comes last and wins.
-        shims.sort();
-        known.chain(shims.iter().filter_map(|file| shim(file))).collect()
+        file_names.sort();
+        handlers.extend(file_names.iter().filter_map(|file| shim(file)));
+
+        handlers
     }
 }
 
@@ -135,6 +145,9 @@ fn is_suitable_crun(output: &str) -> bool {
 /// Derives a handler from a shim's file name.
 fn shim(file: &str) -> Option<(String, RuntimeHandler)> {
     let (name, version) = file.strip_prefix("containerd-shim-")?.rsplit_once("-v")?;
-    let good = version.parse::<u8>().is_ok() && !["", RUNC].contains(&name);
-    good.then(|| (name.to_owned(), RuntimeHandler::by_shim(format!("io.containerd.{name}.v{version}"))))
+    if version.parse::<u8>().is_err() || name.is_empty() || name == RUNC {
+        return None;
+    }
+
+    Some((name.to_owned(), RuntimeHandler::by_shim(format!("io.containerd.{name}.v{version}"))))
 }

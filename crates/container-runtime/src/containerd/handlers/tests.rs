@@ -28,7 +28,7 @@ fn configured_handlers_override_installed_ones() {
     };
     check("runc", SHIM, "");
     check("", SHIM, "");
-    let missing = find(&config, &installed, "nvidia").expect_err("the handler is not installed");
+    let missing = find(&config, &installed, "nvidia").expect_err("the handler is not installed").to_string();
     assert!(missing.starts_with("no runtime for \"nvidia\" is configured: install nvidia-container-runtime on"));
     fs::write(&config, CONFIG).expect("writes");
     fs::create_dir(dir.path().join("more")).expect("a directory");
@@ -74,7 +74,7 @@ fn pods_without_runtime_class_get_the_default_runtime() {
     assert_eq!(resolve(""), resolve("kata"));
     assert!(!all(&config, &installed)[""], "Kata does not support user namespaces");
     set_default("more/99.toml", "", "missing");
-    assert!(resolve("").is_err_and(|why| why.starts_with("no runtime for \"missing\"")));
+    assert!(resolve("").is_err_and(|error| error.to_string().starts_with("no runtime for \"missing\"")));
 }
 
 #[test]

@@ -22,21 +22,28 @@ const PARTS_MAX: usize = 2;
 impl Containerd {
     pub(crate) async fn import_archive(&self, path: &Path) -> Result<Vec<Image>, RuntimeError> {
         let _import_guard = self.shared.import.lock().await;
-        let of = path.to_owned();
-        let archived = spawn_blocking(move || archive::read(&of)).await;
+
+        let archive_path = path.to_owned();
+        let archived = spawn_blocking(move || archive::read(&archive_path)).await;
         let archived = archived.map_err(io::Error::other).map_err(RuntimeError::host("read an archive"))??;
+
         let lease = self.lease().await?;
-        let mut imported = Ok(Vec::new());
+
+        // The remaining images are imported even if one fails.
+        let mut imported = Vec::new();
+        let mut first_error = None;
         for image in archived {
-            let names = self.import_one(path, &image, &lease).await;
-            imported = match (imported, names) {
-                (Ok(all), Ok(names)) => Ok([all, names].concat()),
-                (Err(error), _) | (_, Err(error)) => Err(error),
-            };
+            match self.import_one(path, &image, &lease).await {
+                Ok(images) => imported.extend(images),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
         }
-        let ended = self.end_lease(lease).await;
-        let imported = imported?;
-        ended.map(|()| imported)
+
+        let released = self.end_lease(lease).await;
+        match first_error {
+            Some(error) => Err(error),
+            None => released.map(|()| imported),
+        }
     }
 
     async fn import_one(&self, path: &Path, image: &ArchivedImage, lease: &Lease) -> Result<Vec<Image>, RuntimeError> {
@@ -49,6 +56,7 @@ impl Containerd {
                 written.map_err(RuntimeError::host("read an image's layer"))?;
             }
         }
+
         let metadata = ImageMetadata {
             repo_digest: &image.repo_digest,
             target: &image.target,
@@ -76,6 +84,7 @@ fn read(path: &Path, offset: u64, size: u64, to: &mpsc::Sender<io::Result<Bytes>
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(offset))?;
     let mut file = file.take(size);
+
     loop {
         let mut data = Vec::with_capacity(PART_BYTES);
         (&mut file).take(PART_BYTES as u64).read_to_end(&mut data)?;

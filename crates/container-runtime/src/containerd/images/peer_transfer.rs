@@ -26,10 +26,11 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Containerd {
     pub(crate) async fn read_blob(&self, reference: &str, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
-        let Some(found) = self.find_image(reference).await? else { return Ok(None) };
-        if !self.holds(&found.image.digest, digest).await? {
+        let Some(local) = self.find_image(reference).await? else { return Ok(None) };
+        if !self.image_has_blob(&local.image.digest, digest).await? {
             return Ok(None);
         }
+
         self.stream_content(digest).await
     }
 
@@ -40,10 +41,11 @@ impl Containerd {
             Err(status) if status.code() == Code::NotFound => None,
             Err(status) => return Err(self.call_error("find content")(status)),
         };
-        match info.is_some_and(|info| info.labels.contains_key(labels::SHARED)) {
-            true => self.stream_content(digest).await,
-            false => Ok(None),
+        if !info.is_some_and(|info| info.labels.contains_key(labels::SHARED)) {
+            return Ok(None);
         }
+
+        self.stream_content(digest).await
     }
 
     async fn stream_content(&self, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
@@ -60,13 +62,14 @@ impl Containerd {
 
     /// Returns whether a blob belongs to the image with this manifest, so that an image name cannot be used to read
     /// other content.
-    async fn holds(&self, manifest: &str, part: &str) -> Result<bool, RuntimeError> {
-        if manifest == part {
+    async fn image_has_blob(&self, manifest: &str, digest: &str) -> Result<bool, RuntimeError> {
+        if manifest == digest {
             return Ok(true);
         }
+
         let bytes = self.content(manifest).await?.unwrap_or_default();
         let Ok(manifest) = go_json::from_slice::<Manifest>(&bytes) else { return Ok(false) };
-        Ok(manifest.layers.iter().chain([&manifest.config]).any(|one| one.digest == part))
+        Ok(manifest.layers.iter().chain([&manifest.config]).any(|blob| blob.digest == digest))
     }
 
     pub(crate) async fn receive_image(
@@ -81,20 +84,24 @@ impl Containerd {
         let full_ref = parsed.map_err(|error| invalid(error.to_string()))?.whole();
         let of_runtime = PullError::runtime(&full_ref);
         let unusable = |reason: &str| PullError::Unusable { reference: full_ref.clone(), reason: reason.to_owned() };
+
         let _permit = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;
-        let manifest_bytes = small(source, digest, &full_ref).await?;
+        let manifest_bytes = read_document(source, digest, &full_ref).await?;
         let manifest: Manifest =
             go_json::from_slice(&manifest_bytes).map_err(|_| unusable("the manifest is invalid"))?;
-        let config_bytes = small(source, &manifest.config.digest, &full_ref).await?;
+        let config_bytes = read_document(source, &manifest.config.digest, &full_ref).await?;
         if !go_json::from_slice(&config_bytes).is_ok_and(Platform::has_supported_architecture) {
             return Err(PullError::Platform { reference: full_ref.clone() });
         }
+
         let lease = self.lease().await.map_err(&of_runtime)?;
         let layers = stream::iter(manifest.layers.clone()).map(|layer| {
-            let (full_ref, lease) = (&full_ref, &lease);
-            async move { self.fetch(&layer, large(source, &layer, full_ref), fetcher, full_ref, lease).await }
+            let full_ref = &full_ref;
+            let lease = &lease;
+            async move { self.fetch(&layer, open_layer(source, &layer, full_ref), fetcher, full_ref, lease).await }
         });
         layers.buffer_unordered(LAYERS_MAX).try_collect::<()>().await?;
+
         let target = manifest.descriptor(&manifest_bytes);
         let metadata = ImageMetadata {
             repo_digest: digest,
@@ -105,6 +112,7 @@ impl Containerd {
         };
         let installed = self.install(&metadata, std::slice::from_ref(&full_ref), &lease).await.map_err(&of_runtime)?;
         self.end_lease(lease).await.map_err(&of_runtime)?;
+
         installed.into_iter().next().ok_or_else(|| unusable("the image was removed during the transfer"))
     }
 }
@@ -114,44 +122,44 @@ fn unreachable(full_ref: &str) -> impl Fn(io::Error) -> PullError + '_ {
 }
 
 /// Reads a small blob completely and verifies its digest.
-async fn small(source: &dyn BlobSource, digest: &str, full_ref: &str) -> Result<Vec<u8>, PullError> {
+async fn read_document(source: &dyn BlobSource, digest: &str, full_ref: &str) -> Result<Vec<u8>, PullError> {
     let failed = unreachable(full_ref);
-    let mut part = limit_stream(source.blob(digest).await.map_err(&failed)?, JSON_BYTES_MAX as u64);
+    let mut blob = limit_stream(source.blob(digest).await.map_err(&failed)?, JSON_BYTES_MAX as u64);
+
     let mut bytes = Vec::new();
-    while let Some(more) = part.next().await {
-        bytes.extend(more.map_err(&failed)?);
+    while let Some(chunk) = blob.next().await {
+        bytes.extend(chunk.map_err(&failed)?);
     }
-    match sha256(&bytes) {
-        found if found == digest => Ok(bytes),
-        found => {
-            let reason = format!("blob {digest} has digest {found}: it was changed in transit");
-            Err(PullError::Unusable { reference: full_ref.to_owned(), reason })
-        }
+
+    let actual = sha256(&bytes);
+    if actual != digest {
+        let reason = format!("blob {digest} has digest {actual}: it was changed in transit");
+        return Err(PullError::Unusable { reference: full_ref.to_owned(), reason });
     }
+
+    Ok(bytes)
 }
 
 /// Streams a layer. The content store verifies its digest.
-async fn large(source: &dyn BlobSource, layer: &Descriptor, full_ref: &str) -> Result<BlobStream, PullError> {
+async fn open_layer(source: &dyn BlobSource, layer: &Descriptor, full_ref: &str) -> Result<BlobStream, PullError> {
     Ok(limit_stream(source.blob(&layer.digest).await.map_err(unreachable(full_ref))?, layer.size))
 }
 
 /// Limits a blob stream to `bytes_max`, and fails it after a stall of [`STALL_TIMEOUT`].
-fn limit_stream(part: BlobStream, bytes_max: u64) -> BlobStream {
-    let next = move |(mut part, left): (BlobStream, u64)| async move {
-        let more = match timeout(STALL_TIMEOUT, part.next()).await {
-            Ok(more) => more?,
-            Err(_) => Err(io::Error::other(format!("no data received for {STALL_TIMEOUT:?}"))),
+fn limit_stream(blob: BlobStream, bytes_max: u64) -> BlobStream {
+    let next = |(mut blob, bytes_left): (BlobStream, u64)| async move {
+        let Ok(chunk) = timeout(STALL_TIMEOUT, blob.try_next()).await else {
+            return Err(io::Error::other(format!("no data received for {STALL_TIMEOUT:?}")));
         };
-        let more = more.and_then(|more| match left.checked_sub(more.len() as u64) {
-            Some(left) => Ok((more, left)),
-            None => Err(io::Error::other("the blob is longer than expected")),
-        });
-        match more {
-            Ok((more, left)) => Some((Ok(more), (part, left))),
-            Err(error) => Some((Err(error), (stream::empty().boxed(), 0))),
-        }
+        let Some(chunk) = chunk? else { return Ok(None) };
+
+        let Some(bytes_left) = bytes_left.checked_sub(chunk.len() as u64) else {
+            return Err(io::Error::other("the blob is longer than expected"));
+        };
+        Ok(Some((chunk, (blob, bytes_left))))
     };
-    stream::unfold((part, bytes_max), next).boxed()
+
+    stream::try_unfold((blob, bytes_max), next).boxed()
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Pulls images. [`crate::image::registry`] fetches them and [`super::store`] stores them. Dropping a pull cancels it, and a
-//! retry within a day reuses the stored content.
+//! Pulls images. [`crate::image::registry`] fetches them and [`super::store`] stores them. Dropping a pull cancels it,
+//! and a retry within a day reuses the stored content.
 
 use std::collections::HashMap;
 
@@ -75,19 +75,31 @@ impl Containerd {
         if self.is_stored(layer, &HashMap::new(), lease).await.map_err(PullError::runtime(full_ref))? {
             return Ok(());
         }
-        let store = move |blob| {
-            let labels = fetcher.map(|_| (labels::SHARED.to_owned(), "true".to_owned())).into_iter().collect();
-            let storing = async move {
-                let written = self.write(layer, blob, labels, lease).await.map_err(PullError::runtime(full_ref))?;
-                written.map_err(|error| PullError::Unreachable {
-                    reference: full_ref.to_owned(),
-                    reason: format!("failed to copy {}: {error}", layer.digest),
-                })
-            };
-            storing.boxed()
-        };
+
+        let mut labels = HashMap::new();
+        if fetcher.is_some() {
+            labels.insert(labels::SHARED.to_owned(), "true".to_owned());
+        }
+        let store = move |blob| self.store_layer(layer, blob, labels.clone(), full_ref, lease).boxed();
+
         let Some(fetcher) = fetcher else { return store(origin.await?).await };
-        let (digest, size) = (&layer.digest, layer.size);
-        fetcher.fetch_layer(MissingLayer { digest, size, origin: origin.boxed(), store: Box::new(store) }).await
+        let missing =
+            MissingLayer { digest: &layer.digest, size: layer.size, origin: origin.boxed(), store: Box::new(store) };
+        fetcher.fetch_layer(missing).await
+    }
+
+    async fn store_layer(
+        &self,
+        layer: &Descriptor,
+        blob: BlobStream,
+        labels: HashMap<String, String>,
+        full_ref: &str,
+        lease: &Lease,
+    ) -> Result<(), PullError> {
+        let written = self.write(layer, blob, labels, lease).await.map_err(PullError::runtime(full_ref))?;
+        written.map_err(|error| PullError::Unreachable {
+            reference: full_ref.to_owned(),
+            reason: format!("failed to copy {}: {error}", layer.digest),
+        })
     }
 }

@@ -14,10 +14,10 @@ use containerd_client::services::v1::snapshots::{
 };
 use containerd_client::services::v1::{
     AddResourceRequest, ApplyRequest, CreateImageRequest, CreateRequest, DeleteContentRequest, DeleteRequest,
-    Image as Named, Info, InfoRequest, ReadContentRequest, Resource, UpdateImageRequest, UpdateRequest, WriteAction,
-    WriteContentRequest,
+    Image as ImageRecord, Info, InfoRequest, ReadContentRequest, Resource, UpdateImageRequest, UpdateRequest,
+    WriteAction, WriteContentRequest,
 };
-use containerd_client::types::Descriptor as Stored;
+use containerd_client::types::Descriptor as ContainerdDescriptor;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use jiff::{SignedDuration, Timestamp};
@@ -86,57 +86,58 @@ impl Containerd {
         self.store_bytes(&manifest.config, image.config_bytes, HashMap::from_iter(top), lease).await?;
 
         let parts = manifest.layers.iter().chain([&manifest.config]).enumerate();
-        let labels = parts.map(|(at, part)| (format!("{REFERS_CONTENT}.{at}"), part.digest.clone())).collect();
+        let labels = parts.map(|(index, blob)| (format!("{REFERS_CONTENT}.{index}"), blob.digest.clone())).collect();
         self.store_bytes(image.target, image.manifest_bytes, labels, lease).await?;
 
-        let mut below = String::new();
+        let mut parent = String::new();
         for ((layer, chain), diff) in layers.into_iter().zip(&chains).zip(&diffs) {
             let _guard = self.shared.storing.lock(chain).await;
-            self.unpack(layer, &below, chain, diff, lease).await?;
-            below.clone_from(chain);
+            self.unpack(layer, &parent, chain, diff, lease).await?;
+            parent.clone_from(chain);
         }
         self.sync_content().await?;
 
-        let mut found = Vec::new();
+        let mut images = Vec::new();
         for name in names {
             self.name(&full(name)?, image).await?;
-            found.extend(self.find_image(name).await?.map(|found| found.image));
+            images.extend(self.find_image(name).await?.map(|local| local.image));
         }
 
-        Ok(found)
+        Ok(images)
     }
 
     async fn store_bytes(
         &self,
-        part: &Descriptor,
+        blob: &Descriptor,
         bytes: &[u8],
         labels: HashMap<String, String>,
         lease: &Lease,
     ) -> Result<(), RuntimeError> {
-        let _guard = self.shared.storing.lock(&part.digest).await;
-        if self.is_stored(part, &labels, lease).await? {
+        let _guard = self.shared.storing.lock(&blob.digest).await;
+        if self.is_stored(blob, &labels, lease).await? {
             return Ok(());
         }
+
         let parts = futures::stream::iter([Ok(Bytes::copy_from_slice(bytes))]).boxed();
-        self.write(part, parts, labels, lease).await?.map_err(RuntimeError::host("read content"))
+        self.write(blob, parts, labels, lease).await?.map_err(RuntimeError::host("read content"))
     }
 
     /// Returns whether content exists. If so, adds it to the lease, and adds the labels to it.
     pub(crate) async fn is_stored(
         &self,
-        part: &Descriptor,
+        blob: &Descriptor,
         labels: &HashMap<String, String>,
         lease: &Lease,
     ) -> Result<bool, RuntimeError> {
         let mut client = ContentClient::new(self.channel());
-        match client.info(self.leased(InfoRequest { digest: part.digest.clone() }, lease)).await {
+        match client.info(self.leased(InfoRequest { digest: blob.digest.clone() }, lease)).await {
             Err(status) if status.code() == Code::NotFound => return Ok(false),
             Err(status) => return Err(self.call_error("find content")(status)),
             Ok(_) => {}
         }
 
-        self.retain("content".to_owned(), &part.digest, lease).await?;
-        if self.forget_if_lost(&part.digest).await? {
+        self.retain("content".to_owned(), &blob.digest, lease).await?;
+        if self.forget_if_lost(&blob.digest).await? {
             return Ok(false);
         }
 
@@ -146,7 +147,7 @@ impl Containerd {
         }
 
         let paths = labels.keys().map(|key| format!("labels.{key}")).collect();
-        let info = Info { digest: part.digest.clone(), labels: labels.clone(), ..Info::default() };
+        let info = Info { digest: blob.digest.clone(), labels: labels.clone(), ..Info::default() };
         let update = UpdateRequest { info: Some(info), update_mask: Some(FieldMask { paths }) };
         client.update(self.leased(update, lease)).await.map_err(self.call_error("label content"))?;
         Ok(true)
@@ -181,19 +182,20 @@ impl Containerd {
     /// Writes content, which must match its digest. The inner error comes from the source stream.
     pub(crate) async fn write(
         &self,
-        part: &Descriptor,
+        blob: &Descriptor,
         parts: Parts,
         labels: HashMap<String, String>,
         lease: &Lease,
     ) -> Result<io::Result<()>, RuntimeError> {
         let (sender, receiver) = mpsc::channel(PARTS_MAX);
-        let first = WriteContentRequest {
-            r#ref: format!("mesh-{}", part.digest),
-            total: i64::try_from(part.size).unwrap_or(i64::MAX),
-            expected: part.digest.clone(),
+        let template = WriteContentRequest {
+            r#ref: format!("mesh-{}", blob.digest),
+            total: i64::try_from(blob.size).unwrap_or(i64::MAX),
+            expected: blob.digest.clone(),
             labels,
             ..WriteContentRequest::default()
         };
+
         let request = self.leased_without_timeout(ReceiverStream::new(receiver), lease);
         let mut client = ContentClient::new(self.channel());
         let written = async {
@@ -201,7 +203,8 @@ impl Containerd {
             while responses.message().await?.is_some() {}
             Ok::<_, tonic::Status>(())
         };
-        match tokio::join!(written, send(parts, first, sender)) {
+
+        match tokio::join!(written, send(parts, template, sender)) {
             (_, Err(error)) => Ok(Err(error)),
             (Err(status), _) if status.code() != Code::AlreadyExists => Err(self.call_error("store content")(status)),
             _ => Ok(Ok(())),
@@ -212,7 +215,7 @@ impl Containerd {
     async fn unpack(
         &self,
         layer: &Descriptor,
-        below: &str,
+        parent: &str,
         chain: &str,
         diff: &str,
         lease: &Lease,
@@ -235,14 +238,17 @@ impl Containerd {
         let prepare = PrepareSnapshotRequest {
             snapshotter: snapshotter.clone(),
             key: key.clone(),
-            parent: below.to_owned(),
+            parent: parent.to_owned(),
             labels: HashMap::new(),
         };
         let prepared =
             snapshots.prepare(self.leased(prepare, lease)).await.map_err(self.call_error("unpack a layer"))?;
 
-        let apply =
-            ApplyRequest { diff: Some(stored(layer)), mounts: prepared.into_inner().mounts, ..ApplyRequest::default() };
+        let apply = ApplyRequest {
+            diff: Some(to_containerd(layer)),
+            mounts: prepared.into_inner().mounts,
+            ..ApplyRequest::default()
+        };
         // A large layer can exceed the default timeout.
         let request = self.with_lease(self.request_without_timeout(apply), lease);
         let applied =
@@ -264,8 +270,8 @@ impl Containerd {
     async fn name(&self, name: &str, image: &ImageMetadata<'_>) -> Result<(), RuntimeError> {
         let mut client = ImagesClient::new(self.channel());
         let labels = HashMap::from([(labels::TAG_DIGEST.to_owned(), image.repo_digest.to_owned())]);
-        let target = Some(stored(image.target));
-        let image = Some(Named { name: name.to_owned(), target, labels, ..Named::default() });
+        let target = Some(to_containerd(image.target));
+        let image = Some(ImageRecord { name: name.to_owned(), target, labels, ..ImageRecord::default() });
 
         let create = CreateImageRequest { image: image.clone(), source_date_epoch: None };
         match client.create(self.request(create)).await {
@@ -273,6 +279,7 @@ impl Containerd {
             Err(status) => return Err(self.call_error("name an image")(status)),
             Ok(_) => return Ok(()),
         }
+
         let update = UpdateImageRequest { image, ..UpdateImageRequest::default() };
         client.update(self.request(update)).await.map(|_| ()).map_err(self.call_error("name an image"))
     }
@@ -283,11 +290,13 @@ impl Containerd {
         let now = now.map_err(RuntimeError::host("read the clock"))?;
         let expires = now.saturating_add(LEASE_DURATION).map_err(std::io::Error::other);
         let expires = expires.map_err(RuntimeError::host("read the clock"))?;
+
         let id = format!("mesh-image-{}", now.as_nanosecond());
         // containerd parses only whole seconds.
         let labels = HashMap::from([("containerd.io/gc.expire".to_owned(), format!("{expires:.0}"))]);
         let request = self.request(CreateRequest { id: id.clone(), labels });
         LeasesClient::new(self.channel()).create(request).await.map_err(self.call_error("create a lease"))?;
+
         Ok(Lease(id))
     }
 
@@ -312,34 +321,44 @@ impl Containerd {
     }
 }
 
-fn stored(part: &Descriptor) -> Stored {
-    Stored {
-        media_type: part.media_type.clone(),
-        digest: part.digest.clone(),
-        size: i64::try_from(part.size).unwrap_or(i64::MAX),
+fn to_containerd(blob: &Descriptor) -> ContainerdDescriptor {
+    ContainerdDescriptor {
+        media_type: blob.media_type.clone(),
+        digest: blob.digest.clone(),
+        size: i64::try_from(blob.size).unwrap_or(i64::MAX),
         annotations: HashMap::new(),
     }
 }
 
 /// Sends content in chunks and commits it. Content whose source failed is not committed. Stops early if the receiver is
 /// gone, which reports its own error.
-async fn send(mut parts: Parts, first: WriteContentRequest, to: mpsc::Sender<WriteContentRequest>) -> io::Result<()> {
-    let (mut offset, mut data) = (0, Vec::new());
+async fn send(
+    mut parts: Parts,
+    template: WriteContentRequest,
+    to: mpsc::Sender<WriteContentRequest>,
+) -> io::Result<()> {
+    let mut offset = 0;
+    let mut data = Vec::new();
+
     loop {
         let part = parts.next().await.transpose()?;
         let ended = part.is_none();
         data.extend_from_slice(&part.unwrap_or_default());
+
         while data.len() >= PART_BYTES || (ended && !data.is_empty()) {
             let rest = data.split_off(data.len().min(PART_BYTES));
             let length = data.len() as i64;
-            let write = WriteContentRequest { action: WriteAction::Write as i32, offset, data, ..first.clone() };
+            let write = WriteContentRequest { action: WriteAction::Write as i32, offset, data, ..template.clone() };
             if to.send(write).await.is_err() {
                 return Ok(());
             }
-            (offset, data) = (offset + length, rest);
+
+            offset += length;
+            data = rest;
         }
+
         if ended {
-            let commit = WriteContentRequest { action: WriteAction::Commit as i32, offset, ..first };
+            let commit = WriteContentRequest { action: WriteAction::Commit as i32, offset, ..template };
             // If the receiver is gone, it reports its own error.
             let _ = to.send(commit).await;
             return Ok(());

@@ -15,6 +15,7 @@ use nix::sys::statvfs::FsFlags;
 use crate::containerd::sandbox::blocking;
 use crate::containerd::{Containerd, Record};
 use crate::labels::{self, Identity};
+use crate::linux::pinned_namespaces::PinnedNamespaces;
 use crate::linux::user_namespace::{UserNamespace, unmount_idmapped};
 use crate::{ContainerId, ContainerRuntime, ContainerSpec, Features, RuntimeError, SandboxId, UserNamespaceSpec};
 
@@ -80,22 +81,37 @@ impl Containerd {
 
     pub(crate) async fn find_features(&self) -> Result<Features, RuntimeError> {
         let images = self.images_dir().await?;
-        let (pins, dir) = (self.shared.pins.clone(), self.shared.config.state.join(PROBE_DIR));
-        // Try to idmap what pods need for an unused ID range: the image directory, and a tmpfs as used for Secrets.
-        let tried = blocking("probe for user namespace support", move || {
+        let pins = self.shared.pins.clone();
+        let dir = self.shared.config.state.join(PROBE_DIR);
+
+        let probe = blocking("probe for user namespace support", move || {
             unmount_idmapped(&dir)?;
             fs::create_dir_all(&dir)?;
-            let users = UserNamespaceSpec { path: dir.join("namespace"), first: PROBE_FIRST_ID, count: PROBE_FIRST_ID };
-            let tried = pins.hold(&users).and_then(|_held| {
-                let memory = dir.join("memory");
-                fs::create_dir(&memory)?;
-                mount(Some("tmpfs"), &memory, Some("tmpfs"), MsFlags::empty(), Some("size=4k"))?;
-                [Some(memory), images].iter().flatten().try_for_each(|one| users.idmap_mount(one, &dir.join("shown")))
-            });
-            Ok(unmount_idmapped(&dir).and(tried).err().map(|error| error.to_string()))
+
+            let result = try_idmapping(&pins, &dir, images.as_deref());
+            Ok(unmount_idmapped(&dir).and(result))
         });
-        Ok(Features { userns_error: tried.await? })
+
+        Ok(Features { userns_error: probe.await?.err().map(|error| error.to_string()) })
     }
+}
+
+/// Tries to idmap what pods need for an unused ID range: the image directory, and a tmpfs as used for Secrets.
+fn try_idmapping(pins: &PinnedNamespaces, dir: &Path, images: Option<&Path>) -> std::io::Result<()> {
+    let users = UserNamespaceSpec { path: dir.join("namespace"), first: PROBE_FIRST_ID, count: PROBE_FIRST_ID };
+    let _holder = pins.hold(&users)?;
+
+    let memory = dir.join("memory");
+    fs::create_dir(&memory)?;
+    mount(Some("tmpfs"), &memory, Some("tmpfs"), MsFlags::empty(), Some("size=4k"))?;
+
+    let target = dir.join("shown");
+    users.idmap_mount(&memory, &target)?;
+    if let Some(images) = images {
+        users.idmap_mount(images, &target)?;
+    }
+
+    Ok(())
 }
 
 /// Creates idmapped mounts of a root filesystem's layers under `dir`.
@@ -105,29 +121,32 @@ pub(crate) fn idmap_layers(
     mut rootfs: Vec<Mount>,
 ) -> std::io::Result<Vec<Mount>> {
     fs::create_dir_all(dir)?;
-    let mut shown = 0;
-    let mut show = |layer: &str| {
-        shown += 1;
-        let at = dir.join(format!("layer-{shown}"));
-        users.idmap_mount(Path::new(layer), &at).map(|()| at.display().to_string())
+
+    let mut count = 0;
+    let mut idmap = |layer: &str| {
+        count += 1;
+        let target = dir.join(format!("layer-{count}"));
+        users.idmap_mount(Path::new(layer), &target).map(|()| target.display().to_string())
     };
+
     for mount in &mut rootfs {
         if mount.r#type == "bind" {
-            mount.source = show(&mount.source)?;
+            mount.source = idmap(&mount.source)?;
         }
         for option in &mut mount.options {
             if let Some(lower) = option.strip_prefix("lowerdir=") {
-                let lower: std::io::Result<Vec<String>> = lower.split(':').map(&mut show).collect();
+                let lower: std::io::Result<Vec<String>> = lower.split(':').map(&mut idmap).collect();
                 *option = format!("lowerdir={}", lower?.join(":"));
             } else if let Some(upper) = option.strip_prefix("upperdir=") {
                 // The upper directory uses host IDs, because overlayfs creates its own files there as the host's root,
                 // which no mapping covers.
-                let found = fs::metadata(upper)?;
-                if found.uid() < users.count {
-                    chown(upper, Some(users.first + found.uid()), Some(users.first + found.gid()))?;
+                let metadata = fs::metadata(upper)?;
+                if metadata.uid() < users.count {
+                    chown(upper, Some(users.first + metadata.uid()), Some(users.first + metadata.gid()))?;
                 }
             }
         }
     }
+
     Ok(rootfs)
 }

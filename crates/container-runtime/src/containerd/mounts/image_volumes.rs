@@ -29,40 +29,49 @@ impl Containerd {
         dir: &Path,
         users: Option<&UserNamespaceSpec>,
     ) -> Result<(), RuntimeError> {
-        let found = self.find_image(reference).await?;
-        let parent = found.ok_or_else(|| RuntimeError::ImageMissing(reference.to_owned()))?.chain;
+        let image = self.find_image(reference).await?;
+        let parent = image.ok_or_else(|| RuntimeError::ImageMissing(reference.to_owned()))?.chain;
 
         // The caller finds the views to release by their directories, so the directory must exist first.
         tokio::fs::create_dir_all(dir).await.map_err(RuntimeError::host("create an image's mount point"))?;
 
-        let snapshotter = self.snapshotter();
-        let key = name(key);
+        let mounts = self.create_view(key, parent).await?;
         let dir = dir.to_owned();
-        let labels = HashMap::from([(ROOT.to_owned(), clock::now().to_string())]);
-        let view = ViewSnapshotRequest { snapshotter: snapshotter.clone(), key: key.clone(), parent, labels };
-        let mut snapshots = SnapshotsClient::new(self.channel());
-        let mounts = match snapshots.view(self.request(view)).await {
-            Ok(made) => made.into_inner().mounts,
-            Err(status) if status.code() == Code::AlreadyExists => {
-                let there = snapshots.mounts(self.request(MountsRequest { snapshotter, key })).await;
-                there.map_err(self.call_error("find an image's snapshot view"))?.into_inner().mounts
-            }
-            Err(status) => return Err(self.call_error("create an image's snapshot view")(status)),
-        };
         let Some(users) = users.cloned() else {
             return blocking("mount an image", move || mount_all(&mounts, &dir)).await;
         };
-        let (pins, shown) = (self.shared.pins.clone(), dir.with_extension("layers"));
+
+        let pins = self.shared.pins.clone();
         blocking("mount an image", move || {
             pins.hold(&users)?;
-            let mounted = idmap_layers(&users, &shown, mounts).and_then(|mounts| mount_all(&mounts, &dir));
-            unmount_idmapped(&shown).and(mounted)
+
+            let layers_dir = dir.with_extension("layers");
+            let mounted = idmap_layers(&users, &layers_dir, mounts).and_then(|mounts| mount_all(&mounts, &dir));
+            unmount_idmapped(&layers_dir).and(mounted)
         })
         .await
     }
 
+    /// Creates a read-only snapshot of `parent` unless it exists, and returns its mounts.
+    async fn create_view(&self, key: &str, parent: String) -> Result<Vec<Mount>, RuntimeError> {
+        let snapshotter = self.snapshotter();
+        let key = snapshot_key(key);
+        let labels = HashMap::from([(ROOT.to_owned(), clock::now().to_string())]);
+        let view = ViewSnapshotRequest { snapshotter: snapshotter.clone(), key: key.clone(), parent, labels };
+
+        let mut snapshots = SnapshotsClient::new(self.channel());
+        match snapshots.view(self.request(view)).await {
+            Ok(response) => Ok(response.into_inner().mounts),
+            Err(status) if status.code() == Code::AlreadyExists => {
+                let response = snapshots.mounts(self.request(MountsRequest { snapshotter, key })).await;
+                Ok(response.map_err(self.call_error("find an image's snapshot view"))?.into_inner().mounts)
+            }
+            Err(status) => Err(self.call_error("create an image's snapshot view")(status)),
+        }
+    }
+
     pub(crate) async fn remove_view(&self, key: &str) -> Result<(), RuntimeError> {
-        let remove = RemoveSnapshotRequest { snapshotter: self.snapshotter(), key: name(key) };
+        let remove = RemoveSnapshotRequest { snapshotter: self.snapshotter(), key: snapshot_key(key) };
         match SnapshotsClient::new(self.channel()).remove(self.request(remove)).await {
             Err(status) if status.code() != Code::NotFound => {
                 Err(self.call_error("remove an image's snapshot view")(status))
@@ -73,20 +82,22 @@ impl Containerd {
 }
 
 /// Returns the snapshot key. The prefix avoids collisions with containers' snapshots.
-fn name(key: &str) -> String {
+fn snapshot_key(key: &str) -> String {
     format!("view/{key}")
 }
 
 fn mount_all(mounts: &[Mount], dir: &Path) -> std::io::Result<()> {
-    for one in mounts {
-        if one.r#type == "bind" {
-            mount(Some(one.source.as_str()), dir, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
+    for spec in mounts {
+        if spec.r#type == "bind" {
+            mount(Some(spec.source.as_str()), dir, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
             // The kernel ignores other flags on the initial bind mount.
             mount(None::<&str>, dir, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REMOUNT | FLAGS, None::<&str>)?;
             continue;
         }
-        let options: Vec<&str> = one.options.iter().map(String::as_str).filter(|option| *option != "ro").collect();
-        mount(Some(one.source.as_str()), dir, Some(one.r#type.as_str()), FLAGS, Some(options.join(",").as_str()))?;
+
+        let options: Vec<&str> = spec.options.iter().map(String::as_str).filter(|option| *option != "ro").collect();
+        mount(Some(spec.source.as_str()), dir, Some(spec.r#type.as_str()), FLAGS, Some(options.join(",").as_str()))?;
     }
+
     Ok(())
 }

@@ -51,6 +51,7 @@ impl ShimGroups {
     pub(crate) async fn leave(&self, id: &str) {
         let member = self.members.lock().get(id).map(|member| member.sandbox.clone());
         let Some(sandbox) = member else { return };
+
         let _no_joins = self.locks.lock(&sandbox).await;
         self.members.lock().remove(id);
     }
@@ -60,12 +61,15 @@ impl Containerd {
     /// Creates a container's task, under the shim of another container of its pod if there is one.
     pub(crate) async fn create_task(&self, record: &Record, create: CreateTaskRequest) -> Result<(), Status> {
         // Other shims group containers by their sandbox container.
-        let Some(sandbox) = record.labels.get(labels::SANDBOX_ID).filter(|_| !has_container(record)) else {
-            return self.tasks().create(self.request(create)).await.map(drop);
+        let sandbox = match record.labels.get(labels::SANDBOX_ID) {
+            Some(sandbox) if !has_container(record) => sandbox,
+            _ => return self.tasks().create(self.request(create)).await.map(drop),
         };
+
         let groups = &self.shared.shims;
         let _no_deletions = groups.locks.lock(sandbox).await;
         let group = groups.group_of(sandbox).unwrap_or_else(|| record.id.clone());
+
         self.set_group(record, &group).await?;
         self.tasks().create(self.request(create)).await?;
         groups.members.lock().insert(record.id.clone(), Member { sandbox: sandbox.clone(), group });
@@ -77,7 +81,9 @@ impl Containerd {
     /// containerd can leave the shim running if this call is cancelled, or overlaps another for the same task. The
     /// calls are therefore serialized, and each completes even if its caller is dropped.
     pub(crate) async fn delete_from_shim(&self, id: &str) -> Result<(), Status> {
-        let (this, container_id) = (self.clone(), id.to_owned());
+        let this = self.clone();
+        let container_id = id.to_owned();
+
         let deletion = tokio::spawn(async move {
             let _turn = this.shared.shims.deletions.lock(&container_id).await;
             this.shared.shims.leave(&container_id).await;
@@ -92,6 +98,7 @@ impl Containerd {
         if spec["annotations"][GROUP].as_str().unwrap_or(&record.id) == group {
             return Ok(());
         }
+
         spec["annotations"][GROUP] = group.into();
         let spec = Some(Any { type_url, value: spec.to_string().into_bytes() });
         let update = UpdateContainerRequest {

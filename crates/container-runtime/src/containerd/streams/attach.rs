@@ -10,8 +10,8 @@ use tokio::time::{Duration, timeout};
 
 use super::stdio::{ATTACH_SOCKET, STDIN};
 use crate::containerd::Containerd;
-use crate::containerd::tasks::{is_alive, is_gone};
-use crate::log::HEAD_BYTES;
+use crate::containerd::tasks::is_gone;
+use crate::log::{HEAD_BYTES, STDERR_FRAME};
 use crate::{ContainerId, Exec, ExecControl, RuntimeError, TerminalSize, labels};
 
 /// The buffer size of a stream, in bytes.
@@ -31,44 +31,38 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Containerd {
     pub(crate) async fn attach_container(&self, id: &ContainerId, stdin: bool) -> Result<Exec, RuntimeError> {
-        let record = self.existing(id).await?;
-        if !self.task(id.as_str()).await?.is_some_and(|task| is_alive(&task)) {
-            return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
-        }
-        let dir = self.streams(id.as_str());
-        let listening = UnixStream::connect(dir.join(ATTACH_SOCKET)).await;
-        let listening = listening.map_err(RuntimeError::host(format!("attach to container {id}")))?;
-        let ((stdout, output), (stderr, errors)) = (tokio::io::duplex(STREAM_BYTES), tokio::io::duplex(STREAM_BYTES));
-        let (on_greeting, greeted) = oneshot::channel();
-        let listening = AbortOnDrop(tokio::spawn(listen(listening, on_greeting, output, errors)));
-        let _ = timeout(GREETING_TIMEOUT, greeted).await;
+        let record = self.running_record(id).await?;
         let terminal = record.labels.contains_key(labels::TTY);
-        let (leaves, left) = oneshot::channel();
-        let input = match record.labels.get(labels::STDIN).filter(|_| stdin) {
-            Some(kind) => {
-                let sender = pipe::OpenOptions::new().open_sender(dir.join(STDIN));
-                let sender = sender.map_err(RuntimeError::host(format!("write to container {id}")))?;
-                let (ours, theirs) = tokio::io::duplex(STREAM_BYTES);
-                // A terminal has no end of input.
-                let end = if kind == labels::STDIN_ONCE && !terminal {
-                    InputEnd::CloseStdin
-                } else {
-                    InputEnd::Detach(leaves)
-                };
-                tokio::spawn(feed(self.clone(), id.to_string(), theirs, sender, end));
-                Some(Box::new(ours) as _)
-            }
-            None => None,
-        };
-        let (containerd, of) = (self.clone(), id.to_string());
+
+        let logger = UnixStream::connect(self.streams(id.as_str()).join(ATTACH_SOCKET)).await;
+        let logger = logger.map_err(RuntimeError::host(format!("attach to container {id}")))?;
+
+        let (stdout, output) = tokio::io::duplex(STREAM_BYTES);
+        let (stderr, errors) = tokio::io::duplex(STREAM_BYTES);
+        let (on_greeting, greeted) = oneshot::channel();
+        let listening = AbortOnDrop(tokio::spawn(listen(logger, on_greeting, output, errors)));
+        let _ = timeout(GREETING_TIMEOUT, greeted).await;
+
+        let (on_detach, detached) = oneshot::channel();
+        let mut input = None;
+        if stdin && let Some(mode) = record.labels.get(labels::STDIN) {
+            // A terminal has no end of input.
+            let closes_stdin = mode == labels::STDIN_ONCE && !terminal;
+            let end = if closes_stdin { InputEnd::CloseStdin } else { InputEnd::Detach(on_detach) };
+            input = Some(Box::new(self.forward_input(id, end)?) as _);
+        }
+
+        let containerd = self.clone();
+        let container = id.to_string();
         let exit = async move {
             let drain = tokio::select! {
-                ended = containerd.wait(&of) => ended.map(|()| DRAIN_TIMEOUT)?,
-                Ok(()) = left => DETACH_DRAIN_TIMEOUT,
+                exited = containerd.wait(&container) => exited.map(|()| DRAIN_TIMEOUT)?,
+                Ok(()) = detached => DETACH_DRAIN_TIMEOUT,
             };
-            let _ = timeout(drain, listening.until()).await;
+            let _ = timeout(drain, listening.join()).await;
             Ok(0)
         };
+
         Ok(Exec {
             stdin: input,
             stdout: Box::new(stdout),
@@ -77,13 +71,23 @@ impl Containerd {
             exit: Box::pin(exit),
         })
     }
+
+    /// Returns a stream whose bytes go to the container's stdin.
+    fn forward_input(&self, id: &ContainerId, end: InputEnd) -> Result<DuplexStream, RuntimeError> {
+        let fifo = pipe::OpenOptions::new().open_sender(self.streams(id.as_str()).join(STDIN));
+        let fifo = fifo.map_err(RuntimeError::host(format!("write to container {id}")))?;
+
+        let (writer, reader) = tokio::io::duplex(STREAM_BYTES);
+        tokio::spawn(feed(self.clone(), id.to_string(), reader, fifo, end));
+        Ok(writer)
+    }
 }
 
 /// A task that is aborted when its handle is dropped.
 struct AbortOnDrop(tokio::task::JoinHandle<()>);
 
 impl AbortOnDrop {
-    async fn until(mut self) {
+    async fn join(mut self) {
         let _ = (&mut self.0).await;
     }
 }
@@ -102,7 +106,8 @@ async fn listen(
     mut errors: DuplexStream,
 ) {
     let mut on_greeting = Some(on_greeting);
-    let mut part = Vec::new();
+    let mut payload = Vec::new();
+
     loop {
         let mut head = [0; HEAD_BYTES];
         if from.read_exact(&mut head).await.is_err() {
@@ -111,18 +116,21 @@ async fn listen(
         if let Some(on_greeting) = on_greeting.take() {
             let _ = on_greeting.send(()); // the caller may have stopped waiting
         }
-        let [number, length @ ..] = head;
+
+        let [stream, length @ ..] = head;
         let length = u32::from_be_bytes(length) as usize;
         if length > PART_BYTES_MAX {
             return;
         }
-        part.resize(length, 0);
-        if from.read_exact(&mut part).await.is_err() {
+
+        payload.resize(length, 0);
+        if from.read_exact(&mut payload).await.is_err() {
             return;
         }
-        let to = if number == 2 { &mut errors } else { &mut output };
+
+        let to = if stream == STDERR_FRAME { &mut errors } else { &mut output };
         // Ignore a reader that has gone away.
-        let _ = to.write_all(&part).await;
+        let _ = to.write_all(&payload).await;
     }
 }
 
@@ -139,6 +147,7 @@ async fn feed(containerd: Containerd, container: String, mut from: DuplexStream,
     // The copy fails once the container has exited.
     let _ = tokio::io::copy(&mut from, &mut to).await;
     drop(to);
+
     match end {
         InputEnd::CloseStdin => {
             let request =
@@ -146,7 +155,7 @@ async fn feed(containerd: Containerd, container: String, mut from: DuplexStream,
             let _ = containerd.tasks().close_io(request).await;
         }
         // The receiver may already be gone.
-        InputEnd::Detach(leaves) => drop(leaves.send(())),
+        InputEnd::Detach(on_detach) => drop(on_detach.send(())),
     }
 }
 

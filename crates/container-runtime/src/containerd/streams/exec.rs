@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::stdin::Stdin;
 use crate::containerd::Containerd;
 use crate::containerd::sandbox::blocking;
-use crate::containerd::tasks::{is_alive, is_gone};
+use crate::containerd::tasks::is_gone;
 use crate::{ContainerId, Exec, ExecControl, ExecSpec, RuntimeError, TerminalSize, oci};
 
 /// The type URL of a process spec.
@@ -48,15 +48,14 @@ struct Process {
 
 impl Containerd {
     pub(crate) async fn run_exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<Exec, RuntimeError> {
-        let record = self.existing(id).await?;
-        if !self.task(id.as_str()).await?.is_some_and(|task| is_alive(&task)) {
-            return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
-        }
+        let record = self.running_record(id).await?;
         let process_spec = oci::exec(&crate::containerd::stored_spec(&record), spec)?;
+
         let unique = format!("{}-{}", clock::now().as_nanosecond(), SEQUENCE.fetch_add(1, Ordering::Relaxed));
         let dir = self.shared.config.state.join("exec").join(&unique);
         let process =
             Process { containerd: self.clone(), container: id.to_string(), id: format!("exec-{unique}"), dir };
+
         match process.start(spec, process_spec.to_string().into_bytes()).await {
             Ok(streams) => Ok(process.watch(streams)),
             Err(error) => {
@@ -76,13 +75,14 @@ struct Streams {
 
 impl Process {
     async fn start(&self, spec: &ExecSpec, process_spec: Vec<u8>) -> Result<Streams, RuntimeError> {
-        let (dir, stdin, stderr) = (self.dir.clone(), spec.stdin, !spec.tty);
-        let fifo = |name: &str, enabled: bool| match enabled {
-            true => self.dir.join(name).display().to_string(),
-            false => String::new(),
-        };
+        let dir = self.dir.clone();
+        let stdin = spec.stdin;
+        let stderr = !spec.tty;
         blocking("create a command's streams", move || make_fifos(&dir, stdin, stderr)).await?;
         let streams = self.open(stdin, stderr).map_err(RuntimeError::host("open a command's streams"))?;
+
+        let fifo =
+            |name: &str, enabled: bool| if enabled { self.dir.join(name).display().to_string() } else { String::new() };
         let exec = ExecProcessRequest {
             container_id: self.container.clone(),
             stdin: fifo("stdin", stdin),
@@ -92,15 +92,15 @@ impl Process {
             spec: Some(Any { type_url: PROCESS_TYPE.to_owned(), value: process_spec }),
             exec_id: self.id.clone(),
         };
+
         let containerd = &self.containerd;
-        containerd
-            .tasks()
-            .exec(containerd.request(exec))
-            .await
-            .map_err(containerd.call_error("create an exec process"))?;
+        let created = containerd.tasks().exec(containerd.request(exec)).await;
+        created.map_err(containerd.call_error("create an exec process"))?;
+
         let start = StartRequest { container_id: self.container.clone(), exec_id: self.id.clone() };
         let started = containerd.tasks().start(containerd.request(start)).await;
         started.map_err(|status| RuntimeError::Exec { message: status.message().to_owned() })?;
+
         Ok(streams)
     }
 
@@ -109,70 +109,80 @@ impl Process {
     fn open(&self, stdin: bool, stderr: bool) -> io::Result<Streams> {
         let receiver = |name: &str| pipe::OpenOptions::new().open_receiver(self.dir.join(name));
         Ok(Streams {
-            stdin: stdin.then(|| Stdin::open(self.dir.join("stdin"))).transpose()?,
+            stdin: if stdin { Some(Stdin::open(self.dir.join("stdin"))?) } else { None },
             stdout: receiver("stdout")?,
-            stderr: stderr.then(|| receiver("stderr")).transpose()?,
+            stderr: if stderr { Some(receiver("stderr")?) } else { None },
         })
     }
 
+    /// Hands the streams to the caller, and spawns the task that waits for the process and cleans up after it.
     fn watch(self, streams: Streams) -> Exec {
+        let mut stdin = None;
+        let mut pump = None;
+        if let Some(fifo) = streams.stdin {
+            let (writer, reader) = tokio::io::duplex(STDIN_BYTES);
+            stdin = Some(writer);
+            pump = Some(tokio::spawn(self.clone().pump(reader, fifo)).abort_handle());
+        }
+
         // Nothing is sent on this channel. It closes when all readers are dropped.
-        let (reading, read) = mpsc::channel(1);
-        let stdin = streams.stdin.map(|fifo| {
-            let (ours, theirs) = tokio::io::duplex(STDIN_BYTES);
-            let pump = tokio::spawn(self.clone().pump(theirs, fifo)).abort_handle();
-            (ours, pump)
-        });
-        let (stdin, pump) = stdin.unzip();
+        let (reading, readers_dropped) = mpsc::channel(1);
+        let stderr = streams.stderr.map(|inner| Tracked { inner, _reading: reading.clone() });
+        let stdout = Tracked { inner: streams.stdout, _reading: reading };
+
         let (exited, exit) = oneshot::channel();
-        let (keep, dropped) = oneshot::channel::<()>();
+        let (kill_on_drop, abandoned) = oneshot::channel();
         let control = Control(self.clone());
-        let tracked = |inner| Tracked { inner, _reading: reading.clone() };
-        let (stdout, stderr) = (tracked(streams.stdout), streams.stderr.map(tracked));
-        drop(reading);
         tokio::spawn(async move {
-            let ended = tokio::select! {
-                ended = self.wait() => ended,
-                _ = dropped => {
-                    self.kill().await;
-                    self.wait().await
-                }
-            };
+            let result = self.wait_or_kill(abandoned).await;
             if let Some(pump) = pump {
                 pump.abort();
             }
+
             // The caller may be gone.
-            let _ = exited.send(ended);
-            self.drain(read).await;
+            let _ = exited.send(result);
+            self.drain(readers_dropped).await;
             self.clean().await;
         });
+
         Exec {
             stdin: stdin.map(|stdin: DuplexStream| Box::new(stdin) as _),
             stdout: Box::new(stdout),
             stderr: stderr.map(|stderr| Box::new(stderr) as _),
             control: Box::new(control),
             exit: Box::pin(async move {
-                let ended = exit.await;
-                drop(keep);
-                ended.unwrap_or_else(|_| Err(RuntimeError::Exec { message: "the exec task was cancelled".to_owned() }))
+                let result = exit.await;
+                drop(kill_on_drop);
+                result.unwrap_or_else(|_| Err(RuntimeError::Exec { message: "the exec task was cancelled".to_owned() }))
             }),
+        }
+    }
+
+    /// Waits for the exit code. Kills the process if the caller stops waiting for it.
+    async fn wait_or_kill(&self, abandoned: oneshot::Receiver<()>) -> Result<i32, RuntimeError> {
+        tokio::select! {
+            result = self.wait() => result,
+            _ = abandoned => {
+                self.kill().await;
+                self.wait().await
+            }
         }
     }
 
     async fn wait(&self) -> Result<i32, RuntimeError> {
         let request = WaitRequest { container_id: self.container.clone(), exec_id: self.id.clone() };
         let request = self.containerd.request_without_timeout(request);
-        let ended =
+        let response =
             self.containerd.tasks().wait(request).await.map_err(self.containerd.call_error("wait for a command"))?;
-        Ok(i32::try_from(ended.into_inner().exit_status).unwrap_or(i32::MAX))
+        Ok(i32::try_from(response.into_inner().exit_status).unwrap_or(i32::MAX))
     }
 
     async fn kill(&self) {
         let signal = nix::sys::signal::Signal::SIGKILL as u32;
-        let (container_id, exec_id) = (self.container.clone(), self.id.clone());
-        let request = self.containerd.request(KillRequest { container_id, exec_id, signal, all: false });
+        let kill = KillRequest { container_id: self.container.clone(), exec_id: self.id.clone(), signal, all: false };
+
         // The process may already have exited.
-        let _ = self.containerd.tasks().kill(request).await;
+        let _ = self.containerd.tasks().kill(self.containerd.request(kill)).await;
     }
 
     async fn pump(self, mut from: DuplexStream, stdin: Stdin) {
@@ -180,21 +190,21 @@ impl Process {
         if let Ok(mut to) = stdin.connect().await {
             let _ = tokio::io::copy(&mut from, &mut to).await;
         }
-        let (container_id, exec_id) = (self.container.clone(), self.id.clone());
-        let request = self.containerd.request(CloseIoRequest { container_id, exec_id, stdin: true });
-        let _ = self.containerd.tasks().close_io(request).await;
+
+        let close = CloseIoRequest { container_id: self.container.clone(), exec_id: self.id.clone(), stdin: true };
+        let _ = self.containerd.tasks().close_io(self.containerd.request(close)).await;
     }
 
     /// Waits for the readers to finish, because the shim discards buffered output when the process is deleted.
-    async fn drain(&self, mut read: mpsc::Receiver<()>) {
-        let _ = timeout(DRAIN_TIMEOUT, read.recv()).await;
+    async fn drain(&self, mut readers_dropped: mpsc::Receiver<()>) {
+        let _ = timeout(DRAIN_TIMEOUT, readers_dropped.recv()).await;
     }
 
     /// Deletes the process and its FIFOs. Anything left over disappears with the container or at the next boot.
     async fn clean(&self) {
-        let (container_id, exec_id) = (self.container.clone(), self.id.clone());
-        let request = self.containerd.request(DeleteProcessRequest { container_id, exec_id });
-        let _ = self.containerd.tasks().delete_process(request).await;
+        let delete = DeleteProcessRequest { container_id: self.container.clone(), exec_id: self.id.clone() };
+        let _ = self.containerd.tasks().delete_process(self.containerd.request(delete)).await;
+
         let dir = self.dir.clone();
         let _ = blocking("remove a command's streams", move || fs::remove_dir_all(dir)).await;
     }
@@ -202,9 +212,16 @@ impl Process {
 
 fn make_fifos(dir: &Path, stdin: bool, stderr: bool) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    for (name, _) in [("stdin", stdin), ("stdout", true), ("stderr", stderr)].iter().filter(|(_, enabled)| *enabled) {
-        mkfifo(&dir.join(name), Mode::S_IRUSR | Mode::S_IWUSR)?;
+
+    let create = |name: &str| mkfifo(&dir.join(name), Mode::S_IRUSR | Mode::S_IWUSR);
+    if stdin {
+        create("stdin")?;
     }
+    create("stdout")?;
+    if stderr {
+        create("stderr")?;
+    }
+
     Ok(())
 }
 

@@ -59,18 +59,25 @@ impl IdlePipe {
 impl Containerd {
     /// Creates a container's FIFOs and starts logging them. Their directory also shows that a start was attempted.
     pub(crate) async fn create_stdio(&self, record: &Record) -> Result<TaskStdio, RuntimeError> {
-        let (dir, logs) = (self.streams(&record.id), self.shared.logs.clone());
+        let dir = self.streams(&record.id);
         let Some(log) = record.labels.get(labels::LOG_PATH) else {
             let create = move || fs::create_dir_all(dir).map(|()| TaskStdio::default());
             return blocking("create a container's streams", create).await;
         };
+
+        let mut config = LogConfig { attach_socket: Some(dir.join(ATTACH_SOCKET)), ..LogConfig::new(log.into()) };
+        if let Some(limits) = record.labels.get(labels::LOG_LIMITS)
+            && let Some((bytes, files)) = limits.split_once('/')
+            && let Ok(bytes) = bytes.parse()
+            && let Ok(files) = files.parse()
+        {
+            config.bytes_max = bytes;
+            config.files_max = files;
+        }
+
         let terminal = record.labels.contains_key(labels::TTY);
         let has_stdin = record.labels.contains_key(labels::STDIN);
-        let mut config = LogConfig { attach_socket: Some(dir.join(ATTACH_SOCKET)), ..LogConfig::new(log.into()) };
-        let limits = record.labels.get(labels::LOG_LIMITS).and_then(|limits| limits.split_once('/'));
-        if let Some((Ok(bytes), Ok(files))) = limits.map(|(bytes, files)| (bytes.parse(), files.parse())) {
-            (config.bytes_max, config.files_max) = (bytes, files);
-        }
+        let logs = self.shared.logs.clone();
         blocking("create a container's streams", move || {
             fs::create_dir_all(&dir)?;
             let [stdout, stderr] = FIFOS.map(|name| dir.join(name));
@@ -79,6 +86,7 @@ impl Containerd {
                 stdout: create_fifo(&stdout)?,
                 stderr: if terminal { String::new() } else { create_fifo(&stderr)? },
             };
+
             config.input = Some([stdout, if terminal { "/dev/null".into() } else { stderr }]);
             logs.start(&dir, &config)?;
             Ok(stdio)
@@ -86,6 +94,7 @@ impl Containerd {
         .await
     }
 
+    /// Returns the directory of a container's streams.
     pub(crate) fn streams(&self, id: &str) -> PathBuf {
         self.shared.config.state.join(ROOT).join(id.get(..SHORT_ID).unwrap_or(id))
     }
@@ -100,7 +109,9 @@ impl Containerd {
     /// Completes the log of a container that has no task, and removes its streams. Anything left over disappears at the
     /// next boot.
     pub(crate) async fn remove_streams(&self, id: &str) {
-        let (dir, logs) = (self.streams(id), self.shared.logs.clone());
+        let dir = self.streams(id);
+        let logs = self.shared.logs.clone();
+
         let removed = spawn_blocking(move || logs.finish(&dir).and_then(|()| fs::remove_dir_all(dir)));
         if timeout(FLUSH_TIMEOUT, removed).await.is_err() {
             tracing::warn!(container = id, "the log of an exited container is still being written");

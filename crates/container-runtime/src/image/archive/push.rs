@@ -33,49 +33,82 @@ pub struct PlatformImage {
 /// # Errors
 /// The error names what is wrong with the archive.
 pub fn read_archive(archive: impl Read + Seek) -> Result<ArchiveImages, ArchiveError> {
-    let (mut tar, mut images) = (Tar::new(archive)?, ArchiveImages::new());
-    let too_many = || damaged("list of images", "is too long");
-    if let Some(index) = tar.json::<Index>("index.json")? {
-        let mut budget = MANIFESTS_MAX;
-        for entry in &index.manifests {
-            let mut platforms = BTreeMap::new();
-            collect(&mut tar, entry, 0, &mut budget, &mut platforms)?;
-            platforms.into_iter().try_for_each(|platform| add(&mut images, entry.image_name(), platform))?;
-        }
+    let mut tar = Tar::new(archive)?;
+    let images = if let Some(index) = tar.json::<Index>("index.json")? {
+        read_layout(&mut tar, &index)?
     } else if let Some(saved) = tar.json::<Vec<DockerSaveEntry>>("manifest.json")? {
-        if saved.len() > IMAGES_MAX {
-            return Err(too_many());
-        }
-        for entry in &saved {
-            let image = docker(&mut tar, entry)?;
-            let blobs = ManifestBlobs::parse(&image.manifest_bytes)?;
-            let architecture = blobs.architecture(&image.config_bytes)?;
-            let layers = blobs.layers.into_iter().zip(image.layers).collect();
-            let (manifest, config) = (image.manifest_bytes, image.config_bytes);
-            let platform = (architecture, PlatformImage { digest: Digest::of(&manifest), manifest, config, layers });
-            let unnamed = image.names.is_empty().then_some(None);
-            for name in image.names.into_iter().map(Some).chain(unnamed) {
-                add(&mut images, name, platform.clone())?;
-            }
-        }
+        read_docker_save(&mut tar, &saved)?
     } else {
         return Err(ArchiveError::Unknown);
-    }
+    };
+
     if images.is_empty() { Err(ArchiveError::NoLinuxImage) } else { Ok(images) }
 }
 
+fn read_layout(tar: &mut Tar<impl Read + Seek>, index: &Index) -> Result<ArchiveImages, ArchiveError> {
+    let mut images = ArchiveImages::new();
+    let mut budget = MANIFESTS_MAX;
+
+    for entry in &index.manifests {
+        let mut platforms = BTreeMap::new();
+        collect(tar, entry, 0, &mut budget, &mut platforms)?;
+        for (architecture, image) in &platforms {
+            add(&mut images, entry.image_name(), architecture, image)?;
+        }
+    }
+
+    Ok(images)
+}
+
+fn read_docker_save(tar: &mut Tar<impl Read + Seek>, saved: &[DockerSaveEntry]) -> Result<ArchiveImages, ArchiveError> {
+    if saved.len() > IMAGES_MAX {
+        return Err(too_many_images());
+    }
+
+    let mut images = ArchiveImages::new();
+    for entry in saved {
+        let archived = docker(tar, entry)?;
+        let blobs = ManifestBlobs::parse(&archived.manifest_bytes)?;
+        let architecture = blobs.architecture(&archived.config_bytes)?;
+        let image = PlatformImage {
+            digest: Digest::of(&archived.manifest_bytes),
+            manifest: archived.manifest_bytes,
+            config: archived.config_bytes,
+            layers: blobs.layers.into_iter().zip(archived.layers).collect(),
+        };
+
+        if archived.names.is_empty() {
+            add(&mut images, None, &architecture, &image)?;
+        }
+        for name in archived.names {
+            add(&mut images, Some(name), &architecture, &image)?;
+        }
+    }
+
+    Ok(images)
+}
+
+fn too_many_images() -> ArchiveError {
+    damaged("list of images", "is too long")
+}
+
+/// Adds an image. Fails if its name and architecture already refer to another.
 fn add(
     images: &mut ArchiveImages,
     name: Option<String>,
-    (architecture, image): (String, PlatformImage),
+    architecture: &str,
+    image: &PlatformImage,
 ) -> Result<(), ArchiveError> {
-    let known = images.entry(name.clone()).or_default().entry(architecture).or_insert_with(|| image.clone());
-    match (known.digest == image.digest, name) {
-        (true, _) if images.len() > IMAGES_MAX => Err(damaged("list of images", "is too long")),
-        (true, _) => Ok(()),
-        (false, Some(name)) => Err(damaged(&format!("name {name}"), "refers to several images")),
-        (false, None) => Err(ArchiveError::Nameless),
+    let platforms = images.entry(name.clone()).or_default();
+    let listed = platforms.entry(architecture.to_owned()).or_insert_with(|| image.clone());
+    if listed.digest != image.digest {
+        return Err(match name {
+            Some(name) => damaged(&format!("name {name}"), "refers to several images"),
+            None => ArchiveError::Nameless,
+        });
     }
+
+    if images.len() > IMAGES_MAX { Err(too_many_images()) } else { Ok(()) }
 }
 
 /// Collects the images below an entry of an OCI layout. As in a pull, an architecture's baseline is preferred.
@@ -94,7 +127,8 @@ fn collect(
     if depth > 0 && tar.find(&blob_path(&entry.digest)).is_none() {
         return Ok(());
     }
-    *budget = budget.checked_sub(1).ok_or_else(|| damaged("list of images", "is too long"))?;
+
+    *budget = budget.checked_sub(1).ok_or_else(too_many_images)?;
     let manifest = tar.blob(&entry.digest)?;
     if entry.is_index() {
         if depth + 1 == DEPTH_MAX {
@@ -105,14 +139,17 @@ fn collect(
         index.manifests.sort_by_key(|entry| entry.platform.as_ref().is_none_or(Platform::has_cpu_level));
         return index.manifests.iter().try_for_each(|entry| collect(tar, entry, depth + 1, budget, platforms));
     }
+
     let blobs = ManifestBlobs::parse(&manifest)?;
     let config = tar.blob(blobs.config.digest.as_str())?;
     let architecture = blobs.architecture(&config)?;
-    let locate = |layer: Blob| match tar.locate(&blob_path(layer.digest.as_str()))? {
-        (offset, size) if size == layer.size => Ok((layer, offset)),
-        _ => Err(damaged(layer.digest.as_str(), "has the wrong size")),
-    };
-    let layers = blobs.layers.into_iter().map(locate).collect::<Result<_, _>>()?;
+
+    let mut layers = Vec::new();
+    for layer in blobs.layers {
+        let offset = tar.layer_offset(layer.digest.as_str(), layer.size)?;
+        layers.push((layer, offset));
+    }
+
     platforms.entry(architecture).or_insert(PlatformImage { digest: Digest::of(&manifest), manifest, config, layers });
     Ok(())
 }

@@ -80,8 +80,10 @@ impl PullSecrets {
     pub fn find(&self, reference: &str) -> Vec<Credentials> {
         let Ok(full_ref) = full(reference) else { return Vec::new() };
         let (host, path) = full_ref.split_once('/').unwrap_or((&full_ref, ""));
+
         let is_match = |entry: &&Entry| host_matches(&entry.host, host) && path_matches(&entry.path, path);
         let mut matching: Vec<&Entry> = self.entries.iter().filter(is_match).collect();
+
         // As upstream, sort in reverse so that longer names come first. The sort is stable, so earlier Secrets win
         // ties.
         matching.sort_by_key(|entry| std::cmp::Reverse((&entry.host, &entry.path)));
@@ -103,19 +105,25 @@ fn entry(registry: &str, auth: Auth) -> Option<Entry> {
         Some((username, password)) => (username.to_owned(), password.trim_end_matches('\0').to_owned()),
         None => (auth.username, auth.password),
     };
+
     let identity_token = Some(auth.identitytoken).filter(|token| !token.is_empty());
-    let is_empty = username.is_empty() && password.is_empty() && identity_token.is_none();
+    if username.is_empty() && password.is_empty() && identity_token.is_none() {
+        return None;
+    }
+
     let credentials = Credentials { username, password, identity_token };
-    (!is_empty).then(|| Entry { host: host.to_owned(), path: path.to_owned(), credentials })
+    Some(Entry { host: host.to_owned(), path: path.to_owned(), credentials })
 }
 
 /// Matches a host against a pattern, where `*` matches all or part of one label.
 fn host_matches(pattern: &str, host: &str) -> bool {
-    let (pattern, ours) = pattern.split_once(':').unwrap_or((pattern, ""));
+    let (pattern, pattern_port) = pattern.split_once(':').unwrap_or((pattern, ""));
     let (host, port) = host.split_once(':').unwrap_or((host, ""));
-    let (patterns, labels): (Vec<_>, Vec<_>) = (pattern.split('.').collect(), host.split('.').collect());
-    let is_match = || patterns.iter().zip(&labels).all(|(pattern, label)| label_matches(pattern, label));
-    ours == port && patterns.len() == labels.len() && is_match()
+    if pattern_port != port || pattern.split('.').count() != host.split('.').count() {
+        return false;
+    }
+
+    pattern.split('.').zip(host.split('.')).all(|(pattern, label)| label_matches(pattern, label))
 }
 
 fn label_matches(pattern: &str, label: &str) -> bool {

@@ -9,10 +9,11 @@ use std::{fs, io};
 use http::{HeaderName, HeaderValue, Uri};
 use http_client::Origin;
 use jiff::SignedDuration;
-use toml_edit::{DocumentMut, Item, TableLike};
+use toml_edit::{DocumentMut, Item, TableLike, TomlError};
 
 /// Docker Hub's name and its actual host.
-const DOCKER: (&str, &str) = ("docker.io", "registry-1.docker.io");
+const DOCKER_NAME: &str = "docker.io";
+const DOCKER_HOST: &str = "registry-1.docker.io";
 
 /// The directory for registries without their own configuration.
 const DEFAULT: &str = "_default";
@@ -38,20 +39,45 @@ pub(super) struct RegistryHost {
 pub(super) struct TlsSettings {
     /// CA files to trust in addition to the system's.
     pub(super) ca_files: Vec<PathBuf>,
-    /// The client certificate and key. If the key is `None`, both are in one file.
-    pub(super) identity: Option<(PathBuf, Option<PathBuf>)>,
+    pub(super) identity: Option<ClientIdentity>,
     pub(super) skip_verify: bool,
+}
+
+/// The files of a client certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ClientIdentity {
+    pub(super) certificate: PathBuf,
+    /// `None` if the key is in the certificate's file.
+    pub(super) key: Option<PathBuf>,
+}
+
+/// The reason why a `hosts.toml` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum HostsError {
+    #[error("{}", .0.message())]
+    Syntax(TomlError),
+    #[error("host {0:?} has no settings")]
+    NoSettings(String),
+    #[error("{0:?} is not a valid URL")]
+    Url(String),
+    #[error("dial_timeout: expected a duration such as \"1s\"")]
+    DialTimeout,
+    #[error("{0:?} is not a valid header name")]
+    HeaderName(String),
+    #[error("header {0}: invalid value")]
+    HeaderValue(HeaderName),
 }
 
 /// Returns the hosts to try for a registry, in order. The registry itself is last.
 pub(super) fn of(dirs: &[PathBuf], registry: &str) -> io::Result<Vec<RegistryHost>> {
     let names = names(registry);
-    let found = dirs.iter().flat_map(|dir| names.iter().map(move |name| dir.join(name)));
-    let Some(dir) = found.into_iter().find(|dir| dir.is_dir()) else { return Ok(vec![default_host(registry)]) };
+    let mut candidates = dirs.iter().flat_map(|dir| names.iter().map(move |name| dir.join(name)));
+    let Some(dir) = candidates.find(|dir| dir.is_dir()) else { return Ok(vec![default_host(registry)]) };
+
     let file = dir.join("hosts.toml");
     match fs::read_to_string(&file) {
         Ok(text) => read(&text, &dir, registry)
-            .map_err(|why| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", file.display()))),
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", file.display()))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             Ok(vec![RegistryHost { trust: docker(&dir)?, ..default_host(registry) }])
         }
@@ -61,13 +87,19 @@ pub(super) fn of(dirs: &[PathBuf], registry: &str) -> io::Result<Vec<RegistryHos
 
 /// Returns the possible directory names for a registry.
 fn names(registry: &str) -> Vec<String> {
-    let port = registry.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
-    let with_port = port.map(|(host, port)| format!("{host}_{port}_"));
-    with_port.into_iter().chain([registry.to_owned(), DEFAULT.to_owned()]).collect()
+    let mut names = Vec::new();
+    if let Some((host, port)) = registry.rsplit_once(':')
+        && port.bytes().all(|byte| byte.is_ascii_digit())
+    {
+        names.push(format!("{host}_{port}_"));
+    }
+
+    names.extend([registry.to_owned(), DEFAULT.to_owned()]);
+    names
 }
 
 fn default_host(registry: &str) -> RegistryHost {
-    let host = if registry == DOCKER.0 { DOCKER.1 } else { registry };
+    let host = if registry == DOCKER_NAME { DOCKER_HOST } else { registry };
     // As in other runtimes, a loopback registry uses plain HTTP.
     let scheme = if is_loopback(host) { "http" } else { "https" };
     RegistryHost { base: format!("{scheme}://{host}/v2"), resolves: true, pulls: true, ..RegistryHost::default() }
@@ -81,82 +113,111 @@ fn is_loopback(host: &str) -> bool {
 /// Returns whether a base URL names a host other than the registry.
 fn is_other_host(base: &str, registry: &str) -> bool {
     let host = base.split('/').nth(2).unwrap_or_default();
-    host != registry && (registry, host) != DOCKER
+    let is_docker_hub = registry == DOCKER_NAME && host == DOCKER_HOST;
+    host != registry && !is_docker_hub
 }
 
-fn dial_timeout(item: &Item) -> Result<Duration, &'static str> {
-    let timeout = item.as_str().and_then(|text| text.parse::<SignedDuration>().ok()?.try_into().ok());
-    timeout.ok_or("dial_timeout: expected a duration such as \"1s\"")
-}
+/// Reads `dial_timeout`. Zero counts as unset.
+fn dial_timeout(table: &dyn TableLike) -> Result<Option<Duration>, HostsError> {
+    let Some(item) = table.get("dial_timeout") else { return Ok(None) };
 
-fn read(text: &str, dir: &Path, registry: &str) -> Result<Vec<RegistryHost>, String> {
-    let document: DocumentMut = text.parse().map_err(|error: toml_edit::TomlError| error.message().to_owned())?;
-    let mut all = Vec::new();
-    for (address, item) in document.get("host").and_then(Item::as_table_like).into_iter().flat_map(|hosts| hosts.iter())
-    {
-        let table = item.as_table_like().ok_or_else(|| format!("host {address:?} has no settings"))?;
-        all.push(RegistryHost { is_mirror: true, ..host(address, table, dir)? });
+    match item.as_str().and_then(|text| text.parse::<SignedDuration>().ok()?.try_into().ok()) {
+        None => Err(HostsError::DialTimeout),
+        Some(Duration::ZERO) => Ok(None),
+        timeout => Ok(timeout),
     }
-    let own = match document.get("server").and_then(Item::as_str) {
-        Some(server) => host(server, document.as_table(), dir)?,
-        None => RegistryHost {
-            base: default_host(registry).base,
-            ..host(&default_host(registry).base, document.as_table(), dir)?
-        },
-    };
-    all.push(RegistryHost { is_mirror: is_other_host(&own.base, registry), ..own });
-    Ok(all)
 }
 
-fn host(address: &str, table: &dyn TableLike, dir: &Path) -> Result<RegistryHost, String> {
-    let is = |name: &str| table.get(name).and_then(Item::as_bool).unwrap_or_default();
-    let url = if address.contains("://") { address.to_owned() } else { format!("https://{address}") };
-    let url = url.trim_end_matches('/');
-    let ready = is("override_path") || url.ends_with("/v2");
-    let base = if ready { url.to_owned() } else { format!("{url}/v2") };
-    base.parse::<Uri>().map_err(|_| format!("{address:?} is not a valid URL"))?;
-    let can = |name: &str| {
-        table
-            .get("capabilities")
-            .is_none_or(|all| texts(all).iter().any(|capability| capability.eq_ignore_ascii_case(name)))
-    };
-    let file = |name: String| dir.join(name);
-    let identity = table.get("client").and_then(|client| match client.as_array()?.get(0)? {
-        pair if pair.is_array() => {
-            let pair: Vec<String> = pair.as_array()?.iter().filter_map(|one| one.as_str().map(str::to_owned)).collect();
-            Some((file(pair.first()?.clone()), pair.get(1).filter(|key| !key.is_empty()).cloned().map(file)))
+fn read(text: &str, dir: &Path, registry: &str) -> Result<Vec<RegistryHost>, HostsError> {
+    let document: DocumentMut = text.parse().map_err(HostsError::Syntax)?;
+
+    let mut hosts = Vec::new();
+    if let Some(mirrors) = document.get("host").and_then(Item::as_table_like) {
+        for (address, item) in mirrors.iter() {
+            let table = item.as_table_like().ok_or_else(|| HostsError::NoSettings(address.to_owned()))?;
+            hosts.push(RegistryHost { is_mirror: true, ..host(address, table, dir)? });
         }
-        one => Some((file(one.as_str()?.to_owned()), None)),
-    });
-    let single = table.get("client").and_then(Item::as_str).map(|one| (file(one.to_owned()), None));
+    }
+
+    let default = default_host(registry);
+    let address = document.get("server").and_then(Item::as_str).unwrap_or(&default.base);
+    let server = host(address, document.as_table(), dir)?;
+    hosts.push(RegistryHost { is_mirror: is_other_host(&server.base, registry), ..server });
+
+    Ok(hosts)
+}
+
+fn host(address: &str, table: &dyn TableLike, dir: &Path) -> Result<RegistryHost, HostsError> {
+    let flag = |name: &str| table.get(name).and_then(Item::as_bool).unwrap_or_default();
+    let ca_files = table.get("ca").map(texts).unwrap_or_default();
+
     Ok(RegistryHost {
-        base,
+        base: base_url(address, flag("override_path"))?,
         is_mirror: false,
-        resolves: can("resolve"),
-        pulls: can("pull"),
-        dial_timeout: table.get("dial_timeout").map(dial_timeout).transpose()?.filter(|timeout| !timeout.is_zero()),
+        resolves: has_capability(table, "resolve"),
+        pulls: has_capability(table, "pull"),
+        dial_timeout: dial_timeout(table)?,
         trust: TlsSettings {
-            ca_files: table.get("ca").map(texts).unwrap_or_default().into_iter().map(file).collect(),
-            identity: identity.or(single),
-            skip_verify: is("skip_verify"),
+            ca_files: ca_files.into_iter().map(|name| dir.join(name)).collect(),
+            identity: table.get("client").and_then(|client| client_identity(client, dir)),
+            skip_verify: flag("skip_verify"),
         },
-        headers: table.get("header").and_then(Item::as_table_like).map(headers).transpose()?.unwrap_or_default(),
+        headers: headers(table)?,
     })
 }
 
-/// Reads a string or a list of strings.
-fn texts(item: &Item) -> Vec<String> {
-    let list = item.as_array().into_iter().flatten().filter_map(|one| one.as_str().map(str::to_owned));
-    item.as_str().map(str::to_owned).into_iter().chain(list).collect()
+fn base_url(address: &str, override_path: bool) -> Result<String, HostsError> {
+    let url = if address.contains("://") { address.to_owned() } else { format!("https://{address}") };
+    let url = url.trim_end_matches('/');
+
+    let base = if override_path || url.ends_with("/v2") { url.to_owned() } else { format!("{url}/v2") };
+    base.parse::<Uri>().map_err(|_| HostsError::Url(address.to_owned()))?;
+    Ok(base)
 }
 
-fn headers(table: &dyn TableLike) -> Result<Vec<(HeaderName, HeaderValue)>, String> {
-    let header = |(name, values): (&str, &Item)| {
-        let name = HeaderName::try_from(name).map_err(|_| format!("{name:?} is not a valid header name"))?;
-        let value = |value: String| HeaderValue::try_from(value).map_err(|_| format!("header {name}: invalid value"));
-        texts(values).into_iter().map(|text| Ok((name.clone(), value(text)?))).collect::<Result<Vec<_>, String>>()
+/// A host without a list of capabilities has all of them.
+fn has_capability(table: &dyn TableLike, name: &str) -> bool {
+    let Some(capabilities) = table.get("capabilities") else { return true };
+    texts(capabilities).iter().any(|capability| capability.eq_ignore_ascii_case(name))
+}
+
+/// Reads `client`: a file, or a list of files or of `[certificate, key]` pairs. Only the first entry is used.
+fn client_identity(client: &Item, dir: &Path) -> Option<ClientIdentity> {
+    let entry = match client.as_array() {
+        Some(entries) => entries.get(0)?,
+        None => client.as_value()?,
     };
-    Ok(table.iter().map(header).collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
+    if let Some(file) = entry.as_str() {
+        return Some(ClientIdentity { certificate: dir.join(file), key: None });
+    }
+
+    let mut files = entry.as_array()?.iter().filter_map(|file| file.as_str());
+    let certificate = dir.join(files.next()?);
+    let key = files.next().filter(|key| !key.is_empty()).map(|key| dir.join(key));
+    Some(ClientIdentity { certificate, key })
+}
+
+/// Reads a string or a list of strings.
+fn texts(item: &Item) -> Vec<&str> {
+    match item.as_array() {
+        Some(list) => list.iter().filter_map(|value| value.as_str()).collect(),
+        None => Vec::from_iter(item.as_str()),
+    }
+}
+
+fn headers(table: &dyn TableLike) -> Result<Vec<(HeaderName, HeaderValue)>, HostsError> {
+    let Some(entries) = table.get("header").and_then(Item::as_table_like) else { return Ok(Vec::new()) };
+
+    let mut headers = Vec::new();
+    for (name, values) in entries.iter() {
+        let name = HeaderName::try_from(name).map_err(|_| HostsError::HeaderName(name.to_owned()))?;
+        for text in texts(values) {
+            let value = HeaderValue::try_from(text).map_err(|_| HostsError::HeaderValue(name.clone()))?;
+            headers.push((name.clone(), value));
+        }
+    }
+
+    Ok(headers)
 }
 
 /// Reads Docker's layout: CAs are `*.crt`, and a client certificate is `*.cert` with `*.key`.
@@ -164,12 +225,15 @@ fn docker(dir: &Path) -> io::Result<TlsSettings> {
     let mut trust = TlsSettings::default();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        match path.extension().and_then(|end| end.to_str()) {
+        match path.extension().and_then(|extension| extension.to_str()) {
             Some("crt") => trust.ca_files.push(path),
-            Some("cert") => trust.identity = Some((path.clone(), Some(path.with_extension("key")))),
+            Some("cert") => {
+                trust.identity = Some(ClientIdentity { key: Some(path.with_extension("key")), certificate: path })
+            }
             _ => {}
         }
     }
+
     trust.ca_files.sort();
     Ok(trust)
 }
@@ -218,7 +282,10 @@ server = "https://docker.io"
         assert!(hosts[0].is_mirror && hosts[0].pulls && !hosts[0].resolves && !hosts[2].is_mirror);
         assert!(hosts[0].trust.ca_files[0].ends_with("docker.io/first.crt") && hosts[0].headers.len() == 1);
         assert_eq!(hosts[0].dial_timeout, Some(Duration::from_millis(500)));
-        assert!(hosts[1].trust.skip_verify && hosts[1].trust.identity.as_ref().is_some_and(|(_, key)| key.is_some()));
+        assert!(
+            hosts[1].trust.skip_verify
+                && hosts[1].trust.identity.as_ref().is_some_and(|identity| identity.key.is_some())
+        );
     }
 
     #[test]

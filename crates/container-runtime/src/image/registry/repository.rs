@@ -174,7 +174,7 @@ impl Repository {
 
     /// Responds to a challenge. A server other than the host can get only an anonymous token.
     async fn authorize(&self, host: &Host, server: &Origin, headers: &HeaderMap) -> Result<HeaderValue, FetchError> {
-        let credentials = self.credentials.as_ref().filter(|_| host.transport.is_own(server));
+        let credentials = if host.transport.is_own(server) { self.credentials.as_ref() } else { None };
 
         match (challenge::choose(headers), credentials) {
             (Some(Challenge::Bearer(mut challenge)), _) => {

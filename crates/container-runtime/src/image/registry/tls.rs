@@ -9,7 +9,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use super::hosts::TlsSettings;
+use super::hosts::{ClientIdentity, TlsSettings};
 
 pub(super) fn load(settings: &TlsSettings) -> io::Result<Tls> {
     let mut cas = Vec::new();
@@ -19,7 +19,9 @@ pub(super) fn load(settings: &TlsSettings) -> io::Result<Tls> {
     let trust = if settings.skip_verify { Trust::Unverified } else { Trust::SystemAnd(cas) };
 
     let identity = match &settings.identity {
-        Some((certificate, key)) => Some(Arc::new(identity(certificate, key.as_ref().unwrap_or(certificate))?)),
+        Some(ClientIdentity { certificate, key }) => {
+            Some(Arc::new(identity(certificate, key.as_ref().unwrap_or(certificate))?))
+        }
         None => None,
     };
 

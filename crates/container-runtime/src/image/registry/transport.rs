@@ -119,7 +119,10 @@ impl Transport {
 
     async fn send_once(&self, request: Request<Bytes>) -> Outcome {
         let is_loopback = Origin::of(request.uri())?.is_loopback();
-        let client = self.loopback_client.as_ref().filter(|_| is_loopback).unwrap_or(&self.client);
+        let client = match &self.loopback_client {
+            Some(client) if is_loopback => client,
+            _ => &self.client,
+        };
         client.send_once(request.map(Full::new)).await
     }
 }

@@ -16,11 +16,15 @@ const SIZES: &str = "/sys/kernel/mm/hugepages";
 /// Returns the cgroup v1 or v2 settings. Both usage and reservations are limited, so that an excessive allocation fails
 /// instead of killing the process later.
 pub(super) fn settings(requested: &BTreeMap<u64, u64>, is_v2: bool) -> Settings {
-    let end = if is_v2 { "max" } else { "limit_in_bytes" };
-    let of_size = |(size, bytes): (String, u64)| {
-        ["", "rsvd."].map(|which| (format!("hugetlb.{size}.{which}{end}").into(), bytes.to_string()))
-    };
-    all(requested, Path::new(SIZES)).into_iter().flat_map(of_size).collect()
+    let suffix = if is_v2 { "max" } else { "limit_in_bytes" };
+
+    let mut settings = Settings::new();
+    for (size, bytes) in all(requested, Path::new(SIZES)) {
+        settings.push((format!("hugetlb.{size}.{suffix}").into(), bytes.to_string()));
+        settings.push((format!("hugetlb.{size}.rsvd.{suffix}").into(), bytes.to_string()));
+    }
+
+    settings
 }
 
 /// Returns `hugepageLimits` for the OCI spec.
@@ -31,21 +35,22 @@ pub(crate) fn limits(requested: &BTreeMap<u64, u64>) -> Value {
 
 /// Returns the limit for each page size that the kernel supports. It is zero for sizes that were not requested.
 fn all(requested: &BTreeMap<u64, u64>, dir: &Path) -> Vec<(String, u64)> {
-    let read = |entry: fs::DirEntry| {
+    let size_in_kib = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok()?;
         name.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse::<u64>().ok()
     };
-    let mut sizes: Vec<u64> = fs::read_dir(dir).into_iter().flatten().flatten().filter_map(read).collect();
+    let mut sizes: Vec<u64> = fs::read_dir(dir).into_iter().flatten().flatten().filter_map(size_in_kib).collect();
     sizes.sort_unstable();
-    sizes.into_iter().map(|size| (name(size), requested.get(&(size << 10)).copied().unwrap_or(0))).collect()
+
+    sizes.into_iter().map(|kib| (name(kib), requested.get(&(kib << 10)).copied().unwrap_or(0))).collect()
 }
 
 /// Returns the kernel's name for a page size given in KiB.
-fn name(size: u64) -> String {
-    match size {
-        size if size.is_multiple_of(1 << 20) => format!("{}GB", size >> 20),
-        size if size.is_multiple_of(1 << 10) => format!("{}MB", size >> 10),
-        size => format!("{size}KB"),
+fn name(kib: u64) -> String {
+    match kib {
+        kib if kib.is_multiple_of(1 << 20) => format!("{}GB", kib >> 20),
+        kib if kib.is_multiple_of(1 << 10) => format!("{}MB", kib >> 10),
+        kib => format!("{kib}KB"),
     }
 }
 
