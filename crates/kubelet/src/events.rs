@@ -3,6 +3,7 @@
 use api_client::Api;
 use api_client::events::{self, Event};
 use api_json::{Value, json};
+use api_views::Pod;
 use kubelet_core::event::PodEvent;
 
 /// The Events' source component.
@@ -19,8 +20,8 @@ impl Recorder {
     }
 
     /// Records an Event about a pod.
-    pub fn pod(&self, object: &Value, event: PodEvent) {
-        let involved = event.involved_object(object);
+    pub fn pod(&self, pod: &Pod, event: PodEvent) {
+        let involved = event.involved_object(pod);
         self.record(involved, event.kind(), event.reason, event.message);
     }
 
@@ -36,7 +37,8 @@ impl Recorder {
     }
 
     fn record(&self, involved: Value, kind: &'static str, reason: &str, message: String) {
-        let (reason, at) = (reason.to_owned(), clock::now());
+        let reason = reason.to_owned();
+        let at = clock::now();
         self.0.record(Event { involved, component: COMPONENT, kind, reason, action: "", message, at });
     }
 }

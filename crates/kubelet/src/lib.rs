@@ -13,10 +13,12 @@ use std::time::Duration;
 
 use api::kinds::pod::is_terminal;
 use api_json::Value;
+use api_views::{Node, PodStatus};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use kubelet_core::event::PodEvent;
 use kubelet_core::model::Pod;
-use kubelet_core::observed::{NodeInfo, References};
+use kubelet_core::observed::{Network, NodeInfo, References};
 use kubelet_core::pod_history::{PodFailure, PodHistory};
 use kubelet_core::resize::{self, AdmittedPod, PendingResize};
 use kubelet_core::{Input, Observed, Plan, pod};
@@ -25,10 +27,11 @@ use supervisor::{Error, Next, Rules, Work};
 use tracing::{debug, warn};
 
 use crate::node::host_files;
-use crate::pods::pod_worker::PodWorker;
+use crate::pods::pod_worker::{PlanState, PodWorker};
 use crate::pods::{checkpoint, removed_pods};
 use crate::runtime::security_profiles;
 
+mod actors;
 pub mod context;
 pub mod events;
 pub mod images;
@@ -84,19 +87,28 @@ impl Kubelet {
         if !self.kubelet.is_ready() {
             return Ok(Next::Done);
         }
+
         let worker = self.worker(&uid);
-        let object = worker.newest(self.kubelet.pod(&uid)).filter(|_| !worker.is_removed_static_pod());
+        let mut object = worker.newest(self.kubelet.pod(&uid));
+        if worker.is_removed_static_pod() {
+            object = None;
+        }
+
         let plan = match &object {
-            Some(object) if self.awaits_predecessor(&worker, object) => return Ok(Next::After(removed_pods::RECHECK)),
+            Some(object) if self.awaits_predecessor(&worker, api_views::Pod::of(object)) => {
+                return Ok(Next::After(removed_pods::RECHECK));
+            }
             Some(object) => self.plan(&worker, object).await?,
             // A missing pod is an orphan only once the pod list has synced.
-            None if !self.kubelet.knows_pods() => return Ok(Next::Done),
+            None if !self.kubelet.pods.is_authoritative() => return Ok(Next::Done),
             None => self.plan_removed(&worker),
         };
-        let next = self.execute(&worker, object.as_deref(), plan);
+
+        let next = self.execute(&worker, object.as_deref().map(api_views::Pod::of), plan);
         if object.as_deref().is_none_or(is_terminal) {
             self.retry_deferred(&mut self.deferred.lock(), &uid);
         }
+
         self.kubelet.planned.notify_waiters();
         Ok(next)
     }
@@ -108,14 +120,18 @@ impl Kubelet {
 
     async fn plan(&self, worker: &Arc<PodWorker>, object: &Arc<Value>) -> Result<Plan, Error> {
         let mut pod = self.kubelet.pods.read(object)?;
-        worker.set_pod_ref(object);
+        let view = api_views::Pod::of(object);
+        worker.set_pod_ref(view);
         self.remember(worker, object);
 
         // Observe afterwards, so that the observation includes the effects of every sequence that has finished.
-        let (mut history, results, in_flight) = worker.begin_plan();
+        let PlanState { mut history, results, in_flight } = worker.begin_plan();
         let references = self.kubelet.references.of(&pod);
-        let mut observed = self.observe(worker, Some((&pod, &references))).await;
-        self.kubelet.claims.observe(object, &mut observed);
+        let mut observed = self.observe(worker);
+        self.observe_images(&pod, &references, &mut observed).await;
+        self.kubelet.claims.observe(view, &mut observed);
+
+        // A new sandbox gets the host's current `resolv.conf` and `hosts`.
         if !observed.sandboxes.iter().any(|sandbox| sandbox.ready) {
             host_files::refresh(&self.kubelet.node_info);
         }
@@ -128,6 +144,7 @@ impl Kubelet {
         };
         let pending = self.resize(worker, &mut pod, &history);
         let evicted = self.kubelet.evictions.lock().get(&worker.uid).cloned();
+
         let input = Input {
             pod: &pod,
             observed: &observed,
@@ -142,12 +159,15 @@ impl Kubelet {
             now,
         };
         let plan = pod::plan(&input);
+
         self.kubelet.host_checks.observe(&results);
         let mut counters = self.kubelet.counters.lock();
         counters.count_starts(&pod, &results);
         if let Some(status) = &plan.history.last_status {
-            counters.count_terminations(history.last_status.as_ref().unwrap_or(&pod.status), status);
+            let previous = history.last_status.as_ref().unwrap_or(&pod.status);
+            counters.count_terminations(PodStatus::of(previous), PodStatus::of(status));
         }
+
         Ok(plan)
     }
 
@@ -156,6 +176,7 @@ impl Kubelet {
         if *self.kubelet.shutting_down.borrow() {
             return Err(kubelet_core::node::shutdown_rejection());
         }
+
         kubelet_core::node::sysctls::permit(pod, &node_info.config.allowed_unsafe_sysctls)?;
         self.fits(pod)?;
         security_profiles::app_armor(pod).await
@@ -171,9 +192,11 @@ impl Kubelet {
             }
             return None;
         }
+
         let admitted = AdmittedPod::new(pod.clone(), &history.allocated);
         let node = self.kubelet.node.borrow().clone();
-        let pending = resize::admit_resize(&admitted, &self.others(pod), node.as_deref()).err();
+        let pending = resize::admit_resize(&admitted, &self.others(pod), node.as_deref().map(Node::of)).err();
+
         if pending.is_some() {
             deferred.insert(worker.uid.clone());
             *pod = admitted.allocated;
@@ -181,39 +204,39 @@ impl Kubelet {
             worker.allocate(pod);
             self.retry_deferred(&mut deferred, &worker.uid);
         }
+
         pending
     }
 
     /// Queues a sync of the pods with a deferred resize, because the pod `uid` may have freed capacity.
     fn retry_deferred(&self, deferred: &mut BTreeSet<Uid>, uid: &str) {
         deferred.remove(uid);
-        deferred.iter().for_each(|other| self.kubelet.wake(other));
+        self.kubelet.queue.wake_each(deferred.iter());
     }
 
     /// Checks the pod against the node's capacity and constraints.
     fn fits(&self, pod: &Pod) -> Result<(), PodFailure> {
         let node = self.kubelet.node.borrow().clone();
         let others: Vec<Arc<Pod>> = self.others(pod).into_iter().map(|other| other.allocated).collect();
-        node.map_or(Ok(()), |node| kubelet_core::node::admit(pod, &others, &node))
+
+        let Some(node) = node else { return Ok(()) };
+        kubelet_core::node::admit(pod, &others, Node::of(&node))
     }
 
     /// Returns the other active pods that this node has admitted.
     fn others(&self, pod: &Pod) -> Vec<AdmittedPod> {
-        let others = self.kubelet.running().into_iter().filter(|other| other.metadata.uid != pod.metadata.uid);
+        let others = self.kubelet.pods.running().into_iter().filter(|other| other.metadata.uid != pod.metadata.uid);
         others.filter_map(|other| self.worker(&other.metadata.uid).admitted(other)).collect()
     }
 
-    async fn observe(&self, worker: &Arc<PodWorker>, pod: Option<(&Pod, &References)>) -> Observed {
-        let mut observed = self.observe_now(worker);
-        if let Some((pod, known)) = pod {
-            let references = pod.all_containers().map(|(_, container)| container.image.clone());
-            observed.images = self.kubelet.cache.images(references.collect()).await;
-            self.kubelet.pulled.withhold(pod, known, &mut observed.images);
-        }
-        observed
+    async fn observe_images(&self, pod: &Pod, references: &References, observed: &mut Observed) {
+        let images = pod.all_containers().map(|(_, container)| container.image.clone()).collect();
+        observed.images = self.kubelet.cache.images(images).await;
+        self.kubelet.pulled.withhold(pod, references, &mut observed.images);
     }
 
-    fn observe_now(&self, worker: &Arc<PodWorker>) -> Observed {
+    /// Returns the pod's state on this node, except for its images.
+    fn observe(&self, worker: &Arc<PodWorker>) -> Observed {
         let mut observed = Observed::default();
         self.kubelet.cache.observe(&worker.uid, &mut observed);
         worker.observe(&mut observed);
@@ -221,67 +244,84 @@ impl Kubelet {
         self.kubelet.devices.observe(&mut observed);
         observed.has_devices = self.kubelet.claims.has(&worker.uid);
         if observed.network.is_none() {
-            // If its CNI plugins were interrupted, a pod is attached again before it starts, or detached if it is deleted.
-            let is_wanted = || self.kubelet.pod(&worker.uid).is_some_and(|pod| !api::meta::is_being_deleted(&pod));
-            let is_usable = || !(self.kubelet.cni.is_interrupted(&worker.uid) && is_wanted());
-            observed.network = self.kubelet.attachment(&worker.uid).filter(|_| is_usable());
+            observed.network = self.usable_attachment(&worker.uid);
         }
+
         observed
     }
 
-    fn execute(&self, worker: &Arc<PodWorker>, object: Option<&Value>, plan: Plan) -> Next {
-        self.kubelet.readiness.update(&worker.uid, object, plan.history.last_status.as_ref());
+    /// Returns a pod's network attachment, which may be from an earlier process.
+    fn usable_attachment(&self, uid: &str) -> Option<Network> {
+        let attachment = self.kubelet.network_handle().attachment(uid)?;
 
-        let finished = plan.finished;
-        let held = worker.status_delay(plan.status.as_ref());
+        // If its CNI plugins were interrupted, a pod is attached again before it starts, or detached if it is deleted.
+        if self.kubelet.cni.is_interrupted(uid)
+            && self.kubelet.pod(uid).is_some_and(|pod| !api::meta::is_being_deleted(&pod))
+        {
+            return None;
+        }
+        Some(attachment)
+    }
+
+    fn execute(&self, worker: &Arc<PodWorker>, object: Option<&api_views::Pod>, plan: Plan) -> Next {
+        self.kubelet.readiness.update(&worker.uid, object, plan.history.last_status.as_ref().map(PodStatus::of));
+
+        let status_delay = worker.status_delay(plan.status.as_ref().map(PodStatus::of));
         if let Err(error) = worker.store_history(&self.kubelet, plan.history, plan.persist) {
             warn!(pod = %worker.uid, %error, "cannot write the pod checkpoint; retrying at the next change");
         }
+
         if let Some(object) = object {
-            let pod = worker.pod_ref();
-            for event in plan.events {
-                debug!(
-                    namespace = pod.namespace,
-                    name = pod.name,
-                    reason = event.reason,
-                    message = event.message,
-                    "event"
-                );
-                self.kubelet.recorder.pod(object, event);
-            }
-            if let Some(status) = plan.status.filter(|_| held.is_none()) {
-                worker.clone().write_status(self.kubelet.clone(), object, status);
+            self.record_events(object, plan.events);
+            if status_delay.is_none()
+                && let Some(status) = plan.status
+            {
+                worker.clone().write_status(self.kubelet.clone(), object, status.into());
             }
         }
+
         for sequence in plan.sequences {
             worker.clone().start(self.kubelet.clone(), sequence);
         }
-        if finished && worker.is_idle() {
-            self.forget(worker, object.is_none());
+
+        if plan.finished && worker.is_idle() {
+            // Until the pod is gone from the API, its history records that the cleanup is complete.
+            if object.is_none() {
+                self.forget(&worker.uid);
+            }
             return Next::Done;
         }
-        match plan.wake_at.map(until).into_iter().chain(held).min() {
-            Some(pause) => Next::After(pause.max(MIN_SYNC_DELAY)),
+
+        let delays = [plan.wake_at.map(until), status_delay];
+        match delays.into_iter().flatten().min() {
+            Some(delay) => Next::After(delay.max(MIN_SYNC_DELAY)),
             None => Next::Done,
         }
     }
 
-    /// Drops the state of a finished pod once it is gone from the API. Until then, the history records that cleanup is
-    /// complete.
-    fn forget(&self, worker: &Arc<PodWorker>, gone: bool) {
-        if gone {
-            self.kubelet.references.release(&worker.uid);
-            self.kubelet.pods.forget(&worker.uid);
-            if let Err(error) = checkpoint::remove(&self.kubelet.pod_dir(&worker.uid)) {
-                warn!(pod = %worker.uid, %error, "cannot remove the pod directory");
-            }
-            self.kubelet.probes.lock().remove(&worker.uid);
-            self.workers.lock().remove(&worker.uid);
+    fn record_events(&self, pod: &api_views::Pod, events: Vec<PodEvent>) {
+        let namespace = pod.metadata().namespace();
+        let name = pod.metadata().name();
 
-            // A static pod's manifest may have come back during the cleanup.
-            if self.kubelet.pod(&worker.uid).is_some() {
-                self.kubelet.wake(&worker.uid);
-            }
+        for event in events {
+            debug!(namespace, name, reason = event.reason, message = event.message, "event");
+            self.kubelet.recorder.pod(pod, event);
+        }
+    }
+
+    /// Drops the state of a pod that is cleaned up and gone from the API.
+    fn forget(&self, uid: &str) {
+        self.kubelet.references.release(uid);
+        self.kubelet.pods.forget(uid);
+        if let Err(error) = checkpoint::remove(&self.kubelet.pod_dir(uid)) {
+            warn!(pod = %uid, %error, "cannot remove the pod directory");
+        }
+        self.kubelet.probes.lock().remove(uid);
+        self.workers.lock().remove(uid);
+
+        // A static pod's manifest may have come back during the cleanup.
+        if self.kubelet.pod(uid).is_some() {
+            self.kubelet.queue.wake(uid);
         }
     }
 }

@@ -27,11 +27,22 @@ const TRIES_MAX: usize = 3;
 
 /// Why a command has no exit code.
 #[derive(Debug, thiserror::Error)]
-enum ExecError {
+pub enum ExecError {
+    /// The command did not exit in time.
     #[error("the command timed out")]
     TimedOut,
-    #[error(transparent)]
-    Runtime(#[from] RuntimeError),
+    /// The runtime could not run the command.
+    #[error("{}", error_chain(.0))]
+    Runtime(RuntimeError),
+}
+
+/// The result of a command that has exited.
+#[derive(Debug)]
+pub struct ExecOutput {
+    /// The exit code.
+    pub code: i32,
+    /// The start of stdout, followed by that of stderr.
+    pub output: String,
 }
 
 /// Runs the probes and hooks of one container.
@@ -57,20 +68,21 @@ impl Prober<'_> {
                 return result;
             }
         }
+
         self.probe_once(check, limit).await
     }
 
     async fn probe_once(&self, check: &Check, limit: Duration) -> ProbeResult {
         match check {
             Check::Exec { command } => match self.exec_within(command, limit).await {
-                Ok((0, _)) => ProbeResult::Success,
-                Ok((_, output)) => ProbeResult::Failure(output),
+                Ok(ExecOutput { code: 0, .. }) => ProbeResult::Success,
+                Ok(ExecOutput { output, .. }) => ProbeResult::Failure(output),
                 Err(ExecError::TimedOut) => {
                     let command = command.join(" ");
                     let limit = go_duration(limit);
                     ProbeResult::Failure(format!("command timed out: {command:?} timed out after {limit}"))
                 }
-                Err(error) => ProbeResult::Error(error_chain(&error)),
+                Err(error) => ProbeResult::Error(error.to_string()),
             },
             Check::Http(request) => http::probe(request, limit).await,
             Check::Tcp { host, port } => tcp(host, *port, limit).await,
@@ -93,9 +105,11 @@ impl Prober<'_> {
                 Outcome::Done
             }
             HookAction::Check(Check::Exec { command }) => match self.exec(command).await {
-                Ok((0, _)) => Outcome::Done,
-                Ok((code, output)) => failed(format!("command '{}' exited with {code}: {output}", command.join(" "))),
-                Err(message) => failed(message),
+                Ok(ExecOutput { code: 0, .. }) => Outcome::Done,
+                Ok(ExecOutput { code, output }) => {
+                    failed(format!("command '{}' exited with {code}: {output}", command.join(" ")))
+                }
+                Err(error) => failed(error.to_string()),
             },
             HookAction::Check(Check::Http(request)) => http::hook(request).await,
             HookAction::Check(Check::Impossible { message }) => failed(message.clone()),
@@ -106,15 +120,15 @@ impl Prober<'_> {
     /// Runs a command and returns its exit code and output. Dropping the future kills the command.
     ///
     /// # Errors
-    /// Returns the runtime's message if the command could not be run.
-    pub async fn exec(&self, command: &[String]) -> Result<(i32, String), String> {
-        self.exec_within(command, Duration::MAX).await.map_err(|error| error_chain(&error))
+    /// Fails if the command could not be run.
+    pub async fn exec(&self, command: &[String]) -> Result<ExecOutput, ExecError> {
+        self.exec_within(command, Duration::MAX).await
     }
 
     /// As in containerd's CRI plugin, `limit` counts from the command's start, so a slow runtime fails no probe.
-    async fn exec_within(&self, command: &[String], limit: Duration) -> Result<(i32, String), ExecError> {
+    async fn exec_within(&self, command: &[String], limit: Duration) -> Result<ExecOutput, ExecError> {
         let spec = ExecSpec { command: command.to_vec(), ..ExecSpec::default() };
-        let exec = self.runtime.exec(&self.container, &spec).await?;
+        let exec = self.runtime.exec(&self.container, &spec).await.map_err(ExecError::Runtime)?;
 
         let stderr = async {
             match exec.stderr {
@@ -124,13 +138,13 @@ impl Prober<'_> {
         };
         let streams = futures::future::join(read(exec.stdout), stderr);
         let (exit, streams) = tokio::join!(timeout(limit, exec.exit), timeout(limit, streams));
-        let code = exit.map_err(|_| ExecError::TimedOut)??;
+        let code = exit.map_err(|_| ExecError::TimedOut)?.map_err(ExecError::Runtime)?;
 
         // A background process can keep the streams open. The exit code still counts.
         let (mut output, errors) = streams.unwrap_or_default();
         output.extend(errors);
         output.truncate(OUTPUT_MAX as usize);
-        Ok((code, String::from_utf8_lossy(&output).into_owned()))
+        Ok(ExecOutput { code, output: String::from_utf8_lossy(&output).into_owned() })
     }
 }
 
@@ -138,6 +152,7 @@ impl Prober<'_> {
 async fn read(stream: impl AsyncRead + Unpin) -> Vec<u8> {
     let mut output = Vec::new();
     let mut start = stream.take(OUTPUT_MAX);
+
     // Keep whatever was read before an error.
     let _ = start.read_to_end(&mut output).await;
     let _ = tokio::io::copy(&mut start.into_inner(), &mut tokio::io::sink()).await;

@@ -1,7 +1,5 @@
 //! Tests of the kubelet with an in-memory API, runtime and network, and volumes in a temporary directory.
 
-use std::sync::OnceLock;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use api::kinds::pod::POD;
@@ -15,8 +13,7 @@ use api_json::json;
 use container_runtime::{ContainerRuntime, FakeProgram, ImageConfig, MemoryRuntime};
 use kubelet_core::observed::NodeInfo;
 use net_cluster::seal::SealKey;
-use parking_lot::RwLock;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::context::KubeletPaths;
@@ -31,9 +28,10 @@ use super::pods::references::ReferenceCache;
 use super::runtime::runtime_cache::RuntimeCache;
 use super::runtime::user_namespaces::UserRanges;
 use super::*;
-use crate::plugins::devices::DeviceManager;
+use crate::node::node_info::SharedNodeInfo;
+use crate::plugins::devices::{DeviceCount, DeviceManager};
 use crate::plugins::{csi, dra, pod_resources};
-use crate::pods::sync_triggers;
+use crate::pods::pod_queue::PodQueue;
 
 mod cri_socket;
 mod removed_pods;
@@ -75,20 +73,32 @@ async fn node() -> Node {
         ..NodeInfo::default()
     };
     let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
+    let bound = Informer::start(api.clone(), &POD, "", &[("fieldSelector", "spec.nodeName=n1")]);
+    let pods = Arc::new(PodManager::new(bound, last_known.clone()));
+    let recorder = Recorder::start(api.clone(), "n1");
+    let node = watch::Sender::new(None);
+    let csi_handles = csi::Handles {
+        name: "n1".into(),
+        api: api.clone(),
+        recorder: recorder.clone(),
+        node: node.subscribe(),
+        pods: pods.clone(),
+        pods_dir: paths.pods.clone(),
+    };
     let kubelet = KubeletContext {
         port: None,
         cni: crate::network::cni::Cni::new(crate::network::cni::CniSettings::default(), dir.path()),
-        claims: dra::DraManager::new(dir.path().join("claims.json")),
-        csi: csi::Csi::new(kubelet_core::root_dir::Root::new(&dir.path().join("kubelet"))),
+        claims: Arc::new(dra::DraManager::new(dir.path().join("claims.json"))),
+        csi: Arc::new(csi::Csi::new(node_info.root.clone(), csi_handles)),
         devices: Arc::new(DeviceManager::new(dir.path().join("plugins"), dir.path().join("devices"))),
         name: "n1".into(),
         membership: watch::Sender::new(None).subscribe(),
-        pods: PodManager::new(Informer::start(api.clone(), &POD, "", &[("fieldSelector", "spec.nodeName=n1")])),
-        references: ReferenceCache::new(api.clone(), services, last_known.clone()),
+        pods,
+        references: Arc::new(ReferenceCache::new(api.clone(), services, last_known.clone(), PodQueue::default())),
         last_known,
-        recorder: Recorder::start(api.clone(), "n1"),
+        recorder,
         api,
-        cache: RuntimeCache::new(shared.clone()),
+        cache: Arc::new(RuntimeCache::new(shared.clone())),
         pulled: Arc::new(PullRecords::open(dir.path().join("pulled.sealed"), SealKey::from_bytes([1; 32]))),
         peer_images: None,
         runtime: shared,
@@ -96,27 +106,32 @@ async fn node() -> Node {
         policies_enforced: watch::Sender::new(true),
         readiness: Default::default(),
         disk_key: SealKey::from_bytes([1; 32]),
-        network_error: RwLock::default(),
+        network_error: watch::Sender::new(None),
         host_checks: Default::default(),
-        node: watch::Sender::new(None),
-        node_info: RwLock::new(Arc::new(node_info)),
+        node,
+        node_info: SharedNodeInfo::new(node_info),
         users: UserRanges::new(paths.pods.clone()),
-        features: OnceCell::new(),
+        features: Arc::default(),
         paths,
-        images_dir: OnceCell::new(),
+        images_dir: Arc::default(),
         providers: CredentialProviders::new("/none/such".into()),
-        evictions: Mutex::default(),
-        counters: Mutex::default(),
-        probes: Mutex::default(),
+        evictions: Arc::default(),
+        counters: Arc::default(),
+        probes: Arc::default(),
         pauses: Default::default(),
         shutting_down: watch::Sender::new(false),
-        planned: tokio::sync::Notify::new(),
-        handle: OnceLock::new(),
-        leaving: AtomicBool::new(false),
+        planned: Arc::default(),
+        queue: PodQueue::default(),
     };
     let kubelet = Arc::new(kubelet);
     let mut feed = tokio::task::JoinSet::new();
-    feed.spawn(sync_triggers::run(kubelet.clone()));
+    feed.spawn(actors::pod_events(&kubelet).run());
+    feed.spawn(actors::runtime_events(&kubelet).run());
+    feed.spawn(actors::resync(&kubelet).run());
+    feed.spawn(actors::label_recorder(&kubelet).run());
+    feed.spawn(pods::reboot::keep_checkpoint(actors::checkpoint(&kubelet)));
+    feed.spawn(resources::qos_cgroups::run(actors::qos_cgroups(&kubelet)));
+    feed.spawn(dra::health::follow(actors::dra_health(&kubelet)));
     Node { cluster, runtime, kubelet: Kubelet::new(kubelet), _feed: feed, _dir: dir }
 }
 
@@ -206,7 +221,7 @@ async fn exited_container_restarts_or_fails_by_policy() {
 #[tokio::test]
 async fn node_without_dra_drivers_watches_no_slices() {
     let node = node().await;
-    let done = timeout(TIMEOUT, dra::resource_slices::follow(&node.kubelet.kubelet)).await;
+    let done = timeout(TIMEOUT, dra::resource_slices::follow(&actors::dra_slices(&node.kubelet.kubelet))).await;
     done.expect("the watch stops when there are no slices");
 }
 
@@ -227,7 +242,7 @@ async fn device_is_exclusive_until_pod_ends() {
     timeout(TIMEOUT, listens).await.expect("the kubelet listens");
     let plugin = crate::plugins::devices::tests::offer(&dir, GPU).await;
     timeout(TIMEOUT, offered.changed()).await.expect("no timeout").expect("the devices are advertised");
-    assert_eq!(devices.counts(), BTreeMap::from([(GPU.to_owned(), (Some(2), 2))]));
+    assert_eq!(devices.counts(), BTreeMap::from([(GPU.to_owned(), DeviceCount { capacity: Some(2), allocatable: 2 })]));
     let wants = |count: u8| {
         let limits = json!({ GPU: count.to_string() });
         json!({ "containers": [{ "name": "c", "image": "busybox", "imagePullPolicy": "Never", "command": ["serve"], "resources": { "limits": limits, "requests": limits } }] })
@@ -247,8 +262,8 @@ async fn device_is_exclusive_until_pod_ends() {
     assert_eq!((&listed["name"], &listed["resources"][0]["health"]), (&json!(GPU), &json!("Healthy")));
     let (first, second) = (held("a").await, held("b").await);
     assert!(first != second && [&first, &second].iter().all(|one| one.contains("one") || one.contains("two")));
-    let (kubelet, dir) = (node.kubelet.kubelet.clone(), node._dir.path().to_owned());
-    let _pod_resources = tokio::task::JoinSet::from_iter([async move { pod_resources::serve(kubelet, &dir).await }]);
+    let handles = actors::pod_resources(&node.kubelet.kubelet, node._dir.path().to_owned());
+    let _pod_resources = tokio::task::JoinSet::from_iter([pod_resources::serve(handles)]);
     let listed = timeout(TIMEOUT, pod_resources::tests::list_devices(node._dir.path()))
         .await
         .expect("the pod resources API responds");

@@ -39,7 +39,13 @@ const CACHE_MAX: usize = 1024;
 #[derive(Debug)]
 pub struct CredentialProviders {
     dir: PathBuf,
-    cache: Mutex<BTreeMap<String, (Instant, PullSecrets)>>,
+    cache: Mutex<BTreeMap<String, CachedResponse>>,
+}
+
+#[derive(Debug)]
+struct CachedResponse {
+    secrets: PullSecrets,
+    expires_at: Instant,
 }
 
 /// `CredentialProviderConfig`.
@@ -93,19 +99,21 @@ impl CredentialProviders {
                 return Vec::new();
             }
         };
-        let mut found = Vec::new();
+
+        let mut logins = Vec::new();
         for provider in config.providers.iter().filter(|provider| provider.is_for(reference)) {
             match self.secrets(provider, reference, pull_identity).await {
                 Ok((secrets, owner)) => {
                     let matching = secrets.find(reference).into_iter();
-                    found.extend(matching.map(|credentials| Login { credentials, owner: owner.clone() }));
+                    logins.extend(matching.map(|credentials| Login { credentials, owner: owner.clone() }));
                 }
                 Err(error) => {
                     warn!(program = provider.name, image = reference, %error, "the credential provider failed")
                 }
             }
         }
-        found
+
+        logins
     }
 
     async fn config(&self) -> io::Result<Config> {
@@ -123,9 +131,10 @@ impl CredentialProviders {
         pull_identity: &PullIdentity<'_>,
     ) -> io::Result<(PullSecrets, Owner)> {
         let mut request = provider.request(reference);
-        let mut of = provider.name.clone();
+        let mut caller = provider.name.clone();
         let mut owner = Owner::Node;
-        let mut wants_token = None;
+        let mut token_attributes = None;
+
         if let Some(attributes) = &provider.token_attributes {
             match pull_identity.account_info(attributes).await? {
                 AccountInfo::NoAccount if attributes.require_service_account == Some(true) => {
@@ -134,61 +143,109 @@ impl CredentialProviders {
                 AccountInfo::NoAccount => {}
                 AccountInfo::Account { uid, key, annotations } => {
                     owner = Owner::ServiceAccount(uid);
-                    of = format!("{of} {key}");
+                    caller = format!("{caller} {key}");
                     request["serviceAccountAnnotations"] = json!(annotations);
-                    wants_token = Some(attributes);
+                    token_attributes = Some(attributes);
                 }
             }
         }
 
-        let keys = keys(&of, reference);
-        let fresh =
-            |key: &String| Some(self.cache.lock().get(key)?.clone()).filter(|(until, _)| Instant::now() < *until);
-        if let Some((_, secrets)) = keys.iter().find_map(fresh) {
+        let keys = CacheKeys::new(&caller, reference);
+        if let Some(secrets) = self.cached(&keys) {
             return Ok((secrets, owner));
         }
 
-        if let Some(attributes) = wants_token {
+        if let Some(attributes) = token_attributes {
             request["serviceAccountToken"] =
                 pull_identity.token(&attributes.service_account_token_audience).await?.into();
         }
         let invoked = timeout(TIMEOUT, provider.invoke(&self.dir, &request)).await;
         let response = invoked.map_err(|_| io::Error::other(format!("no response within {TIMEOUT:?}")))??;
+
         let mut secrets = PullSecrets::default();
         secrets.add_config(json!({ "auths": response.auth }).to_string().as_bytes()).map_err(io::Error::other)?;
 
-        let ttl = response.cache_duration.as_deref().unwrap_or(&provider.default_cache_duration);
-        let ttl = ttl.parse::<SignedDuration>().ok().and_then(|ttl| Duration::try_from(ttl).ok());
-        let scope = ["Image", "Registry", "Global"].iter().position(|kind| *kind == response.cache_key_type);
-        // Do not cache credentials that are tied to one token.
-        if wants_token.is_some_and(|attributes| attributes.cache_type != "ServiceAccount") {
-            return Ok((secrets, owner));
+        // Credentials that are tied to one token are not cached.
+        let is_reusable = token_attributes.is_none_or(|attributes| attributes.cache_type == "ServiceAccount");
+        if is_reusable
+            && let Some(ttl) = provider.cache_duration(&response)
+            && let Some(key) = keys.select(&response.cache_key_type)
+        {
+            self.store(key, secrets.clone(), ttl);
         }
-        if let (Some(ttl), Some(scope)) = (ttl.filter(|ttl| !ttl.is_zero()), scope) {
-            let mut known = self.cache.lock();
-            if known.len() >= CACHE_MAX {
-                known.clear();
-            }
-            known.insert(keys[scope].clone(), (Instant::now() + ttl, secrets.clone()));
-        }
+
         Ok((secrets, owner))
+    }
+
+    /// Returns the most specific response that has not expired.
+    fn cached(&self, keys: &CacheKeys) -> Option<PullSecrets> {
+        let cache = self.cache.lock();
+        for key in [&keys.image, &keys.registry, &keys.global] {
+            if let Some(response) = cache.get(key)
+                && Instant::now() < response.expires_at
+            {
+                return Some(response.secrets.clone());
+            }
+        }
+
+        None
+    }
+
+    fn store(&self, key: String, secrets: PullSecrets, ttl: Duration) {
+        let mut cache = self.cache.lock();
+        if cache.len() >= CACHE_MAX {
+            cache.clear();
+        }
+
+        cache.insert(key, CachedResponse { secrets, expires_at: Instant::now() + ttl });
     }
 }
 
-/// Returns the cache keys for the scopes `Image`, `Registry` and `Global`.
-fn keys(program: &str, reference: &str) -> [String; 3] {
-    let registry = reference.split('/').next().unwrap_or_default();
-    [format!("{program} image {reference}"), format!("{program} registry {registry}"), program.to_owned()]
+/// A request's cache key for each `cacheKeyType`.
+struct CacheKeys {
+    image: String,
+    registry: String,
+    global: String,
+}
+
+impl CacheKeys {
+    /// `caller` names the provider, and the ServiceAccount if the provider receives one.
+    fn new(caller: &str, reference: &str) -> Self {
+        let registry = reference.split('/').next().unwrap_or_default();
+        Self {
+            image: format!("{caller} image {reference}"),
+            registry: format!("{caller} registry {registry}"),
+            global: caller.to_owned(),
+        }
+    }
+
+    fn select(self, key_type: &str) -> Option<String> {
+        match key_type {
+            "Image" => Some(self.image),
+            "Registry" => Some(self.registry),
+            "Global" => Some(self.global),
+            _ => None,
+        }
+    }
 }
 
 impl Provider {
     /// Returns whether `matchImages` matches, using the same patterns as pull secrets.
     fn is_for(&self, reference: &str) -> bool {
-        let anybody = json!({ "username": "anybody" });
-        let auths: BTreeMap<&str, &Value> = self.match_images.iter().map(|one| (one.as_str(), &anybody)).collect();
+        let placeholder = json!({ "username": "anybody" });
+        let auths: BTreeMap<&str, &Value> =
+            self.match_images.iter().map(|pattern| (pattern.as_str(), &placeholder)).collect();
+
         let mut patterns = PullSecrets::default();
         let read = patterns.add_config(json!({ "auths": auths }).to_string().as_bytes());
         read.is_ok() && !patterns.find(reference).is_empty()
+    }
+
+    /// Returns how long a response may be cached, or `None` if it must not be.
+    fn cache_duration(&self, response: &ProviderResponse) -> Option<Duration> {
+        let text = response.cache_duration.as_deref().unwrap_or(&self.default_cache_duration);
+        let ttl: SignedDuration = text.parse().ok()?;
+        Duration::try_from(ttl).ok().filter(|ttl| !ttl.is_zero())
     }
 
     fn request(&self, reference: &str) -> Value {
@@ -199,17 +256,23 @@ impl Provider {
         if Path::new(&self.name).file_name().is_none_or(|name| name != self.name.as_str()) {
             return Err(io::Error::other("the provider name is not a plain file name"));
         }
-        let mut program = Command::new(dir.join("bin").join(&self.name));
-        program.args(&self.args).envs(self.env.iter().map(|one| (&one.name, &one.value))).kill_on_drop(true);
-        let mut child = program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+
+        let mut command = Command::new(dir.join("bin").join(&self.name));
+        command
+            .args(&self.args)
+            .envs(self.env.iter().map(|variable| (&variable.name, &variable.value)))
+            .kill_on_drop(true);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
             // A plugin may respond without reading its input.
             let _ = stdin.write_all(request.to_string().as_bytes()).await;
         }
+
         let mut response = Vec::new();
         if let Some(stdout) = child.stdout.take() {
             stdout.take(RESPONSE_MAX).read_to_end(&mut response).await?;
         }
+
         let status = child.wait().await?;
         if !status.success() {
             return Err(io::Error::other(format!("the provider failed with {status}")));

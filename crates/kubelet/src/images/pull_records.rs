@@ -72,7 +72,7 @@ pub trait FetchImage: Send + Sync + 'static {
 pub struct PullRecords {
     path: PathBuf,
     key: SealKey,
-    known: Mutex<RecordsFile>,
+    records: Mutex<RecordsFile>,
     /// The hash of the records on disk. Its lock orders the writes, so that readers do not wait for the disk.
     saved: Mutex<Option<Digest>>,
     import: Notify,
@@ -92,6 +92,11 @@ struct RecordsFile {
 }
 
 impl RecordsFile {
+    /// Returns whether an image without a record may have been pulled with credentials.
+    fn is_suspect(&self, reference: &str) -> bool {
+        self.is_lost || self.in_progress.contains(short(reference))
+    }
+
     fn origin(&self, reference: &str, digest: &str) -> Option<&Access> {
         self.images.get(digest)?.get(repository(reference))
     }
@@ -115,11 +120,11 @@ impl std::fmt::Debug for PullRecords {
 impl PullRecords {
     /// Loads the records from `path`.
     pub fn open(path: PathBuf, key: SealKey) -> Self {
-        let known = read(&path, &key).unwrap_or_else(|error| {
+        let records = read(&path, &key).unwrap_or_else(|error| {
             warn!(path = %path.display(), %error, "cannot read the image pull records; every image will be verified with its registry again");
             RecordsFile { is_lost: true, ..RecordsFile::default() }
         });
-        Self { path, key, known: Mutex::new(known), saved: Mutex::default(), import: Notify::new() }
+        Self { path, key, records: Mutex::new(records), saved: Mutex::default(), import: Notify::new() }
     }
 
     /// Records the start of an authenticated pull. Blocking.
@@ -127,7 +132,7 @@ impl PullRecords {
     /// # Errors
     /// Returns the I/O error, in which case the pull must not start.
     pub fn record_start(&self, reference: &str) -> io::Result<()> {
-        self.known.lock().in_progress.insert(short(reference).to_owned());
+        self.records.lock().in_progress.insert(short(reference).to_owned());
         self.save()
     }
 
@@ -136,7 +141,7 @@ impl PullRecords {
     /// # Errors
     /// Returns the I/O error.
     pub fn record_failure(&self, reference: &str) -> io::Result<()> {
-        let was_in_progress = self.known.lock().in_progress.remove(short(reference));
+        let was_in_progress = self.records.lock().in_progress.remove(short(reference));
         if was_in_progress { self.save() } else { Ok(()) }
     }
 
@@ -145,10 +150,10 @@ impl PullRecords {
     /// # Errors
     /// Returns the I/O error.
     pub fn record_pull(&self, reference: &str, image: &Image, login: Option<&Login>) -> io::Result<()> {
-        let mut known = self.known.lock();
-        known.in_progress.remove(short(reference));
-        known.origin_or_new(&image.reference, &image.digest).grant(login);
-        drop(known);
+        let mut records = self.records.lock();
+        records.in_progress.remove(short(reference));
+        records.origin_or_new(&image.reference, &image.digest).grant(login);
+        drop(records);
 
         self.save()
     }
@@ -158,11 +163,10 @@ impl PullRecords {
     /// # Errors
     /// Returns the I/O error.
     pub fn record_import(&self, reference: &str, digest: &str) -> io::Result<()> {
-        let mut known = self.known.lock();
-        let is_suspect = known.is_lost || known.in_progress.contains(short(reference));
-        if is_suspect || known.images.contains_key(digest) || is_pushed(reference) {
-            known.origin_or_new(reference, digest).imported = true;
-            drop(known);
+        let mut records = self.records.lock();
+        if records.is_suspect(reference) || records.images.contains_key(digest) || is_pushed(reference) {
+            records.origin_or_new(reference, digest).imported = true;
+            drop(records);
             self.save()?;
         }
 
@@ -177,12 +181,12 @@ impl PullRecords {
 
     /// Returns whether a pod with the given credentials may use a local image.
     pub fn may_use(&self, reference: &str, image: &Image, logins: &[Login]) -> bool {
-        let known = self.known.lock();
-        if is_pushed(&image.reference) && known.origin(&image.reference, &image.digest).is_none() {
+        let records = self.records.lock();
+        if is_pushed(&image.reference) && records.origin(&image.reference, &image.digest).is_none() {
             return true;
         }
-        let Some(names) = known.images.get(&image.digest) else {
-            return !known.is_lost && !known.in_progress.contains(short(reference));
+        let Some(names) = records.images.get(&image.digest) else {
+            return !records.is_suspect(reference);
         };
 
         names.get(repository(&image.reference)).is_some_and(|access| access.allows(logins))
@@ -190,35 +194,36 @@ impl PullRecords {
 
     /// Returns whether an image was pulled with any credentials of this owner.
     pub fn was_pulled_by(&self, image: &Image, owner: &Owner) -> bool {
-        self.known.lock().origin(&image.reference, &image.digest).is_some_and(|access| access.knows_owner(owner))
+        self.records.lock().origin(&image.reference, &image.digest).is_some_and(|access| access.knows_owner(owner))
     }
 
     /// Returns an image's source by full reference and digest, or `None` if it requires credentials.
     pub fn image_source(&self, reference: &str, digest: &str) -> Option<ImageSource> {
-        let known = self.known.lock();
-        match known.images.get(digest) {
-            None => (!known.is_lost && !known.in_progress.contains(short(reference))).then_some(ImageSource::Imported),
-            Some(names) => match names.get(repository(reference)) {
-                Some(origin) if origin.imported => Some(ImageSource::Imported),
-                Some(origin) if origin.anybody => Some(ImageSource::Public),
-                _ => None,
-            },
+        let records = self.records.lock();
+        let Some(repositories) = records.images.get(digest) else {
+            return if records.is_suspect(reference) { None } else { Some(ImageSource::Imported) };
+        };
+
+        match repositories.get(repository(reference)) {
+            Some(origin) if origin.imported => Some(ImageSource::Imported),
+            Some(origin) if origin.anybody => Some(ImageSource::Public),
+            _ => None,
         }
     }
 
     /// Returns whether an image was pushed, or came from a registry and was never imported, so that it can be pulled
     /// again.
     pub fn can_repull(&self, reference: &str, digest: &str) -> bool {
-        self.known.lock().origin(reference, digest).map_or(is_pushed(reference), |origin| !origin.imported)
+        self.records.lock().origin(reference, digest).map_or(is_pushed(reference), |origin| !origin.imported)
     }
 
     /// Marks the images that a pod may not use without pulling them.
-    pub fn withhold(self: &Arc<Self>, pod: &Pod, known: &References, images: &mut BTreeMap<String, Image>) {
+    pub fn withhold(self: &Arc<Self>, pod: &Pod, references: &References, images: &mut BTreeMap<String, Image>) {
         let mut has_changed = false;
         for (reference, image) in images {
-            let logins = cached_logins(pod, known, reference);
+            let logins = cached_logins(pod, references, reference);
             image.withheld = !self.may_use(reference, image, &logins);
-            has_changed |= self.known.lock().adopt_secrets(image, &logins);
+            has_changed |= self.records.lock().adopt_secrets(image, &logins);
         }
 
         if has_changed {
@@ -233,7 +238,7 @@ impl PullRecords {
 
     fn save(&self) -> io::Result<()> {
         let mut saved = self.saved.lock();
-        let json = serde_json::to_vec(&*self.known.lock())?;
+        let json = serde_json::to_vec(&*self.records.lock())?;
         let hash = Some(Digest::of(&json));
 
         if *saved != hash {
@@ -246,10 +251,10 @@ impl PullRecords {
 }
 
 /// Returns the credentials for an image from the pod's cached pull Secrets.
-fn cached_logins(pod: &Pod, known: &References, reference: &str) -> Vec<Login> {
+fn cached_logins(pod: &Pod, references: &References, reference: &str) -> Vec<Login> {
     let mut logins = Vec::new();
     for name in &pod.spec.image_pull_secrets {
-        if let Reference::Found(secret) = known.secret(&name.name) {
+        if let Reference::Found(secret) = references.secret(&name.name) {
             // The pull reports an invalid Secret.
             logins.extend(logins_of(Secret::of(secret), reference).unwrap_or_default());
         }
@@ -280,9 +285,10 @@ fn read(path: &Path, key: &SealKey) -> io::Result<RecordsFile> {
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(RecordsFile::default()),
         Err(error) => return Err(error),
-        Ok(known) if known.len() > FILE_LIMIT => return Err(io::Error::other("the file is too large")),
+        Ok(metadata) if metadata.len() > FILE_LIMIT => return Err(io::Error::other("the file is too large")),
         Ok(_) => {}
     }
+
     let opened = key.open(CONTEXT, &fs::read(path)?).map_err(io::Error::other)?;
     serde_json::from_slice(&opened).map_err(io::Error::other)
 }

@@ -10,7 +10,10 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use container_runtime::PodRef;
 use tracing::warn;
+
+use crate::volumes::dirs::{self, if_exists};
 
 /// Maximum length of a file name.
 const NAME_MAX: usize = 255;
@@ -21,35 +24,43 @@ const NAME_MAX: usize = 255;
 /// Fails if the directory cannot be created.
 pub fn prepare(collected: &Path, log: &Path) -> io::Result<()> {
     let Some(dir) = log.parent() else { return Ok(()) };
-    if let Some((pod, name)) = dir.parent().and_then(|pod| Some((pod, pod.file_name()?)))
+
+    if let Some(pod) = dir.parent()
+        && let Some(name) = pod.file_name()
         && fs::symlink_metadata(pod).is_err()
     {
         let target = collected.join("pods").join(name);
-        let made = fs::create_dir_all(pod.parent().unwrap_or(pod))
-            .and_then(|()| fs::create_dir_all(&target))
-            .and_then(|()| symlink(&target, pod));
-        match made {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                warn!(%error, dir = %target.display(), "cannot create the pod's log directory; log collectors will not find its logs");
-            }
-            _ => {}
+        if let Err(error) = create_linked_dir(&target, pod)
+            && error.kind() != io::ErrorKind::AlreadyExists
+        {
+            warn!(%error, dir = %target.display(), "cannot create the pod's log directory; log collectors will not find its logs");
         }
     }
+
     fs::create_dir_all(dir)
+}
+
+fn create_linked_dir(target: &Path, link: &Path) -> io::Result<()> {
+    fs::create_dir_all(link.parent().unwrap_or(link))?;
+    fs::create_dir_all(target)?;
+    symlink(target, link)
 }
 
 /// Creates the symlink to a container's log in `containers`.
 ///
 /// # Errors
 /// Fails if the symlink cannot be created.
-pub fn link(collected: &Path, log: &Path, [pod, namespace, container, id]: [&str; 4]) -> io::Result<()> {
-    let Some(target) = log.parent().filter(|dir| dir.exists()).map(as_collected) else { return Ok(()) };
-    let (file, dir) = (log.file_name().unwrap_or_default(), collected.join("containers"));
-    let end = format!("-{id}.log");
-    let mut name = format!("{pod}_{namespace}_{container}");
-    name.truncate(NAME_MAX.saturating_sub(end.len()));
-    fs::create_dir_all(&dir)?;
-    match symlink(target.join(file), dir.join(name + &end)) {
+pub fn link(collected: &Path, log: &Path, pod: &PodRef, container: &str, id: &str) -> io::Result<()> {
+    let Some(log_dir) = log.parent().filter(|dir| dir.exists()) else { return Ok(()) };
+    let target = as_collected(log_dir).join(log.file_name().unwrap_or_default());
+
+    let suffix = format!("-{id}.log");
+    let mut name = format!("{}_{}_{container}", pod.name, pod.namespace);
+    name.truncate(NAME_MAX.saturating_sub(suffix.len()));
+
+    let links_dir = collected.join("containers");
+    fs::create_dir_all(&links_dir)?;
+    match symlink(target, links_dir.join(name + &suffix)) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
     }
@@ -58,8 +69,14 @@ pub fn link(collected: &Path, log: &Path, [pod, namespace, container, id]: [&str
 /// Returns a container's log directory as a path under the collected directory. Symlinks further up are not resolved:
 /// if `/var/log` is a symlink, a collector's pod sees its target only as `/var/log`.
 fn as_collected(dir: &Path) -> PathBuf {
-    let pod = dir.parent().and_then(|pod| fs::read_link(pod).ok());
-    pod.zip(dir.file_name()).map_or_else(|| dir.to_owned(), |(pod, container)| pod.join(container))
+    if let Some(pod) = dir.parent()
+        && let Ok(target) = fs::read_link(pod)
+        && let Some(container) = dir.file_name()
+    {
+        return target.join(container);
+    }
+
+    dir.to_owned()
 }
 
 /// Removes a pod's log directory, following the symlink if it is one.
@@ -67,40 +84,49 @@ fn as_collected(dir: &Path) -> PathBuf {
 /// # Errors
 /// Fails if it cannot be removed.
 pub fn remove(pod: &Path) -> io::Result<()> {
-    if let Ok(target) = fs::read_link(pod) {
-        match fs::remove_dir_all(target) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => return fs::remove_file(pod),
-        }
-    }
-    fs::remove_dir_all(pod)
+    let Ok(target) = fs::read_link(pod) else { return fs::remove_dir_all(pod) };
+
+    if_exists(fs::remove_dir_all(target))?;
+    fs::remove_file(pod)
 }
 
-/// Opens up the log directories that an earlier release created with a umask of 077. That left `own`, the node's log
-/// directory, private too. It is changed last, so that this runs only once.
-pub fn repair_modes(collected: &Path, own: &Path) {
-    let is_private =
-        |dir: &Path| fs::metadata(dir).is_ok_and(|found| found.is_dir() && found.permissions().mode() & 0o777 == 0o700);
-    if !is_private(own) {
+/// Opens up the log directories that an earlier release created with a umask of 077. That left the node's `logs_dir`
+/// private too. It is changed last, so that this runs only once.
+pub fn repair_modes(collected: &Path, logs_dir: &Path) {
+    if !is_private(logs_dir) {
         return;
     }
-    let children =
-        |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect::<Vec<_>>();
-    let pods = children(own).into_iter().flat_map(|pod| children(&pod).into_iter().chain([pod]));
-    let dirs = pods.chain([collected.join("pods"), collected.join("containers"), own.to_owned()]);
-    for dir in dirs.filter(|dir| is_private(dir)) {
-        if let Err(error) = fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)) {
-            warn!(%error, dir = %dir.display(), "cannot make a log directory readable for log collectors");
+
+    for pod in dirs::readable_entries(logs_dir) {
+        for container in dirs::readable_entries(&pod.path()) {
+            repair_mode(&container.path());
         }
+        repair_mode(&pod.path());
     }
+
+    repair_mode(&collected.join("pods"));
+    repair_mode(&collected.join("containers"));
+    repair_mode(logs_dir);
+}
+
+fn repair_mode(dir: &Path) {
+    if is_private(dir)
+        && let Err(error) = fs::set_permissions(dir, fs::Permissions::from_mode(0o755))
+    {
+        warn!(%error, dir = %dir.display(), "cannot make a log directory readable for log collectors");
+    }
+}
+
+fn is_private(dir: &Path) -> bool {
+    fs::metadata(dir).is_ok_and(|metadata| metadata.is_dir() && metadata.permissions().mode() & 0o777 == 0o700)
 }
 
 /// Removes dangling log symlinks.
 pub fn clean(collected: &Path) {
     let pods = collected.join("pods");
-    for link in fs::read_dir(collected.join("containers")).into_iter().flatten().flatten() {
-        let ours = fs::read_link(link.path()).is_ok_and(|log| log.starts_with(&pods) && !log.exists());
-        if ours && let Err(error) = fs::remove_file(link.path()) {
+    for link in dirs::readable_entries(&collected.join("containers")) {
+        let is_dangling = fs::read_link(link.path()).is_ok_and(|log| log.starts_with(&pods) && !log.exists());
+        if is_dangling && let Err(error) = fs::remove_file(link.path()) {
             warn!(%error, link = %link.path().display(), "cannot remove a dangling log symlink");
         }
     }
@@ -110,16 +136,19 @@ pub fn clean(collected: &Path) {
 mod tests {
     use super::*;
 
+    fn pod_ref(name: &str) -> PodRef {
+        PodRef { namespace: "n".into(), name: name.into(), ..PodRef::default() }
+    }
+
     #[test]
     fn logs_are_in_standard_location_and_removed_with_pod() {
         let dir = tempfile::tempdir().unwrap();
         let (own, collected) = (dir.path().join("data/logs/pods"), dir.path().join("var-log"));
         let log = own.join("n_p_uid/c/0.log");
-        let of = ["p", "n", "c", "id"];
         for _ in 0..2 {
             prepare(&collected, &log).unwrap();
             fs::write(&log, "text").unwrap();
-            link(&collected, &log, of).unwrap();
+            link(&collected, &log, &pod_ref("p"), "c", "id").unwrap();
         }
         let linked = collected.join("containers/p_n_c-id.log");
         assert_eq!(fs::read_to_string(collected.join("pods/n_p_uid/c/0.log")).unwrap(), "text");
@@ -129,10 +158,10 @@ mod tests {
         remove(&own.join("n_p_uid")).unwrap();
         clean(&collected);
         assert!(fs::symlink_metadata(&linked).is_err() && !collected.join("pods/n_p_uid").exists());
-        link(&collected, &log, of).unwrap();
+        link(&collected, &log, &pod_ref("p"), "c", "id").unwrap();
         let long = "x".repeat(300);
         prepare(&collected, &log).unwrap();
-        link(&collected, &log, [&long, "n", "c", "id"]).unwrap();
+        link(&collected, &log, &pod_ref(&long), "c", "id").unwrap();
         let names: Vec<_> = fs::read_dir(collected.join("containers")).unwrap().flatten().collect();
         assert!(names.iter().any(|one| one.file_name().len() == NAME_MAX));
     }
@@ -155,7 +184,7 @@ mod tests {
         fs::create_dir(dir.path().join("other-disk")).unwrap();
         symlink("other-disk", &collected).unwrap();
         prepare(&collected, &log).unwrap();
-        link(&collected, &log, ["p", "n", "c", "id"]).unwrap();
+        link(&collected, &log, &pod_ref("p"), "c", "id").unwrap();
         let linked = collected.join("containers/p_n_c-id.log");
         assert_eq!(fs::read_link(&linked).unwrap(), collected.join("pods/n_p_uid/c/0.log"));
         clean(&collected);

@@ -6,12 +6,12 @@
 mod config;
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use std::{fs, io};
 
-use api::meta;
 use api_json::{Value, json};
+use api_views::Pod;
 pub use config::CniSettings;
 use futures::future::BoxFuture;
 use net_pod::pod::{Attachment, POD_LINK, host_link};
@@ -19,9 +19,12 @@ use nix::sys::stat::Mode;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe;
+use tokio::process::Command;
 use tracing::warn;
 
+use crate::network::NetworkError;
 use crate::pods::checkpoint;
+use crate::volumes::dirs::if_exists;
 
 /// How long one plugin may run.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,7 +36,37 @@ const OUTPUT_BYTES: u64 = 1 << 20;
 const PIPES: [&str; 2] = ["request", "response"];
 
 /// Attaches a pod to the pod network.
-type Attach<'a> = BoxFuture<'a, Result<Attachment, String>>;
+type Attach<'a> = BoxFuture<'a, Result<Attachment, NetworkError>>;
+
+/// Why a pod's plugins could not be run.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CniError {
+    #[error("CNI configuration {}: {cause}", path.display())]
+    Config { path: PathBuf, cause: config::ConfigError },
+    #[error("the list has no plugins")]
+    NoPlugins,
+    #[error("CNI plugin {} failed ({verb}): {:.500}", executable.display(), cause.to_string().trim())]
+    Plugin { executable: PathBuf, verb: &'static str, cause: PluginError },
+    #[error("CNI plugin {plugin_type} did not delegate to mesh")]
+    NotDelegated { plugin_type: Value },
+    #[error("{}: {cause}", path.display())]
+    Io { path: PathBuf, cause: io::Error },
+    #[error(transparent)]
+    Network(#[from] NetworkError),
+}
+
+/// Why one call of a plugin failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PluginError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("it printed no result")]
+    NoResult,
+    #[error("{message} {details}")]
+    Reported { message: String, details: String },
+    #[error("{status}: {stderr}")]
+    Exited { status: ExitStatus, stderr: String },
+}
 
 /// The node's CNI plugins.
 #[derive(Debug)]
@@ -71,11 +104,11 @@ impl Cni {
         self.records.join(uid).with_added_extension(extension)
     }
 
-    fn save(&self, uid: &str, chain: &Chain) -> Result<(), String> {
-        let saved = serde_json::to_vec(chain)
-            .map_err(io::Error::from)
-            .and_then(|json| checkpoint::write(&self.path(uid, "json"), &json));
-        saved.map_err(|error| format!("{}: {error}", self.records.display()))
+    fn save(&self, uid: &str, chain: &Chain) -> Result<(), CniError> {
+        let failed = |cause| CniError::Io { path: self.records.clone(), cause };
+
+        let json = serde_json::to_vec(chain).map_err(|error| failed(error.into()))?;
+        checkpoint::write(&self.path(uid, "json"), &json).map_err(failed)
     }
 
     fn load(&self, uid: &str) -> Option<Chain> {
@@ -83,17 +116,22 @@ impl Cni {
     }
 
     /// Records the plugins that a pod needs, before it is attached. Returns `None` if it needs none.
-    pub(crate) fn begin(&self, pod: &Value) -> Result<Option<Chain>, String> {
+    pub(crate) fn begin(&self, pod: &Pod) -> Result<Option<Chain>, CniError> {
         let plugins = config::plugins(&self.settings, &self.records, pod)?;
-        if plugins.iter().all(|plugin| plugin["type"] == config::OWN) {
+        if plugins.iter().all(|plugin| plugin["type"] == config::MESH_PLUGIN) {
             return Ok(None);
         }
-        let (namespace, name, uid) = (meta::namespace(pod), meta::name(pod), meta::uid(pod));
+
+        let namespace = pod.metadata().namespace();
+        let name = pod.metadata().name();
+        let uid = pod.metadata().uid();
         let arguments = format!(
             "IgnoreUnknown=1;K8S_POD_NAMESPACE={namespace};K8S_POD_NAME={name};K8S_POD_UID={uid};K8S_POD_INFRA_CONTAINER_ID={uid}"
         );
+
         let chain = Chain { plugins, arguments, netns: PathBuf::new(), result: None };
-        self.save(uid, &chain).map(|()| Some(chain))
+        self.save(uid, &chain)?;
+        Ok(Some(chain))
     }
 
     /// Runs `ADD` of each plugin. `attach` is the work of Mesh's own. After an error, the caller must call [`Self::delete`].
@@ -103,18 +141,25 @@ impl Cni {
         mut chain: Chain,
         netns: PathBuf,
         attach: Attach<'_>,
-    ) -> Result<Attachment, String> {
+    ) -> Result<Attachment, CniError> {
         chain.netns = netns;
         self.save(uid, &chain)?;
-        let (first, rest) = chain.plugins.split_first().ok_or("the list has no plugins")?;
-        let (attachment, mut result) = match first["type"] == config::OWN {
-            true => attach.await.map(|attachment| (attachment.clone(), own_result(uid, &attachment)))?,
-            false => self.add_delegating(uid, &chain, first, attach).await?,
+
+        let (first, rest) = chain.plugins.split_first().ok_or(CniError::NoPlugins)?;
+        let (attachment, mut result) = if first["type"] == config::MESH_PLUGIN {
+            let attachment = attach.await?;
+            let result = mesh_result(uid, &attachment);
+            (attachment, result)
+        } else {
+            self.add_delegating(uid, &chain, first, attach).await?
         };
+
         for plugin in rest {
             result = self.run("ADD", uid, &chain, plugin, Some(&result)).await?;
         }
-        self.save(uid, &Chain { result: Some(result), ..chain }).map(|()| attachment)
+
+        self.save(uid, &Chain { result: Some(result), ..chain })?;
+        Ok(attachment)
     }
 
     /// Runs a plugin that calls Mesh's. Multus checks that the interface does not exist before that call, so the pod is
@@ -125,24 +170,22 @@ impl Cni {
         chain: &Chain,
         plugin: &Value,
         attach: Attach<'_>,
-    ) -> Result<(Attachment, Value), String> {
+    ) -> Result<(Attachment, Value), CniError> {
         let [request, response] = PIPES.map(|extension| self.path(uid, extension));
-        let opened = || {
-            [&request, &response]
-                .into_iter()
-                .try_for_each(|path| nix::unistd::mkfifo(path, Mode::S_IRUSR | Mode::S_IWUSR))?;
-            let mut options = pipe::OpenOptions::new();
-            Ok::<_, io::Error>((options.read_write(true).open_receiver(&request)?, options.open_sender(&response)?))
-        };
-        let failed = |error: io::Error| format!("{}: {error}", request.display());
-        let (mut requests, mut responses) = opened().map_err(failed)?;
+        let failed = |cause| CniError::Io { path: request.clone(), cause };
+        let (mut requests, mut responses) = create_pipes(&request, &response).map_err(failed)?;
+
         let mut running = std::pin::pin!(self.run("ADD", uid, chain, plugin, None));
         tokio::select! {
-            ended = &mut running => return Err(ended.err().unwrap_or(format!("CNI plugin {} did not delegate to mesh", plugin["type"]))),
+            result = &mut running => {
+                result?;
+                return Err(CniError::NotDelegated { plugin_type: plugin["type"].clone() });
+            }
             requested = requests.read_u8() => requested.map_err(failed)?,
         };
+
         let attachment = attach.await?;
-        responses.write_all(format!("{}\n", own_result(uid, &attachment)).as_bytes()).await.map_err(failed)?;
+        responses.write_all(format!("{}\n", mesh_result(uid, &attachment)).as_bytes()).await.map_err(failed)?;
         Ok((attachment, running.await?))
     }
 
@@ -157,87 +200,108 @@ impl Cni {
     }
 
     /// Runs `DEL` of a pod's plugins in reverse order.
-    pub(crate) async fn delete(&self, uid: &str) -> Result<(), String> {
+    pub(crate) async fn delete(&self, uid: &str) -> Result<(), CniError> {
         let Some(chain) = self.load(uid) else { return Ok(()) };
-        // A plugin that was uninstalled must not keep the pod from being deleted.
-        let installed = chain
-            .plugins
-            .iter()
-            .rev()
-            .filter(|plugin| plugin["type"] != config::OWN && self.executable(plugin).exists());
-        for plugin in installed.collect::<Vec<_>>() {
+
+        for plugin in chain.plugins.iter().rev() {
+            // A plugin that was uninstalled must not keep the pod from being deleted.
+            if plugin["type"] == config::MESH_PLUGIN || !self.executable(plugin).exists() {
+                continue;
+            }
+
             match self.run("DEL", uid, &chain, plugin, chain.result.as_ref()).await {
                 Err(error) if chain.result.is_some() && chain.netns.exists() => return Err(error),
                 // Plugins often fail to undo what they never did.
-                Err(error) => warn!(error, pod = uid, "failed to clean up after a CNI plugin"),
+                Err(error) => warn!(%error, pod = uid, "failed to clean up after a CNI plugin"),
                 Ok(_) => {}
             }
         }
+
         // Until the network is removed too, the pod must not count as attached.
         self.save(uid, &Chain { plugins: Vec::new(), result: None, ..chain })
     }
 
     /// Removes a pod's record.
-    pub(crate) fn forget(&self, uid: &str) -> Result<(), String> {
-        let remove = |extension| match fs::remove_file(self.path(uid, extension)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.to_string()),
-            _ => Ok(()),
-        };
-        PIPES.into_iter().chain(["json"]).try_for_each(remove)
+    pub(crate) fn forget(&self, uid: &str) -> io::Result<()> {
+        for extension in PIPES.into_iter().chain(["json"]) {
+            if_exists(fs::remove_file(self.path(uid, extension)))?;
+        }
+
+        Ok(())
     }
 
     fn executable(&self, plugin: &Value) -> PathBuf {
-        self.settings
-            .bin_dir
-            .join(Path::new(plugin["type"].as_str().unwrap_or_default()).file_name().unwrap_or_default())
+        // Only the file name counts, so that the type cannot lead out of the directory.
+        let plugin_type = Path::new(plugin["type"].as_str().unwrap_or_default());
+        self.settings.bin_dir.join(plugin_type.file_name().unwrap_or_default())
     }
 
     async fn run(
         &self,
-        verb: &str,
+        verb: &'static str,
         uid: &str,
         chain: &Chain,
         plugin: &Value,
         previous: Option<&Value>,
-    ) -> Result<Value, String> {
-        let (mut input, executable) = (plugin.clone(), self.executable(plugin));
+    ) -> Result<Value, CniError> {
+        let mut input = plugin.clone();
         if let Some(previous) = previous {
             input["prevResult"] = previous.clone();
             input["prevResult"]["cniVersion"] = plugin["cniVersion"].clone();
         }
-        let mut command = tokio::process::Command::new(&executable);
-        command.envs([
-            ("CNI_COMMAND", verb),
-            ("CNI_CONTAINERID", uid),
-            ("CNI_IFNAME", POD_LINK),
-            ("CNI_ARGS", &chain.arguments),
-        ]);
+
+        let executable = self.executable(plugin);
+        let netns = if chain.netns.exists() { &chain.netns } else { Path::new("") };
+        let mut command = Command::new(&executable);
         command
-            .env("CNI_NETNS", if chain.netns.exists() { &chain.netns } else { Path::new("") })
-            .env("CNI_PATH", &self.settings.bin_dir);
-        command.env("MESH_CNI_DIR", &self.records);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-        let running = async {
-            let mut child = command.spawn()?;
-            let stdin = child.stdin.take();
-            // A plugin may exit without reading its input.
-            let writing = async { stdin?.write_all(input.to_string().as_bytes()).await.ok() };
-            let (_, output, errors) = tokio::join!(writing, read(child.stdout.take()), read(child.stderr.take()));
-            Ok::<_, io::Error>((child.wait().await?, output, errors))
+            .env("CNI_COMMAND", verb)
+            .env("CNI_CONTAINERID", uid)
+            .env("CNI_IFNAME", POD_LINK)
+            .env("CNI_ARGS", &chain.arguments)
+            .env("CNI_NETNS", netns)
+            .env("CNI_PATH", &self.settings.bin_dir)
+            .env("MESH_CNI_DIR", &self.records);
+
+        let cause = match tokio::time::timeout(TIMEOUT, invoke(command, &input)).await {
+            Ok(Ok(result)) if result.is_object() || verb == "DEL" => return Ok(result),
+            Ok(Ok(_)) => PluginError::NoResult,
+            Ok(Err(error)) => error,
+            Err(elapsed) => PluginError::Io(elapsed.into()),
         };
-        let failed = |why: &str| format!("CNI plugin {} failed ({verb}): {:.500}", executable.display(), why.trim());
-        let ended = tokio::time::timeout(TIMEOUT, running).await.unwrap_or_else(|late| Err(late.into()));
-        let (status, output, errors) = ended.map_err(|error| failed(&error.to_string()))?;
-        let result: Value = serde_json::from_str(&output).unwrap_or_default();
-        match (status.success(), result["msg"].as_str()) {
-            (true, _) if result.is_object() || verb == "DEL" => Ok(result),
-            (true, _) => Err(failed("it printed no result")),
-            (false, Some(message)) => {
-                Err(failed(&format!("{message} {}", result["details"].as_str().unwrap_or_default())))
-            }
-            (false, None) => Err(failed(&format!("{status}: {errors}"))),
-        }
+        Err(CniError::Plugin { executable, verb, cause })
     }
+}
+
+fn create_pipes(request: &Path, response: &Path) -> io::Result<(pipe::Receiver, pipe::Sender)> {
+    for path in [request, response] {
+        nix::unistd::mkfifo(path, Mode::S_IRUSR | Mode::S_IWUSR)?;
+    }
+
+    // In read-write mode, a pipe can be used before the plugin has opened its other end.
+    let mut options = pipe::OpenOptions::new();
+    options.read_write(true);
+    Ok((options.open_receiver(request)?, options.open_sender(response)?))
+}
+
+/// Runs a plugin and returns its output, which is null if it is not JSON.
+async fn invoke(mut command: Command, input: &Value) -> Result<Value, PluginError> {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut child = command.spawn()?;
+
+    // A plugin may exit without reading its input.
+    let stdin = child.stdin.take();
+    let writing = async { stdin?.write_all(input.to_string().as_bytes()).await.ok() };
+    let (_, stdout, stderr) = tokio::join!(writing, read(child.stdout.take()), read(child.stderr.take()));
+    let status = child.wait().await?;
+
+    let result: Value = serde_json::from_str(&stdout).unwrap_or_default();
+    if status.success() {
+        return Ok(result);
+    }
+
+    let Some(message) = result["msg"].as_str() else { return Err(PluginError::Exited { status, stderr }) };
+    let details = result["details"].as_str().unwrap_or_default();
+    Err(PluginError::Reported { message: message.to_owned(), details: details.to_owned() })
 }
 
 async fn read(output: Option<impl AsyncRead + Unpin>) -> String {
@@ -250,11 +314,12 @@ async fn read(output: Option<impl AsyncRead + Unpin>) -> String {
 }
 
 /// Describes the pod's link and addresses. `version` is for plugins that use a specification before 1.0.
-fn own_result(uid: &str, attachment: &Attachment) -> Value {
+fn mesh_result(uid: &str, attachment: &Attachment) -> Value {
     let address = |address: &std::net::IpAddr| {
         let (bits, version) = if address.is_ipv4() { (32, "4") } else { (128, "6") };
         json!({ "interface": 1, "address": format!("{address}/{bits}"), "version": version })
     };
+
     json!({
         "cniVersion": config::VERSION,
         "interfaces": [{ "name": host_link(uid) }, { "name": POD_LINK, "sandbox": attachment.netns }],
@@ -274,7 +339,8 @@ mod tests {
         let (conf_dir, bin_dir, log) = (dir.path().join("net.d"), dir.path().join("bin"), dir.path().join("log"));
         let cni =
             Cni::new(CniSettings { chaining: true, conf_dir: conf_dir.clone(), bin_dir: bin_dir.clone() }, dir.path());
-        let pod = json!({ "metadata": { "uid": "u", "annotations": { "kubernetes.io/egress-bandwidth": "1M" } } });
+        let pod =
+            Pod::from(json!({ "metadata": { "uid": "u", "annotations": { "kubernetes.io/egress-bandwidth": "1M" } } }));
         cni.install();
         fs::write(conf_dir.join("05-flannel.conflist"), r#"{"plugins":[{"type":"flannel"}]}"#).unwrap();
         assert!(cni.begin(&pod).unwrap().is_none());
@@ -313,12 +379,12 @@ mod tests {
         );
         assert!(calls[1].1.contains("10.42.0.2/32") && calls[1].1.contains(r#""egressRate":1000000"#), "{log}");
 
-        let error = add(cni.begin(&pod).unwrap().unwrap()).await.unwrap_err();
+        let error = add(cni.begin(&pod).unwrap().unwrap()).await.unwrap_err().to_string();
         assert!(error.ends_with("broken failed (ADD): no"), "{error}");
         cni.delete("u").await.unwrap();
         cni.forget("u").unwrap();
         assert_eq!(fs::read_dir(&cni.records).unwrap().count(), 0);
         fs::write(conf_dir.join("10-mesh.conflist"), "{").unwrap();
-        assert!(cni.begin(&pod).unwrap_err().contains("10-mesh.conflist"));
+        assert!(cni.begin(&pod).unwrap_err().to_string().contains("10-mesh.conflist"));
     }
 }

@@ -8,16 +8,17 @@ mod network;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_json::Value;
 use container_runtime::{ContainerRuntime, HostProblem, HostReport};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use kubelet_core::node::HostHealth;
+use kubelet_core::node::{HostHealth, RuntimeOutage};
 use kubelet_core::step::{Outcome, Step, StepResult};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::context::KubeletContext;
+use crate::events::Recorder;
 
 /// The bounds of the delay between failing checks. It doubles, because each check writes to containerd's disk.
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -120,12 +121,24 @@ impl HostChecks {
     }
 }
 
-/// Keeps [`KubeletContext::host_checks`] current, until dropped. A simulated node does not use the host's network.
-pub(crate) async fn run(kubelet: Arc<KubeletContext>, uses_host_network: bool) {
-    let checks = &kubelet.host_checks;
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) name: String,
+    pub(crate) host_checks: Arc<HostChecks>,
+    pub(crate) runtime: Arc<dyn ContainerRuntime>,
+    pub(crate) recorder: Recorder,
+    pub(crate) node: watch::Receiver<Option<Arc<Value>>>,
+    pub(crate) runtime_outage: watch::Receiver<Option<RuntimeOutage>>,
+    /// False on a simulated node.
+    pub(crate) uses_host_network: bool,
+}
+
+/// Keeps the [`HostChecks`] current, until dropped.
+pub(crate) async fn run(handles: Handles) {
+    let checks = &handles.host_checks;
     let check = || async {
-        let runtime = &*kubelet.runtime;
-        let report = if uses_host_network { check_host(runtime).await } else { runtime.check_host().await };
+        let runtime = &*handles.runtime;
+        let report = if handles.uses_host_network { check_host(runtime).await } else { runtime.check_host().await };
 
         log_changes(&checks.report().unwrap_or_default(), &report);
         report
@@ -133,13 +146,13 @@ pub(crate) async fn run(kubelet: Arc<KubeletContext>, uses_host_network: bool) {
 
     // containerd may have returned with another configuration.
     let follow_outages = async {
-        let mut outage = kubelet.cache.watch_outage();
+        let mut outage = handles.runtime_outage.clone();
         while outage.wait_for(Option::is_some).await.is_ok() && outage.wait_for(Option::is_none).await.is_ok() {
             checks.requested.notify_one();
         }
     };
 
-    tokio::join!(checks.follow(check), follow_outages, record_events(&kubelet));
+    tokio::join!(checks.follow(check), follow_outages, record_events(&handles));
 }
 
 fn next_health(previous: HostHealth, report: &HostReport, now: Timestamp) -> HostHealth {
@@ -156,21 +169,21 @@ fn next_health(previous: HostHealth, report: &HostReport, now: Timestamp) -> Hos
 }
 
 /// Records an Event for each new problem, until dropped.
-async fn record_events(kubelet: &KubeletContext) {
-    let mut changes = kubelet.host_checks.changes();
+async fn record_events(handles: &Handles) {
+    let mut changes = handles.host_checks.changes();
     changes.mark_changed();
 
     // The first checks can finish before the API accepts this node's Events.
-    if kubelet.node.subscribe().wait_for(Option::is_some).await.is_err() {
+    if handles.node.clone().wait_for(Option::is_some).await.is_err() {
         return;
     }
 
     let mut previous = HostReport::default();
     while changes.changed().await.is_ok() {
-        let report = kubelet.host_checks.report().unwrap_or_default();
+        let report = handles.host_checks.report().unwrap_or_default();
         for problem in new_problems(&previous, &report) {
             let reason = if problem.blocks_pods { "HostCheckFailed" } else { "HostFeatureMissing" };
-            kubelet.recorder.node(&kubelet.name, "Warning", reason, &problem.to_string());
+            handles.recorder.node(&handles.name, "Warning", reason, &problem.to_string());
         }
         previous = report;
     }
@@ -178,7 +191,7 @@ async fn record_events(kubelet: &KubeletContext) {
 
 fn new_problems<'a>(previous: &HostReport, report: &'a HostReport) -> impl Iterator<Item = &'a HostProblem> {
     // A message can contain temporary paths, so the fix identifies a problem.
-    report.problems.iter().filter(|problem| previous.problems.iter().all(|known| known.fix != problem.fix))
+    report.problems.iter().filter(|problem| previous.problems.iter().all(|earlier| earlier.fix != problem.fix))
 }
 
 fn log_changes(previous: &HostReport, report: &HostReport) {

@@ -6,9 +6,11 @@ use std::path::Path;
 
 use api_json::{Value, json};
 use jiff::Timestamp;
-use kubelet_core::node::{Disk, HostInfo, RuntimeOutage};
+use kubelet_core::node::{Disk, HostInfo, HugePages, Inodes, Pids, RuntimeOutage};
 use kubelet_core::stats::{Device, Traffic, Usage};
 use nix::sys::statvfs::statvfs;
+
+use crate::volumes::dirs;
 
 /// Maximum pods per node. Upstream's default.
 pub const PODS_MAX: i64 = 110;
@@ -27,42 +29,50 @@ pub fn cpu_milli() -> i64 {
 /// Returns the host's current resources. `disk` is the directory that pods write to.
 pub fn collect(disk: &Path, runtime_outage: Option<RuntimeOutage>, network_error: Option<String>) -> HostInfo {
     let memory = text("/proc/meminfo");
-    let mut info = HostInfo { cpu_milli: cpu_milli(), ..HostInfo::default() };
-    info.memory_bytes = meminfo(&memory, "MemTotal");
-    info.memory_bytes_free = meminfo(&memory, "MemAvailable");
-    info.pods_max = PODS_MAX;
-    info.huge_pages = huge_pages(Path::new("/sys/kernel/mm/hugepages"));
     let disk = self::disk(disk).unwrap_or_default();
-    (info.disk_bytes, info.disk_bytes_free, info.inodes) = (disk.bytes, disk.bytes_free, disk.inodes);
-    info.pids = pids(&text("/proc/loadavg"), &text("/proc/sys/kernel/pid_max"));
-    (info.runtime_outage, info.network_error) = (runtime_outage, network_error);
-    info
+
+    HostInfo {
+        cpu_milli: cpu_milli(),
+        memory_bytes: meminfo(&memory, "MemTotal"),
+        memory_bytes_free: meminfo(&memory, "MemAvailable"),
+        pods_max: PODS_MAX,
+        huge_pages: huge_pages(Path::new("/sys/kernel/mm/hugepages")),
+        disk_bytes: disk.bytes,
+        disk_bytes_free: disk.bytes_free,
+        inodes: disk.inodes,
+        pids: pids(&text("/proc/loadavg"), &text("/proc/sys/kernel/pid_max")),
+        runtime_outage,
+        network_error,
+        ..HostInfo::default()
+    }
 }
 
 /// Returns the usage of the whole host. It reads `/proc`, because the root cgroup does not account memory in cgroup v2.
 pub fn usage() -> Usage {
     let memory = text("/proc/meminfo");
-    let of = |field| meminfo(&memory, field);
-    let used = (of("MemTotal") - of("MemFree")).max(0);
+    let bytes = |field| meminfo(&memory, field);
+    let used = (bytes("MemTotal") - bytes("MemFree")).max(0);
+
     Usage {
         cpu_nanos: cpu_nanos(&text("/proc/stat")),
         memory: used,
-        working_set: (used - of("Inactive(file)")).max(0),
-        resident: of("AnonPages"),
+        working_set: (used - bytes("Inactive(file)")).max(0),
+        resident: bytes("AnonPages"),
         ..Usage::default()
     }
 }
 
 /// Returns the CPU time excluding idle and iowait. The first line of `/proc/stat` counts in hundredths of a second.
 fn cpu_nanos(stat: &str) -> u64 {
-    const USED: [usize; 6] = [0, 1, 2, 5, 6, 7];
-    let counts: Vec<u64> = stat
-        .lines()
-        .next()
-        .and_then(|line| line.strip_prefix("cpu "))
-        .map(|line| line.split_whitespace().filter_map(|count| count.parse().ok()).collect())
-        .unwrap_or_default();
-    USED.iter().filter_map(|index| counts.get(*index)).sum::<u64>().saturating_mul(10_000_000)
+    /// The columns user, nice, system, irq, softirq and steal.
+    const BUSY_COLUMNS: [usize; 6] = [0, 1, 2, 5, 6, 7];
+    const NANOS_PER_TICK: u64 = 10_000_000;
+
+    let Some(totals) = stat.lines().next().and_then(|line| line.strip_prefix("cpu ")) else { return 0 };
+    let ticks: Vec<u64> = totals.split_whitespace().filter_map(|count| count.parse().ok()).collect();
+
+    let busy_ticks: u64 = BUSY_COLUMNS.iter().filter_map(|column| ticks.get(*column)).sum();
+    busy_ticks.saturating_mul(NANOS_PER_TICK)
 }
 
 /// Returns the host's boot time.
@@ -80,41 +90,54 @@ pub fn devices(process: &str) -> Vec<Device> {
 /// Parses a line of `/proc/net/dev`: eight receive counters, then eight transmit counters.
 fn device(line: &str) -> Option<Device> {
     let (name, counts) = line.split_once(':')?;
+    let name = name.trim();
+    if name == "lo" {
+        return None;
+    }
+
     let counts: Vec<u64> = counts.split_whitespace().filter_map(|count| count.parse().ok()).collect();
     let traffic = |from: usize| match counts.get(from..from + 4) {
         Some(&[bytes, packets, errors, dropped]) => Some(Traffic { bytes, packets, errors, dropped }),
         _ => None,
     };
-    let name = name.trim();
-    (name != "lo").then_some(Device { name: name.to_owned(), received: traffic(0)?, sent: traffic(8)? })
+    Some(Device { name: name.to_owned(), received: traffic(0)?, sent: traffic(8)? })
 }
 
 /// Returns the filesystem of a directory, or of its nearest existing ancestor.
 pub fn disk(dir: &Path) -> Option<Disk> {
     let disk = dir.ancestors().find_map(|existing| statvfs(existing).ok())?;
     let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(disk.fragment_size())).unwrap_or(i64::MAX);
+
     // Reserved blocks do not count toward the capacity.
     let reserved = disk.blocks_free().saturating_sub(disk.blocks_available());
     Some(Disk {
         bytes: bytes(disk.blocks().saturating_sub(reserved)),
         bytes_free: bytes(disk.blocks_available()),
         // A filesystem without a fixed number of inodes reports zero.
-        inodes: (disk.files() > 0).then(|| (disk.files_free(), disk.files())),
+        inodes: (disk.files() > 0).then(|| Inodes { free: disk.files_free(), total: disk.files() }),
     })
 }
 
-/// Returns the filesystem of `dir` if it differs from that of `own`.
-pub fn other_disk(dir: &Path, own: &Path) -> Option<Disk> {
+/// Returns the filesystem of `dir` if it differs from that of `main_dir`.
+pub fn other_disk(dir: &Path, main_dir: &Path) -> Option<Disk> {
     let device = |path: &Path| path.ancestors().find_map(|existing| Some(fs::metadata(existing).ok()?.dev()));
-    (device(dir)? != device(own)?).then(|| disk(dir)).flatten()
+    if device(dir)? == device(main_dir)? {
+        return None;
+    }
+
+    disk(dir)
 }
 
 /// Returns the names of the loaded AppArmor profiles, or `None` if AppArmor is disabled.
 pub fn app_armor() -> Option<Vec<String>> {
-    let is_on = text("/sys/module/apparmor/parameters/enabled").starts_with('Y');
-    let loaded = is_on.then(|| text("/sys/kernel/security/apparmor/profiles"))?;
+    if !text("/sys/module/apparmor/parameters/enabled").starts_with('Y') {
+        return None;
+    }
+
     // Each line has a name and a mode in parentheses.
-    Some(loaded.lines().filter_map(|line| Some(line.rsplit_once(" (")?.0.to_owned())).collect())
+    let loaded = text("/sys/kernel/security/apparmor/profiles");
+    let profiles = loaded.lines().filter_map(|line| line.rsplit_once(" ("));
+    Some(profiles.map(|(name, _mode)| name.to_owned()).collect())
 }
 
 /// Returns a field of `/proc/meminfo`, converted from KiB to bytes.
@@ -124,23 +147,24 @@ fn meminfo(text: &str, field: &str) -> i64 {
     number.unwrap_or(0).saturating_mul(1024)
 }
 
-/// Returns (page size in bytes, count) for each huge page size. The directories have names like `hugepages-2048kB`.
-fn huge_pages(dir: &Path) -> Vec<(i64, i64)> {
+/// Returns the number of huge pages of each size. The directories have names like `hugepages-2048kB`.
+fn huge_pages(dir: &Path) -> Vec<HugePages> {
     let read = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok()?;
         let size: i64 = name.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok()?;
         let count = fs::read_to_string(entry.path().join("nr_hugepages")).ok()?.trim().parse().ok()?;
-        Some((size.checked_mul(1024)?, count))
+        Some(HugePages { page_bytes: size.checked_mul(1024)?, count })
     };
-    let mut all: Vec<(i64, i64)> = fs::read_dir(dir).into_iter().flatten().flatten().filter_map(read).collect();
-    all.sort_unstable();
-    all
+
+    let mut sizes: Vec<_> = dirs::readable_entries(dir).filter_map(read).collect();
+    sizes.sort_unstable_by_key(|pages| pages.page_bytes);
+    sizes
 }
 
-/// Returns PIDs as (used, limit). The fourth field of `/proc/loadavg` is `running/total`.
-fn pids(loadavg: &str, max: &str) -> Option<(u64, u64)> {
+/// Returns the PIDs in use and their limit. The fourth field of `/proc/loadavg` is `running/total`.
+fn pids(loadavg: &str, max: &str) -> Option<Pids> {
     let used = loadavg.split(' ').nth(3)?.split('/').nth(1)?.parse().ok()?;
-    Some((used, max.parse().ok()?))
+    Some(Pids { used, limit: max.parse().ok()? })
 }
 
 /// Returns Go's name for the architecture.
@@ -160,7 +184,7 @@ pub fn node_info(runtime: &str) -> Value {
     let pretty = release.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux");
     let machine = text("/etc/machine-id");
     let system = text("/sys/class/dmi/id/product_uuid");
-    let swap = Some(meminfo(&text("/proc/meminfo"), "SwapTotal")).filter(|bytes| *bytes > 0);
+
     let mut info = json!({
         "machineID": machine,
         "systemUUID": if system.is_empty() { &machine } else { &system },
@@ -174,8 +198,10 @@ pub fn node_info(runtime: &str) -> Value {
         "operatingSystem": "linux",
         "architecture": architecture(),
     });
-    if let Some(capacity) = swap {
-        info["swap"] = json!({ "capacity": capacity });
+
+    let swap_bytes = meminfo(&text("/proc/meminfo"), "SwapTotal");
+    if swap_bytes > 0 {
+        info["swap"] = json!({ "capacity": swap_bytes });
     }
     info
 }
@@ -195,7 +221,7 @@ mod tests {
         let memory = "MemTotal:       24689764 kB\nMemAvailable:    1024 kB\n";
         assert_eq!((meminfo(memory, "MemTotal"), meminfo(memory, "MemAvailable")), (24_689_764 * 1024, 1 << 20));
         assert_eq!(meminfo(memory, "Mem"), 0);
-        assert_eq!(pids("0.5 0.4 0.3 2/345 9999", "32768"), Some((345, 32768)));
+        assert_eq!(pids("0.5 0.4 0.3 2/345 9999", "32768"), Some(Pids { used: 345, limit: 32768 }));
         assert_eq!(pids("", "32768"), None);
         assert_eq!(cpu_nanos("cpu  1 2 4 1000 1000 8 16 32 64 0\ncpu0 9\n"), 63 * 10_000_000);
         let field = device("  eth0: 10 1 2 3 0 0 0 0 20 4 5 6 0 0 0 0").unwrap();

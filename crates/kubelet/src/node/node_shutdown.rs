@@ -7,23 +7,32 @@
 //! See <https://systemd.io/INHIBITOR_LOCKS/>.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_client::Api;
 use futures::StreamExt;
 use kubelet_core::Config;
-use kubelet_core::eviction::Eviction;
 use kubelet_core::observed::{ContainerState, Observed};
 use kubelet_core::shutdown::{self, Connectivity, GracePeriods, ShutdownGroup};
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 use zbus::{Connection, OwnedFd, fdo};
 
 use crate::Uid;
-use crate::context::{KubeletContext, Membership};
+use crate::context::Membership;
+use crate::events::Recorder;
+use crate::network::NetworkHandle;
+use crate::plugins::csi::Csi;
+use crate::pods::pod_manager::PodManager;
+use crate::pods::pod_queue::PodQueue;
 use crate::pods::{checkpoint, reboot};
+use crate::resources::eviction::Evictions;
+use crate::runtime::runtime_cache::RuntimeCache;
 
 /// The delay before reconnecting to the system bus.
 const RETRY: Duration = Duration::from_secs(30);
@@ -74,6 +83,8 @@ trait Systemd {
 pub(crate) enum Error {
     #[error(transparent)]
     Bus(#[from] zbus::Error),
+    #[error(transparent)]
+    Override(#[from] io::Error),
     #[error("the system bus connection was closed")]
     Closed,
 }
@@ -91,71 +102,91 @@ impl Error {
     }
 }
 
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) name: String,
+    pub(crate) api: Api,
+    pub(crate) recorder: Recorder,
+    pub(crate) membership: watch::Receiver<Option<Arc<Membership>>>,
+    pub(crate) pods: Arc<PodManager>,
+    pub(crate) cache: Arc<RuntimeCache>,
+    pub(crate) csi: Arc<Csi>,
+    pub(crate) network: NetworkHandle,
+    pub(crate) evictions: Evictions,
+    pub(crate) queue: PodQueue,
+    /// Notified after every pod sync.
+    pub(crate) planned: Arc<Notify>,
+    pub(crate) shutting_down_sender: watch::Sender<bool>,
+}
+
 /// Watches for a shutdown while a grace period is configured, until dropped.
-pub async fn run(kubelet: Arc<KubeletContext>) {
-    let mut membership = kubelet.membership.clone();
+pub(crate) async fn run(handles: Handles) {
+    let mut membership = handles.membership.clone();
     loop {
-        let known = membership.wait_for(Option::is_some).await.map(|known| periods(&known));
-        let Ok(desired) = known else { return };
-        let other = async { membership.wait_for(|known| periods(known) != desired).await.is_ok() };
+        let Ok(desired) = membership.wait_for(Option::is_some).await.map(|current| periods(&current)) else { return };
+
+        let reconfigured = async { membership.wait_for(|current| periods(current) != desired).await.map(drop) };
         tokio::select! {
-            lives = other => if !lives { return },
-            () = inhibit_loop(&kubelet, &desired), if !desired.total().is_zero() => {}
+            changed = reconfigured => if changed.is_err() { return },
+            () = inhibit_loop(&handles, &desired), if !desired.total().is_zero() => {}
         }
     }
 }
 
-fn periods(known: &Option<Arc<Membership>>) -> GracePeriods {
-    let text = known.as_ref().and_then(|known| known.kubelet_config.clone()).unwrap_or_default();
-    Config::read(&text).0.shutdown
+fn periods(membership: &Option<Arc<Membership>>) -> GracePeriods {
+    let text = membership.as_ref().and_then(|membership| membership.kubelet_config.as_deref());
+    let (config, _errors) = Config::read(text.unwrap_or_default());
+    config.shutdown
 }
 
 /// Holds the inhibitor lock whenever possible, and logs each distinct failure once.
-async fn inhibit_loop(kubelet: &KubeletContext, desired: &GracePeriods) {
+async fn inhibit_loop(handles: &Handles, desired: &GracePeriods) {
     let mut last_error = String::new();
     loop {
-        let error = match Connection::system().await {
-            Ok(bus) => watch(kubelet, &bus, desired).await,
-            Err(error) => error.into(),
+        let Err(error) = match Connection::system().await {
+            Ok(bus) => watch(handles, &bus, desired).await,
+            Err(error) => Err(error.into()),
         };
-        let why = error.to_string();
+
+        let message = error.to_string();
         if error.is_absence() {
             debug!(%error, "logind is not available; graceful node shutdown is disabled");
-        } else if last_error != why {
+        } else if last_error != message {
             warn!(%error, "cannot set up graceful node shutdown; retrying");
-            last_error = why;
+            last_error = message;
         }
+
         sleep(RETRY).await;
     }
 }
 
 /// Holds the lock and terminates the pods on shutdown. Returns only on failure.
-pub(crate) async fn watch(kubelet: &KubeletContext, bus: &Connection, desired: &GracePeriods) -> Error {
-    let watched = async {
-        let logind = LogindProxy::new(bus).await?;
-        let periods = desired.within(raise_max_delay(bus, &logind, desired.total()).await?);
-        let mut signals = logind.receive_prepare_for_shutdown().await?;
-        let mut lock = Some(hold(&logind).await?);
-        info!(within = ?periods.total(), "graceful node shutdown is enabled");
-        while let Some(result) = signals.next().await {
-            let goes_down = result.args()?.start;
-            let what = if goes_down { "event" } else { "cancellation" };
-            let message = format!("Shutdown manager detected shutdown {what}");
-            kubelet.recorder.node(&kubelet.name, "Normal", "Shutdown", &message);
-            kubelet.shutting_down.send_replace(goes_down);
-            if goes_down {
-                terminate_pods(kubelet, &periods).await;
-                // Dropping the lock lets the shutdown proceed.
-                lock = None;
-            } else if lock.is_none() {
-                resume_pods(kubelet);
-                lock = Some(hold(&logind).await?);
-            }
+pub(crate) async fn watch(handles: &Handles, bus: &Connection, desired: &GracePeriods) -> Result<Infallible, Error> {
+    let logind = LogindProxy::new(bus).await?;
+    let periods = desired.within(raise_max_delay(bus, &logind, desired.total()).await?);
+
+    let mut signals = logind.receive_prepare_for_shutdown().await?;
+    let mut lock = Some(hold(&logind).await?);
+    info!(within = ?periods.total(), "graceful node shutdown is enabled");
+
+    while let Some(signal) = signals.next().await {
+        let is_shutting_down = signal.args()?.start;
+        let what = if is_shutting_down { "event" } else { "cancellation" };
+        let message = format!("Shutdown manager detected shutdown {what}");
+        handles.recorder.node(&handles.name, "Normal", "Shutdown", &message);
+        handles.shutting_down_sender.send_replace(is_shutting_down);
+
+        if is_shutting_down {
+            terminate_pods(handles, &periods).await;
+            // Dropping the lock lets the shutdown proceed.
+            lock = None;
+        } else if lock.is_none() {
+            resume_pods(handles);
+            lock = Some(hold(&logind).await?);
         }
-        Err(Error::Closed)
-    };
-    let result: Result<(), Error> = watched.await;
-    result.err().unwrap_or(Error::Closed)
+    }
+
+    Err(Error::Closed)
 }
 
 async fn hold(logind: &LogindProxy<'_>) -> zbus::Result<OwnedFd> {
@@ -164,61 +195,69 @@ async fn hold(logind: &LogindProxy<'_>) -> zbus::Result<OwnedFd> {
 
 /// Raises logind's maximum delay to `desired` if it is lower. Returns the resulting delay.
 async fn raise_max_delay(bus: &Connection, logind: &LogindProxy<'_>, desired: Duration) -> Result<Duration, Error> {
-    let before = longest(logind).await?;
+    let before = max_delay(logind).await?;
     if before >= desired {
         return Ok(before);
     }
-    let result = async {
-        write(Path::new(OVERRIDE), desired).map_err(|error| error.to_string())?;
-        let systemd = SystemdProxy::new(bus).await.map_err(|error| error.to_string())?;
-        systemd.kill_unit("systemd-logind.service", "all", SIGHUP).await.map_err(|error| error.to_string())
-    };
-    let result: Result<(), String> = result.await;
-    let after = longest(logind).await?;
+
+    let result = override_max_delay(bus, desired).await;
+    let after = max_delay(logind).await?;
     if after < desired {
-        let why = result.err().unwrap_or_default();
+        let why = result.err().map(|error| error.to_string()).unwrap_or_default();
         warn!(?desired, waits = ?after, why, "logind's maximum delay is shorter than the shutdown grace period; shortening the pods' grace periods");
     }
     Ok(after)
 }
 
-async fn longest(logind: &LogindProxy<'_>) -> zbus::Result<Duration> {
+async fn max_delay(logind: &LogindProxy<'_>) -> zbus::Result<Duration> {
     logind.longest_delay().await.map(Duration::from_micros)
 }
 
-fn write(path: &Path, desired: Duration) -> io::Result<()> {
-    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-    checkpoint::write(path, format!("[Login]\nInhibitDelayMaxSec={}\n", desired.as_secs()).as_bytes())
+async fn override_max_delay(bus: &Connection, desired: Duration) -> Result<(), Error> {
+    let path = Path::new(OVERRIDE);
+    if let Some(dir) = path.parent() {
+        std::fs::create_dir_all(dir)?;
+    }
+    checkpoint::write(path, format!("[Login]\nInhibitDelayMaxSec={}\n", desired.as_secs()).as_bytes())?;
+
+    let systemd = SystemdProxy::new(bus).await?;
+    Ok(systemd.kill_unit("systemd-logind.service", "all", SIGHUP).await?)
 }
 
 /// Terminates all pods, one priority group at a time.
-async fn terminate_pods(kubelet: &KubeletContext, periods: &GracePeriods) {
-    let connectivity = if reboot::is_cut_off(kubelet).await { Connectivity::CutOff } else { Connectivity::Connected };
+async fn terminate_pods(handles: &Handles, periods: &GracePeriods) {
+    let is_cut_off = reboot::is_cut_off(&handles.api, &handles.name).await;
+    let connectivity = if is_cut_off { Connectivity::CutOff } else { Connectivity::Connected };
 
-    for ShutdownGroup { within, pods } in periods.groups(&kubelet.running(), connectivity) {
-        let uids: BTreeSet<Uid> = pods.iter().map(|one| one.uid.clone()).collect();
+    for ShutdownGroup { within, pods } in periods.groups(&handles.pods.running(), connectivity) {
+        let uids: BTreeSet<Uid> = pods.iter().map(|eviction| eviction.uid.clone()).collect();
         info!(pods = uids.len(), ?within, "terminating pods for node shutdown");
-        let named = |one: Eviction| (one.uid.clone(), one);
-        kubelet.evictions.lock().extend(pods.into_iter().map(named));
-        uids.iter().for_each(|uid| kubelet.wake(uid));
-        let failing: BTreeSet<Uid> = uids.difference(&suspended(kubelet)).cloned().collect();
-        let ended = async {
-            let is_busy = |uid: &Uid| is_running(kubelet, uid) || (failing.contains(uid) && is_attached(kubelet, uid));
-            wait(kubelet, || !uids.iter().any(is_busy)).await;
-            let is_reported = || !kubelet.running().iter().any(|pod| failing.contains(&pod.metadata.uid));
-            timeout(STATUS_TIMEOUT, wait(kubelet, is_reported)).await.is_ok()
-        };
-        match timeout(within, ended).await {
-            Ok(true) => {}
-            Ok(false) => warn!("the final pod statuses were not written before shutdown"),
-            Err(_) => warn!(?within, "pods did not terminate within the shutdown grace period"),
+
+        handles.evictions.lock().extend(pods.into_iter().map(|eviction| (eviction.uid.clone(), eviction)));
+        handles.queue.wake_each(&uids);
+
+        if timeout(within, wait_for_termination(handles, &uids)).await.is_err() {
+            warn!(?within, "pods did not terminate within the shutdown grace period");
         }
     }
 }
 
+/// Waits until the pods have stopped. Those that are not just suspended must also be detached, and report a final status.
+async fn wait_for_termination(handles: &Handles, uids: &BTreeSet<Uid>) {
+    let failing: BTreeSet<Uid> = uids.difference(&suspended(handles)).cloned().collect();
+
+    let is_busy = |uid: &Uid| is_running(handles, uid) || (failing.contains(uid) && is_attached(handles, uid));
+    wait(handles, || !uids.iter().any(is_busy)).await;
+
+    let is_reported = || handles.pods.running_uids().is_disjoint(&failing);
+    if timeout(STATUS_TIMEOUT, wait(handles, is_reported)).await.is_err() {
+        warn!("the final pod statuses were not written before shutdown");
+    }
+}
+
 /// Returns the pods whose containers are stopped only until the node has rebooted.
-fn suspended(kubelet: &KubeletContext) -> BTreeSet<Uid> {
-    let evictions = kubelet.evictions.lock();
+fn suspended(handles: &Handles) -> BTreeSet<Uid> {
+    let evictions = handles.evictions.lock();
     evictions
         .values()
         .filter(|eviction| shutdown::is_suspension(eviction))
@@ -227,18 +266,18 @@ fn suspended(kubelet: &KubeletContext) -> BTreeSet<Uid> {
 }
 
 /// Restarts the suspended pods after a cancelled shutdown.
-fn resume_pods(kubelet: &KubeletContext) {
-    for uid in suspended(kubelet) {
-        kubelet.evictions.lock().remove(&uid);
-        kubelet.wake(&uid);
+fn resume_pods(handles: &Handles) {
+    for uid in suspended(handles) {
+        handles.evictions.lock().remove(&uid);
+        handles.queue.wake(&uid);
     }
 }
 
 /// Waits until `holds` is true, checking after every pod sync.
-async fn wait(kubelet: &KubeletContext, holds: impl Fn() -> bool) {
+async fn wait(handles: &Handles, holds: impl Fn() -> bool) {
     loop {
         // Subscribe before checking, so that no notification is missed.
-        let planned = kubelet.planned.notified();
+        let planned = handles.planned.notified();
         if holds() {
             return;
         }
@@ -247,13 +286,13 @@ async fn wait(kubelet: &KubeletContext, holds: impl Fn() -> bool) {
 }
 
 /// Returns whether a pod still has a running container.
-fn is_running(kubelet: &KubeletContext, uid: &Uid) -> bool {
+fn is_running(handles: &Handles, uid: &Uid) -> bool {
     let mut observed = Observed::default();
-    kubelet.cache.observe(uid, &mut observed);
-    observed.containers.iter().any(|one| matches!(one.state, ContainerState::Running { .. }))
+    handles.cache.observe(uid, &mut observed);
+    observed.containers.iter().any(|container| matches!(container.state, ContainerState::Running { .. }))
 }
 
 /// Returns whether a pod still has a network attachment or a CSI volume.
-fn is_attached(kubelet: &KubeletContext, uid: &Uid) -> bool {
-    kubelet.attachment(uid).is_some() || kubelet.csi.has(uid)
+fn is_attached(handles: &Handles, uid: &Uid) -> bool {
+    handles.network.attachment(uid).is_some() || handles.csi.has(uid)
 }

@@ -11,13 +11,13 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use api::kinds::node::{BACKUP_TARGET, MEMBER_ID, NODE};
-use api::kinds::read::{items, text};
-use api::{condition, meta};
-use api_client::Informer;
+use api::meta;
+use api_client::{Api, Informer};
 use api_common::ApiError;
 use api_common::client::PatchType;
 use api_json::{Value, json};
-use container_runtime::Features;
+use api_views::{Node, NodeCondition, NodeStatus};
+use container_runtime::{ContainerRuntime, Features};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kubelet_core::node;
@@ -25,17 +25,25 @@ use lease::LeaseRenewer;
 use parking_lot::Mutex;
 use registration::{addresses, node_patch, object, pod_cidrs, ranges};
 use supervisor::{Error, Next, Rules, Work};
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::context::KubeletContext;
+use crate::context::Membership;
+use crate::events::Recorder;
+use crate::node::host_checks::HostChecks;
 use crate::node::host_info;
+use crate::node::host_monitor::HostMonitor;
+use crate::node::node_info::SharedNodeInfo;
+use crate::plugins::csi::Csi;
+use crate::plugins::devices::DeviceManager;
 
 mod lease;
 mod registration;
+mod triggers;
 
 pub use registration::{CloudSettings, Registration};
+pub(crate) use triggers::StatusTriggers;
 
 /// How often the status is computed. Upstream's `nodeStatusUpdateFrequency`.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -54,9 +62,41 @@ pub fn rules() -> Rules<()> {
     Rules { name: "node", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
 }
 
+/// Why the Node object could not be brought up to date.
+#[derive(Debug, thiserror::Error)]
+enum NodeError {
+    #[error("cannot create the Node object: {0}")]
+    Create(ApiError),
+    #[error("a Node object with this name belongs to a former member; waiting for it to be deleted")]
+    FormerMember,
+    #[error("cannot update the Node's labels: {0}")]
+    Metadata(ApiError),
+    #[error("cannot write the Node's status: {0}")]
+    Status(ApiError),
+}
+
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) name: String,
+    pub(crate) api: Api,
+    pub(crate) recorder: Recorder,
+    pub(crate) membership: watch::Receiver<Option<Arc<Membership>>>,
+    pub(crate) node_info: SharedNodeInfo,
+    pub(crate) runtime: Arc<dyn ContainerRuntime>,
+    pub(crate) host: HostMonitor,
+    pub(crate) host_checks: Arc<HostChecks>,
+    pub(crate) devices: Arc<DeviceManager>,
+    pub(crate) csi: Arc<Csi>,
+    /// The runtime's features, queried once.
+    pub(crate) features: Arc<OnceCell<Features>>,
+    /// The port of the kubelet API, if it is served.
+    pub(crate) port: Option<u16>,
+    pub(crate) node_sender: watch::Sender<Option<Arc<Value>>>,
+}
+
 /// Keeps this node's Node object and Lease up to date.
-pub struct NodeStatusManager {
-    kubelet: Arc<KubeletContext>,
+pub(crate) struct NodeStatusManager {
+    handles: Handles,
     registration: watch::Receiver<Option<Registration>>,
     /// Watches this node's Node object.
     informer: Informer,
@@ -71,27 +111,28 @@ pub struct NodeStatusManager {
 struct LastWrite {
     /// When it is written again even if it has not changed.
     due: Instant,
-    computed: Value,
+    computed: NodeStatus,
     /// The status as the API server stored it, which may omit empty fields.
-    stored: Value,
+    stored: NodeStatus,
 }
 
 impl LastWrite {
-    /// Returns whether writing `computed` would change nothing, because it produced `stored` before.
-    fn has(&self, computed: &Value, stored: &Value) -> bool {
-        self.computed == *computed && self.stored == *stored
+    /// Returns whether writing `computed` over `stored` is not due and would change nothing.
+    fn is_current(&self, computed: &NodeStatus, stored: &NodeStatus) -> bool {
+        let repeats_this_write = self.computed == *computed && self.stored == *stored;
+        Instant::now() < self.due && (computed == stored || repeats_this_write)
     }
 }
 
 impl NodeStatusManager {
     /// Creates the manager for this node.
-    pub fn new(
-        kubelet: Arc<KubeletContext>,
+    pub(crate) fn new(
+        handles: Handles,
         registration: watch::Receiver<Option<Registration>>,
         informer: Informer,
     ) -> Self {
         Self {
-            kubelet,
+            handles,
             registration,
             informer,
             written: Mutex::default(),
@@ -106,75 +147,85 @@ impl NodeStatusManager {
         if !self.informer.synced() {
             return Ok(Next::Done);
         }
-        let node = match self.informer.get("", &self.kubelet.name) {
-            Some(node) => self.reconcile_metadata(&registration, &node).await?,
+
+        let object = match self.informer.get("", &self.handles.name) {
+            Some(object) => self.reconcile_metadata(&registration, &object).await?,
             None => self.create(&registration).await?,
         };
-        self.warn_about_ignored_label(&registration, &node);
+        let node = Node::of(&object);
+        self.warn_about_ignored_label(&registration, node);
 
-        self.kubelet.node.send_replace(Some(node.clone()));
-        let wake_at = self.write_status(&registration, &node).await?;
+        self.handles.node_sender.send_replace(Some(object.clone()));
+        let wake_at = self.update_status(&registration, node).await?;
         let next_status = wake_at.map(|at| crate::until(at).max(crate::MIN_SYNC_DELAY));
-        let next_renewal = self.lease.renew_if_due(&self.kubelet, &node).await;
+        let next_renewal = self.lease.renew_if_due(&self.handles, node).await;
 
-        Ok(next_status.into_iter().chain(next_renewal).min().map_or(Next::Done, Next::After))
+        let next_run = [next_status, next_renewal].into_iter().flatten().min();
+        Ok(next_run.map_or(Next::Done, Next::After))
     }
 
     /// Warns if the node was configured with a backup target label that its Node does not have.
-    fn warn_about_ignored_label(&self, registration: &Registration, node: &Value) {
+    fn warn_about_ignored_label(&self, registration: &Registration, node: &Node) {
         let Some(configured) = registration.labels.get(BACKUP_TARGET) else { return };
-        if meta::label(node, BACKUP_TARGET) == Some(configured.as_str()) {
+        if meta::label(node.as_value(), BACKUP_TARGET) == Some(configured.as_str()) {
             return;
         }
 
         self.ignored_label_warning.call_once(|| {
-            let name = &self.kubelet.name;
+            let name = &self.handles.name;
             let message = format!(
                 "The label {BACKUP_TARGET} in the node's configuration is ignored. An administrator can set it with \
                  `kubectl label --overwrite node {name} {BACKUP_TARGET}={configured}`"
             );
             warn!("{message}");
-            self.kubelet.recorder.node(name, "Warning", "LabelIgnored", &message);
+            self.handles.recorder.node(name, "Warning", "LabelIgnored", &message);
         });
     }
 
-    async fn create(&self, registration: &Registration) -> Result<Arc<Value>, Error> {
-        let api = &self.kubelet.api;
-        let made = match api.create(&NODE, "", &object(&self.kubelet.name, registration)).await {
+    async fn create(&self, registration: &Registration) -> Result<Arc<Value>, NodeError> {
+        let api = &self.handles.api;
+        let created = match api.create(&NODE, "", &object(&self.handles.name, registration)).await {
             // A label that kubelets may not set must not prevent registration.
             Err(error) if error.code() == 403 && !registration.labels.is_empty() => {
                 warn!(%error, "registering the node without its labels; an administrator must set them");
                 let bare = Registration { labels: BTreeMap::new(), ..registration.clone() };
-                api.create(&NODE, "", &object(&self.kubelet.name, &bare)).await
+                api.create(&NODE, "", &object(&self.handles.name, &bare)).await
             }
             // The Node exists, but the informer has not seen it yet.
-            Err(error) if error.code() == 409 => api.get(&NODE, "", &self.kubelet.name).await,
+            Err(error) if error.code() == 409 => api.get(&NODE, "", &self.handles.name).await,
             result => result,
         };
-        let made = made.map_err(|error| failed("cannot create the Node object", &error))?;
-        info!(node = self.kubelet.name, "registered the node");
-        self.kubelet.recorder.node(&self.kubelet.name, "Normal", "Starting", "Starting kubelet.");
-        Ok(Arc::new(made))
+        let created = created.map_err(NodeError::Create)?;
+
+        info!(node = self.handles.name, "registered the node");
+        self.handles.recorder.node(&self.handles.name, "Normal", "Starting", "Starting kubelet.");
+        Ok(Arc::new(created))
     }
 
     /// Reconciles the labels, annotations and spec fields that the kubelet owns, and leaves all others alone.
-    async fn reconcile_metadata(&self, registration: &Registration, node: &Arc<Value>) -> Result<Arc<Value>, Error> {
-        let of = meta::annotation(node, MEMBER_ID);
-        if of.is_some_and(|id| id != registration.id) && pod_cidrs(node) != ranges(registration) {
+    async fn reconcile_metadata(
+        &self,
+        registration: &Registration,
+        node: &Arc<Value>,
+    ) -> Result<Arc<Value>, NodeError> {
+        let is_former_member = meta::annotation(node, MEMBER_ID).is_some_and(|id| id != registration.id);
+        if is_former_member && pod_cidrs(Node::of(node)) != ranges(registration) {
             // A Node's pod CIDRs are immutable, so the old Node must be deleted first.
-            let why = "a Node object with this name belongs to a former member; waiting for it to be deleted";
-            return Err(why.into());
+            return Err(NodeError::FormerMember);
         }
-        let patch = node_patch(&self.kubelet.name, registration, node);
+
+        let patch = node_patch(&self.handles.name, registration, Node::of(node));
         if patch.is_null() {
             return Ok(node.clone());
         }
-        let patched = self.kubelet.api.patch(&NODE, "", &self.kubelet.name, "", &patch, PatchType::MergePatch).await;
-        Ok(Arc::new(patched.map_err(|error| failed("cannot update the Node's labels", &error))?))
+
+        let patched = self.handles.api.patch(&NODE, "", &self.handles.name, "", &patch, PatchType::MergePatch).await;
+        Ok(Arc::new(patched.map_err(NodeError::Metadata)?))
     }
 
-    async fn write_status(&self, registration: &Registration, node: &Value) -> Result<Option<Timestamp>, Error> {
-        let is_checking = self.kubelet.host_checks.report().is_none() && self.started.elapsed() < HOST_CHECKS_WAIT;
+    /// Computes the status, and writes it if necessary. Returns when it must be computed again.
+    async fn update_status(&self, registration: &Registration, node: &Node) -> Result<Option<Timestamp>, NodeError> {
+        let is_checking = self.handles.host_checks.report().is_none() && self.started.elapsed() < HOST_CHECKS_WAIT;
 
         // Pods need the allocatable resources that this publishes, even if the status is not written yet.
         let (status, wake_at) = self.status(registration, node).await;
@@ -182,89 +233,109 @@ impl NodeStatusManager {
             return Ok(wake_at);
         }
 
-        let old = node.get("status").cloned().unwrap_or_default();
-
         // The node was marked as down, so its Lease may have been shortened.
-        if condition::find(items(&old, "/conditions"), "Ready").is_some_and(|ready| ready["status"] == "Unknown") {
+        if condition_status(node, "Ready") == Some("Unknown") {
             self.lease.make_due();
         }
 
-        let (computed, stored) = (without_heartbeats(&status), without_heartbeats(&old));
-        let is_current =
-            |last: &LastWrite| Instant::now() < last.due && (computed == stored || last.has(&computed, &stored));
-        if self.written.lock().as_ref().is_some_and(is_current) {
-            return Ok(wake_at);
-        }
-        let patch = json!([
-            { "op": "test", "path": "/metadata/uid", "value": meta::uid(node) },
-            { "op": "test", "path": "/metadata/resourceVersion", "value": meta::resource_version(node) },
-            { "op": "add", "path": "/status", "value": status },
-        ]);
-        let name = &self.kubelet.name;
-        let patched = self.kubelet.api.patch(&NODE, "", name, "status", &patch, PatchType::JsonPatch).await;
-        let patched = patched.map_err(|error| failed("cannot write the Node's status", &error))?;
-        let stored = without_heartbeats(patched.get("status").unwrap_or(&Value::Null));
-        let due = Instant::now() + lease::schedule(&self.kubelet).next_report(clock::now()) - REPORT_TOLERANCE;
-        *self.written.lock() = Some(LastWrite { due, computed, stored });
-        self.record_condition_events(&old, &patched);
-        self.kubelet.node.send_replace(Some(Arc::new(patched)));
+        self.write_status_if_due(node, &status).await?;
         Ok(wake_at)
     }
 
-    async fn status(&self, registration: &Registration, node: &Value) -> (Value, Option<Timestamp>) {
-        let kubelet = &self.kubelet;
-        let info = kubelet.host_info().await;
-        let mut plan = node::plan(&info, node.get("status").unwrap_or(&Value::Null), clock::now());
-        for (resource, (all, healthy)) in kubelet.devices.counts() {
-            all.into_iter().for_each(|all| _ = plan.capacity.insert(resource.clone(), all.to_string().into()));
-            plan.allocatable.insert(resource, healthy.to_string().into());
+    async fn write_status_if_due(&self, node: &Node, status: &NodeStatus) -> Result<(), NodeError> {
+        let computed = without_heartbeats(status);
+        let stored = without_heartbeats(node.status());
+        if self.written.lock().as_ref().is_some_and(|last| last.is_current(&computed, &stored)) {
+            return Ok(());
         }
-        let runtime = match kubelet.runtime.version().await {
+
+        let patch = json!([
+            { "op": "test", "path": "/metadata/uid", "value": node.metadata().uid() },
+            { "op": "test", "path": "/metadata/resourceVersion", "value": node.metadata().resource_version() },
+            { "op": "add", "path": "/status", "value": status },
+        ]);
+        let response =
+            self.handles.api.patch(&NODE, "", &self.handles.name, "status", &patch, PatchType::JsonPatch).await;
+        let patched = Node::from(response.map_err(NodeError::Status)?);
+
+        let due = Instant::now() + lease::schedule(&self.handles).next_report(clock::now()) - REPORT_TOLERANCE;
+        *self.written.lock() = Some(LastWrite { due, computed, stored: without_heartbeats(patched.status()) });
+
+        self.record_condition_events(node, &patched);
+        self.handles.node_sender.send_replace(Some(Arc::new(patched.into())));
+        Ok(())
+    }
+
+    /// Returns the status, and when it must be computed again.
+    async fn status(&self, registration: &Registration, node: &Node) -> (NodeStatus, Option<Timestamp>) {
+        let handles = &self.handles;
+        let host = handles.host.info().await;
+
+        let mut plan = node::plan(&host, node.status(), clock::now());
+        for (resource, count) in handles.devices.counts() {
+            if let Some(capacity) = count.capacity {
+                plan.capacity.insert(resource.clone(), capacity.to_string().into());
+            }
+            plan.allocatable.insert(resource, count.allocatable.to_string().into());
+        }
+
+        let runtime_version = match handles.runtime.version().await {
             Ok(version) => format!("{}://{}", version.name, version.version),
-            Err(_) => text(node, "/status/nodeInfo/containerRuntimeVersion").to_owned(),
+            Err(_) => node.status().node_info().container_runtime_version().to_owned(),
         };
+
         // Preserve the status fields that other components own.
-        let mut status = node.get("status").and_then(Value::as_object).cloned().unwrap_or_default();
-        let mut set = |name: &str, value: Value| _ = status.insert(name, value);
-        set("capacity", json!(plan.capacity));
-        set("allocatable", json!(plan.allocatable));
-        set("conditions", json!(plan.conditions));
-        set("addresses", addresses(&kubelet.name, registration, node));
-        set("nodeInfo", host_info::node_info(&runtime));
-        set("declaredFeatures", json!(api::kinds::pod::features::DECLARED));
-        set("daemonEndpoints", json!({ "kubeletEndpoint": { "Port": kubelet.port.unwrap_or_default() } }));
-        match kubelet.csi.in_use() {
-            none if none.is_empty() => _ = status.remove("volumesInUse"),
-            names => _ = status.insert("volumesInUse", json!(names)),
+        let mut status = node.status().clone();
+        status.set_capacity(json!(plan.capacity));
+        status.set_allocatable(json!(plan.allocatable));
+        status.set_conditions(json!(plan.conditions));
+        status.set_addresses(addresses(&handles.name, registration, node));
+        status.set_node_info(host_info::node_info(&runtime_version));
+        status.set_declared_features(json!(api::kinds::pod::features::DECLARED));
+        status.set_daemon_endpoints(json!({ "kubeletEndpoint": { "Port": handles.port.unwrap_or_default() } }));
+
+        let volumes_in_use = handles.csi.in_use();
+        if volumes_in_use.is_empty() {
+            remove_field(status.as_value_mut(), "volumesInUse");
+        } else {
+            status.set_volumes_in_use(json!(volumes_in_use));
         }
-        let mut set = |name: &str, value: Value| _ = status.insert(name, value);
-        if let Ok(features) = kubelet.features().await {
-            set("features", json!({ "supplementalGroupsPolicy": true }));
-            if let Ok(handlers) = kubelet.runtime.handlers().await {
-                set("runtimeHandlers", runtime_handlers(&handlers, features));
+        self.add_runtime_fields(&mut status).await;
+
+        self.publish_allocatable(&plan.allocatable, host.memory_bytes);
+        (status, plan.wake_at)
+    }
+
+    /// Sets the runtime's features and images. They keep their values while the runtime does not respond.
+    async fn add_runtime_fields(&self, status: &mut NodeStatus) {
+        let runtime = &self.handles.runtime;
+        if let Ok(features) = self.handles.features.get_or_try_init(|| runtime.features()).await {
+            status.set_features(json!({ "supplementalGroupsPolicy": true }));
+            if let Ok(handlers) = runtime.handlers().await {
+                status.set_runtime_handlers(runtime_handlers(&handlers, features));
             }
         }
+
         if let Some(images) = self.images().await {
-            set("images", images);
+            status.set_images(images);
         }
-        self.publish_allocatable(&plan.allocatable, info.memory_bytes);
-        (Value::Object(status), plan.wake_at)
     }
 
     /// Publishes the allocatable resources to the pod planner.
     fn publish_allocatable(&self, allocatable: &node::ResourceList, memory_bytes: i64) {
-        let mut info = self.kubelet.node_info.write();
+        let mut info = self.handles.node_info.write();
         if info.allocatable != *allocatable || info.memory_bytes != memory_bytes {
-            let mut changed = (**info).clone();
-            (changed.allocatable, changed.memory_bytes) = (allocatable.clone(), memory_bytes);
-            *info = Arc::new(changed);
+            let changed = Arc::make_mut(&mut info);
+            changed.allocatable.clone_from(allocatable);
+            changed.memory_bytes = memory_bytes;
         }
     }
 
     /// Returns the node's images, largest first, as upstream.
     async fn images(&self) -> Option<Value> {
-        let mut images = self.kubelet.runtime.images().await.ok()?;
+        let mut images = self.handles.runtime.images().await.ok()?;
         images.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.reference.cmp(&b.reference)));
+
         let entries = images.iter().take(IMAGES_MAX).map(|image| {
             let repository = image.reference.rsplit_once(':').map_or(image.reference.as_str(), |(name, _)| name);
             json!({ "names": [format!("{repository}@{}", image.digest), image.reference], "sizeBytes": image.size })
@@ -273,16 +344,13 @@ impl NodeStatusManager {
     }
 
     /// Records Events for the conditions that changed.
-    fn record_condition_events(&self, old: &Value, new: &Value) {
-        let recorder = &self.kubelet.recorder;
-        let name = &self.kubelet.name;
-        for condition in items(new, "/status/conditions") {
-            let (condition_type, status) = (text(condition, "/type"), text(condition, "/status"));
-            let before = condition::find(items(old, "/conditions"), condition_type);
-            if before.is_some_and(|before| text(before, "/status") == status) {
-                continue;
-            }
-            if let Some((_, _, reason)) = REASONS.iter().find(|(of, is, _)| *of == condition_type && *is == status) {
+    fn record_condition_events(&self, old: &Node, new: &Node) {
+        let recorder = &self.handles.recorder;
+        let name = &self.handles.name;
+
+        for condition in new.status().conditions() {
+            let has_changed = condition_status(old, condition.type_()) != Some(condition.status());
+            if has_changed && let Some(reason) = event_reason(condition) {
                 recorder.node(name, "Normal", reason, &format!("Node {name} status is now: {reason}"));
             }
         }
@@ -291,35 +359,46 @@ impl NodeStatusManager {
 
 /// Returns `status.runtimeHandlers`, the features of each runtime handler.
 fn runtime_handlers(handlers: &BTreeMap<String, bool>, features: &Features) -> Value {
-    let can = |users: bool| json!({ "recursiveReadOnlyMounts": true, "userNamespaces": users && features.userns_error.is_none() });
-    handlers.iter().map(|(name, users)| json!({ "name": name, "features": can(*users) })).collect()
+    let entries = handlers.iter().map(|(name, supports_user_namespaces)| {
+        let user_namespaces = *supports_user_namespaces && features.userns_error.is_none();
+        json!({ "name": name, "features": { "recursiveReadOnlyMounts": true, "userNamespaces": user_namespaces } })
+    });
+    entries.collect()
 }
 
-/// Event reasons by condition type and status.
-const REASONS: &[(&str, &str, &str)] = &[
-    ("Ready", "True", "NodeReady"),
-    ("Ready", "False", "NodeNotReady"),
-    ("MemoryPressure", "False", "NodeHasSufficientMemory"),
-    ("MemoryPressure", "True", "NodeHasInsufficientMemory"),
-    ("DiskPressure", "False", "NodeHasNoDiskPressure"),
-    ("DiskPressure", "True", "NodeHasDiskPressure"),
-    ("PIDPressure", "False", "NodeHasSufficientPID"),
-    ("PIDPressure", "True", "NodeHasInsufficientPID"),
-];
-
-fn failed(what: &str, error: &ApiError) -> Error {
-    format!("{what}: {error}").into()
+fn condition_status<'a>(node: &'a Node, condition_type: &str) -> Option<&'a str> {
+    let condition = node.status().conditions().iter().find(|condition| condition.type_() == condition_type)?;
+    Some(condition.status())
 }
 
-/// Returns a status without `lastHeartbeatTime`.
-fn without_heartbeats(status: &Value) -> Value {
-    let mut status = status.clone();
-    for condition in status.get_mut("conditions").and_then(Value::as_array_mut).into_iter().flatten() {
-        if let Some(condition) = condition.as_object_mut() {
-            condition.remove("lastHeartbeatTime");
-        }
+/// Returns the reason of the Event for a condition that has just changed.
+fn event_reason(condition: &NodeCondition) -> Option<&'static str> {
+    match (condition.type_(), condition.status()) {
+        ("Ready", "True") => Some("NodeReady"),
+        ("Ready", "False") => Some("NodeNotReady"),
+        ("MemoryPressure", "False") => Some("NodeHasSufficientMemory"),
+        ("MemoryPressure", "True") => Some("NodeHasInsufficientMemory"),
+        ("DiskPressure", "False") => Some("NodeHasNoDiskPressure"),
+        ("DiskPressure", "True") => Some("NodeHasDiskPressure"),
+        ("PIDPressure", "False") => Some("NodeHasSufficientPID"),
+        ("PIDPressure", "True") => Some("NodeHasInsufficientPID"),
+        _ => None,
     }
+}
+
+fn without_heartbeats(status: &NodeStatus) -> NodeStatus {
+    let mut status = status.clone();
+    for condition in status.conditions_mut() {
+        remove_field(condition.as_value_mut(), "lastHeartbeatTime");
+    }
+
     status
+}
+
+fn remove_field(object: &mut Value, name: &str) {
+    if let Some(fields) = object.as_object_mut() {
+        fields.remove(name);
+    }
 }
 
 impl Work for NodeStatusManager {
@@ -337,15 +416,21 @@ mod tests {
     #[test]
     fn heartbeat_times_are_not_a_change() {
         let status = |beat: &str, ready: &str| json!({ "conditions": [{ "type": "Ready", "status": ready, "lastHeartbeatTime": beat }] });
-        assert_eq!(without_heartbeats(&status("1", "True")), without_heartbeats(&status("2", "True")));
-        assert_ne!(without_heartbeats(&status("1", "True")), without_heartbeats(&status("1", "False")));
+        assert_eq!(without_heartbeats(&status("1", "True").into()), without_heartbeats(&status("2", "True").into()));
+        assert_ne!(without_heartbeats(&status("1", "True").into()), without_heartbeats(&status("1", "False").into()));
     }
 
     #[test]
     fn fields_omitted_by_the_api_are_not_a_change() {
-        let last = LastWrite { due: Instant::now(), computed: json!({ "name": "" }), stored: json!({}) };
-        assert!(last.has(&json!({ "name": "" }), &json!({})));
-        assert!(!last.has(&json!({ "name": "a" }), &json!({})));
-        assert!(!last.has(&json!({ "name": "" }), &json!({ "name": "b" })), "another writer changed the status");
+        let last = LastWrite {
+            due: Instant::now() + Duration::from_hours(1),
+            computed: json!({ "name": "" }).into(),
+            stored: json!({}).into(),
+        };
+        let is_current =
+            |computed: &Value, stored: &Value| last.is_current(NodeStatus::of(computed), NodeStatus::of(stored));
+        assert!(is_current(&json!({ "name": "" }), &json!({})));
+        assert!(!is_current(&json!({ "name": "a" }), &json!({})));
+        assert!(!is_current(&json!({ "name": "" }), &json!({ "name": "b" })), "another writer changed the status");
     }
 }

@@ -10,6 +10,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use api_client::Api;
+use api_json::Value;
 use futures::future::BoxFuture;
 use kubelet_core::root_dir::Root;
 use parking_lot::Mutex;
@@ -21,14 +23,20 @@ use tonic::{Code, Status};
 use tracing::warn;
 use wire::{Capabilities, Empty, NodeGetInfoResponse};
 
+pub(crate) use self::error::OperationError;
+use self::error::{CsiError, DriverNotFound};
+pub(crate) use self::mount::MountMode;
 use crate::Uid;
-use crate::context::KubeletContext;
-use crate::plugins::grpc::client::{PluginClient, format_status};
-use crate::plugins::plugin_watcher::PluginType;
+use crate::events::Recorder;
+use crate::plugins::grpc::client::PluginClient;
 use crate::plugins::plugin_watcher::wire::PluginInfo;
+use crate::plugins::plugin_watcher::{self, PluginType, RegistrationError};
+use crate::pods::pod_manager::PodManager;
+use crate::volumes::mounts::blocking;
 
 mod attachment;
 pub mod csi_node;
+mod error;
 mod expand;
 pub mod limits;
 mod mount;
@@ -39,32 +47,53 @@ pub mod volume_stats;
 mod wire;
 
 /// The plugin type under which CSI drivers register.
-pub(crate) const PLUGIN_TYPE: PluginType =
-    PluginType { kind: "CSIPlugin", register, deregister: |kubelet, info| deregister(kubelet, &info.name) };
+pub(crate) const PLUGIN_TYPE: PluginType = PluginType { kind: "CSIPlugin", register, deregister };
 
 /// How long to wait at startup for running drivers to be discovered.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A pod's UID and the name of a volume as the driver knows it.
-type Key = (Uid, String);
+/// Identifies one pod's use of a volume.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct VolumeKey {
+    pod: Uid,
+    /// The name of the PersistentVolume, or of the inline volume.
+    volume: String,
+}
+
+/// The handles that volume operations use.
+pub(crate) struct Handles {
+    pub(crate) name: String,
+    pub(crate) api: Api,
+    pub(crate) recorder: Recorder,
+    pub(crate) node: watch::Receiver<Option<Arc<Value>>>,
+    pub(crate) pods: Arc<PodManager>,
+    pub(crate) pods_dir: PathBuf,
+}
 
 /// Serializes the operations on one volume.
 type VolumeLock = tokio::sync::Mutex<()>;
 
 /// Tracks CSI drivers and their volumes on this node.
-#[derive(Debug)]
 pub struct Csi {
+    handles: Handles,
     root: Root,
     drivers: watch::Sender<BTreeMap<String, Driver>>,
     /// Set once the initial plugin discovery is complete.
     discovered: watch::Sender<bool>,
     /// Volumes that are mounted or being mounted, including those from an earlier run.
-    volumes: Mutex<BTreeMap<Key, Record>>,
+    volumes: Mutex<BTreeMap<VolumeKey, Record>>,
+    /// By driver and volume handle.
     volume_locks: Mutex<HashMap<(String, String), Weak<VolumeLock>>>,
     /// The latest volume stats from the drivers.
     usage: Mutex<volume_stats::StatsByVolume>,
     /// Notified when `volumes` changes.
     changed: watch::Sender<()>,
+}
+
+impl std::fmt::Debug for Csi {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Csi").field("root", &self.root).finish_non_exhaustive()
+    }
 }
 
 /// A registered CSI driver.
@@ -87,13 +116,13 @@ impl Driver {
     /// Returns the driver's node service capabilities.
     async fn capabilities(&self) -> Result<Vec<i32>, Status> {
         let response: Capabilities = self.call("/csi.v1.Node/NodeGetCapabilities", Empty {}).await?;
-        Ok(response.all.iter().filter_map(|one| Some(one.rpc?.kind)).collect())
+        Ok(response.all.iter().filter_map(|capability| Some(capability.rpc?.kind)).collect())
     }
 }
 
 impl Csi {
     /// Loads the volume records from the kubelet root directory.
-    pub fn new(root: Root) -> Self {
+    pub(crate) fn new(root: Root, handles: Handles) -> Self {
         Self {
             drivers: watch::Sender::new(BTreeMap::new()),
             discovered: watch::Sender::new(false),
@@ -102,6 +131,7 @@ impl Csi {
             usage: Mutex::default(),
             changed: watch::Sender::new(()),
             root,
+            handles,
         }
     }
 
@@ -118,48 +148,80 @@ impl Csi {
     /// Returns the pods that have CSI volumes.
     pub fn pods(&self) -> Vec<Uid> {
         let volumes = self.volumes.lock();
-        volumes.iter().filter(|(_, one)| !one.is_unpublished).map(|((uid, _), _)| uid.clone()).collect()
+        volumes.iter().filter(|(_, record)| !record.is_unpublished).map(|(key, _)| key.pod.clone()).collect()
     }
 
     /// Returns whether a pod has CSI volumes.
     pub fn has(&self, uid: &str) -> bool {
-        self.volumes.lock().iter().any(|((of, _), one)| of == uid && !one.is_unpublished)
+        self.volumes.lock().iter().any(|(key, record)| key.pod == uid && !record.is_unpublished)
     }
 
-    /// Returns a registered driver. The error matches upstream, so that users can search for it.
-    async fn driver(&self, name: &str) -> Result<Driver, String> {
+    /// Returns a registered driver.
+    async fn driver(&self, name: &str) -> Result<Driver, DriverNotFound> {
         // At startup, running drivers may not have been discovered yet.
         let mut discovered = self.discovered.subscribe();
         let _ = timeout(DISCOVERY_TIMEOUT, discovered.wait_for(|discovered| *discovered)).await.map(drop);
-        let found = self.drivers.borrow().get(name).cloned();
-        found.ok_or_else(|| format!("driver name {name} not found in the list of registered CSI drivers"))
+
+        self.drivers.borrow().get(name).cloned().ok_or_else(|| DriverNotFound { name: name.to_owned() })
     }
 
     /// Returns the lock that serializes operations on a volume.
     fn volume_lock(&self, record: &Record) -> Arc<VolumeLock> {
         let mut volume_locks = self.volume_locks.lock();
         volume_locks.retain(|_, volume_lock| volume_lock.strong_count() > 0);
+
         let key = (record.driver.clone(), record.handle.clone());
         if let Some(volume_lock) = volume_locks.get(&key).and_then(Weak::upgrade) {
             return volume_lock;
         }
+
         let volume_lock = Arc::new(VolumeLock::default());
         volume_locks.insert(key, Arc::downgrade(&volume_lock));
         volume_lock
     }
 
     /// Returns whether another pod on this node has the same volume mounted.
-    fn is_mounted_by_other(&self, key: &Key, record: &Record) -> bool {
-        self.volumes.lock().iter().any(|(of, one)| of != key && one.state == State::Mounted && one.is_same(record))
+    fn is_mounted_by_other(&self, key: &VolumeKey, record: &Record) -> bool {
+        self.volumes
+            .lock()
+            .iter()
+            .any(|(other_key, other)| other_key != key && other.state == State::Mounted && other.is_same(record))
     }
 
     /// Returns the staging path, which all pods that use the volume share.
     fn staging(&self, record: &Record) -> PathBuf {
-        let all = self.root.join("plugins/kubernetes.io/csi");
-        match record.is_device() {
-            true => all.join("volumeDevices/staging").join(&record.name),
-            false => all.join(&record.driver).join(record::hash(&[&record.handle])).join("globalmount"),
+        let plugin_dir = self.root.join("plugins/kubernetes.io/csi");
+        if record.is_device() {
+            return plugin_dir.join("volumeDevices/staging").join(&record.name);
         }
+
+        plugin_dir.join(&record.driver).join(record::hash(&[&record.handle])).join("globalmount")
+    }
+
+    /// Returns the path at which a pod's volume is published.
+    fn target(&self, key: &VolumeKey, record: &Record) -> PathBuf {
+        self.root.target(&key.pod, &key.volume, record.is_device())
+    }
+
+    fn record(&self, key: &VolumeKey) -> Option<Record> {
+        self.volumes.lock().get(key).cloned()
+    }
+
+    /// Updates a volume's state in memory and on disk.
+    async fn set_state(&self, key: &VolumeKey, state: State) -> Result<(), CsiError> {
+        let record = {
+            let mut volumes = self.volumes.lock();
+            let record = volumes.get_mut(key).ok_or(CsiError::NotNeeded)?;
+            record.state = state;
+            record.is_unpublished = false;
+            record.clone()
+        };
+        self.changed.send_replace(());
+
+        let root = self.root.clone();
+        let uid = key.pod.clone();
+        let saved = blocking(move || record.save(&root, &uid)).await;
+        Ok(saved.inspect_err(|error| warn!(volume = key.volume, %error, "cannot write the volume record"))?)
     }
 }
 
@@ -172,40 +234,27 @@ fn is_final(status: &Status) -> bool {
 }
 
 /// Registers a driver.
-fn register(kubelet: &KubeletContext, info: PluginInfo) -> BoxFuture<'_, Result<(), String>> {
+fn register(handles: &plugin_watcher::Handles, info: PluginInfo) -> BoxFuture<'_, Result<(), RegistrationError>> {
     Box::pin(async move {
         if !info.versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
-            let PluginInfo { name, versions, .. } = &info;
-            return Err(format!("CSI driver {name:?}: none of the versions specified {versions:?} are supported"));
+            return Err(RegistrationError::CsiVersion { name: info.name, versions: info.versions });
         }
-        let socket = PluginClient::at(kubelet.csi.root.host_path(info.endpoint.as_ref()));
-        let node_info: NodeGetInfoResponse =
-            socket.call("/csi.v1.Node/NodeGetInfo", Empty {}).await.map_err(|status| format_status(&status))?;
+
+        let socket = PluginClient::at(handles.csi.root.host_path(info.endpoint.as_ref()));
+        let node_info: NodeGetInfoResponse = socket.call("/csi.v1.Node/NodeGetInfo", Empty {}).await?;
         if node_info.id.is_empty() {
-            return Err("error adding CSI driver node info: driverNodeID must not be empty".to_owned());
+            return Err(RegistrationError::NoNodeId);
         }
+
         let driver = Driver { socket, info: node_info };
-        kubelet.csi.drivers.send_modify(|drivers| _ = drivers.insert(info.name, driver));
+        handles.csi.drivers.send_modify(|drivers| _ = drivers.insert(info.name, driver));
+
         // Pods may be waiting for this driver.
-        kubelet.csi.pods().iter().for_each(|uid| kubelet.wake(uid));
+        handles.queue.wake_each(&handles.csi.pods());
         Ok(())
     })
 }
 
-fn deregister(kubelet: &KubeletContext, name: &str) {
-    kubelet.csi.drivers.send_modify(|drivers| _ = drivers.remove(name));
-}
-
-/// Updates a volume's state in memory and on disk.
-async fn set_state(kubelet: &KubeletContext, key: &Key, state: State) -> Result<(), String> {
-    let record = {
-        let mut volumes = kubelet.csi.volumes.lock();
-        let record = volumes.get_mut(key).ok_or("the pod no longer needs the volume")?;
-        (record.state, record.is_unpublished) = (state, false);
-        record.clone()
-    };
-    kubelet.csi.changed.send_replace(());
-    let (root, uid) = (kubelet.csi.root.clone(), key.0.clone());
-    let saved = crate::volumes::mounts::blocking(move || record.save(&root, &uid)).await;
-    saved.inspect_err(|error| warn!(volume = key.1, error, "cannot write the volume record"))
+fn deregister(handles: &plugin_watcher::Handles, info: &PluginInfo) {
+    handles.csi.drivers.send_modify(|drivers| _ = drivers.remove(&info.name));
 }

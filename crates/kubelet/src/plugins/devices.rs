@@ -10,9 +10,9 @@ mod registration;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{fs, io};
 
 use container_runtime::ContainerSpec;
 use kubelet_core::Observed;
@@ -24,11 +24,14 @@ use plugin::Plugin;
 pub use registration::serve;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
+use tonic::Status;
 use tracing::warn;
 
 use crate::Uid;
-use crate::context::KubeletContext;
+use crate::plugins::grpc::client::format_status;
 use crate::pods::checkpoint;
+use crate::pods::pod_manager::PodManager;
+use crate::runtime::runtime_cache::RuntimeCache;
 
 /// The container label that holds the allocated devices by resource, as JSON.
 const LABEL: &str = "devices";
@@ -39,6 +42,35 @@ const GRACE: Duration = Duration::from_secs(300);
 /// Device IDs by resource.
 pub(crate) type Allocation = BTreeMap<String, BTreeSet<String>>;
 
+/// Allocations by pod and container name.
+type PendingAllocations = BTreeMap<(Uid, String), Allocation>;
+
+/// Why a container did not get its devices.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AllocationError {
+    #[error("no device plugin currently provides {resource}")]
+    NoPlugin { resource: String },
+    #[error(
+        "Allocate failed due to requested number of devices unavailable for {resource}. Requested: {requested}, \
+         Available: {available}, which is unexpected"
+    )]
+    Unavailable { resource: String, requested: usize, available: usize },
+    #[error("Allocate failed due to {}, which is unexpected", format_status(.0))]
+    Rpc(#[from] Status),
+    #[error("cannot create the device plugin's host path {}: {cause}", path.display())]
+    HostPath { path: PathBuf, cause: io::Error },
+    #[error(transparent)]
+    Cdi(#[from] cdi::CdiError),
+}
+
+/// The number of devices of one resource.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct DeviceCount {
+    /// `None` while the plugin is briefly absent, which keeps the previous value in the Node.
+    pub(crate) capacity: Option<usize>,
+    pub(crate) allocatable: usize,
+}
+
 /// Tracks device plugins and device allocations.
 #[derive(Debug)]
 pub struct DeviceManager {
@@ -48,7 +80,7 @@ pub struct DeviceManager {
     file: PathBuf,
     offered: RwLock<BTreeMap<String, Offer>>,
     /// Allocations for containers that are still being created. The lock serializes allocation.
-    pending: Mutex<BTreeMap<(Uid, String), Allocation>>,
+    pending: Mutex<PendingAllocations>,
     changed: watch::Sender<()>,
 }
 
@@ -60,12 +92,23 @@ struct Offer {
     absent_since: Instant,
 }
 
+impl Offer {
+    fn count(&self) -> DeviceCount {
+        match &self.plugin {
+            Some(plugin) => plugin.count(),
+            None if self.absent_since.elapsed() < GRACE => DeviceCount { capacity: None, allocatable: 0 },
+            None => DeviceCount { capacity: Some(0), allocatable: 0 },
+        }
+    }
+}
+
 impl DeviceManager {
     /// Creates the manager. Plugins register in `dir`, and their resource names are persisted in `file`.
     pub fn new(dir: PathBuf, file: PathBuf) -> Self {
-        let known = fs::read_to_string(&file).unwrap_or_default();
+        let names = fs::read_to_string(&file).unwrap_or_default();
         let offer = |name: &str| (name.to_owned(), Offer { plugin: None, absent_since: Instant::now() });
-        let offered = RwLock::new(known.lines().map(offer).collect());
+        let offered = RwLock::new(names.lines().map(offer).collect());
+
         Self { dir, file, offered, pending: Mutex::default(), changed: watch::Sender::new(()) }
     }
 
@@ -74,14 +117,9 @@ impl DeviceManager {
         self.changed.subscribe()
     }
 
-    /// Returns (capacity, allocatable) for each resource. While a plugin is briefly absent, allocatable is zero and the
-    /// capacity is `None`, which keeps the previous value.
-    pub fn counts(&self) -> BTreeMap<String, (Option<usize>, usize)> {
-        let count = |offer: &Offer| match &offer.plugin {
-            Some(plugin) => plugin.counts(),
-            None => ((offer.absent_since.elapsed() >= GRACE).then_some(0), 0),
-        };
-        self.offered.read().iter().map(|(name, offer)| (name.clone(), count(offer))).collect()
+    /// Returns the number of devices, by resource.
+    pub(crate) fn counts(&self) -> BTreeMap<String, DeviceCount> {
+        self.offered.read().iter().map(|(name, offer)| (name.clone(), offer.count())).collect()
     }
 
     /// Returns the healthy devices, by resource.
@@ -91,42 +129,35 @@ impl DeviceManager {
         plugins.map(|(name, plugin)| (name, plugin.healthy())).collect()
     }
 
-    /// Returns a pod's allocations, by container name.
-    pub(crate) fn of_pod(&self, kubelet: &KubeletContext, uid: &str) -> BTreeMap<String, Allocation> {
-        held(kubelet, uid).into_iter().map(|(one, held)| (one.name, held)).collect()
-    }
-
     /// Adds the health of a pod's allocated devices to `observed`.
     pub(crate) fn observe(&self, observed: &mut Observed) {
-        let mut held: Vec<_> = observed.containers.iter().filter_map(|one| Some((one, read(one)?))).collect();
-        if held.is_empty() {
-            return;
-        }
         // The latest attempt of each container wins.
-        held.sort_by_key(|(one, _)| one.attempt);
-        let offered = self.offered.read();
-        let health = |resource: &str, id: &str| {
-            let plugin = offered.get(resource).and_then(|offer| offer.plugin.as_ref());
-            DeviceHealth::new(plugin.map_or("Unknown", |plugin| plugin.health(id)))
-        };
-        let known = held.into_iter().map(|(one, held)| {
-            let of = |(resource, ids): (String, BTreeSet<String>)| {
-                let ids = ids.into_iter().map(|id| (id.clone(), health(&resource, &id))).collect();
-                (resource, ids)
-            };
-            (one.name.clone(), held.into_iter().map(of).collect())
-        });
-        let known = known.collect();
-        observed.devices = known;
+        for (container, allocation) in with_allocations(&observed.containers) {
+            let health = allocation.iter().map(|(resource, ids)| (resource.clone(), self.health(resource, ids)));
+            observed.devices.insert(container.name.clone(), health.collect());
+        }
+    }
+
+    fn health(&self, resource: &str, ids: &BTreeSet<String>) -> BTreeMap<String, DeviceHealth> {
+        let plugin = self.plugin(resource);
+        let status = |id| plugin.as_ref().map_or("Unknown", |plugin| plugin.health(id));
+
+        ids.iter().map(|id| (id.clone(), DeviceHealth::new(status(id)))).collect()
+    }
+
+    fn plugin(&self, resource: &str) -> Option<Plugin> {
+        self.offered.read().get(resource)?.plugin.clone()
     }
 
     fn offer(&self, resource: &str, plugin: Plugin) {
         let mut offered = self.offered.write();
         offered.insert(resource.to_owned(), Offer { plugin: Some(plugin), absent_since: Instant::now() });
+
         let names: Vec<&str> = offered.keys().map(String::as_str).collect();
         if let Err(error) = checkpoint::write(&self.file, names.join("\n").as_bytes()) {
             warn!(%error, "cannot persist the device plugin resource names");
         }
+
         drop(offered);
         self.changed.send_replace(());
     }
@@ -136,7 +167,7 @@ impl DeviceManager {
         if let Some(offer) = self.offered.write().get_mut(resource)
             && offer.plugin.as_ref().is_some_and(|plugin| plugin.is(gone))
         {
-            (offer.plugin, offer.absent_since) = (None, Instant::now());
+            *offer = Offer { plugin: None, absent_since: Instant::now() };
         }
         self.changed.send_replace(());
     }
@@ -145,67 +176,56 @@ impl DeviceManager {
     ///
     /// # Errors
     /// Fails if too few devices are available or the plugin returns an error.
-    pub async fn allocate(&self, kubelet: &KubeletContext, pod: &Pod, spec: &mut ContainerSpec) -> Result<(), String> {
+    pub(crate) async fn allocate(
+        &self,
+        pods: &PodManager,
+        cache: &RuntimeCache,
+        pod: &Pod,
+        spec: &mut ContainerSpec,
+    ) -> Result<(), AllocationError> {
         let Some((_, container)) = pod.container(&spec.name) else { return Ok(()) };
         let mut requested = self.requested(container);
         requested.retain(|(resource, _)| !pod.has_claim_for(resource));
         if requested.is_empty() {
             return Ok(());
         }
+
         let mut pending = self.pending.lock().await;
-        let alive = alive(kubelet);
-        pending.retain(|(uid, _), _| alive.contains(uid));
-        let known = self.allocations(kubelet, pod, &alive, &pending);
-        let mut held = Allocation::new();
+        let running = pods.running_uids();
+        pending.retain(|(uid, _), _| running.contains(uid));
+        let existing = NodeAllocations::collect(cache, pod, &running, &pending);
+
+        let mut allocation = Allocation::new();
         for (resource, count) in requested {
-            let plugin = self.offered.read().get(&resource).and_then(|offer| offer.plugin.clone());
-            let plugin = plugin.ok_or_else(|| format!("no device plugin currently provides {resource}"))?;
-            let own = known.own(&spec.name, &resource).filter(|own| own.len() == count && plugin.has(own));
-            let ids = match own {
-                Some(own) => own.clone(),
-                None => plugin.choose(&resource, count, &known.taken(&spec.name, &resource)).await?,
+            let Some(plugin) = self.plugin(&resource) else { return Err(AllocationError::NoPlugin { resource }) };
+
+            // A restarted container keeps its devices.
+            let ids = match existing.of_container(&spec.name, &resource) {
+                Some(previous) if previous.len() == count && plugin.has(previous) => previous.clone(),
+                _ => plugin.choose(&resource, count, &existing.taken(&spec.name, &resource)).await?,
             };
             plugin.allocate(&ids, spec).await?;
-            held.insert(resource, ids);
+            allocation.insert(resource, ids);
         }
-        spec.labels.insert(LABEL.to_owned(), serde_json::to_string(&held).unwrap_or_default());
-        pending.insert((pod.metadata.uid.clone(), spec.name.clone()), held);
+
+        spec.labels.insert(LABEL.to_owned(), serde_json::to_string(&allocation).unwrap_or_default());
+        pending.insert((pod.metadata.uid.clone(), spec.name.clone()), allocation);
         Ok(())
     }
 
     /// Returns the number of devices that a container requests, by resource.
     fn requested(&self, container: &Container) -> Vec<(String, usize)> {
-        let limits = &container.resources.limits;
-        let count = |name: &String| usize::try_from(quantity(limits, name)?.value()).ok().filter(|count| *count > 0);
-        self.offered.read().keys().filter_map(|name| Some((name.clone(), count(name)?))).collect()
-    }
+        let mut requested = Vec::new();
+        for resource in self.offered.read().keys() {
+            if let Some(limit) = quantity(&container.resources.limits, resource)
+                && let Ok(count) = usize::try_from(limit.value())
+                && count > 0
+            {
+                requested.push((resource.clone(), count));
+            }
+        }
 
-    /// Returns the allocations of all containers on the node.
-    fn allocations(
-        &self,
-        kubelet: &KubeletContext,
-        pod: &Pod,
-        alive: &BTreeSet<Uid>,
-        pending: &BTreeMap<(Uid, String), Allocation>,
-    ) -> NodeAllocations {
-        let mut known = NodeAllocations::default();
-        for uid in alive {
-            for (one, held) in held(kubelet, uid) {
-                if *uid != pod.metadata.uid {
-                    known.others.push(held);
-                    continue;
-                }
-                let is_done = has_released_devices(pod, &one.name, &one.state);
-                known.own.insert(one.name, (held, is_done));
-            }
-        }
-        for ((uid, container), held) in pending {
-            match *uid == pod.metadata.uid {
-                true => _ = known.own.entry(container.clone()).or_insert_with(|| (held.clone(), false)),
-                false => known.others.push(held.clone()),
-            }
-        }
-        known
+        requested
     }
 }
 
@@ -215,43 +235,92 @@ fn has_released_devices(pod: &Pod, container: &str, state: &ContainerState) -> b
     runs_once && matches!(state, ContainerState::Exited(_))
 }
 
-/// Returns a pod's containers that have allocations, oldest first, with their devices.
-fn held(kubelet: &KubeletContext, uid: &str) -> Vec<(observed::Container, Allocation)> {
-    let mut observed = Observed::default();
-    kubelet.cache.observe(uid, &mut observed);
-    observed.containers.sort_by_key(|one| one.attempt);
-    let with_held = |one: observed::Container| read(&one).map(|held| (one, held));
-    observed.containers.into_iter().filter_map(with_held).collect()
+/// Returns a pod's allocations, by container name.
+pub(crate) fn of_pod(cache: &RuntimeCache, uid: &str) -> BTreeMap<String, Allocation> {
+    let containers = containers_of(cache, uid);
+    with_allocations(&containers)
+        .into_iter()
+        .map(|(container, allocation)| (container.name.clone(), allocation))
+        .collect()
 }
 
-fn read(one: &observed::Container) -> Option<Allocation> {
-    serde_json::from_str(one.labels.get(LABEL)?).ok()
+fn containers_of(cache: &RuntimeCache, uid: &str) -> Vec<observed::Container> {
+    let mut observed = Observed::default();
+    cache.observe(uid, &mut observed);
+    observed.containers
+}
+
+/// Returns the containers that have allocations, oldest first, with their devices.
+fn with_allocations(containers: &[observed::Container]) -> Vec<(&observed::Container, Allocation)> {
+    let mut allocated = Vec::new();
+    for container in containers {
+        if let Some(label) = container.labels.get(LABEL)
+            && let Ok(allocation) = serde_json::from_str(label)
+        {
+            allocated.push((container, allocation));
+        }
+    }
+
+    allocated.sort_by_key(|(container, _)| container.attempt);
+    allocated
 }
 
 /// All allocations on the node, from the viewpoint of one pod.
 #[derive(Debug, Default)]
 struct NodeAllocations {
-    others: Vec<Allocation>,
-    /// The pod's own allocations by container, each with whether the container has finished with it.
-    own: BTreeMap<String, (Allocation, bool)>,
+    other_pods: Vec<Allocation>,
+    /// The pod's own allocations, by container name.
+    containers: BTreeMap<String, ContainerAllocation>,
+}
+
+#[derive(Debug)]
+struct ContainerAllocation {
+    allocation: Allocation,
+    /// Whether the container has finished with its devices.
+    is_released: bool,
 }
 
 impl NodeAllocations {
-    fn own(&self, container: &str, resource: &str) -> Option<&BTreeSet<String>> {
-        self.own.get(container)?.0.get(resource)
+    fn collect(cache: &RuntimeCache, pod: &Pod, running: &BTreeSet<Uid>, pending: &PendingAllocations) -> Self {
+        let mut node = Self::default();
+
+        for uid in running {
+            for (container, allocation) in with_allocations(&containers_of(cache, uid)) {
+                if *uid == pod.metadata.uid {
+                    let is_released = has_released_devices(pod, &container.name, &container.state);
+                    node.containers.insert(container.name.clone(), ContainerAllocation { allocation, is_released });
+                } else {
+                    node.other_pods.push(allocation);
+                }
+            }
+        }
+
+        for ((uid, container), allocation) in pending.clone() {
+            if uid == pod.metadata.uid {
+                node.containers.entry(container).or_insert(ContainerAllocation { allocation, is_released: false });
+            } else {
+                node.other_pods.push(allocation);
+            }
+        }
+
+        node
+    }
+
+    fn of_container(&self, container: &str, resource: &str) -> Option<&BTreeSet<String>> {
+        self.containers.get(container)?.allocation.get(resource)
     }
 
     /// Returns the devices that are unavailable to a container.
     fn taken(&self, container: &str, resource: &str) -> BTreeSet<String> {
-        let beside = self.own.iter().filter(|(name, (_, is_done))| *name != container && !is_done);
-        let all = self.others.iter().chain(beside.map(|(_, (held, _))| held));
-        all.filter_map(|held| held.get(resource)).flatten().cloned().collect()
-    }
-}
+        let mut in_use: Vec<&Allocation> = self.other_pods.iter().collect();
+        for (name, sibling) in &self.containers {
+            if name != container && !sibling.is_released {
+                in_use.push(&sibling.allocation);
+            }
+        }
 
-/// Returns the pods that are not in a terminal phase.
-pub(crate) fn alive(kubelet: &KubeletContext) -> BTreeSet<Uid> {
-    kubelet.running().iter().map(|pod| pod.metadata.uid.clone()).collect()
+        in_use.iter().filter_map(|allocation| allocation.get(resource)).flatten().cloned().collect()
+    }
 }
 
 #[cfg(test)]

@@ -7,14 +7,15 @@
 //! See <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::kinds::read::{items, text};
 use api::kinds::resource_claim::{RESOURCE_CLAIM, claim_of_pod};
-use api::meta;
-use api_json::Value;
+use api_client::Api;
+use api_common::ApiError;
+use api_views::{CoreResourceClaim, Pod, ResourceClaim, ResourceRequirements};
 use container_runtime::ContainerSpec;
 use driver::Driver;
 use futures::future::BoxFuture;
@@ -24,14 +25,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tonic::Status;
 use tracing::warn;
 
 use crate::Uid;
-use crate::context::KubeletContext;
-use crate::plugins::devices::cdi;
-use crate::plugins::grpc::client::PluginClient;
-use crate::plugins::plugin_watcher::PluginType;
+use crate::plugins::devices::cdi::{self, CdiError};
+use crate::plugins::grpc::client::{PluginClient, format_status};
 use crate::plugins::plugin_watcher::wire::PluginInfo;
+use crate::plugins::plugin_watcher::{self, PluginType, RegistrationError};
 use crate::pods::checkpoint;
 
 mod driver;
@@ -44,6 +45,31 @@ pub(crate) const PLUGIN_TYPE: PluginType = PluginType { kind: "DRAPlugin", regis
 
 /// How long to wait at startup for running drivers to be discovered.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why a claim could not be prepared or unprepared, in upstream's wording.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DraError {
+    #[error("pod \"{namespace}/{pod}\": ResourceClaim not created yet")]
+    NotCreated { namespace: String, pod: String },
+    #[error("fetch ResourceClaim {claim}: {cause}")]
+    Fetch { claim: String, cause: ApiError },
+    #[error("pod {pod} ({pod_uid}) is not allowed to use ResourceClaim {claim} ({claim_uid})")]
+    NotReserved { pod: String, pod_uid: Uid, claim: String, claim_uid: Uid },
+    #[error(
+        "old ResourceClaim with same name {claim} and different UID {uid} still exists (previous pod force-deleted?!)"
+    )]
+    Predecessor { claim: String, uid: Uid },
+    #[error("DRA driver {driver} is not registered")]
+    NotRegistered { driver: String },
+    #[error("{method}: {}", format_status(status))]
+    Rpc { method: &'static str, status: Status },
+    #[error("{method} skipped 1 ResourceClaims")]
+    Skipped { method: &'static str },
+    #[error("{method} failed for ResourceClaim {claim}: {message}")]
+    Driver { method: &'static str, claim: String, message: String },
+    #[error("checkpoint ResourceClaim state: {0}")]
+    Checkpoint(io::Error),
+}
 
 /// Tracks DRA drivers and the claims that they have prepared.
 #[derive(Debug)]
@@ -128,31 +154,30 @@ impl DraManager {
     }
 
     /// Returns a container's claims, each with only the devices for that container.
-    pub(crate) fn of_container(&self, pod: &Value, container: &str) -> Vec<Record> {
+    pub(crate) fn of_container(&self, pod: &Pod, container: &str) -> Vec<Record> {
         let records = self.records.lock();
-        let named = |(claim, request): &(String, String)| {
-            let mut own = records.values().find(|one| one.name == *claim && one.pods.contains(meta::uid(pod)))?.clone();
-            own.devices.retain(|device| device.is_for(request));
-            Some(own)
-        };
-        container_requests(pod, container).iter().filter_map(named).collect()
+
+        let mut claims = Vec::new();
+        for ClaimRequest { claim, request } in container_requests(pod, container) {
+            let Some(mut record) = find_record(&records, pod, claim).cloned() else { continue };
+            record.devices.retain(|device| device.is_for(request));
+            claims.push(record);
+        }
+
+        claims
     }
 
     /// Adds the health of each container's claimed devices to `observed`.
-    pub(crate) fn observe(&self, pod: &Value, observed: &mut Observed) {
+    pub(crate) fn observe(&self, pod: &Pod, observed: &mut Observed) {
         let records = self.records.lock();
-        for container in items(pod, "/spec/containers") {
-            for reference in items(container, "/resources/claims") {
-                let claim = claim_name(pod, reference);
-                let is_it =
-                    |record: &&Record| Some(record.name.as_str()) == claim && record.pods.contains(meta::uid(pod));
-                let (name, request) = (text(reference, "/name"), text(reference, "/request"));
-                let resource =
-                    if request.is_empty() { format!("claim:{name}") } else { format!("claim:{name}/{request}") };
-                let devices = records.values().find(is_it).into_iter().flat_map(|record| &record.devices);
-                for device in devices.filter(|device| device.is_for(request)) {
-                    let resources = observed.devices.entry(text(container, "/name").to_owned()).or_default();
-                    resources.entry(resource.clone()).or_default().insert(device.id(), self.health.get(device));
+        for container in pod.spec().containers() {
+            for reference in container.resources().claims() {
+                let Some(claim) = claim_name(pod, reference) else { continue };
+                let Some(record) = find_record(&records, pod, claim) else { continue };
+
+                for device in record.devices.iter().filter(|device| device.is_for(reference.request())) {
+                    let resources = observed.devices.entry(container.name().to_owned()).or_default();
+                    resources.entry(status_name(reference)).or_default().insert(device.id(), self.health.get(device));
                 }
             }
         }
@@ -162,7 +187,7 @@ impl DraManager {
     ///
     /// # Errors
     /// Fails if no CDI spec describes one of the devices.
-    pub(crate) fn apply_devices(&self, pod: &Value, spec: &mut ContainerSpec) -> Result<(), String> {
+    pub(crate) fn apply_devices(&self, pod: &Pod, spec: &mut ContainerSpec) -> Result<(), CdiError> {
         let records = self.of_container(pod, &spec.name);
         let names = records.into_iter().flat_map(|record| record.devices).flat_map(|device| device.cdi).collect();
         cdi::inject_devices(&names, cdi::DIRS, spec)
@@ -172,56 +197,75 @@ impl DraManager {
     ///
     /// # Errors
     /// Fails, in upstream's wording, if a driver returns an error or is not registered.
-    pub(crate) async fn prepare(&self, kubelet: &KubeletContext, pod: &Value) -> Result<(), String> {
-        for name in names(pod)? {
-            let namespace = meta::namespace(pod);
-            if self.is_ready(namespace, &name, meta::uid(pod)) {
+    pub(crate) async fn prepare(&self, api: &Api, pod: &Pod) -> Result<(), DraError> {
+        let namespace = pod.metadata().namespace();
+        let uid = pod.metadata().uid();
+
+        for name in claim_names(pod)? {
+            if self.is_ready(namespace, &name, uid) {
                 continue;
             }
-            let claim = kubelet.api.get(&RESOURCE_CLAIM, namespace, &name).await;
-            let claim = claim.map_err(|error| format!("fetch ResourceClaim {name}: {error}"))?;
-            let uid = meta::uid(pod);
-            if !items(&claim, "/status/reservedFor").iter().any(|one| text(one, "/uid") == uid) {
-                let (pod, claim) = (meta::name(pod), meta::uid(&claim));
-                return Err(format!("pod {pod} ({uid}) is not allowed to use ResourceClaim {name} ({claim})"));
+
+            let claim = match api.get(&RESOURCE_CLAIM, namespace, &name).await {
+                Ok(claim) => ResourceClaim::from(claim),
+                Err(cause) => return Err(DraError::Fetch { claim: name, cause }),
+            };
+            if !claim.status().reserved_for().iter().any(|consumer| consumer.uid() == uid) {
+                return Err(DraError::NotReserved {
+                    pod: pod.metadata().name().to_owned(),
+                    pod_uid: uid.to_owned(),
+                    claim: name,
+                    claim_uid: claim.metadata().uid().to_owned(),
+                });
             }
-            self.prepare_one(&claim, uid).await?;
+
+            self.prepare_claim(&claim, uid).await?;
         }
+
         Ok(())
     }
 
     fn is_ready(&self, namespace: &str, name: &str, pod: &str) -> bool {
-        let is_it = |one: &&Record| one.name == name && one.namespace == namespace && one.pods.contains(pod);
-        self.records.lock().values().find(is_it).is_some_and(|one| one.is_ready)
+        let is_match =
+            |record: &&Record| record.name == name && record.namespace == namespace && record.pods.contains(pod);
+        self.records.lock().values().find(is_match).is_some_and(|record| record.is_ready)
     }
 
     /// A force-deleted pod may still use the devices of an earlier claim with this name, which the scheduler has
     /// already given to the new one.
-    fn check_no_predecessor(&self, claim: &Value) -> Result<(), String> {
-        let (namespace, name, records) = (meta::namespace(claim), meta::name(claim), self.records.lock());
-        let is_predecessor = |(_, one): &(&Uid, &Record)| one.namespace == namespace && one.name == name;
-        match records.iter().find(is_predecessor).filter(|_| !records.contains_key(meta::uid(claim))) {
-            Some((uid, _)) => Err(format!(
-                "old ResourceClaim with same name {name} and different UID {uid} still exists (previous pod force-deleted?!)"
-            )),
-            None => Ok(()),
+    fn check_no_predecessor(&self, claim: &ResourceClaim) -> Result<(), DraError> {
+        let metadata = claim.metadata();
+        let records = self.records.lock();
+        if records.contains_key(metadata.uid()) {
+            return Ok(());
         }
+
+        for (uid, record) in records.iter() {
+            if record.namespace == metadata.namespace() && record.name == metadata.name() {
+                return Err(DraError::Predecessor { claim: record.name.clone(), uid: uid.clone() });
+            }
+        }
+        Ok(())
     }
 
-    async fn prepare_one(&self, claim: &Value, pod: &str) -> Result<(), String> {
-        let uid = meta::uid(claim);
+    async fn prepare_claim(&self, claim: &ResourceClaim, pod: &str) -> Result<(), DraError> {
+        let uid = claim.metadata().uid();
         let claim_lock = self.claim_lock(uid);
         let _guard = claim_lock.lock().await;
         self.check_no_predecessor(claim)?;
-        let results = items(claim, "/status/allocation/devices/results");
-        let drivers: BTreeSet<String> = results.iter().map(|one| text(one, "/driver").to_owned()).collect();
+
+        let results = claim.status().allocation().devices().results();
+        let drivers: BTreeSet<String> = results.iter().map(|result| result.driver().to_owned()).collect();
         let mut resolved = Vec::new();
         for name in &drivers {
             resolved.push((name, self.driver(name).await?));
         }
+
+        // The claim is recorded before any driver is called, so that it is unprepared even after a crash.
         let is_ready = self.update(|records| {
             let record = records.entry(uid.to_owned()).or_default();
-            (record.namespace, record.name) = (meta::namespace(claim).to_owned(), meta::name(claim).to_owned());
+            record.namespace = claim.metadata().namespace().to_owned();
+            record.name = claim.metadata().name().to_owned();
             record.drivers.clone_from(&drivers);
             record.pods.insert(pod.to_owned());
             record.is_ready
@@ -229,13 +273,16 @@ impl DraManager {
         if is_ready {
             return Ok(());
         }
+
         let mut devices = Vec::new();
         for (name, driver) in resolved {
             devices.extend(driver.prepare(name, claim).await?);
         }
+
         self.update(|records| {
             if let Some(record) = records.get_mut(uid) {
-                (record.is_ready, record.devices) = (true, devices);
+                record.devices = devices;
+                record.is_ready = true;
             }
         })
     }
@@ -244,18 +291,27 @@ impl DraManager {
     ///
     /// # Errors
     /// Fails if a driver returns an error or is not registered.
-    pub(crate) async fn release(&self, pod: &str) -> Result<(), String> {
-        let own = |(uid, record): (&Uid, &Record)| record.pods.contains(pod).then(|| uid.clone());
-        let claims: Vec<Uid> = self.records.lock().iter().filter_map(own).collect();
+    pub(crate) async fn release(&self, pod: &str) -> Result<(), DraError> {
+        let claims: Vec<Uid> = self
+            .records
+            .lock()
+            .iter()
+            .filter(|(_, record)| record.pods.contains(pod))
+            .map(|(uid, _)| uid.clone())
+            .collect();
+
         for uid in claims {
             let claim_lock = self.claim_lock(&uid);
             let _guard = claim_lock.lock().await;
+
             let Some(record) = self.records.lock().get(&uid).cloned() else { continue };
-            if record.pods.iter().all(|other| other == pod) {
+            let is_last_user = record.pods.iter().all(|user| user == pod);
+            if is_last_user {
                 for name in &record.drivers {
                     self.driver(name).await?.unprepare(&uid, &record).await?;
                 }
             }
+
             self.update(|records| {
                 if let Some(record) = records.get_mut(&uid) {
                     record.pods.remove(pod);
@@ -263,15 +319,17 @@ impl DraManager {
                 records.retain(|_, record| !record.pods.is_empty());
             })?;
         }
+
         Ok(())
     }
 
     /// Updates the state and writes the checkpoint.
-    fn update<T>(&self, change: impl FnOnce(&mut BTreeMap<Uid, Record>) -> T) -> Result<T, String> {
+    fn update<T>(&self, change: impl FnOnce(&mut BTreeMap<Uid, Record>) -> T) -> Result<T, DraError> {
         let mut records = self.records.lock();
         let result = change(&mut records);
-        let text = serde_json::to_vec(&*records).map_err(|error| error.to_string())?;
-        checkpoint::write(&self.file, &text).map_err(|error| format!("checkpoint ResourceClaim state: {error}"))?;
+
+        let json = serde_json::to_vec(&*records).map_err(|error| DraError::Checkpoint(error.into()))?;
+        checkpoint::write(&self.file, &json).map_err(DraError::Checkpoint)?;
         Ok(result)
     }
 
@@ -281,17 +339,19 @@ impl DraManager {
         if let Some(claim_lock) = claim_locks.get(claim).and_then(Weak::upgrade) {
             return claim_lock;
         }
+
         let claim_lock = Arc::default();
         claim_locks.insert(claim.to_owned(), Arc::downgrade(&claim_lock));
         claim_lock
     }
 
-    async fn driver(&self, name: &str) -> Result<Driver, String> {
+    async fn driver(&self, name: &str) -> Result<Driver, DraError> {
         // At startup, running drivers may not have been discovered yet.
         let mut discovered = self.discovered.subscribe();
         let _ = timeout(DISCOVERY_TIMEOUT, discovered.wait_for(|discovered| *discovered)).await.map(drop);
-        let found = self.drivers.borrow().get(name).and_then(|instances| instances.last()).cloned();
-        found.ok_or_else(|| format!("DRA driver {name} is not registered"))
+
+        let newest = self.drivers.borrow().get(name).and_then(|instances| instances.last()).cloned();
+        newest.ok_or_else(|| DraError::NotRegistered { driver: name.to_owned() })
     }
 }
 
@@ -303,74 +363,121 @@ impl Device {
 
     /// Returns whether the device satisfies `request`, ignoring subrequest names. An empty request matches all.
     fn is_for(&self, request: &str) -> bool {
-        let short = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
-        let mut names = self.requests.iter();
-        request.is_empty() || self.requests.is_empty() || names.any(|one| short(one) == short(request))
+        if request.is_empty() || self.requests.is_empty() {
+            return true;
+        }
+
+        self.requests.iter().any(|satisfied| without_subrequest(satisfied) == without_subrequest(request))
+    }
+}
+
+fn without_subrequest(request: &str) -> &str {
+    request.split('/').next().unwrap_or_default()
+}
+
+fn find_record<'a>(records: &'a BTreeMap<Uid, Record>, pod: &Pod, claim: &str) -> Option<&'a Record> {
+    records.values().find(|record| record.name == claim && record.pods.contains(pod.metadata().uid()))
+}
+
+/// Returns the name of a container's claim in `allocatedResourcesStatus`.
+fn status_name(reference: &CoreResourceClaim) -> String {
+    match reference.request() {
+        "" => format!("claim:{}", reference.name()),
+        request => format!("claim:{}/{request}", reference.name()),
     }
 }
 
 /// Returns the names of a pod's ResourceClaims.
-fn names(pod: &Value) -> Result<Vec<String>, String> {
+fn claim_names(pod: &Pod) -> Result<Vec<String>, DraError> {
     let mut names = Vec::new();
-    for entry in items(pod, "/spec/resourceClaims") {
-        let has_status = items(pod, "/status/resourceClaimStatuses").iter().any(|one| one["name"] == entry["name"]);
-        match claim_of_pod(pod, entry) {
+    for entry in pod.spec().resource_claims() {
+        let has_status = pod.status().resource_claim_statuses().iter().any(|status| status.name() == entry.name());
+        match claim_of_pod(pod.as_value(), entry.as_value()) {
             Some(name) => names.push(name.to_owned()),
             // No claim was needed for this entry.
             None if has_status => {}
             None => {
-                let (namespace, name) = (meta::namespace(pod), meta::name(pod));
-                return Err(format!("pod \"{namespace}/{name}\": ResourceClaim not created yet"));
+                let namespace = pod.metadata().namespace().to_owned();
+                return Err(DraError::NotCreated { namespace, pod: pod.metadata().name().to_owned() });
             }
         }
     }
-    names.extend(extended(pod).map(str::to_owned));
+
+    names.extend(extended_resource_claim(pod).map(str::to_owned));
     Ok(names)
 }
 
 /// Returns the claim for extended resources that DRA drivers provide instead of device plugins.
-fn extended(pod: &Value) -> Option<&str> {
-    pod.pointer("/status/extendedResourceClaimStatus/resourceClaimName").and_then(Value::as_str)
+fn extended_resource_claim(pod: &Pod) -> Option<&str> {
+    pod.status().extended_resource_claim_status().resource_claim_name_opt()
 }
 
 /// Returns the name of the ResourceClaim that an entry of a container's `resources.claims` refers to.
-fn claim_name<'a>(pod: &'a Value, reference: &Value) -> Option<&'a str> {
-    let entry = items(pod, "/spec/resourceClaims").iter().find(|entry| entry["name"] == reference["name"])?;
-    claim_of_pod(pod, entry)
+fn claim_name<'a>(pod: &'a Pod, reference: &CoreResourceClaim) -> Option<&'a str> {
+    let entry = pod.spec().resource_claims().iter().find(|entry| entry.name() == reference.name())?;
+    claim_of_pod(pod.as_value(), entry.as_value())
 }
 
-/// Returns a container's (claim, request) pairs. An empty request means all.
-fn container_requests(pod: &Value, container: &str) -> Vec<(String, String)> {
-    let lists = ["/spec/initContainers", "/spec/containers", "/spec/ephemeralContainers"];
-    let spec = lists.iter().flat_map(|list| items(pod, list)).find(|one| text(one, "/name") == container);
-    let mut all = Vec::new();
-    for one in spec.map(|spec| items(spec, "/resources/claims")).unwrap_or_default() {
-        all.extend(claim_name(pod, one).map(|claim| (claim.to_owned(), text(one, "/request").to_owned())));
+/// The part of a ResourceClaim that a container uses.
+struct ClaimRequest<'a> {
+    claim: &'a str,
+    /// Empty means all of the claim's requests.
+    request: &'a str,
+}
+
+fn container_requests<'a>(pod: &'a Pod, container: &str) -> Vec<ClaimRequest<'a>> {
+    let mut requests = Vec::new();
+
+    let references = container_resources(pod, container).map(ResourceRequirements::claims).unwrap_or_default();
+    for reference in references {
+        if let Some(claim) = claim_name(pod, reference) {
+            requests.push(ClaimRequest { claim, request: reference.request() });
+        }
     }
-    let mapped = items(pod, "/status/extendedResourceClaimStatus/requestMappings").iter();
-    let mapped = mapped.filter(|one| text(one, "/containerName") == container);
-    all.extend(mapped.filter_map(|one| Some((extended(pod)?.to_owned(), text(one, "/requestName").to_owned()))));
-    all
+
+    if let Some(claim) = extended_resource_claim(pod) {
+        for mapping in pod.status().extended_resource_claim_status().request_mappings() {
+            if mapping.container_name() == container {
+                requests.push(ClaimRequest { claim, request: mapping.request_name() });
+            }
+        }
+    }
+
+    requests
+}
+
+fn container_resources<'a>(pod: &'a Pod, name: &str) -> Option<&'a ResourceRequirements> {
+    let spec = pod.spec();
+    let mut containers = spec.init_containers().iter().chain(spec.containers());
+    if let Some(container) = containers.find(|container| container.name() == name) {
+        return Some(container.resources());
+    }
+
+    let ephemeral = spec.ephemeral_containers().iter().find(|container| container.name() == name)?;
+    Some(ephemeral.resources())
 }
 
 /// Registers a driver.
-fn register(kubelet: &KubeletContext, info: PluginInfo) -> BoxFuture<'_, Result<(), String>> {
-    let socket = PluginClient::at(kubelet.node_info().root.host_path(info.endpoint.as_ref()));
-    let registered = Driver::of(socket, &info).map(|driver| {
-        kubelet.claims.drivers.send_modify(|drivers| {
+fn register(handles: &plugin_watcher::Handles, info: PluginInfo) -> BoxFuture<'_, Result<(), RegistrationError>> {
+    Box::pin(async move {
+        let socket = PluginClient::at(handles.root.host_path(info.endpoint.as_ref()));
+        let driver = Driver::of(socket, &info)?;
+
+        handles.claims.drivers.send_modify(|drivers| {
             let instances = drivers.entry(info.name).or_default();
             instances.retain(|other| other.endpoint != driver.endpoint);
             instances.push(driver);
         });
+
         // Pods may be waiting for this driver.
-        kubelet.claims.pods().iter().for_each(|uid| kubelet.wake(uid));
-    });
-    Box::pin(std::future::ready(registered))
+        handles.queue.wake_each(&handles.claims.pods());
+        Ok(())
+    })
 }
 
 /// Deregisters one instance of a driver. If an older one is still registered, it takes over.
-fn deregister(kubelet: &KubeletContext, info: &PluginInfo) {
-    kubelet.claims.drivers.send_modify(|drivers| {
+fn deregister(handles: &plugin_watcher::Handles, info: &PluginInfo) {
+    handles.claims.drivers.send_modify(|drivers| {
         if let Some(instances) = drivers.get_mut(&info.name) {
             instances.retain(|driver| driver.endpoint != info.endpoint);
         }
@@ -384,7 +491,7 @@ mod tests {
 
     use super::*;
 
-    fn pod() -> Value {
+    fn pod() -> Pod {
         json!({
             "metadata": { "namespace": "n", "name": "p", "uid": "u" },
             "spec": {
@@ -399,7 +506,7 @@ mod tests {
                 ],
             },
             "status": { "resourceClaimStatuses": [{ "name": "gpu", "resourceClaimName": "p-gpu" }, { "name": "none" }] },
-        })
+        }).into()
     }
 
     fn device(name: &str, requests: &[&str]) -> Device {
@@ -415,7 +522,9 @@ mod tests {
         claims.update(|records| records.insert("old".into(), old)).unwrap();
         let may_prepare = |namespace: &str, uid: &str| {
             claims
-                .check_no_predecessor(&json!({ "metadata": { "namespace": namespace, "name": "gpu", "uid": uid } }))
+                .check_no_predecessor(
+                    &json!({ "metadata": { "namespace": namespace, "name": "gpu", "uid": uid } }).into(),
+                )
                 .is_ok()
         };
         assert_eq!([may_prepare("n", "new"), may_prepare("n", "old"), may_prepare("m", "new")], [false, true, true]);
@@ -455,7 +564,7 @@ mod tests {
         };
         assert_eq!(reported("a"), [("claim:gpu/big", 2)]);
         assert_eq!(reported("b"), [("claim:gpu", 3), ("claim:nic", 1)]);
-        assert_eq!(names(&pod()), Ok(vec!["p-gpu".to_owned(), "shared".to_owned()]));
+        assert_eq!(claim_names(&pod()).unwrap(), ["p-gpu", "shared"]);
         assert!(claims.has("u") && claims.is_ready("n", "shared", "u") && !claims.is_ready("n", "shared", "other"));
     }
 }

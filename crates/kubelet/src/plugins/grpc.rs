@@ -53,6 +53,17 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
+/// The length of the fields that the `PRIORITY` flag adds to a HEADERS frame.
+const PRIORITY_BYTES: usize = 5;
+
+/// An HTTP/2 frame.
+struct Frame {
+    kind: u8,
+    flags: u8,
+    stream: u32,
+    payload: Vec<u8>,
+}
+
 /// Binds a Unix socket, replacing a stale one.
 ///
 /// # Errors
@@ -61,12 +72,14 @@ pub async fn listen(socket: &Path) -> io::Result<UnixListener> {
     if let Some(dir) = socket.parent() {
         fs::create_dir_all(dir)?;
     }
-    if fs::symlink_metadata(socket).is_ok_and(|found| found.file_type().is_socket()) {
+
+    if fs::symlink_metadata(socket).is_ok_and(|metadata| metadata.file_type().is_socket()) {
         if UnixStream::connect(socket).await.is_ok() {
             return Err(io::Error::new(io::ErrorKind::AddrInUse, "another kubelet is running on this machine"));
         }
         fs::remove_file(socket)?;
     }
+
     UnixListener::bind(socket)
 }
 
@@ -97,15 +110,17 @@ where
     F: Future<Output = hyper::Response<Body>> + Send + 'static,
 {
     let (from_client, to_client) = stream.into_split();
-    let (rewritten, passed) = tokio::io::simplex(FRAME_MAX);
+    let (rewritten, to_server) = tokio::io::simplex(FRAME_MAX);
     let io = TokioIo::new(tokio::io::join(rewritten, to_client));
+
     let mut http = http2::Builder::new(TokioExecutor::new());
     let service = service_fn(move |request| {
         let response = call(request);
         async move { Ok::<_, Infallible>(response.await) }
     });
     let served = http.max_concurrent_streams(CALLS_MAX).serve_connection(io, service);
-    let (served, forwarded) = tokio::join!(served, rewrite_authority(from_client, passed));
+
+    let (served, forwarded) = tokio::join!(served, rewrite_authority(from_client, to_server));
     if let Err(error) = forwarded.and(served.map_err(io::Error::other)) {
         debug!(%error, "a gRPC connection ended with an error");
     }
@@ -118,6 +133,7 @@ where
     A: Message + Default + Send + 'static,
     F: Future<Output = Result<A, Status>>,
 {
+    // A service must be callable repeatedly, but tonic calls this one only once.
     let mut method = Some(method);
     let once = tower::service_fn(move |incoming: Request<Q>| {
         let response = method.take().map(|method| method(incoming.into_inner()));
@@ -126,6 +142,7 @@ where
             response.await.map(Response::new)
         }
     });
+
     let codec: ProstCodec<A, Q> = ProstCodec::default();
     tonic::server::Grpc::new(codec).unary(once, request).await
 }
@@ -144,49 +161,67 @@ async fn rewrite_authority(mut from: impl AsyncRead + Unpin, mut to: impl AsyncW
     let mut preface = [0; PREFACE];
     from.read_exact(&mut preface).await?;
     to.write_all(&preface).await?;
+
     let mut decoder = Decoder::new();
-    while let Some((kind, flags, stream, payload)) = frame(&mut from).await? {
-        if kind != HEADERS {
-            to.write_all(&framed(kind, flags, stream, &payload)).await?;
+    while let Some(frame) = read_frame(&mut from).await? {
+        if frame.kind != HEADERS {
+            to.write_all(&framed(frame.kind, frame.flags, frame.stream, &frame.payload)).await?;
             continue;
         }
-        let mut block = fragment(flags, &payload)?.to_vec();
-        let mut ended = flags & END_HEADERS != 0;
-        while !ended {
-            let (CONTINUATION, more, of, part) = frame(&mut from).await?.ok_or(io::ErrorKind::UnexpectedEof)? else {
-                return Err(invalid("incomplete header block"));
-            };
-            if of != stream || block.len() + part.len() > FRAME_MAX {
-                return Err(invalid("header block too large or interleaved with another stream"));
-            }
-            block.extend(part);
-            ended = more & END_HEADERS != 0;
-        }
+
+        let block = read_header_block(&mut from, &frame).await?;
         let headers = decoder.decode(&block).map_err(|error| invalid(&format!("malformed header block: {error:?}")))?;
         let block = encoded(&headers);
         if block.len() > FRAME_MAX {
             return Err(invalid("header block too large"));
         }
-        to.write_all(&framed(HEADERS, flags & END_STREAM | END_HEADERS, stream, &block)).await?;
+
+        // The new block is a single frame, without padding or priority.
+        let flags = (frame.flags & END_STREAM) | END_HEADERS;
+        to.write_all(&framed(HEADERS, flags, frame.stream, &block)).await?;
     }
+
     to.shutdown().await
 }
 
-/// Reads the next frame as (type, flags, stream, payload). Returns `None` at end of input.
-async fn frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<(u8, u8, u32, Vec<u8>)>> {
+/// Returns the header block that starts with `first`, reading any CONTINUATION frames.
+async fn read_header_block(from: &mut (impl AsyncRead + Unpin), first: &Frame) -> io::Result<Vec<u8>> {
+    let mut block = fragment(first).ok_or_else(|| invalid("padding exceeds the frame length"))?.to_vec();
+
+    let mut flags = first.flags;
+    while flags & END_HEADERS == 0 {
+        let next = read_frame(from).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        if next.kind != CONTINUATION {
+            return Err(invalid("incomplete header block"));
+        }
+        if next.stream != first.stream || block.len() + next.payload.len() > FRAME_MAX {
+            return Err(invalid("header block too large or interleaved with another stream"));
+        }
+
+        block.extend(next.payload);
+        flags = next.flags;
+    }
+
+    Ok(block)
+}
+
+/// Reads the next frame. Returns `None` at end of input.
+async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Frame>> {
     let mut head = [0; HEAD];
     match from.read_exact(&mut head).await {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         read => _ = read?,
     }
-    let [a, b, c, kind, flags, stream @ ..] = head;
-    let length = u32::from_be_bytes([0, a, b, c]) as usize;
+
+    let [length_high, length_middle, length_low, kind, flags, stream @ ..] = head;
+    let length = u32::from_be_bytes([0, length_high, length_middle, length_low]) as usize;
     if length > FRAME_MAX {
         return Err(invalid("frame too large"));
     }
+
     let mut payload = vec![0; length];
     from.read_exact(&mut payload).await?;
-    Ok(Some((kind, flags, u32::from_be_bytes(stream), payload)))
+    Ok(Some(Frame { kind, flags, stream: u32::from_be_bytes(stream), payload }))
 }
 
 fn framed(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
@@ -198,16 +233,19 @@ fn framed(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Returns a HEADERS frame's block fragment, without priority fields and padding (RFC 9113, 6.2).
-fn fragment(flags: u8, payload: &[u8]) -> io::Result<&[u8]> {
-    let split = || {
-        let (padding, rest) = match flags & PADDED {
-            0 => (0, payload),
-            _ => payload.split_first().map(|(padding, rest)| (usize::from(*padding), rest))?,
-        };
-        let priority_len = if flags & PRIORITY == 0 { 0 } else { 5 };
-        rest.get(priority_len..rest.len().checked_sub(padding)?)
-    };
-    split().ok_or_else(|| invalid("padding exceeds the frame length"))
+fn fragment(frame: &Frame) -> Option<&[u8]> {
+    let mut fragment = frame.payload.as_slice();
+
+    if frame.flags & PADDED != 0 {
+        let (padding, rest) = fragment.split_first()?;
+        let length = rest.len().checked_sub(usize::from(*padding))?;
+        fragment = &rest[..length];
+    }
+    if frame.flags & PRIORITY != 0 {
+        fragment = fragment.get(PRIORITY_BYTES..)?;
+    }
+
+    Some(fragment)
 }
 
 /// Encodes headers as literals without indexing (RFC 7541, 6.2.2).
@@ -215,25 +253,23 @@ fn encoded(headers: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let mut block = Vec::new();
     for (name, value) in headers {
         block.push(0);
-        text(&mut block, name);
-        text(&mut block, if name == b":authority" { b"localhost" } else { value });
+        push_literal(&mut block, name);
+        push_literal(&mut block, if name == b":authority" { b"localhost" } else { value });
     }
+
     block
 }
 
 /// Encodes a string literal with a 7-bit-prefix length (5.1, 5.2).
-fn text(block: &mut Vec<u8>, text: &[u8]) {
-    match text.len().checked_sub(0x7f) {
-        None => block.push(text.len() as u8),
-        Some(mut rest) => {
-            block.push(0x7f);
-            while rest >= 0x80 {
-                block.push((rest & 0x7f) as u8 | 0x80);
-                rest >>= 7;
-            }
-            block.push(rest as u8);
-        }
+fn push_literal(block: &mut Vec<u8>, text: &[u8]) {
+    const PREFIX_MAX: usize = 0x7f;
+
+    block.push(text.len().min(PREFIX_MAX) as u8);
+    if let Some(rest) = text.len().checked_sub(PREFIX_MAX) {
+        // HPACK encodes the rest of a number like a protobuf varint.
+        prost::encoding::encode_varint(rest as u64, block);
     }
+
     block.extend(text);
 }
 
@@ -282,7 +318,7 @@ mod tests {
         let mut decoder = Decoder::new();
         let mut frames = &rewritten[PREFACE..];
         let mut seen = Vec::new();
-        while let Some((kind, flags, stream, payload)) = frame(&mut frames).await.expect("frames") {
+        while let Some(Frame { kind, flags, stream, payload }) = read_frame(&mut frames).await.expect("frames") {
             let block = if kind == HEADERS { decoder.decode(&payload).expect("headers") } else { Vec::new() };
             let texts = block.into_iter().take(2).map(|(_, value)| String::from_utf8(value).expect("text"));
             seen.push((kind, flags, stream, texts.collect::<Vec<_>>().join(" ")));

@@ -7,21 +7,26 @@
 //! See <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/pluginregistration/v1/api.proto>.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use container_runtime::log::LogWatcher;
 use futures::future::{BoxFuture, join_all};
+use kubelet_core::root_dir::Root;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
+use tonic::Status;
 use tracing::{info, warn};
 use wire::{Empty, PluginInfo, RegistrationStatus};
 
-use crate::context::KubeletContext;
+use crate::plugins::csi::{self, Csi};
+use crate::plugins::dra::{self, DraManager};
 use crate::plugins::grpc::client::{PluginClient, format_status};
-use crate::plugins::{csi, dra};
+use crate::pods::pod_queue::PodQueue;
+use crate::volumes::dirs::readable_entries;
 
 pub mod wire;
 
@@ -35,7 +40,8 @@ const DIRS: [&str; 3] = ["plugins", DIR, "pods"];
 const SOCKETS_MAX: usize = 256;
 
 /// The initial and maximum retry delay after a failed registration, as upstream.
-const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(122));
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(122);
 
 /// The interval for rescanning the directory without a notification.
 const RESYNC: Duration = Duration::from_secs(60);
@@ -45,48 +51,86 @@ pub(crate) struct PluginType {
     /// The type name that plugins report.
     pub(crate) kind: &'static str,
     /// Registers a plugin.
-    pub(crate) register: fn(&KubeletContext, PluginInfo) -> BoxFuture<'_, Result<(), String>>,
+    pub(crate) register: fn(&Handles, PluginInfo) -> BoxFuture<'_, Result<(), RegistrationError>>,
     /// Deregisters a plugin. Another with the same name may have registered already.
-    pub(crate) deregister: fn(&KubeletContext, &PluginInfo),
+    pub(crate) deregister: fn(&Handles, &PluginInfo),
 }
 
 /// All supported plugin types.
 const PLUGIN_TYPES: &[PluginType] = &[dra::PLUGIN_TYPE, csi::PLUGIN_TYPE];
 
+/// Why a plugin was not registered. The plugin receives the message too.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RegistrationError {
+    #[error("{}", format_status(.0))]
+    Rpc(#[from] Status),
+    #[error("no handler registered for plugin type: {kind} at socket {}", socket.display())]
+    UnknownType { kind: String, socket: PathBuf },
+    #[error("CSI driver {name:?}: none of the versions specified {versions:?} are supported")]
+    CsiVersion { name: String, versions: Vec<String> },
+    #[error("error adding CSI driver node info: driverNodeID must not be empty")]
+    NoNodeId,
+    #[error("none of the versions specified {versions:?} are supported, the kubelet supports {}", supported.join(", "))]
+    DraVersion { versions: Vec<String>, supported: Vec<&'static str> },
+}
+
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) csi: Arc<Csi>,
+    pub(crate) claims: Arc<DraManager>,
+    pub(crate) queue: PodQueue,
+    pub(crate) root: Root,
+    /// Survives a restart of the actor, so that a plugin that leaves meanwhile is still deregistered.
+    pub(crate) sockets: Arc<Mutex<BTreeMap<PathBuf, Socket>>>,
+}
+
+/// A socket for which registration has been tried.
+pub(crate) struct Socket {
+    identity: Identity,
+    state: RegistrationState,
+}
+
 /// Identifies a socket file, so that a replacement counts as a new plugin.
-type Identity = (u64, i64, i64);
+#[derive(PartialEq, Eq)]
+struct Identity {
+    inode: u64,
+    ctime: i64,
+    ctime_nsec: i64,
+}
 
 /// The registration state of a socket.
 enum RegistrationState {
     Registered(PluginInfo),
-    /// When to retry, and the number of tries so far.
-    Failed(Instant, u32),
+    Failed { retry_at: Instant, tries: u32 },
 }
 
 /// Registers plugins as they appear, until dropped.
-pub async fn run(kubelet: Arc<KubeletContext>) {
-    let root = kubelet.node_info().root.clone();
-    let dir = root.join(DIR);
-    let made = DIRS.iter().try_for_each(|name| {
-        let mut dir = fs::DirBuilder::new();
-        dir.recursive(true).mode(0o750).create(root.join(name))
+pub(crate) async fn run(handles: Handles) {
+    let dir = handles.root.join(DIR);
+    let watched = create_dirs(&handles.root).and_then(|()| {
+        let watcher = LogWatcher::new()?;
+        Ok((watcher.watch(&dir)?, watcher))
     });
-    let watched = made.and_then(|()| LogWatcher::new()).and_then(|watcher| Ok((watcher.watch(&dir)?, watcher)));
     let (mut changes, _watcher) = match watched {
         Ok(watched) => watched,
         Err(error) => return warn!(dir = %dir.display(), %error, "cannot watch the plugin registration directory"),
     };
-    let mut known = BTreeMap::new();
+
+    let mut sockets = handles.sockets.lock().await;
     loop {
         changes.mark_unchanged();
-        scan(&kubelet, &dir, &mut known).await;
-        kubelet.csi.discovered();
-        kubelet.claims.discovered();
-        let due = known.values().filter_map(|(_, state)| match state {
-            RegistrationState::Failed(at, _) => Some(*at),
+        let present = list_sockets(&dir);
+        deregister_removed(&handles, &present, &mut sockets);
+        register_due(&handles, present, &mut sockets).await;
+
+        handles.csi.discovered();
+        handles.claims.discovered();
+
+        let retries = sockets.values().filter_map(|socket| match socket.state {
+            RegistrationState::Failed { retry_at, .. } => Some(retry_at),
             RegistrationState::Registered(_) => None,
         });
-        let due = due.min().unwrap_or_else(|| Instant::now() + RESYNC);
+        let due = retries.min().unwrap_or_else(|| Instant::now() + RESYNC);
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             () = sleep_until(due) => {}
@@ -94,62 +138,92 @@ pub async fn run(kubelet: Arc<KubeletContext>) {
     }
 }
 
-async fn scan(kubelet: &KubeletContext, dir: &Path, known: &mut BTreeMap<PathBuf, (Identity, RegistrationState)>) {
-    let present = sockets(dir);
-    let gone: Vec<PathBuf> =
-        known.iter().filter(|(path, (is, _))| present.get(*path) != Some(is)).map(|(path, _)| path.clone()).collect();
-    for path in gone {
-        if let Some((_, RegistrationState::Registered(info))) = known.remove(&path)
+fn create_dirs(root: &Root) -> io::Result<()> {
+    DIRS.iter().try_for_each(|name| fs::DirBuilder::new().recursive(true).mode(0o750).create(root.join(name)))
+}
+
+/// Forgets the sockets that were removed or replaced, and deregisters their plugins.
+fn deregister_removed(
+    handles: &Handles,
+    present: &BTreeMap<PathBuf, Identity>,
+    sockets: &mut BTreeMap<PathBuf, Socket>,
+) {
+    let removed = sockets.extract_if(.., |path, socket| present.get(path) != Some(&socket.identity));
+    for (_, socket) in removed {
+        if let RegistrationState::Registered(info) = socket.state
             && let Some(plugin_type) = plugin_type(&info)
         {
             info!(plugin = info.name, "plugin deregistered");
-            (plugin_type.deregister)(kubelet, &info);
+            (plugin_type.deregister)(handles, &info);
         }
     }
-    let due = present.into_iter().filter_map(|(path, identity)| match known.get(&path) {
-        Some((_, RegistrationState::Registered(_))) => None,
-        Some((_, RegistrationState::Failed(at, _))) if *at > Instant::now() => None,
-        Some((_, RegistrationState::Failed(_, tries))) => Some((path, identity, *tries)),
-        None => Some((path, identity, 0)),
-    });
-    // Register concurrently, so that an unresponsive plugin does not block the others.
-    let attempts = due.map(|(path, identity, tries)| async move {
-        let state = try_register(kubelet, &path, tries).await;
-        (path, (identity, state))
-    });
-    let attempts: Vec<_> = attempts.collect();
-    known.extend(join_all(attempts).await);
 }
 
-async fn try_register(kubelet: &KubeletContext, path: &Path, tries: u32) -> RegistrationState {
-    match register(kubelet, path).await {
-        Ok(info) => RegistrationState::Registered(info),
-        Err(error) => {
-            // Ignore the first failure, because a new socket may not have a listener yet.
-            if tries == 1 {
-                warn!(socket = %path.display(), error, "cannot register a plugin; retrying");
-            }
-            RegistrationState::Failed(
-                Instant::now() + (RETRY_DELAYS.0 * (1 << tries.min(8))).min(RETRY_DELAYS.1),
-                tries + 1,
-            )
-        }
+/// Registers the new sockets, and those whose retry is due.
+async fn register_due(
+    handles: &Handles,
+    present: BTreeMap<PathBuf, Identity>,
+    sockets: &mut BTreeMap<PathBuf, Socket>,
+) {
+    let mut attempts = Vec::new();
+    for (path, identity) in present {
+        let tries = match sockets.get(&path).map(|socket| &socket.state) {
+            None => 0,
+            Some(RegistrationState::Failed { retry_at, tries }) if *retry_at <= Instant::now() => *tries,
+            Some(_) => continue,
+        };
+
+        attempts.push(async move {
+            let state = try_register(handles, &path, tries).await;
+            (path, Socket { identity, state })
+        });
     }
+
+    // Register concurrently, so that an unresponsive plugin does not block the others.
+    sockets.extend(join_all(attempts).await);
+}
+
+async fn try_register(handles: &Handles, path: &Path, tries: u32) -> RegistrationState {
+    let error = match register(handles, path).await {
+        Ok(info) => return RegistrationState::Registered(info),
+        Err(error) => error,
+    };
+
+    // Ignore the first failure, because a new socket may not have a listener yet.
+    if tries == 1 {
+        warn!(socket = %path.display(), %error, "cannot register a plugin; retrying");
+    }
+
+    let delay = RETRY_MIN.saturating_mul(2_u32.saturating_pow(tries)).min(RETRY_MAX);
+    RegistrationState::Failed { retry_at: Instant::now() + delay, tries: tries + 1 }
 }
 
 /// Returns the sockets in the directory and its direct subdirectories. Hidden names are not ready yet and are skipped.
-fn sockets(dir: &Path) -> BTreeMap<PathBuf, Identity> {
-    let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
-    let shown = |entry: &fs::DirEntry| !entry.file_name().as_encoded_bytes().starts_with(b".");
-    let within = entries(dir).filter(shown).flat_map(|entry| match entry.file_type().is_ok_and(|is| is.is_dir()) {
-        true => entries(&entry.path()).filter(shown).collect(),
-        false => vec![entry],
-    });
-    let socket = |entry: fs::DirEntry| {
-        let known = entry.metadata().ok().filter(|known| known.file_type().is_socket())?;
-        Some((entry.path(), (known.ino(), known.ctime(), known.ctime_nsec())))
-    };
-    within.take(SOCKETS_MAX).filter_map(socket).collect()
+fn list_sockets(dir: &Path) -> BTreeMap<PathBuf, Identity> {
+    let mut files = Vec::new();
+    for entry in visible_entries(dir) {
+        if entry.file_type().is_ok_and(|file_type| file_type.is_dir()) {
+            files.extend(visible_entries(&entry.path()));
+        } else {
+            files.push(entry);
+        }
+
+        if files.len() >= SOCKETS_MAX {
+            files.truncate(SOCKETS_MAX);
+            break;
+        }
+    }
+
+    files.iter().filter_map(|file| Some((file.path(), socket_identity(file)?))).collect()
+}
+
+fn visible_entries(dir: &Path) -> impl Iterator<Item = fs::DirEntry> {
+    readable_entries(dir).filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
+}
+
+fn socket_identity(file: &fs::DirEntry) -> Option<Identity> {
+    let metadata = file.metadata().ok().filter(|metadata| metadata.file_type().is_socket())?;
+    Some(Identity { inode: metadata.ino(), ctime: metadata.ctime(), ctime_nsec: metadata.ctime_nsec() })
 }
 
 fn plugin_type(info: &PluginInfo) -> Option<&'static PluginType> {
@@ -157,24 +231,25 @@ fn plugin_type(info: &PluginInfo) -> Option<&'static PluginType> {
 }
 
 /// Queries a plugin's information, registers it, and notifies it of the result.
-async fn register(kubelet: &KubeletContext, path: &Path) -> Result<PluginInfo, String> {
+async fn register(handles: &Handles, path: &Path) -> Result<PluginInfo, RegistrationError> {
     let socket = PluginClient::at(path.to_owned());
-    let describe = |status| format_status(&status);
-    let mut info: PluginInfo =
-        socket.call("/pluginregistration.Registration/GetInfo", Empty {}).await.map_err(describe)?;
+    let mut info: PluginInfo = socket.call("/pluginregistration.Registration/GetInfo", Empty {}).await?;
     if info.endpoint.is_empty() {
-        info.endpoint = kubelet.node_info().root.container_path(path).display().to_string();
+        info.endpoint = handles.root.container_path(path).display().to_string();
     }
+
     let registered = match plugin_type(&info) {
-        Some(plugin_type) => (plugin_type.register)(kubelet, info.clone()).await,
-        None => Err(format!("no handler registered for plugin type: {} at socket {}", info.kind, path.display())),
+        Some(plugin_type) => (plugin_type.register)(handles, info.clone()).await,
+        None => Err(RegistrationError::UnknownType { kind: info.kind.clone(), socket: path.to_owned() }),
     };
-    let status_message =
-        RegistrationStatus { is_registered: registered.is_ok(), error: registered.clone().err().unwrap_or_default() };
+
+    let error = registered.as_ref().err().map(ToString::to_string).unwrap_or_default();
+    let status_message = RegistrationStatus { is_registered: registered.is_ok(), error };
     let notified: Result<Empty, _> =
         socket.call("/pluginregistration.Registration/NotifyRegistrationStatus", status_message).await;
+
     registered?;
-    notified.map_err(describe)?;
+    notified?;
     info!(plugin = info.name, kind = info.kind, "plugin registered");
     Ok(info)
 }

@@ -5,19 +5,21 @@
 //! See
 //! <https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/#monitoring-device-plugin-resources>.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use api_json::Value;
-use kubelet_core::model::Pod;
+use api_views::Pod;
+use hyper::body::Incoming;
+use kubelet_core::model;
 use prost::Message;
-use tonic::{Code, Status};
+use tonic::Status;
 use tracing::warn;
 
-use crate::context::KubeletContext;
-use crate::plugins::devices::{Allocation, alive};
-use crate::plugins::dra::{Device, Record};
+use crate::plugins::devices::{self, Allocation, DeviceManager};
+use crate::plugins::dra::{DraManager, Record};
 use crate::plugins::grpc;
+use crate::pods::pod_manager::PodManager;
+use crate::runtime::runtime_cache::RuntimeCache;
 
 /// The socket path, relative to the kubelet root directory.
 const SOCKET: &str = "pod-resources/kubelet.sock";
@@ -108,83 +110,92 @@ struct ContainerDevices {
     ids: Vec<String>,
 }
 
-/// Serves the API until dropped. `dir` is the kubelet root directory.
-pub async fn serve(kubelet: Arc<KubeletContext>, dir: &Path) {
-    let socket = dir.join(SOCKET);
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) pods: Arc<PodManager>,
+    pub(crate) cache: Arc<RuntimeCache>,
+    pub(crate) devices: Arc<DeviceManager>,
+    pub(crate) claims: Arc<DraManager>,
+    /// The kubelet root directory.
+    pub(crate) root_dir: PathBuf,
+}
+
+/// Serves the API until dropped.
+pub(crate) async fn serve(handles: Handles) {
+    let socket = handles.root_dir.join(SOCKET);
     let listener = match grpc::listen(&socket).await {
         Ok(listener) => listener,
         Err(error) => return warn!(socket = %socket.display(), %error, "cannot serve the pod resources API"),
     };
-    let call = move |request: hyper::Request<hyper::body::Incoming>| {
-        let kubelet = kubelet.clone();
-        async move {
-            match request.uri().path() {
-                "/v1.PodResourcesLister/List" => {
-                    grpc::unary(request, |_: EmptyRequest| async move { Ok(ListResponse { pods: list(&kubelet) }) })
-                        .await
-                }
-                "/v1.PodResourcesLister/GetAllocatableResources" => {
-                    let devices = listed(kubelet.devices.offered());
-                    grpc::unary(request, |_: EmptyRequest| async move { Ok(AllocatableResponse { devices }) }).await
-                }
-                "/v1.PodResourcesLister/Get" => {
-                    grpc::unary(request, |get_request: GetRequest| async move { find(&kubelet, &get_request) }).await
-                }
-                _ => grpc::unknown(&request),
-            }
-        }
-    };
-    grpc::serve(listener, call).await;
+
+    grpc::serve(listener, move |request| call(handles.clone(), request)).await;
+}
+
+async fn call(handles: Handles, request: hyper::Request<Incoming>) -> hyper::Response<tonic::body::Body> {
+    match request.uri().path().strip_prefix("/v1.PodResourcesLister/").unwrap_or_default() {
+        "List" => grpc::unary(request, |_: EmptyRequest| async { Ok(list(&handles)) }).await,
+        "GetAllocatableResources" => grpc::unary(request, |_: EmptyRequest| async { Ok(allocatable(&handles)) }).await,
+        "Get" => grpc::unary(request, |message| async move { get(&handles, &message) }).await,
+        _ => grpc::unknown(&request),
+    }
 }
 
 /// Returns the resources of all pods that are not in a terminal phase.
-fn list(kubelet: &KubeletContext) -> Vec<PodResources> {
-    let pods = alive(kubelet).into_iter().filter_map(|uid| kubelet.pod(&uid));
-    pods.filter_map(|pod| of_pod(kubelet, &pod)).collect()
+fn list(handles: &Handles) -> ListResponse {
+    let running = handles.pods.running_uids().into_iter().filter_map(|uid| handles.pods.desired(&uid));
+    ListResponse { pods: running.filter_map(|pod| describe_pod(handles, Pod::of(&pod))).collect() }
 }
 
-fn find(kubelet: &KubeletContext, get_request: &GetRequest) -> Result<GetResponse, Status> {
-    let pod = kubelet.pods.get(&get_request.namespace, &get_request.name).and_then(|pod| of_pod(kubelet, &pod));
-    let missing = || {
-        Status::new(Code::Unknown, format!("pod {} in namespace {} not found", get_request.name, get_request.namespace))
-    };
-    Ok(GetResponse { pod: Some(pod.ok_or_else(missing)?) })
+fn allocatable(handles: &Handles) -> AllocatableResponse {
+    AllocatableResponse { devices: describe_devices(handles.devices.offered()) }
 }
 
-fn of_pod(kubelet: &KubeletContext, object: &Value) -> Option<PodResources> {
-    let pod = Pod::read(object).ok()?;
-    let mut held = kubelet.devices.of_pod(kubelet, &pod.metadata.uid);
-    let lasting = pod.spec.init_containers.iter().filter(|one| one.is_sidecar()).chain(&pod.spec.containers);
-    let containers = lasting.map(|one| ContainerResources {
-        name: one.name.clone(),
-        devices: listed(held.remove(&one.name).unwrap_or_default()),
-        claims: kubelet.claims.of_container(object, &one.name).into_iter().map(claimed).collect(),
-    });
-    let containers = containers.collect();
+fn get(handles: &Handles, request: &GetRequest) -> Result<GetResponse, Status> {
+    let object = handles.pods.get(&request.namespace, &request.name);
+
+    match object.and_then(|pod| describe_pod(handles, Pod::of(&pod))) {
+        Some(resources) => Ok(GetResponse { pod: Some(resources) }),
+        None => Err(Status::unknown(format!("pod {} in namespace {} not found", request.name, request.namespace))),
+    }
+}
+
+fn describe_pod(handles: &Handles, object: &Pod) -> Option<PodResources> {
+    let pod = model::Pod::read(object).ok()?;
+    let mut allocations = devices::of_pod(&handles.cache, &pod.metadata.uid);
+    let sidecars = pod.spec.init_containers.iter().filter(|container| container.is_sidecar());
+
+    let mut containers = Vec::new();
+    for container in sidecars.chain(&pod.spec.containers) {
+        let name = &container.name;
+        containers.push(ContainerResources {
+            name: name.clone(),
+            devices: describe_devices(allocations.remove(name).unwrap_or_default()),
+            claims: handles.claims.of_container(object, name).into_iter().map(describe_claim).collect(),
+        });
+    }
+
     Some(PodResources { name: pod.metadata.name, namespace: pod.metadata.namespace, containers })
 }
 
-fn claimed(claim: Record) -> ClaimedDevices {
-    let device = |one: Device| ClaimedDevice {
-        cdi: one.cdi.into_iter().map(|name| CdiName { name }).collect(),
-        driver: one.driver,
-        pool: one.pool,
-        device: one.device,
-    };
-    let devices = claim.devices.into_iter().map(device).collect();
-    ClaimedDevices { name: claim.name, namespace: claim.namespace, devices }
+fn describe_claim(claim: Record) -> ClaimedDevices {
+    let devices = claim.devices.into_iter().map(|device| ClaimedDevice {
+        cdi: device.cdi.into_iter().map(|name| CdiName { name }).collect(),
+        driver: device.driver,
+        pool: device.pool,
+        device: device.device,
+    });
+
+    ClaimedDevices { name: claim.name, namespace: claim.namespace, devices: devices.collect() }
 }
 
-fn listed(held: Allocation) -> Vec<ContainerDevices> {
-    let devices = |(resource, ids): (String, std::collections::BTreeSet<String>)| ContainerDevices {
-        resource,
-        ids: ids.into_iter().collect(),
-    };
-    held.into_iter().map(devices).collect()
+fn describe_devices(allocation: Allocation) -> Vec<ContainerDevices> {
+    allocation.into_iter().map(|(resource, ids)| ContainerDevices { resource, ids: Vec::from_iter(ids) }).collect()
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::path::Path;
+
     use hyper_util::rt::TokioIo;
     use tokio::net::UnixStream;
     use tonic::codegen::http::uri::PathAndQuery;

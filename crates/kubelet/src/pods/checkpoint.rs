@@ -20,6 +20,7 @@ const FILE_LIMIT: u64 = 4 << 20;
 pub fn load(pod_dir: &Path) -> PodHistory {
     let path = pod_dir.join(NAME);
     let mut bytes = Vec::new();
+
     match File::open(&path).and_then(|file| file.take(FILE_LIMIT).read_to_end(&mut bytes)) {
         Ok(_) => serde_json::from_slice(&bytes).unwrap_or_else(|error| {
             warn!(path = %path.display(), %error, "the pod checkpoint is corrupt; starting with an empty one");

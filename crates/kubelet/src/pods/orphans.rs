@@ -8,10 +8,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use api::meta;
-
 use crate::Uid;
-use crate::context::KubeletContext;
+use crate::context::KubeletPaths;
+use crate::pods::pod_manager::PodManager;
+use crate::runtime::runtime_cache::RuntimeCache;
+use crate::volumes::dirs::readable_entries;
 
 /// Maximum directories per scan. The rest wait for the next scan.
 const DIRS_MAX: usize = 10_000;
@@ -24,7 +25,7 @@ pub const INGRESS_LOGS: &str = "kube-system_mesh-ingress_ingress";
 
 /// Returns the UIDs of the pods that have a directory.
 pub fn pod_dirs(pods: &Path) -> BTreeSet<Uid> {
-    let entries = fs::read_dir(pods).into_iter().flatten().flatten().take(DIRS_MAX);
+    let entries = readable_entries(pods).take(DIRS_MAX);
     let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     dirs.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }
@@ -38,27 +39,35 @@ pub fn pods_on_disk(pods: &Path) -> BTreeSet<Uid> {
 
 /// Returns the log directories of pods that exist neither in the API nor on the node. Returns `None` until both are
 /// known.
-pub fn logs(kubelet: &KubeletContext) -> Option<BTreeSet<String>> {
-    if !kubelet.pods.synced() || !kubelet.cache.is_known() {
+pub fn logs(paths: &KubeletPaths, pods: &PodManager, cache: &RuntimeCache) -> Option<BTreeSet<String>> {
+    if !pods.synced() || !cache.is_known() {
         return None;
     }
-    let mut known: BTreeSet<Uid> = kubelet.pods.list().iter().map(|pod| meta::uid(pod).to_owned()).collect();
-    known.extend(kubelet.cache.pods().into_iter().map(|pod| pod.uid));
-    known.extend(pod_dirs(&kubelet.paths.pods));
-    let entries = fs::read_dir(&kubelet.paths.logs).into_iter().flatten().flatten().take(DIRS_MAX);
-    let gone = entries.filter_map(|entry| {
-        let name = entry.file_name().into_string().ok()?;
-        // `<namespace>_<name>_<uid>`
+
+    let mut existing = pods.uids();
+    existing.extend(cache.pods().into_iter().map(|pod| pod.uid));
+    existing.extend(pod_dirs(&paths.pods));
+
+    let mut orphaned = BTreeSet::new();
+    for entry in readable_entries(&paths.logs).take(DIRS_MAX) {
+        let Ok(name) = entry.file_name().into_string() else { continue };
+
+        // The name is `<namespace>_<name>_<uid>`.
         let uid = name.rsplit('_').next().unwrap_or_default();
-        (!known.contains(uid) && name != INGRESS_LOGS && is_old(&entry.path())).then_some(name)
-    });
-    Some(gone.collect())
+        if !existing.contains(uid) && name != INGRESS_LOGS && is_old(&entry.path()) {
+            orphaned.insert(name);
+        }
+    }
+
+    Some(orphaned)
 }
 
 fn is_old(path: &Path) -> bool {
-    let changed = fs::metadata(path).and_then(|known| known.modified());
+    let Ok(modified) = fs::metadata(path).and_then(|metadata| metadata.modified()) else { return false };
+
     // A time in the future comes from a clock that was ahead.
-    changed.is_ok_and(|at| clock::machine().duration_since(at).unwrap_or_else(|ahead| ahead.duration()) > LOG_GRACE)
+    let age = clock::machine().duration_since(modified).unwrap_or_else(|ahead| ahead.duration());
+    age > LOG_GRACE
 }
 
 #[cfg(test)]

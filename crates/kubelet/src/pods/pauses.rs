@@ -1,21 +1,32 @@
 //! Tracks the pods that a backup has frozen, so that their probes do not fail because of it.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use tokio::sync::watch;
 
 use crate::Uid;
 
 /// The pods that are frozen.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Pauses(watch::Sender<State>);
 
 #[derive(Debug, Default)]
 struct State {
     /// The number of pauses so far.
     count: u64,
-    /// The number of each pod's latest pause, and whether it is still in progress.
-    latest: BTreeMap<Uid, (u64, bool)>,
+    /// The pods of the latest pause.
+    pods: BTreeSet<Uid>,
+    is_in_progress: bool,
+}
+
+impl State {
+    fn is_frozen(&self, uid: &str) -> bool {
+        self.is_in_progress && self.pods.contains(uid)
+    }
+
+    fn was_frozen_since(&self, uid: &str, count: u64) -> bool {
+        self.count > count && self.pods.contains(uid)
+    }
 }
 
 /// Marks pods as frozen until it is dropped.
@@ -27,7 +38,8 @@ impl Pauses {
     pub fn begin(&self, pods: impl IntoIterator<Item = Uid>) -> PauseGuard<'_> {
         self.0.send_modify(|state| {
             state.count += 1;
-            state.latest = pods.into_iter().map(|uid| (uid, (state.count, true))).collect();
+            state.pods = pods.into_iter().collect();
+            state.is_in_progress = true;
         });
         PauseGuard(self)
     }
@@ -41,10 +53,10 @@ impl Pauses {
     ) -> T {
         let mut state = self.0.subscribe();
         loop {
-            let is_running = |state: &State| state.latest.get(uid).is_none_or(|(_, is_frozen)| !is_frozen);
-            let before = state.wait_for(is_running).await.map_or(0, |state| state.count);
+            let count_before = state.wait_for(|state| !state.is_frozen(uid)).await.map_or(0, |state| state.count);
+
             let result = probe().await;
-            if is_success(&result) || state.borrow().latest.get(uid).is_none_or(|(number, _)| *number <= before) {
+            if is_success(&result) || !state.borrow().was_frozen_since(uid, count_before) {
                 return result;
             }
         }
@@ -53,7 +65,8 @@ impl Pauses {
 
 impl Drop for PauseGuard<'_> {
     fn drop(&mut self) {
-        self.0.0.send_modify(|state| state.latest.values_mut().for_each(|(_, is_frozen)| *is_frozen = false));
+        let Pauses(state) = self.0;
+        state.send_modify(|state| state.is_in_progress = false);
     }
 }
 

@@ -5,23 +5,46 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use api::kinds::pod::is_terminal;
 use api::meta;
 use api_client::{Informer, Key};
 use api_json::Value;
-use kubelet_core::model::Pod;
+use api_views::Pod;
+use kubelet_core::model;
 use kubelet_core::node::{is_mirror, is_mirror_of};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::Uid;
+use crate::pods::pod_store::PodStore;
+
 /// Maximum number of cached parsed pods. The cache is cleared when it is full. This is far more than a node runs.
-const READ_MAX: usize = 1024;
+const PARSED_MAX: usize = 1024;
 
 /// Static pods, by namespace and name.
 pub type StaticPods = BTreeMap<Key, Arc<Value>>;
 
 /// An object and its parsed form.
-type ParsedPod = (Arc<Value>, Arc<Pod>);
+#[derive(Debug)]
+struct ParsedPod {
+    object: Arc<Value>,
+    pod: Arc<model::Pod>,
+}
+
+/// Identifies one version of an API object.
+#[derive(Debug)]
+pub(crate) struct ObjectVersion {
+    pub(crate) uid: String,
+    pub(crate) resource_version: String,
+}
+
+impl ObjectVersion {
+    fn of(pod: &Pod) -> Self {
+        Self { uid: pod.metadata().uid().to_owned(), resource_version: pod.metadata().resource_version().to_owned() }
+    }
+}
 
 /// The pods of this node.
 #[derive(Debug)]
@@ -29,15 +52,19 @@ pub struct PodManager {
     bound: Informer,
     static_pods: watch::Sender<Arc<StaticPods>>,
     /// The last parsed version of each pod by UID, so that syncs and periodic scans do not parse them again.
-    read: Mutex<BTreeMap<String, ParsedPod>>,
+    parsed: Mutex<BTreeMap<Uid, ParsedPod>>,
+    /// Stands in for the informer until that has synced.
+    last_known: Arc<PodStore>,
+    /// Set when the node is leaving the cluster. All of its pods then count as deleted.
+    leaving: AtomicBool,
 }
 
 /// A stream of the keys of changed pods.
 #[derive(Debug)]
 pub struct Changes {
     bound: api_client::Changes,
-    own: watch::Receiver<Arc<StaticPods>>,
-    known: BTreeSet<Key>,
+    static_pods: watch::Receiver<Arc<StaticPods>>,
+    static_keys: BTreeSet<Key>,
 }
 
 impl Changes {
@@ -45,9 +72,9 @@ impl Changes {
     pub async fn next(&mut self) -> BTreeSet<Key> {
         tokio::select! {
             keys = self.bound.next() => keys,
-            Ok(()) = self.own.changed() => {
-                let now: BTreeSet<Key> = self.own.borrow_and_update().keys().cloned().collect();
-                let before = std::mem::replace(&mut self.known, now.clone());
+            Ok(()) = self.static_pods.changed() => {
+                let now: BTreeSet<Key> = self.static_pods.borrow_and_update().keys().cloned().collect();
+                let before = std::mem::replace(&mut self.static_keys, now.clone());
                 before.into_iter().chain(now).collect()
             }
         }
@@ -56,8 +83,14 @@ impl Changes {
 
 impl PodManager {
     /// Creates the manager with no static pods.
-    pub fn new(bound: Informer) -> Self {
-        Self { bound, static_pods: watch::Sender::default(), read: Mutex::default() }
+    pub fn new(bound: Informer, last_known: Arc<PodStore>) -> Self {
+        Self {
+            bound,
+            static_pods: watch::Sender::default(),
+            parsed: Mutex::default(),
+            last_known,
+            leaving: AtomicBool::new(false),
+        }
     }
 
     /// Returns the informer for the pods bound to this node, including mirror pods.
@@ -71,70 +104,135 @@ impl PodManager {
     }
 
     /// Replaces the static pods.
-    pub fn set_static_pods(&self, own: StaticPods) {
-        self.static_pods.send_if_modified(|known| {
-            let changed = **known != own;
-            *known = Arc::new(own);
+    pub fn set_static_pods(&self, static_pods: StaticPods) {
+        self.static_pods.send_if_modified(|current| {
+            let changed = **current != static_pods;
+            *current = Arc::new(static_pods);
             changed
         });
     }
 
     /// Returns a pod by namespace and name.
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<Value>> {
-        let own = self.static_pods().get(&(namespace.to_owned(), name.to_owned())).cloned();
-        match (own, self.bound.get(namespace, name)) {
-            (Some(own), mirror) => Some(with_mirror_status(own, mirror.as_deref())),
-            (None, bound) => bound.filter(|pod| !is_mirror(pod)),
+        let static_pod = self.static_pods().get(&(namespace.to_owned(), name.to_owned())).cloned();
+        let bound = self.bound.get(namespace, name);
+
+        match static_pod {
+            Some(static_pod) => Some(with_mirror_status(static_pod, bound.as_deref().map(Pod::of))),
+            None => bound.filter(|pod| !is_mirror(Pod::of(pod))),
         }
     }
 
     /// Returns a pod by UID. It scans all pods only if this one is new or deleted.
     pub fn by_uid(&self, uid: &str) -> Option<Arc<Value>> {
-        let is = |pod: &Value| meta::uid(pod) == uid;
-        let parsed = self.read.lock().get(uid).map(|(_, pod)| pod.clone());
-        let named = parsed.and_then(|pod| self.get(&pod.metadata.namespace, &pod.metadata.name));
-        named.filter(|pod| is(pod)).or_else(|| self.find(is))
+        let parsed = self.parsed.lock().get(uid).map(|parsed| parsed.pod.clone());
+        if let Some(parsed) = parsed
+            && let Some(pod) = self.get(&parsed.metadata.namespace, &parsed.metadata.name)
+            && meta::uid(&pod) == uid
+        {
+            return Some(pod);
+        }
+
+        self.scan_for(uid)
     }
 
-    fn find(&self, is: impl Fn(&Value) -> bool) -> Option<Arc<Value>> {
-        let own = self.static_pods().values().find(|pod| is(pod)).cloned();
-        let own = own.and_then(|pod| self.get(meta::namespace(&pod), meta::name(&pod)));
-        own.or_else(|| self.bound.find(|pod| is(pod) && !is_mirror(pod)))
+    fn scan_for(&self, uid: &str) -> Option<Arc<Value>> {
+        for ((namespace, name), pod) in self.static_pods().iter() {
+            if meta::uid(pod) == uid {
+                return self.get(namespace, name);
+            }
+        }
+
+        self.bound.find(|pod| meta::uid(pod) == uid && !is_mirror(Pod::of(pod)))
+    }
+
+    /// Returns a pod that this node should have: from the API, or from the checkpoint until the pod list has synced.
+    pub fn desired(&self, uid: &str) -> Option<Arc<Value>> {
+        if self.is_leaving() {
+            return None;
+        }
+
+        match self.by_uid(uid) {
+            Some(pod) => Some(pod),
+            None if self.synced() => None,
+            None => self.last_known.get(uid),
+        }
     }
 
     /// Returns all pods.
     pub fn list(&self) -> Vec<Arc<Value>> {
-        let own = self.static_pods();
-        let mut all = self.bound.list();
-        all.retain(|pod| !is_mirror(pod));
-        all.extend(own.keys().filter_map(|(namespace, name)| self.get(namespace, name)));
-        all
+        let static_pods = self.static_pods();
+
+        let mut pods = self.bound.list();
+        pods.retain(|pod| !is_mirror(Pod::of(pod)));
+        pods.extend(static_pods.keys().filter_map(|(namespace, name)| self.get(namespace, name)));
+        pods
+    }
+
+    pub(crate) fn uids(&self) -> BTreeSet<Uid> {
+        self.list().iter().map(|pod| meta::uid(pod).to_owned()).collect()
+    }
+
+    /// Returns the pods that are not in a terminal phase, including checkpointed ones until the pod list has synced.
+    pub fn running(&self) -> Vec<Arc<model::Pod>> {
+        let checkpointed = if self.synced() { Vec::new() } else { self.last_known.pods() };
+
+        let mut pods = self.list();
+        pods.extend(checkpointed.into_iter().filter(|pod| self.by_uid(meta::uid(pod)).is_none()));
+        pods.iter().filter(|pod| !is_terminal(pod)).filter_map(|pod| self.read(pod).ok()).collect()
+    }
+
+    pub(crate) fn running_uids(&self) -> BTreeSet<Uid> {
+        self.running().iter().map(|pod| pod.metadata.uid.clone()).collect()
     }
 
     /// Parses a pod object, using the cache.
     ///
     /// # Errors
     /// Fails if the object is not a valid Pod.
-    pub fn read(&self, object: &Arc<Value>) -> Result<Arc<Pod>, serde_json::Error> {
+    pub fn read(&self, object: &Arc<Value>) -> Result<Arc<model::Pod>, serde_json::Error> {
         let uid = meta::uid(object);
-        if let Some((_, pod)) = self.read.lock().get(uid).filter(|(of, _)| Arc::ptr_eq(of, object)) {
-            return Ok(pod.clone());
+        if let Some(parsed) = self.parsed.lock().get(uid)
+            && Arc::ptr_eq(&parsed.object, object)
+        {
+            return Ok(parsed.pod.clone());
         }
-        let pod = Arc::new(Pod::read(object)?);
-        let known = &mut *self.read.lock();
-        if known.len() >= READ_MAX {
-            known.clear();
+
+        let pod = Arc::new(model::Pod::read(Pod::of(object))?);
+
+        let mut cache = self.parsed.lock();
+        if cache.len() >= PARSED_MAX {
+            cache.clear();
         }
-        known.insert(uid.to_owned(), (object.clone(), pod.clone()));
+        cache.insert(uid.to_owned(), ParsedPod { object: object.clone(), pod: pod.clone() });
         Ok(pod)
     }
 
     /// Drops the parsed form of a deleted pod.
     pub fn forget(&self, uid: &str) {
-        self.read.lock().remove(uid);
+        self.parsed.lock().remove(uid);
     }
 
-    /// Returns whether the informer has synced, so that a missing pod is really deleted.
+    /// Returns whether there is a pod list, from the API or from the checkpoint.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.synced() || self.last_known.is_loaded()
+    }
+
+    /// Returns whether a pod that is not [desired](Self::desired) is really deleted.
+    pub(crate) fn is_authoritative(&self) -> bool {
+        self.synced() || self.is_leaving()
+    }
+
+    /// Makes all pods count as deleted, because the node is leaving the cluster.
+    pub(crate) fn set_leaving(&self) {
+        self.leaving.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the informer has synced.
     pub fn synced(&self) -> bool {
         self.bound.synced()
     }
@@ -146,44 +244,50 @@ impl PodManager {
 
     /// Subscribes to changes, starting with the keys of all existing pods.
     pub fn changes(&self) -> Changes {
-        let mut own = self.static_pods.subscribe();
-        own.mark_changed();
-        Changes { bound: self.bound.changes(), own, known: BTreeSet::new() }
+        let mut static_pods = self.static_pods.subscribe();
+        static_pods.mark_changed();
+        Changes { bound: self.bound.changes(), static_pods, static_keys: BTreeSet::new() }
     }
 
     /// Returns the UID and resource version of the API object that holds a pod's status. A static pod has none until
     /// its mirror pod exists.
-    pub fn api_identity(&self, pod: &Value) -> Option<(String, String)> {
-        let (namespace, name) = (meta::namespace(pod), meta::name(pod));
-        let identity = |object: &Value| (meta::uid(object).to_owned(), meta::resource_version(object).to_owned());
-        match self.static_pods().get(&(namespace.to_owned(), name.to_owned())) {
-            Some(own) if meta::uid(own) == meta::uid(pod) => self
-                .bound
-                .get(namespace, name)
-                .filter(|mirror| is_mirror_of(mirror, own))
-                .map(|mirror| identity(&mirror)),
-            _ => Some(identity(pod)),
+    pub(crate) fn api_identity(&self, pod: &Pod) -> Option<ObjectVersion> {
+        let metadata = pod.metadata();
+        let static_pods = self.static_pods();
+        let static_pod = static_pods.get(&key_of(pod)).filter(|static_pod| meta::uid(static_pod) == metadata.uid());
+        let Some(static_pod) = static_pod else { return Some(ObjectVersion::of(pod)) };
+
+        let bound = self.bound.get(metadata.namespace(), metadata.name())?;
+        let mirror = Pod::of(&bound);
+        if !is_mirror_of(mirror, Pod::of(static_pod)) {
+            return None;
         }
+        Some(ObjectVersion::of(mirror))
     }
 
     /// Converts the response to a status update into a pod of this node, mapping a mirror pod to its static pod.
-    pub fn resolve_mirror(&self, response: Value) -> Option<Arc<Value>> {
+    pub fn resolve_mirror(&self, response: Pod) -> Option<Arc<Value>> {
         if !is_mirror(&response) {
-            return Some(Arc::new(response));
+            return Some(Arc::new(response.into()));
         }
-        let own =
-            self.static_pods().get(&(meta::namespace(&response).to_owned(), meta::name(&response).to_owned())).cloned();
-        own.map(|own| with_mirror_status(own, Some(&response)))
+
+        let static_pod = self.static_pods().get(&key_of(&response))?.clone();
+        Some(with_mirror_status(static_pod, Some(&response)))
     }
 }
 
+/// Returns a pod's namespace and name.
+pub(crate) fn key_of(pod: &Pod) -> Key {
+    (pod.metadata().namespace().to_owned(), pod.metadata().name().to_owned())
+}
+
 /// Returns a static pod with its mirror pod's status.
-fn with_mirror_status(own: Arc<Value>, mirror: Option<&Value>) -> Arc<Value> {
-    let Some(mirror) = mirror.filter(|mirror| is_mirror_of(mirror, &own)) else { return own };
-    let mut pod = (*own).clone();
-    for field in ["resourceVersion", "creationTimestamp"] {
-        pod["metadata"][field] = mirror["metadata"][field].clone();
-    }
-    pod["status"] = mirror["status"].clone();
-    Arc::new(pod)
+fn with_mirror_status(static_pod: Arc<Value>, mirror: Option<&Pod>) -> Arc<Value> {
+    let Some(mirror) = mirror.filter(|mirror| is_mirror_of(mirror, Pod::of(&static_pod))) else { return static_pod };
+
+    let mut pod = Pod::from(static_pod);
+    pod.metadata_mut().set_resource_version(mirror.metadata().resource_version_opt());
+    pod.metadata_mut().set_creation_timestamp(mirror.metadata().creation_timestamp_opt());
+    pod.set_status(mirror.status());
+    Arc::new(pod.into())
 }

@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 
 use api::kinds::pod::POD;
 use api::meta;
+use api_common::ApiError;
 use api_common::client::PatchType;
 use api_json::{Value, json};
+use api_views::PodStatus;
 use container_runtime::PodRef;
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Network, Token, Volumes};
@@ -17,7 +19,7 @@ use kubelet_core::resize::{self, AdmittedPod};
 use kubelet_core::{Observed, PodHistory, SequenceKey, StepResult};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
-use tracing::{debug, warn};
+use tracing::{Instrument, debug, warn};
 
 use crate::Uid;
 use crate::context::KubeletContext;
@@ -67,6 +69,15 @@ pub(crate) struct Inner {
     unwritten_since: Option<Instant>,
 }
 
+/// The worker's state at the start of a plan.
+#[derive(Debug)]
+pub(crate) struct PlanState {
+    pub(crate) history: PodHistory,
+    /// The step results that no plan has seen.
+    pub(crate) results: Vec<StepResult>,
+    pub(crate) in_flight: BTreeSet<SequenceKey>,
+}
+
 /// A step sequence in flight.
 #[derive(Debug)]
 pub(crate) struct RunningSequence {
@@ -91,15 +102,19 @@ impl PodWorker {
         let history = checkpoint::load(&kubelet.pod_dir(uid));
         let tokens = crate::volumes::tokens::load(&kubelet.pod_dir(uid));
         let pod = kubelet.cache.pods().into_iter().find(|pod| pod.uid == uid).unwrap_or_default();
+
         let inner = Inner { history, tokens, pod, ..Inner::default() };
         Self { uid: uid.to_owned(), inner: Mutex::new(inner) }
     }
 
     /// Records the pod's namespace and name.
-    pub fn set_pod_ref(&self, object: &Value) {
-        let name = |text: &str| text.to_owned();
-        let pod =
-            PodRef { uid: self.uid.clone(), namespace: name(meta::namespace(object)), name: name(meta::name(object)) };
+    pub fn set_pod_ref(&self, object: &api_views::Pod) {
+        let metadata = object.metadata();
+        let pod = PodRef {
+            uid: self.uid.clone(),
+            namespace: metadata.namespace().to_owned(),
+            name: metadata.name().to_owned(),
+        };
         self.inner.lock().pod = pod;
     }
 
@@ -127,22 +142,24 @@ impl PodWorker {
     /// Returns the newer of the informer's object and the response to the last status write.
     pub fn newest(&self, cached: Option<Arc<Value>>) -> Option<Arc<Value>> {
         let cached = cached?;
+
         let mut inner = self.inner.lock();
         if inner.written.as_ref().is_some_and(|written| revision(written) <= revision(&cached)) {
             inner.written = None;
         }
+
         Some(inner.written.clone().unwrap_or(cached))
     }
 
-    /// Starts a plan: returns the history, the unseen results and the sequences in flight. Sleeping sequences are
-    /// cancelled, because the new plan schedules them again.
-    pub fn begin_plan(&self) -> (PodHistory, Vec<StepResult>, BTreeSet<SequenceKey>) {
+    /// Starts a plan. Sleeping sequences are cancelled, because the new plan schedules them again.
+    pub(crate) fn begin_plan(&self) -> PlanState {
         let mut inner = self.inner.lock();
         let results = std::mem::take(&mut inner.results);
         inner.plans += 1;
         inner.finished_since_plan.clear();
         inner.sequences.retain(|_, running| !running.sleeping);
-        (inner.history.clone(), results, inner.sequences.keys().cloned().collect())
+
+        PlanState { history: inner.history.clone(), results, in_flight: inner.sequences.keys().cloned().collect() }
     }
 
     /// Adds the state that only this process knows.
@@ -169,8 +186,10 @@ impl PodWorker {
         let inner = &mut *self.inner.lock();
         let is_change = !is_unchanged_success(&inner.history, &result);
         if !is_change {
+            // A probe can succeed many times between two plans, and only its latest result matters.
             inner.results.retain(|before| before.step != result.step);
         }
+
         if inner.results.len() < RESULTS_MAX {
             inner.results.push(result);
         }
@@ -180,83 +199,105 @@ impl PodWorker {
     /// Marks a sequence as sleeping until its next repetition. Returns false if a newer plan exists.
     pub(crate) fn suspend(&self, key: &SequenceKey, number: u64) -> bool {
         let inner = &mut *self.inner.lock();
-        let running =
-            inner.sequences.get_mut(key).filter(|running| running.number == number && running.plan == inner.plans);
-        running.map(|running| running.sleeping = true).is_some()
+        let Some(running) = inner.sequences.get_mut(key) else { return false };
+        if running.number != number || running.plan != inner.plans {
+            return false;
+        }
+
+        running.sleeping = true;
+        true
     }
 
     /// Marks a sleeping sequence as running again. Returns false if it was cancelled.
     pub(crate) fn resume(&self, key: &SequenceKey, number: u64) -> bool {
         let inner = &mut *self.inner.lock();
-        let running = inner.sequences.get_mut(key).filter(|running| running.number == number);
-        running.map(|running| running.sleeping = false).is_some()
+        let Some(running) = inner.sequences.get_mut(key) else { return false };
+        if running.number != number {
+            return false;
+        }
+
+        running.sleeping = false;
+        true
     }
 
     /// Removes a finished sequence. Returns whether the pod needs an immediate sync.
     pub(crate) fn finish(&self, key: &SequenceKey, number: u64, needs_sync: bool) -> bool {
         let inner = &mut *self.inner.lock();
         let running = inner.sequences.get(key).filter(|running| running.number == number);
+
         // Only the plan that started the sequence is known to have scheduled the next wake-up.
         let is_newest = running.is_some_and(|running| running.plan == inner.plans);
         if running.is_some() {
             inner.sequences.remove(key);
             inner.finished_since_plan.insert(key.clone());
         }
+
         needs_sync || !is_newest
     }
 
     /// Returns how long to delay a status write in order to batch it with imminent changes.
-    pub fn status_delay(&self, status: Option<&Value>) -> Option<Duration> {
+    pub fn status_delay(&self, status: Option<&PodStatus>) -> Option<Duration> {
         let inner = &mut *self.inner.lock();
-        let is_starting = status.is_some_and(|status| api_views::PodStatus::of(status).phase() == "Pending");
+        let is_starting = status.is_some_and(|status| status.phase() == "Pending");
         let since = *inner.unwritten_since.get_or_insert_with(Instant::now);
-        let left = STATUS_BATCH_DELAY.saturating_sub(since.elapsed());
-        if is_starting && !left.is_zero() {
-            return Some(left);
+        let remaining = STATUS_BATCH_DELAY.saturating_sub(since.elapsed());
+        if is_starting && !remaining.is_zero() {
+            return Some(remaining);
         }
+
         inner.unwritten_since = None;
         None
     }
 
     /// Writes a status unless a write is in progress. The end of a write triggers another sync.
-    pub fn write_status(self: Arc<Self>, kubelet: Arc<KubeletContext>, object: &Value, status: Value) {
+    pub fn write_status(self: Arc<Self>, kubelet: Arc<KubeletContext>, object: &api_views::Pod, status: PodStatus) {
         // A static pod without a mirror pod is synced again when the mirror appears.
-        let Some((uid, revision)) = kubelet.pods.api_identity(object) else { return };
-        if std::mem::replace(&mut self.inner.lock().writing, true) {
+        let Some(version) = kubelet.pods.api_identity(object) else { return };
+
+        let was_writing = std::mem::replace(&mut self.inner.lock().writing, true);
+        if was_writing {
             return;
         }
+
+        let namespace = object.metadata().namespace().to_owned();
+        let name = object.metadata().name().to_owned();
         let patch = json!([
-            { "op": "test", "path": "/metadata/uid", "value": uid },
-            { "op": "test", "path": "/metadata/resourceVersion", "value": revision },
+            { "op": "test", "path": "/metadata/uid", "value": version.uid },
+            { "op": "test", "path": "/metadata/resourceVersion", "value": version.resource_version },
             { "op": "add", "path": "/status", "value": status },
         ]);
-        let (namespace, name) = (meta::namespace(object).to_owned(), meta::name(object).to_owned());
-        tokio::spawn(async move {
-            let result = kubelet.api.patch(&POD, &namespace, &name, "status", &patch, PatchType::JsonPatch).await;
-            let pause = match result {
+
+        let write = async move {
+            let pause = match kubelet.api.patch(&POD, &namespace, &name, "status", &patch, PatchType::JsonPatch).await {
                 Ok(written) => {
-                    self.inner.lock().written = kubelet.pods.resolve_mirror(written);
+                    self.inner.lock().written = kubelet.pods.resolve_mirror(written.into());
                     Duration::ZERO
                 }
-                Err(error) => {
-                    debug!(namespace, name, %error, code = error.code(), "cannot write the pod status");
-                    match error.code() {
-                        // The pod is gone. The informer will report it.
-                        404 => STATUS_PAUSE,
-                        // The pod changed meanwhile. Plan again with the newer object.
-                        409 | 422 => STATUS_PAUSE,
-                        code if code < 500 && code != 429 => {
-                            warn!(namespace, name, %error, "the API server rejected the pod status");
-                            STATUS_OUTAGE_PAUSE
-                        }
-                        _ => STATUS_OUTAGE_PAUSE,
-                    }
-                }
+                Err(error) => on_status_error(&namespace, &name, &error),
             };
             tokio::time::sleep(pause).await;
+
             self.inner.lock().writing = false;
-            kubelet.wake(&self.uid);
-        });
+            kubelet.queue.wake(&self.uid);
+        };
+        tokio::spawn(write.in_current_span());
+    }
+}
+
+/// Logs a failed status write, and returns the delay before the next.
+fn on_status_error(namespace: &str, name: &str, error: &ApiError) -> Duration {
+    debug!(namespace, name, %error, code = error.code(), "cannot write the pod status");
+
+    match error.code() {
+        // The pod is gone. The informer will report it.
+        404 => STATUS_PAUSE,
+        // The pod changed meanwhile. Plan again with the newer object.
+        409 | 422 => STATUS_PAUSE,
+        429 | 500.. => STATUS_OUTAGE_PAUSE,
+        _ => {
+            warn!(namespace, name, %error, "the API server rejected the pod status");
+            STATUS_OUTAGE_PAUSE
+        }
     }
 }
 

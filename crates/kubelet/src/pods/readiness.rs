@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use api::meta;
-use api_json::Value;
-use api_views::PodStatus;
+use api_views::{Pod, PodStatus};
 use net_pod::dataplane::wire::LocalPod;
 use tokio::sync::watch;
 
 use crate::Uid;
 
 /// The pods that the kubelet has computed a status for, and that EndpointSlices can list.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Readiness(watch::Sender<BTreeMap<Uid, LocalPod>>);
 
 impl Readiness {
@@ -21,9 +20,9 @@ impl Readiness {
     }
 
     /// Records a pod's computed status. `object` is `None` if the pod was deleted.
-    pub(crate) fn update(&self, uid: &str, object: Option<&Value>, status: Option<&Value>) {
-        let listed = object.filter(|object| !api::kinds::pod::is_terminal(object));
-        let pod = listed.zip(status).map(|(object, status)| describe(object, PodStatus::of(status)));
+    pub(crate) fn update(&self, uid: &str, object: Option<&Pod>, status: Option<&PodStatus>) {
+        let listed = object.filter(|object| !api::kinds::pod::is_terminal(object.as_value()));
+        let pod = listed.zip(status).map(|(object, status)| describe(object, status));
 
         self.0.send_if_modified(|pods| match pod {
             Some(pod) => pods.insert(uid.to_owned(), pod.clone()) != Some(pod),
@@ -32,12 +31,12 @@ impl Readiness {
     }
 }
 
-fn describe(object: &Value, status: &PodStatus) -> LocalPod {
+fn describe(object: &Pod, status: &PodStatus) -> LocalPod {
     let ready = status.conditions().iter().find(|condition| condition.type_() == "Ready");
 
     LocalPod {
-        namespace: meta::namespace(object).to_owned(),
-        labels: meta::labels(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        namespace: object.metadata().namespace().to_owned(),
+        labels: meta::labels(object.as_value()).map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         addresses: status.pod_ips().iter().map(|address| address.ip().to_owned()).collect(),
         is_ready: ready.is_some_and(|condition| condition.status() == "True"),
     }

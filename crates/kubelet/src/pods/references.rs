@@ -2,31 +2,53 @@
 //! RuntimeClasses and Services. Each object is watched while a pod uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use api::kinds::Kind;
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
-use api::kinds::read::text;
 use api::kinds::runtime_class::RUNTIME_CLASS;
 use api::kinds::secret::SECRET;
 use api::meta;
 use api_client::{Api, Informer};
 use api_json::{Value, json};
+use api_views::PersistentVolumeClaim;
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Reference, References};
 use kubelet_core::volume;
 use parking_lot::Mutex;
-use supervisor::Handle;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use crate::Uid;
+use crate::pods::pod_queue::PodQueue;
 use crate::pods::pod_store::PodStore;
 
-/// A watched object's resource, namespace and name, and the pod's UID if the watch is for that pod alone.
-type WatchKey = (&'static str, String, String, Uid);
+/// The Service of the API server, which every pod gets in its environment.
+const API_SERVICE_NAMESPACE: &str = "default";
+const API_SERVICE_NAME: &str = "kubernetes";
+
+/// Identifies the watch of one object.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct WatchKey {
+    resource: &'static str,
+    namespace: String,
+    name: String,
+    /// Set if the watch is for one pod alone.
+    pod: Option<Uid>,
+}
+
+impl WatchKey {
+    /// Claims and volumes are watched per pod, because a name may refer to a different claim by the time the next pod
+    /// arrives.
+    fn new(kind: &Kind, namespace: &str, name: &str, uid: &str) -> Self {
+        let is_per_pod = [PERSISTENT_VOLUME_CLAIM.plural, PERSISTENT_VOLUME.plural].contains(&kind.plural);
+        let pod = is_per_pod.then(|| uid.to_owned());
+
+        Self { resource: kind.plural, namespace: namespace.to_owned(), name: name.to_owned(), pod }
+    }
+}
 
 /// The watch of one object.
 struct ObjectWatch {
@@ -53,7 +75,7 @@ pub struct ReferenceCache {
     followed: Mutex<BTreeMap<WatchKey, ObjectWatch>>,
     /// The watches of each pod that has any.
     used: Mutex<BTreeMap<Uid, BTreeSet<WatchKey>>>,
-    handle: Arc<OnceLock<Handle<Uid>>>,
+    queue: PodQueue,
 }
 
 impl std::fmt::Debug for ReferenceCache {
@@ -64,7 +86,7 @@ impl std::fmt::Debug for ReferenceCache {
 
 impl ReferenceCache {
     /// Creates a cache that initially watches only Services.
-    pub fn new(api: Api, services: Informer, last_known: Arc<PodStore>) -> Self {
+    pub fn new(api: Api, services: Informer, last_known: Arc<PodStore>, queue: PodQueue) -> Self {
         let old = last_known.uids().into_iter().collect();
         Self {
             api,
@@ -74,14 +96,8 @@ impl ReferenceCache {
             changed: Arc::default(),
             followed: Mutex::default(),
             used: Mutex::default(),
-            handle: Arc::default(),
+            queue,
         }
-    }
-
-    /// Sets the handle that syncs pods when an object changes.
-    pub fn wake_by(&self, handle: Handle<Uid>) {
-        // This is called only once, at startup.
-        let _ = self.handle.set(handle);
     }
 
     /// Returns the current state of the objects that a pod references, and starts watching them.
@@ -102,7 +118,7 @@ impl ReferenceCache {
         let needs = volume::references(pod);
         let namespace = &pod.metadata.namespace;
         let mut fetch = |kind: &'static Kind, namespace: &str, names: &BTreeSet<String>| -> BTreeMap<_, _> {
-            let key = |name: &str| self.key(kind, namespace, name, &pod.metadata.uid);
+            let key = |name: &str| WatchKey::new(kind, namespace, name, &pod.metadata.uid);
             names.iter().map(|name| (name.clone(), lookup(kind, &key(name)))).collect()
         };
 
@@ -120,7 +136,7 @@ impl ReferenceCache {
 
     /// Returns the last known state of a Secret, ConfigMap or RuntimeClass that a pod references.
     pub(crate) fn cached(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Arc<Value>> {
-        match self.lookup(kind, &self.key(kind, namespace, name, ""), "") {
+        match self.lookup(kind, &WatchKey::new(kind, namespace, name, ""), "") {
             Reference::Found(object) => Some(object),
             Reference::Missing | Reference::Unknown => None,
         }
@@ -166,27 +182,30 @@ impl ReferenceCache {
     fn services_of(&self, pod: &Pod) -> Option<Vec<Arc<Value>>> {
         let cannot_wait = self.old.contains(&pod.metadata.uid) || pod.metadata.resource_version.is_empty();
         let are_known = self.services.synced() || (cannot_wait && self.last_known.is_loaded());
-        are_known.then(|| self.services_in(&BTreeSet::from([&*pod.metadata.namespace])))
+        if !are_known {
+            return None;
+        }
+
+        Some(self.services_in(&BTreeSet::from([pod.metadata.namespace.as_str()])))
     }
 
     /// Returns the Services in these namespaces, plus `default/kubernetes`.
     fn services_in(&self, namespaces: &BTreeSet<&str>) -> Vec<Arc<Value>> {
-        let (api_namespace, name) = ("default", "kubernetes");
-        if self.services.synced() {
-            let api = self.services.get(api_namespace, name).filter(|_| !namespaces.contains(api_namespace));
-            return namespaces.iter().flat_map(|namespace| self.services.within(namespace)).chain(api).collect();
+        if !self.services.synced() {
+            let mut services = self.last_known.objects("Service");
+            services.retain(|service| {
+                let namespace = meta::namespace(service);
+                let is_api = namespace == API_SERVICE_NAMESPACE && meta::name(service) == API_SERVICE_NAME;
+                is_api || namespaces.contains(namespace)
+            });
+            return services;
         }
-        let is_api = |service: &Value| (meta::namespace(service), meta::name(service)) == (api_namespace, name);
-        let known = self.last_known.objects("Service").into_iter();
-        known.filter(|service| namespaces.contains(meta::namespace(service)) || is_api(service)).collect()
-    }
 
-    /// Returns the watch key. Claims and volumes are watched per pod, because a name may refer to a different claim by
-    /// the time the next pod arrives.
-    fn key(&self, kind: &Kind, namespace: &str, name: &str, uid: &str) -> WatchKey {
-        let shared = ![PERSISTENT_VOLUME_CLAIM.plural, PERSISTENT_VOLUME.plural].contains(&kind.plural);
-        let pod = if shared { String::new() } else { uid.to_owned() };
-        (kind.plural, namespace.to_owned(), name.to_owned(), pod)
+        let mut services: Vec<_> = namespaces.iter().flat_map(|namespace| self.services.within(namespace)).collect();
+        if !namespaces.contains(API_SERVICE_NAMESPACE) {
+            services.extend(self.services.get(API_SERVICE_NAMESPACE, API_SERVICE_NAME));
+        }
+        services
     }
 
     fn ensure_watch(&self, kind: &'static Kind, key: &WatchKey, pod: &Pod) {
@@ -197,13 +216,13 @@ impl ReferenceCache {
 
     /// Reads an object from its watch, or from the checkpoint until the watch has synced.
     fn lookup(&self, kind: &Kind, key: &WatchKey, uid: &str) -> Reference {
-        let (_, namespace, name, owner) = key;
+        let WatchKey { namespace, name, .. } = key;
         let is_old_pod = self.old.contains(uid);
 
         if let Some(watch) = self.followed.lock().get(key).filter(|watch| watch.informer.synced()) {
             return watch.informer.get(namespace, name).map_or(Reference::Missing, Reference::Found);
         }
-        if !owner.is_empty() && !is_old_pod {
+        if key.pod.is_some() && !is_old_pod {
             return Reference::Unknown;
         }
 
@@ -218,32 +237,33 @@ impl ReferenceCache {
 
     /// Starts a watch. A per-pod watch is at least as fresh as the pod, whose claims were bound before it was
     /// scheduled.
-    fn follow(&self, kind: &'static Kind, (_, namespace, name, own): &WatchKey, pod: &Pod) -> ObjectWatch {
-        let selector = format!("metadata.name={name}");
-        let since = pod.metadata.resource_version.parse().ok().filter(|_| !own.is_empty());
+    fn follow(&self, kind: &'static Kind, key: &WatchKey, pod: &Pod) -> ObjectWatch {
+        let selector = format!("metadata.name={}", key.name);
         let parameters = [("fieldSelector", selector.as_str())];
-        let informer = Informer::start_from(self.api.clone(), kind, namespace, &parameters, since);
+        let since = if key.pod.is_some() { pod.metadata.resource_version.parse().ok() } else { None };
+        let informer = Informer::start_from(self.api.clone(), kind, &key.namespace, &parameters, since);
+
         let users = Arc::new(Mutex::new(BTreeSet::new()));
         let task =
-            tokio::spawn(notify_users(informer.clone(), users.clone(), self.handle.clone(), self.changed.clone()))
-                .abort_handle();
-        ObjectWatch { informer, users, task }
+            tokio::spawn(notify_users(informer.clone(), users.clone(), self.queue.clone(), self.changed.clone()));
+        ObjectWatch { informer, users, task: task.abort_handle() }
     }
 
     /// Removes a pod from the watches that it no longer uses. Its references rarely change, except when ephemeral
     /// containers are added.
     fn drop_unused(&self, uid: &str, used: BTreeSet<WatchKey>) {
-        let (mut by_pod, mut followed) = (self.used.lock(), self.followed.lock());
-        for key in by_pod.remove(uid).unwrap_or_default().difference(&used) {
-            let is_unused = followed.get(key).is_some_and(|watch| {
-                let mut users = watch.users.lock();
-                users.remove(uid);
-                users.is_empty()
-            });
-            if is_unused {
+        let mut by_pod = self.used.lock();
+        let mut followed = self.followed.lock();
+
+        let previously_used = by_pod.remove(uid).unwrap_or_default();
+        for key in previously_used.difference(&used) {
+            let Some(watch) = followed.get(key) else { continue };
+            watch.users.lock().remove(uid);
+            if watch.users.lock().is_empty() {
                 followed.remove(key);
             }
         }
+
         if !used.is_empty() {
             by_pod.insert(uid.to_owned(), used);
         }
@@ -251,8 +271,8 @@ impl ReferenceCache {
 }
 
 /// Returns the checkpoint's record that an object does not exist. A pod for which it is optional can then start.
-fn absence(kind: &Kind, (_, namespace, name, _): &WatchKey) -> Arc<Value> {
-    Arc::new(json!({ "kind": absent_kind(kind), "metadata": { "namespace": namespace, "name": name } }))
+fn absence(kind: &Kind, key: &WatchKey) -> Arc<Value> {
+    Arc::new(json!({ "kind": absent_kind(kind), "metadata": { "namespace": key.namespace, "name": key.name } }))
 }
 
 fn absent_kind(kind: &Kind) -> String {
@@ -261,29 +281,29 @@ fn absent_kind(kind: &Kind) -> String {
 
 /// Returns the names of the volumes that claims are bound to.
 fn bound_to(claims: &BTreeMap<String, Reference>) -> BTreeSet<String> {
-    let name = |claim: &Reference| match claim {
-        Reference::Found(claim) => Some(text(claim, "/spec/volumeName").to_owned()).filter(|name| !name.is_empty()),
-        _ => None,
-    };
-    claims.values().filter_map(name).collect()
+    let mut names = BTreeSet::new();
+    for reference in claims.values() {
+        let Reference::Found(claim) = reference else { continue };
+        let name = PersistentVolumeClaim::of(claim).spec().volume_name();
+        if !name.is_empty() {
+            names.insert(name.to_owned());
+        }
+    }
+
+    names
 }
 
 /// Syncs an object's pods when it is first fetched and whenever it changes.
-async fn notify_users(
-    informer: Informer,
-    users: Arc<Mutex<BTreeSet<Uid>>>,
-    handle: Arc<OnceLock<Handle<Uid>>>,
-    changed: Arc<Notify>,
-) {
+async fn notify_users(informer: Informer, users: Arc<Mutex<BTreeSet<Uid>>>, queue: PodQueue, changed: Arc<Notify>) {
     let wake = || {
         changed.notify_one();
-        if let Some(handle) = handle.get() {
-            users.lock().iter().for_each(|uid| handle.refresh(uid.clone()));
-        }
+        queue.wake_each(users.lock().iter());
     };
+
     let mut changes = informer.changes();
     informer.wait_synced().await;
     wake();
+
     loop {
         changes.next().await;
         wake();

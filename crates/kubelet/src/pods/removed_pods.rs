@@ -1,17 +1,17 @@
 //! Pods that vanish without a graceful deletion: force-deleted pods, and static pods whose manifest changed or is gone.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::meta;
 use api_json::Value;
+use api_views::Pod;
 use kubelet_core::observed::{ContainerState, References};
 use kubelet_core::{Input, Observed, Outcome, Plan, pod};
 use tracing::warn;
 
 use crate::Kubelet;
-use crate::pods::pod_worker::PodWorker;
+use crate::pods::pod_worker::{PlanState, PodWorker};
 
 /// How often a new static pod checks whether the one that it replaces has stopped.
 pub(crate) const RECHECK: Duration = Duration::from_millis(250);
@@ -51,16 +51,16 @@ impl Kubelet {
     }
 
     /// Returns whether a new static pod must wait for its previous version, which uses the same ports and host paths.
-    pub(crate) fn awaits_predecessor(&self, worker: &PodWorker, object: &Value) -> bool {
+    pub(crate) fn awaits_predecessor(&self, worker: &PodWorker, object: &Pod) -> bool {
         let is_new = worker.inner.lock().history.first_seen.is_none();
         // No pod is removed before the pod list has synced, so the wait would not end.
-        if !is_new || !self.is_static(worker) || !self.kubelet.knows_pods() {
+        if !is_new || !self.is_static(worker) || !self.kubelet.pods.is_authoritative() {
             return false;
         }
 
         self.kubelet.cache.containers().iter().any(|container| {
             let pod = &container.pod;
-            let has_same_name = pod.namespace == meta::namespace(object) && pod.name == meta::name(object);
+            let has_same_name = pod.namespace == object.metadata().namespace() && pod.name == object.metadata().name();
             has_same_name
                 && matches!(container.state, ContainerState::Running { .. })
                 && self.kubelet.pod(&pod.uid).is_none()
@@ -69,12 +69,12 @@ impl Kubelet {
 
     /// Plans the stop of a pod that no longer exists, and then its cleanup.
     pub(crate) fn plan_removed(&self, worker: &Arc<PodWorker>) -> Plan {
-        let (mut history, results, in_flight) = worker.begin_plan();
-        let observed = self.observe_now(worker);
+        let PlanState { mut history, results, in_flight } = worker.begin_plan();
+        let observed = self.observe(worker);
         let now = crate::follow_clock(&mut history);
 
         if let Some(seen) = worker.mark_removed()
-            && !self.kubelet.leaving.load(Ordering::Relaxed)
+            && !self.kubelet.pods.is_leaving()
             && has_running_container(&observed)
             && let Ok(pod) = self.kubelet.pods.read(&seen.object)
         {
@@ -91,10 +91,12 @@ impl Kubelet {
                 evicted: None,
                 now,
             };
+
             // The API removes a running pod only with a grace period of 0. A static pod gets its own.
-            let mut plan = pod::plan_removed(&input, (!seen.is_static).then_some(0));
+            let grace_seconds = if seen.is_static { None } else { Some(0) };
+            let mut plan = pod::plan_removed(&input, grace_seconds);
             for event in plan.events.drain(..) {
-                self.kubelet.recorder.pod(&seen.object, event);
+                self.kubelet.recorder.pod(Pod::of(&seen.object), event);
             }
             return plan;
         }

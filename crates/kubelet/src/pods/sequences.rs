@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use kubelet_core::StepResult;
 use kubelet_core::step::{Outcome, Step, StepSequence};
 use tokio::time::{Instant, sleep_until};
-use tracing::debug;
+use tracing::{Instrument, debug};
 
 use crate::context::KubeletContext;
 use crate::pods::pod_worker::{Inner, PodWorker, RunningSequence};
@@ -30,7 +30,8 @@ impl PodWorker {
         let number = inner.sequences_started;
         let key = sequence.key.clone();
         let deadline = sequence.deadline;
-        let task = tokio::spawn(run(worker, kubelet, sequence, number)).abort_handle();
+        let task = tokio::spawn(run(worker, kubelet, sequence, number).in_current_span()).abort_handle();
+
         // Inserting drops and aborts a preempted sequence.
         let plan = inner.plans;
         inner.sequences.insert(key, RunningSequence { number, plan, deadline, sleeping: false, task });
@@ -43,6 +44,7 @@ impl Inner {
         if self.finished_since_plan.contains(&sequence.key) {
             return false;
         }
+
         self.sequences.get(&sequence.key).is_none_or(|running| !keeps_running(running.deadline, sequence.deadline))
     }
 }
@@ -59,21 +61,29 @@ fn keeps_running(running: Option<Timestamp>, requested: Option<Timestamp>) -> bo
 async fn run(mut worker: Arc<PodWorker>, kubelet: Arc<KubeletContext>, sequence: StepSequence, number: u64) {
     let mut began = Instant::now();
     let mut needs_sync = execute(&worker, &kubelet, &sequence).await;
-    while let Some(pause) = sequence.repeat_after.filter(|_| !needs_sync && worker.suspend(&sequence.key, number)) {
+
+    while let Some(pause) = sequence.repeat_after {
+        if needs_sync || !worker.suspend(&sequence.key, number) {
+            break;
+        }
+
         // Hold only a weak reference while sleeping, so that the task ends with its pod.
-        let waiting = Arc::downgrade(&worker);
+        let weak_worker = Arc::downgrade(&worker);
         drop(worker);
         sleep_until(clock::tick_after(began + pause - GRID / 2, GRID)).await;
-        let Some(back) = waiting.upgrade() else { return };
-        worker = back;
+
+        let Some(live_worker) = weak_worker.upgrade() else { return };
+        worker = live_worker;
         if !worker.resume(&sequence.key, number) {
             return;
         }
+
         began = Instant::now();
         needs_sync = execute(&worker, &kubelet, &sequence).await;
     }
+
     if worker.finish(&sequence.key, number, needs_sync) {
-        kubelet.wake(&worker.uid);
+        kubelet.queue.wake(&worker.uid);
     }
 }
 
@@ -90,32 +100,35 @@ async fn execute(worker: &Arc<PodWorker>, kubelet: &Arc<KubeletContext>, sequenc
         // A hook's result must not reach a plan that has yet to see its container.
         if changes_runtime && matches!(step, Step::RunHook { .. }) {
             // If the runtime is down, planning waits until it recovers.
-            let _ = super::sync_triggers::list(kubelet, Scope::Pod(&worker.uid)).await;
+            let _ = kubelet.cache.refresh_and_wake(Scope::Pod(&worker.uid), &kubelet.queue).await;
         }
 
-        changes_runtime |= changes(&step);
+        changes_runtime |= changes_listing(&step);
         let started_at = clock::now();
         let outcome = steps.run(&step).await;
         let failed = matches!(outcome, Outcome::Failed { .. });
         if let Outcome::Failed { message } = &outcome {
             debug!(pod = worker.uid, lane = ?sequence.key, message, "a step failed");
         }
+
         needs_sync |= worker.push_result(StepResult { step, started_at, finished_at: clock::now(), outcome });
         if failed {
             break;
         }
     }
+
     if changes_runtime {
         // The next plan must see the effects of these steps. If the runtime is down, planning waits until it recovers.
         let mut changed = kubelet.cache.refresh(Scope::Pod(&worker.uid)).await.unwrap_or_default();
         needs_sync |= changed.remove(&worker.uid);
-        changed.iter().for_each(|other| kubelet.wake(other));
+        kubelet.queue.wake_each(&changed);
     }
+
     needs_sync
 }
 
 /// Returns whether a step can change the runtime's listing.
-fn changes(step: &Step) -> bool {
+fn changes_listing(step: &Step) -> bool {
     !matches!(
         step,
         Step::Probe { .. }
@@ -151,10 +164,10 @@ mod tests {
         assert!(worker.suspend(&key, 7) && worker.resume(&key, 7));
         assert!(!worker.suspend(&key, 6), "another sequence with this key replaced it");
         assert!(worker.suspend(&key, 7));
-        assert!(worker.begin_plan().2.is_empty(), "a new plan does not see a sleeping sequence as in flight");
+        assert!(worker.begin_plan().in_flight.is_empty(), "a new plan does not see a sleeping sequence as in flight");
         assert!(!worker.resume(&key, 7));
         fly(1);
-        assert_eq!(worker.begin_plan().2.len(), 1, "a running sequence stays in flight");
+        assert_eq!(worker.begin_plan().in_flight.len(), 1, "a running sequence stays in flight");
         assert!(!worker.suspend(&key, 7), "the newer plan did not request it");
     }
 

@@ -10,13 +10,17 @@ use std::{fs, io};
 
 use api::kinds::pod::POD;
 use api::meta;
+use api_client::Api;
+use api_common::ApiError;
 use api_json::{Value, json};
-use kubelet_core::node::{is_mirror, is_mirror_of, mirror, static_pod};
+use api_views::Pod;
+use kubelet_core::node::{StaticPodError, is_mirror, is_mirror_of, mirror, static_pod};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::context::KubeletContext;
-use crate::pods::pod_manager::StaticPods;
+use crate::pods::pod_manager::{PodManager, StaticPods, key_of};
+use crate::volumes::dirs::if_exists;
 use crate::volumes::mounts::blocking;
 
 /// The interval at which the manifest directory is scanned.
@@ -32,72 +36,114 @@ const RECREATE_DELAY: Duration = Duration::from_secs(1);
 /// Maximum manifest size in bytes, the same as the API's limit.
 const BYTES_MAX: u64 = 3 << 20;
 
-/// Runs the static pods in `dir` and maintains their mirror pods, until dropped.
-pub async fn run(kubelet: Arc<KubeletContext>, dir: PathBuf) {
-    tokio::join!(scan(&kubelet, &dir), mirrors(&kubelet));
+/// Why a manifest is reported as invalid.
+#[derive(Debug, thiserror::Error)]
+enum ManifestError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the manifest is larger than {BYTES_MAX} bytes")]
+    TooLarge,
+    #[error(transparent)]
+    Invalid(#[from] StaticPodError),
+    #[error("another manifest defines a pod with this name")]
+    Duplicate,
 }
 
-async fn scan(kubelet: &KubeletContext, dir: &Path) {
+#[derive(Debug, thiserror::Error)]
+enum MirrorError {
+    #[error(transparent)]
+    Delete(ApiError),
+    #[error("{pod}: {cause}")]
+    Create { pod: String, cause: ApiError },
+}
+
+/// The contents of the manifest directory.
+#[derive(Debug, Default, PartialEq)]
+struct Manifests {
+    pods: StaticPods,
+    /// The error message for each invalid file.
+    errors: BTreeMap<PathBuf, String>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) name: String,
+    pub(crate) api: Api,
+    pub(crate) pods: Arc<PodManager>,
+    pub(crate) node: watch::Receiver<Option<Arc<Value>>>,
+    /// The manifest directory.
+    pub(crate) dir: PathBuf,
+}
+
+/// Runs the static pods and maintains their mirror pods, until dropped.
+pub(crate) async fn run(handles: Handles) {
+    tokio::join!(follow_manifests(&handles), maintain_mirrors(&handles));
+}
+
+async fn follow_manifests(handles: &Handles) {
     let mut reported = BTreeMap::new();
     loop {
-        let (read, name) = (dir.to_owned(), kubelet.name.clone());
-        match blocking(move || pods(&read, &name)).await {
-            Ok((static_pods, errors)) => {
-                for (path, why) in errors.iter().filter(|(path, why)| reported.get(*path) != Some(*why)) {
-                    warn!(path = %path.display(), why, "invalid static pod manifest");
+        let dir = handles.dir.clone();
+        let node = handles.name.clone();
+
+        match blocking(move || read_manifests(&dir, &node)).await {
+            Ok(Manifests { pods, errors }) => {
+                for (path, why) in &errors {
+                    if reported.get(path) != Some(why) {
+                        warn!(path = %path.display(), why, "invalid static pod manifest");
+                    }
                 }
                 reported = errors;
-                kubelet.pods.set_static_pods(static_pods);
+                handles.pods.set_static_pods(pods);
             }
             // The current static pods keep running.
-            Err(error) => warn!(dir = %dir.display(), error, "cannot read the static pod directory"),
+            Err(error) => warn!(dir = %handles.dir.display(), %error, "cannot read the static pod directory"),
         }
+
         tokio::time::sleep(PERIOD).await;
     }
 }
 
-/// Returns the pods in a directory, and the error for each invalid file. A missing directory has no pods.
-fn pods(dir: &Path, node: &str) -> io::Result<(StaticPods, BTreeMap<PathBuf, String>)> {
-    let (mut static_pods, mut errors) = (StaticPods::new(), BTreeMap::new());
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((static_pods, errors)),
-        entries => entries?,
-    };
-    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+/// Reads a directory of manifests. A missing directory has none.
+fn read_manifests(dir: &Path, node: &str) -> io::Result<Manifests> {
+    let mut manifests = Manifests::default();
+    let Some(entries) = if_exists(fs::read_dir(dir))? else { return Ok(manifests) };
+
     // Skip hidden files, such as an editor's temporary files.
-    paths.retain(|path| {
-        path.is_file() && !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
-    });
+    let visible = entries.flatten().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+    let mut paths: Vec<PathBuf> = visible.map(|entry| entry.path()).filter(|path| path.is_file()).collect();
     paths.sort();
+
     for path in paths {
-        match pod(&path, node) {
-            Ok(pod) => {
-                let key = (meta::namespace(&pod).to_owned(), meta::name(&pod).to_owned());
-                if static_pods.insert(key, Arc::new(pod)).is_some() {
-                    errors.insert(path, "another manifest defines a pod with this name".to_owned());
-                }
-            }
-            Err(why) => _ = errors.insert(path, why),
+        if let Err(error) = add_manifest(&mut manifests.pods, &path, node) {
+            manifests.errors.insert(path, error.to_string());
         }
     }
-    Ok((static_pods, errors))
+    Ok(manifests)
 }
 
-fn pod(path: &Path, node: &str) -> Result<Value, String> {
-    if fs::metadata(path).map_err(|error| error.to_string())?.len() > BYTES_MAX {
-        return Err(format!("the manifest is larger than {BYTES_MAX} bytes"));
+/// Adds a file's pod. A duplicate is an error, but still replaces the earlier pod.
+fn add_manifest(pods: &mut StaticPods, path: &Path, node: &str) -> Result<(), ManifestError> {
+    if fs::metadata(path)?.len() > BYTES_MAX {
+        return Err(ManifestError::TooLarge);
     }
-    let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
-    static_pod(&text, node).map_err(|error| error.to_string())
+
+    let pod = static_pod(&fs::read_to_string(path)?, node)?;
+    match pods.insert(key_of(&pod), Arc::new(pod.into())) {
+        Some(_) => Err(ManifestError::Duplicate),
+        None => Ok(()),
+    }
 }
 
-async fn mirrors(kubelet: &KubeletContext) {
-    let mut changes = kubelet.pods.changes();
-    kubelet.pods.wait_synced().await;
+async fn maintain_mirrors(handles: &Handles) {
+    let mut changes = handles.pods.changes();
+    handles.pods.wait_synced().await;
+
     loop {
-        if let Err(error) = sync_mirrors(kubelet).await {
-            warn!(error, "cannot sync mirror pods");
+        if let Err(error) = sync_mirrors(handles).await {
+            warn!(%error, "cannot sync mirror pods");
         }
+
         // Sync after a change or after the timeout.
         let _ = timeout(RESYNC, changes.next()).await;
     }
@@ -105,36 +151,55 @@ async fn mirrors(kubelet: &KubeletContext) {
 
 /// Creates missing mirror pods and deletes stale ones. A deleted mirror pod is recreated, because only removing the
 /// manifest removes a static pod.
-async fn sync_mirrors(kubelet: &KubeletContext) -> Result<(), String> {
-    let static_pods = kubelet.pods.static_pods();
-    let Some(node) = kubelet.node.borrow().clone() else { return Ok(()) };
-    let key = |pod: &Value| (meta::namespace(pod).to_owned(), meta::name(pod).to_owned());
-    let mut deleted = false;
-    for old in kubelet.pods.bound().list().iter().filter(|pod| is_mirror(pod)) {
-        let is_current = static_pods.get(&key(old)).is_some_and(|pod| is_mirror_of(old, pod));
-        if !is_current || old["metadata"].get("deletionTimestamp").is_some() {
-            let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": meta::uid(old) } });
-            let gone = kubelet.api.delete(&POD, meta::namespace(old), meta::name(old), &options).await;
-            gone.map(drop)
-                .or_else(|error| if [404, 409].contains(&error.code()) { Ok(()) } else { Err(error) })
-                .map_err(|error| error.to_string())?;
-            deleted = true;
-        }
+async fn sync_mirrors(handles: &Handles) -> Result<(), MirrorError> {
+    let static_pods = handles.pods.static_pods();
+    let Some(node) = handles.node.borrow().clone() else { return Ok(()) };
+
+    let mut stale = handles.pods.bound().list();
+    stale.retain(|pod| is_stale_mirror(Pod::of(pod), &static_pods));
+    for pod in &stale {
+        delete_mirror(&handles.api, Pod::of(pod)).await?;
     }
-    if deleted {
+    if !stale.is_empty() {
         tokio::time::sleep(RECREATE_DELAY).await;
     }
+
     for ((namespace, name), pod) in static_pods.iter() {
-        if kubelet.pods.bound().get(namespace, name).is_none() {
-            match kubelet.api.create(&POD, namespace, &mirror(pod, meta::uid(&node))).await {
-                Ok(_) => info!(namespace, name, "created a mirror pod"),
-                // The old mirror pod is still being deleted, or the informer has not seen this one yet.
-                Err(error) if error.code() == 409 => {}
-                Err(error) => return Err(format!("{namespace}/{name}: {error}")),
-            }
+        if handles.pods.bound().get(namespace, name).is_some() {
+            continue;
+        }
+
+        let mirror = mirror(Pod::of(pod), meta::uid(&node));
+        match handles.api.create(&POD, namespace, mirror.as_value()).await {
+            Ok(_) => info!(namespace, name, "created a mirror pod"),
+            // The old mirror pod is still being deleted, or the informer has not seen this one yet.
+            Err(error) if error.code() == 409 => {}
+            Err(cause) => return Err(MirrorError::Create { pod: format!("{namespace}/{name}"), cause }),
         }
     }
+
     Ok(())
+}
+
+fn is_stale_mirror(pod: &Pod, static_pods: &StaticPods) -> bool {
+    if !is_mirror(pod) {
+        return false;
+    }
+
+    let is_current = static_pods.get(&key_of(pod)).is_some_and(|static_pod| is_mirror_of(pod, Pod::of(static_pod)));
+    !is_current || pod.metadata().deletion_timestamp_opt().is_some()
+}
+
+async fn delete_mirror(api: &Api, mirror: &Pod) -> Result<(), MirrorError> {
+    let metadata = mirror.metadata();
+    let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": metadata.uid() } });
+
+    match api.delete(&POD, metadata.namespace(), metadata.name(), &options).await {
+        Ok(_) => Ok(()),
+        // The pod is already gone, or was replaced by another with the same name.
+        Err(error) if [404, 409].contains(&error.code()) => Ok(()),
+        Err(error) => Err(MirrorError::Delete(error)),
+    }
 }
 
 #[cfg(test)]
@@ -155,12 +220,12 @@ mod tests {
         write(".a.yaml.swp", "\0");
         write("job.yaml", "kind: Job\nmetadata: {name: j}\n");
         write("cut.yaml", "kind: {");
-        let (static_pods, errors) = pods(dir.path(), "n1").unwrap();
+        let Manifests { pods: static_pods, errors } = read_manifests(dir.path(), "n1").unwrap();
         let keys: Vec<_> = static_pods.keys().map(|(namespace, name)| format!("{namespace}/{name}")).collect();
         assert_eq!(keys, ["default/web-n1", "kube-system/b-n1"]);
         assert_eq!(static_pods.values().next().unwrap()["spec"]["restartPolicy"], "Always");
         let names: Vec<_> = errors.keys().map(|path| path.file_name().unwrap().to_str().unwrap()).collect();
         assert_eq!(names, ["again.yaml", "cut.yaml", "job.yaml"]);
-        assert_eq!(pods(&dir.path().join("none"), "n1").unwrap(), (StaticPods::new(), BTreeMap::new()));
+        assert_eq!(read_manifests(&dir.path().join("none"), "n1").unwrap(), Manifests::default());
     }
 }

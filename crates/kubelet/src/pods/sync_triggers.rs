@@ -1,24 +1,32 @@
 //! Triggers pod syncs from API changes, runtime events and periodic resyncs. It corresponds to upstream's sync loop and
 //! PLEG.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::kinds::read::items;
 use api::{condition, meta};
-use api_client::Key;
-use api_json::Value;
-use container_runtime::{ContainerEvent, ContainerId, RuntimeError};
+use api_client::{Informer, Key};
+use api_views::Pod;
+use container_runtime::{ContainerEvent, ContainerId, ContainerRuntime, Events};
 use futures::StreamExt;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::{info, warn};
 
 use crate::Uid;
-use crate::context::KubeletContext;
-use crate::network::error_chain;
+use crate::context::KubeletPaths;
+use crate::images::pull_records::PullRecords;
+use crate::logs::log_archive::LogArchive;
+use crate::network::{NetworkHandle, error_chain};
+use crate::node::node_info::SharedNodeInfo;
 use crate::plugins::devices;
-use crate::runtime::runtime_cache::Scope;
+use crate::pods::inventory::PodInventory;
+use crate::pods::orphans;
+use crate::pods::pod_manager::PodManager;
+use crate::pods::pod_queue::PodQueue;
+use crate::runtime::runtime_cache::{RuntimeCache, Scope};
+use crate::runtime::runtime_leaks;
 
 /// The interval of the full relist and resync, which recovers from lost events.
 const RESYNC: Duration = Duration::from_secs(60);
@@ -32,196 +40,223 @@ const BATCH_WINDOW: Duration = Duration::from_millis(10);
 /// The retry delay while the runtime is not responding.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Runs all sync triggers until dropped.
-pub async fn run(kubelet: Arc<KubeletContext>) {
-    tokio::join!(
-        follow_pods(&kubelet),
-        follow_runtime(&kubelet),
-        follow_network(&kubelet),
-        follow_listing(&kubelet),
-        crate::resources::qos_cgroups::run(&kubelet),
-        follow_devices(&kubelet),
-        crate::plugins::dra::health::follow(&kubelet),
-        follow_imports(&kubelet),
-        resync(&kubelet),
-        crate::runtime::runtime_leaks::collect(&kubelet),
-        crate::logs::log_archive::follow_labels(&kubelet),
-        super::reboot::keep_checkpoint(&kubelet)
-    );
+/// The actor that syncs pods when they change, or something that they wait for does.
+#[derive(Clone)]
+pub(crate) struct PodEvents {
+    pub(crate) pods: Arc<PodManager>,
+    pub(crate) cache: Arc<RuntimeCache>,
+    pub(crate) network: NetworkHandle,
+    pub(crate) inventory: PodInventory,
+    pub(crate) queue: PodQueue,
+    pub(crate) services: Informer,
+    pub(crate) devices: watch::Receiver<()>,
 }
 
-async fn follow_pods(kubelet: &KubeletContext) {
-    let mut changes = kubelet.pods.changes();
-    // Track each name's UID, so that both a deleted pod and its replacement are synced.
-    let mut known: BTreeMap<Key, Uid> = BTreeMap::new();
-    let synced = async {
-        kubelet.pods.wait_synced().await;
-        wake_all(kubelet);
+impl PodEvents {
+    pub(crate) async fn run(self) {
+        tokio::join!(self.await_informers(), self.await_network(), self.follow_pods(), self.follow_devices());
+    }
+
+    async fn await_informers(&self) {
+        self.pods.wait_synced().await;
+        self.inventory.wake_all();
+
         // Containers need the Services for their environment variables.
-        kubelet.references.services().wait_synced().await;
-        wake_all(kubelet);
-    };
-    let follow = async {
+        self.services.wait_synced().await;
+        self.inventory.wake_all();
+    }
+
+    async fn await_network(&self) {
+        if self.network.subscribe().wait_for(Option::is_some).await.is_ok() {
+            self.inventory.wake_all();
+        }
+    }
+
+    async fn follow_pods(&self) {
+        let mut changes = self.pods.changes();
+        // Track each name's UID, so that both a deleted pod and its replacement are synced.
+        let mut uids: BTreeMap<Key, Uid> = BTreeMap::new();
+
         loop {
             for key in changes.next().await {
-                let uid = kubelet.pods.get(&key.0, &key.1).map(|pod| meta::uid(&pod).to_owned());
-                let before = match &uid {
-                    Some(uid) => known.insert(key, uid.clone()),
-                    None => known.remove(&key),
+                let (namespace, name) = &key;
+                let current = self.pods.get(namespace, name).map(|pod| meta::uid(&pod).to_owned());
+                let previous = match &current {
+                    Some(uid) => uids.insert(key, uid.clone()),
+                    None => uids.remove(&key),
                 };
-                [before, uid].iter().flatten().for_each(|uid| kubelet.wake(uid));
+
+                self.queue.wake_each([previous, current].iter().flatten());
             }
         }
-    };
-    tokio::join!(synced, follow);
-}
+    }
 
-/// Syncs pods with devices when device health changes, because their status reports it.
-async fn follow_devices(kubelet: &KubeletContext) {
-    let mut changes = kubelet.devices.changes();
-    while changes.changed().await.is_ok() {
-        let uids = devices::alive(kubelet).into_iter();
-        uids.filter(|uid| !kubelet.devices.of_pod(kubelet, uid).is_empty()).for_each(|uid| kubelet.wake(&uid));
+    /// Syncs pods with devices when device health changes, because their status reports it.
+    async fn follow_devices(&self) {
+        let mut changes = self.devices.clone();
+        while changes.changed().await.is_ok() {
+            for uid in self.pods.running_uids() {
+                if !devices::of_pod(&self.cache, &uid).is_empty() {
+                    self.queue.wake(&uid);
+                }
+            }
+        }
     }
 }
 
-/// Syncs all pods after an image import, because a pod may be waiting for an image that it must not pull.
-async fn follow_imports(kubelet: &KubeletContext) {
-    loop {
-        kubelet.pulled.next_import().await;
-        kubelet.cache.forget_images();
-        wake_all(kubelet);
+/// The actor that keeps the runtime cache current, and syncs the pods whose containers or images change.
+#[derive(Clone)]
+pub(crate) struct RuntimeEvents {
+    pub(crate) runtime: Arc<dyn ContainerRuntime>,
+    pub(crate) cache: Arc<RuntimeCache>,
+    pub(crate) pulled: Arc<PullRecords>,
+    pub(crate) inventory: PodInventory,
+    pub(crate) queue: PodQueue,
+}
+
+impl RuntimeEvents {
+    pub(crate) async fn run(self) {
+        tokio::join!(self.follow_runtime(), self.follow_outages(), self.follow_imports());
     }
-}
 
-/// Queues a sync of every known pod.
-pub fn wake_all(kubelet: &KubeletContext) {
-    known(kubelet).iter().for_each(|uid| kubelet.wake(uid));
-}
+    async fn follow_runtime(&self) {
+        let mut was_down = true;
+        loop {
+            // Subscribe before listing, so that no change is missed.
+            let subscription = self.runtime.events().await;
+            let is_listed = self.cache.refresh_and_wake(Scope::All, &self.queue).await.is_ok();
 
-/// Queues a sync of pods that may be waiting for something without an event, such as capacity for a resize or an image
-/// loaded by another tool.
-fn wake_unsettled(kubelet: &KubeletContext) {
-    let mut uids = known(kubelet);
-    kubelet.pods.list().iter().filter(|pod| is_settled(pod)).for_each(|pod| _ = uids.remove(meta::uid(pod)));
-    uids.iter().for_each(|uid| kubelet.wake(uid));
-}
-
-fn is_settled(pod: &Value) -> bool {
-    let is_resized = ["PodResizePending", "PodResizeInProgress"].iter().any(|kind| condition::holds(pod, kind));
-    let is_debugged = !items(pod, "/spec/ephemeralContainers").is_empty();
-    condition::holds(pod, "Ready") && !is_resized && !is_debugged && !meta::is_being_deleted(pod)
-}
-
-fn known(kubelet: &KubeletContext) -> BTreeSet<Uid> {
-    let mut uids: BTreeSet<Uid> = kubelet.pods.list().iter().map(|pod| meta::uid(pod).to_owned()).collect();
-    uids.extend(kubelet.last_known.uids());
-    uids.extend(kubelet.cache.pods().into_iter().map(|pod| pod.uid));
-    uids.extend(super::orphans::pods_on_disk(&kubelet.paths.pods));
-    uids.extend(kubelet.csi.pods());
-    uids.extend(kubelet.claims.pods());
-    if let Some(network) = kubelet.network.borrow().clone() {
-        uids.extend(network.attached().into_iter().map(|(uid, _)| uid));
-    }
-    uids
-}
-
-async fn follow_runtime(kubelet: &KubeletContext) {
-    let mut was_down = true;
-    loop {
-        // Subscribe before listing, so that no change is missed.
-        let events = kubelet.runtime.events().await;
-        let listed = list(kubelet, Scope::All).await.is_ok();
-        match (events, listed) {
-            (Ok(mut events), true) => {
-                if std::mem::take(&mut was_down) {
+            if is_listed && let Ok(events) = subscription {
+                if was_down {
+                    was_down = false;
                     info!("the container runtime is responding");
-                    wake_all(kubelet);
+                    self.inventory.wake_all();
                 }
-                while let Some(first) = events.next().await {
-                    let ids = gather(&mut events, first).await;
-                    if list(kubelet, Scope::Containers(&ids)).await.is_err() {
-                        break;
-                    }
-                }
+                self.relist_on_events(events).await;
+            } else if !was_down {
+                was_down = true;
+                let error = match subscription {
+                    Err(error) => Some(error_chain(&error)),
+                    Ok(_) => self.cache.outage().map(|outage| outage.why),
+                };
+                warn!(error, "the container runtime is not responding");
             }
-            (events, _) => {
-                if !std::mem::replace(&mut was_down, true) {
-                    let error = events
-                        .err()
-                        .map(|error| error_chain(&error))
-                        .or_else(|| kubelet.cache.outage().map(|outage| outage.why));
-                    warn!(error, "the container runtime is not responding");
-                }
+
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Returns when the stream ends or a listing fails.
+    async fn relist_on_events(&self, mut events: Events) {
+        while let Some(first) = events.next().await {
+            let ids = gather(&mut events, first).await;
+            if self.cache.refresh_and_wake(Scope::Containers(&ids), &self.queue).await.is_err() {
+                return;
             }
         }
-        tokio::time::sleep(RETRY).await;
+    }
+
+    /// Syncs all pods when the runtime recovers, because nothing is planned during an outage.
+    async fn follow_outages(&self) {
+        let mut outage = self.cache.watch_outage();
+        while outage.changed().await.is_ok() {
+            if outage.borrow_and_update().is_none() {
+                self.inventory.wake_all();
+            }
+        }
+    }
+
+    /// Syncs all pods after an image import, because a pod may be waiting for an image that it must not pull.
+    async fn follow_imports(&self) {
+        loop {
+            self.pulled.next_import().await;
+            self.cache.forget_images();
+            self.inventory.wake_all();
+        }
     }
 }
 
 /// Collects the events that closely follow `first`.
-async fn gather(events: &mut container_runtime::Events, first: ContainerEvent) -> Vec<ContainerId> {
-    let (end, mut ids) = (Instant::now() + BATCH_WINDOW, vec![first.container]);
-    while let Ok(Some(next)) = tokio::time::timeout_at(end, events.next()).await {
-        ids.push(next.container);
+async fn gather(events: &mut Events, first: ContainerEvent) -> Vec<ContainerId> {
+    let end = Instant::now() + BATCH_WINDOW;
+
+    let mut ids = vec![first.container];
+    while let Ok(Some(event)) = tokio::time::timeout_at(end, events.next()).await {
+        ids.push(event.container);
     }
+
     sleep_until(end).await;
     ids
 }
 
-/// Relists and queues a sync of the pods that changed, because the next listing will not report them again.
-///
-/// # Errors
-/// Fails if the runtime does not respond.
-pub async fn list(kubelet: &KubeletContext, scope: Scope<'_>) -> Result<(), RuntimeError> {
-    kubelet.cache.refresh(scope).await?.iter().for_each(|uid| kubelet.wake(uid));
-    Ok(())
+/// The actor that periodically syncs pods without an event, and cleans up after those that are gone.
+#[derive(Clone)]
+pub(crate) struct Resync {
+    pub(crate) paths: KubeletPaths,
+    pub(crate) node_info: SharedNodeInfo,
+    pub(crate) runtime: Arc<dyn ContainerRuntime>,
+    pub(crate) cache: Arc<RuntimeCache>,
+    pub(crate) pods: Arc<PodManager>,
+    pub(crate) inventory: PodInventory,
+    pub(crate) queue: PodQueue,
 }
 
-async fn follow_network(kubelet: &KubeletContext) {
-    let mut network = kubelet.network.subscribe();
-    if network.wait_for(Option::is_some).await.is_ok() {
-        wake_all(kubelet);
+impl Resync {
+    pub(crate) async fn run(self) {
+        // The two timers start together, so that an idle node wakes up once for both.
+        tokio::join!(self.resync(), runtime_leaks::collect(&*self.runtime, &self.cache));
+    }
+
+    async fn resync(&self) {
+        let mut ticks = interval(RESYNC);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut clock_steps = clock::steps();
+
+        for round in (0..SETTLED_ROUNDS).cycle() {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                _ = clock_steps.changed() => self.inventory.wake_all(),
+            }
+
+            // The cache reports runtime outages itself.
+            let _ = self.cache.refresh_and_wake(Scope::All, &self.queue).await;
+            if round == 0 {
+                self.inventory.wake_all();
+            } else {
+                self.wake_unsettled();
+            }
+
+            if let Some(dirs) = orphans::logs(&self.paths, &self.pods, &self.cache) {
+                LogArchive::new(&self.paths).add_pods(dirs, self.node_info.get().config.logs).await;
+            }
+        }
+    }
+
+    /// Queues a sync of pods that may be waiting for something without an event, such as capacity for a resize or an
+    /// image loaded by another tool.
+    fn wake_unsettled(&self) {
+        let mut uids = self.inventory.uids();
+        for pod in self.pods.list() {
+            if is_settled(Pod::of(&pod)) {
+                uids.remove(meta::uid(&pod));
+            }
+        }
+
+        self.queue.wake_each(&uids);
     }
 }
 
-/// Syncs all pods when the runtime recovers, because nothing is planned during an outage.
-async fn follow_listing(kubelet: &KubeletContext) {
-    let mut outage = kubelet.cache.watch_outage();
-    while outage.changed().await.is_ok() {
-        if outage.borrow_and_update().is_none() {
-            wake_all(kubelet);
-        }
-    }
-}
+fn is_settled(pod: &Pod) -> bool {
+    let holds = |condition_type| condition::holds(pod.as_value(), condition_type);
+    let is_resizing = holds("PodResizePending") || holds("PodResizeInProgress");
+    let is_debugged = !pod.spec().ephemeral_containers().is_empty();
 
-async fn resync(kubelet: &KubeletContext) {
-    let mut ticks = interval(RESYNC);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut steps = clock::steps();
-
-    for round in (0..SETTLED_ROUNDS).cycle() {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            _ = steps.changed() => wake_all(kubelet),
-        }
-
-        // The cache reports runtime outages itself.
-        let _ = list(kubelet, Scope::All).await;
-        if round == 0 {
-            wake_all(kubelet)
-        } else {
-            wake_unsettled(kubelet)
-        }
-        if let Some(gone) = super::orphans::logs(kubelet) {
-            crate::logs::log_archive::archive_pods(kubelet, gone).await;
-        }
-    }
+    holds("Ready") && !is_resizing && !is_debugged && !meta::is_being_deleted(pod.as_value())
 }
 
 #[cfg(test)]
 mod tests {
-    use api_json::json;
+    use api_json::{Value, json};
 
     use super::*;
 
@@ -232,10 +267,10 @@ mod tests {
             json!({ "status": { "conditions": conditions } })
         };
         let mut ready = [(); 2].map(|()| pod(&["Ready"]));
-        assert!(is_settled(&ready[0]));
+        assert!(is_settled(Pod::of(&ready[0])));
         ready[0]["metadata"] = json!({ "deletionTimestamp": "2026-01-01T00:00:00Z" });
         ready[1]["spec"] = json!({ "ephemeralContainers": [{ "name": "debugger" }] });
         let others = [pod(&[]), pod(&["Ready", "PodResizePending"]), pod(&["Ready", "PodResizeInProgress"])];
-        ready.iter().chain(&others).for_each(|pod| assert!(!is_settled(pod), "{pod}"));
+        ready.iter().chain(&others).for_each(|pod| assert!(!is_settled(Pod::of(pod)), "{pod}"));
     }
 }

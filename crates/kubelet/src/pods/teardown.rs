@@ -3,13 +3,12 @@
 //! Every pod is treated as deleted from the API, so the orphan cleanup removes it. Grace periods are not honoured; an
 //! orderly departure drains the node first.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use crate::context::KubeletContext;
-use crate::pods::sync_triggers::wake_all;
+use crate::pods::inventory::PodInventory;
 
 /// The overall timeout. Each container is killed after two seconds.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -19,20 +18,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Removes every pod on this node. Returns how many were left at the timeout.
 pub async fn remove_all_pods(kubelet: &KubeletContext) -> usize {
-    kubelet.leaving.store(true, Ordering::Relaxed);
-    wake_all(kubelet);
+    kubelet.pods.set_leaving();
+    PodInventory::new(kubelet).wake_all();
+
     let deadline = Instant::now() + LIMIT;
     loop {
-        let left = left(kubelet);
-        if left == 0 || Instant::now() >= deadline {
-            return left;
+        let remaining = count_remaining(kubelet);
+        if remaining == 0 || Instant::now() >= deadline {
+            return remaining;
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-fn left(kubelet: &KubeletContext) -> usize {
-    let attached = kubelet.network.borrow().as_ref().map_or(0, |network| network.attached().len());
+fn count_remaining(kubelet: &KubeletContext) -> usize {
+    let attached = kubelet.network_handle().attached_pods().len();
     let with_volumes = crate::volumes::export::pods(&kubelet.paths.pods).count();
 
     kubelet.cache.pods().len().max(attached).max(with_volumes)

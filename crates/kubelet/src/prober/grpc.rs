@@ -24,20 +24,47 @@ const STATES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN
 /// The reconnect delay, as in gRPC clients.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// `UNIMPLEMENTED` of gRPC's status codes.
+/// gRPC status codes.
+const OK: &str = "0";
 const UNIMPLEMENTED: &str = "12";
+
+/// A gRPC frame starts with a compression flag and a 32-bit length.
+const FRAME_HEADER_BYTES: usize = 5;
+const UNCOMPRESSED: u8 = 0;
+
+/// The protobuf keys of field 1: a string in the request, and a number in the response.
+const SERVICE_KEY: u8 = 0x0a;
+const STATUS_KEY: u8 = 0x08;
+
+/// Why the call returned no health status.
+#[derive(Debug, thiserror::Error)]
+enum CallError {
+    #[error("{}", error_chain(.0))]
+    Protocol(#[from] hyper::Error),
+    #[error(transparent)]
+    Request(#[from] hyper::http::Error),
+    #[error("{0}")]
+    Body(Box<dyn std::error::Error + Send + Sync>),
+    #[error("status {code}")]
+    Status { code: String },
+}
 
 /// Runs a probe.
 pub(super) async fn probe(host: &str, port: u16, service: &str, limit: Duration) -> ProbeResult {
-    let (address, end) = (host_port(host, port), Instant::now() + limit);
-    let Ok(stream) = timeout_at(end, connect(&address)).await else {
+    let address = host_port(host, port);
+    let deadline = Instant::now() + limit;
+
+    let Ok(stream) = timeout_at(deadline, connect(&address)).await else {
         let within = go_duration(limit);
         return ProbeResult::Failure(format!(
             "timeout: failed to connect service {address:?} within {within}: context deadline exceeded"
         ));
     };
-    let late = |_| ProbeResult::Failure(format!("timeout: health rpc did not complete within {}", go_duration(limit)));
-    timeout_at(end, check(stream, &address, service)).await.unwrap_or_else(late)
+
+    match timeout_at(deadline, check(stream, &address, service)).await {
+        Ok(result) => result,
+        Err(_) => ProbeResult::Failure(format!("timeout: health rpc did not complete within {}", go_duration(limit))),
+    }
 }
 
 /// Connects, retrying indefinitely as gRPC clients do.
@@ -51,62 +78,59 @@ async fn connect(address: &str) -> TcpStream {
 }
 
 async fn check(stream: TcpStream, address: &str, service: &str) -> ProbeResult {
-    match call(stream, address, service).await {
-        Ok((Some(status), _)) if status == UNIMPLEMENTED => ProbeResult::Failure(format!(
-            "error: this server does not implement the grpc health protocol (grpc.health.v1.Health): {address:?}"
-        )),
-        Ok((Some(status), _)) if status != "0" => {
-            ProbeResult::Failure(format!("error: health rpc probe failed: status {status}"))
+    let state = match call(stream, address, service).await {
+        Ok(body) => serving(&body),
+        Err(CallError::Status { code }) if code == UNIMPLEMENTED => {
+            return ProbeResult::Failure(format!(
+                "error: this server does not implement the grpc health protocol (grpc.health.v1.Health): {address:?}"
+            ));
         }
-        Ok((_, body)) => match serving(&body) {
-            SERVING => ProbeResult::Success,
-            other => {
-                let state = usize::try_from(other).ok().and_then(|at| STATES.get(at)).unwrap_or(&STATES[0]);
-                ProbeResult::Failure(format!("service unhealthy (responded with {state:?})"))
-            }
-        },
-        Err(error) => ProbeResult::Failure(format!("error: health rpc probe failed: {error}")),
+        Err(error) => return ProbeResult::Failure(format!("error: health rpc probe failed: {error}")),
+    };
+    if state == SERVING {
+        return ProbeResult::Success;
     }
+
+    let name = usize::try_from(state).ok().and_then(|index| STATES.get(index)).unwrap_or(&STATES[0]);
+    ProbeResult::Failure(format!("service unhealthy (responded with {name:?})"))
 }
 
-/// Calls `Check` and returns the gRPC status and the response body.
-async fn call(stream: TcpStream, address: &str, service: &str) -> Result<(Option<String>, Bytes), String> {
-    let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
-        .await
-        .map_err(|error| error_chain(&error))?;
+/// Calls `Check` and returns the response body.
+async fn call(stream: TcpStream, address: &str, service: &str) -> Result<Bytes, CallError> {
+    let (mut sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     let connection = tokio::spawn(async move { drop(connection.await) });
+
     let request = Request::post(format!("http://{address}/grpc.health.v1.Health/Check"))
         .header(header::CONTENT_TYPE, "application/grpc")
         .header(header::TE, "trailers")
         .header(header::USER_AGENT, "kube-probe/1.36")
-        .body(Full::new(Bytes::from(message(service))))
-        .map_err(|error| error.to_string())?;
-    let response = sender.send_request(request).await.map_err(|error| error_chain(&error))?;
-    let status = |headers: &hyper::HeaderMap| {
-        headers.get("grpc-status").and_then(|status| status.to_str().ok()).map(str::to_owned)
-    };
-    let early = status(response.headers());
-    let body =
-        Limited::new(response.into_body(), OUTPUT_MAX as usize).collect().await.map_err(|error| error.to_string())?;
-    let late = body.trailers().and_then(status);
+        .body(Full::new(Bytes::from(message(service))))?;
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    let body = Limited::new(body, OUTPUT_MAX as usize).collect().await.map_err(CallError::Body)?;
     connection.abort();
-    Ok((early.or(late), body.to_bytes()))
+
+    // A response without a message has its status in the headers.
+    match grpc_status(&head.headers).or_else(|| grpc_status(body.trailers()?)) {
+        None | Some(OK) => Ok(body.to_bytes()),
+        Some(code) => Err(CallError::Status { code: code.to_owned() }),
+    }
+}
+
+fn grpc_status(headers: &hyper::HeaderMap) -> Option<&str> {
+    headers.get("grpc-status")?.to_str().ok()
 }
 
 /// Encodes a `HealthCheckRequest` (field 1 is the service) in an uncompressed, length-prefixed gRPC frame.
 fn message(service: &str) -> Vec<u8> {
     let mut request = Vec::new();
     if !service.is_empty() {
-        request.push(0x0a);
-        let mut length = service.len();
-        while length >= 0x80 {
-            request.push((length & 0x7f) as u8 | 0x80);
-            length >>= 7;
-        }
-        request.push(length as u8);
+        request.push(SERVICE_KEY);
+        prost::encoding::encode_varint(service.len() as u64, &mut request);
         request.extend_from_slice(service.as_bytes());
     }
-    let mut message = vec![0];
+
+    let mut message = vec![UNCOMPRESSED];
     message.extend_from_slice(&(request.len() as u32).to_be_bytes());
     message.extend(request);
     message
@@ -114,8 +138,8 @@ fn message(service: &str) -> Vec<u8> {
 
 /// Decodes field 1 of a `HealthCheckResponse`, which defaults to 0.
 fn serving(body: &[u8]) -> u64 {
-    match body.get(5..) {
-        Some([0x08, state, ..]) => u64::from(*state),
+    match body.get(FRAME_HEADER_BYTES..) {
+        Some([STATUS_KEY, state, ..]) => u64::from(*state),
         _ => 0,
     }
 }

@@ -47,8 +47,15 @@ impl Budget {
 
 /// A directory on the current path.
 struct Level {
-    identity: (u64, u64),
+    id: FileId,
+    /// The subdirectories that are still to be measured.
     dirs: Vec<OsString>,
+}
+
+#[derive(PartialEq, Eq)]
+struct FileId {
+    device: u64,
+    inode: u64,
 }
 
 /// The running total.
@@ -67,63 +74,78 @@ struct Sum<'a> {
 /// Fails if the directory cannot be read.
 pub fn measure(root: &Path, except: &[&str], budget: &mut Budget) -> io::Result<i64> {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let mut here = match nix::fcntl::open(root, flags, Mode::empty()) {
+    let mut current = match nix::fcntl::open(root, flags, Mode::empty()) {
         Err(Errno::ENOENT) => return Ok(0),
         opened => File::from(opened?),
     };
-    let top = here.metadata()?;
+
+    let top = current.metadata()?;
     let mut sum = Sum { device: top.dev(), bytes: top.blocks() * BLOCK, linked: HashSet::new(), budget };
-    let mut level = sum.read(&here)?;
-    level.dirs.retain(|name| !except.iter().any(|one| name == one));
-    let mut above: Vec<Level> = Vec::new();
+    let mut level = sum.read(&current)?;
+    level.dirs.retain(|name| !except.iter().any(|excluded| name == excluded));
+
+    let mut ancestors: Vec<Level> = Vec::new();
     while !sum.budget.is_spent() {
         if let Some(name) = level.dirs.pop() {
             // Skip a directory that has disappeared, and continue with the others.
-            let Ok(below) = openat(here.as_fd(), name.as_os_str(), flags, Mode::empty()).map(File::from) else {
+            let Ok(child) = openat(current.as_fd(), name.as_os_str(), flags, Mode::empty()).map(File::from) else {
                 continue;
             };
-            let Ok(found) = sum.read(&below) else { continue };
-            here = below;
-            above.push(std::mem::replace(&mut level, found));
+            let Ok(child_level) = sum.read(&child) else { continue };
+
+            current = child;
+            ancestors.push(std::mem::replace(&mut level, child_level));
         } else {
-            let Some(parent) = above.pop() else { break };
-            here = openat(here.as_fd(), "..", flags, Mode::empty())?.into();
+            let Some(parent) = ancestors.pop() else { break };
+            current = openat(current.as_fd(), "..", flags, Mode::empty())?.into();
+
             // The directory was moved, so its new parent is outside the tree.
-            if identity(&here)? != parent.identity {
+            if file_id(&current)? != parent.id {
                 break;
             }
             level = parent;
         }
     }
+
     Ok(i64::try_from(sum.bytes).unwrap_or(i64::MAX))
 }
 
-fn identity(dir: &File) -> io::Result<(u64, u64)> {
+fn file_id(dir: &File) -> io::Result<FileId> {
     let metadata = dir.metadata()?;
-    Ok((metadata.dev(), metadata.ino()))
+    Ok(FileId { device: metadata.dev(), inode: metadata.ino() })
 }
 
 impl Sum<'_> {
     /// Counts a directory's entries and returns its subdirectories for later.
     fn read(&mut self, dir: &File) -> io::Result<Level> {
-        let mut level = Level { identity: identity(dir)?, dirs: Vec::new() };
+        let mut level = Level { id: file_id(dir)?, dirs: Vec::new() };
+
         // This path refers to the open directory, even if it was renamed.
         for entry in fs::read_dir(format!("/proc/self/fd/{}", dir.as_raw_fd()))? {
             if self.budget.is_spent() {
                 break;
             }
+
             let entry = entry?;
             let Ok(metadata) = entry.metadata() else { continue };
-            let (is_dir, is_hard_linked) = (metadata.is_dir(), metadata.nlink() > 1);
-            if metadata.dev() != self.device || (!is_dir && is_hard_linked && !self.linked.insert(metadata.ino())) {
+            if metadata.dev() != self.device {
                 continue;
             }
-            self.bytes = self.bytes.saturating_add(metadata.blocks().saturating_mul(BLOCK));
-            self.budget.memory -= usize::from(is_dir || is_hard_linked);
-            if is_dir {
+
+            if metadata.is_dir() {
                 level.dirs.push(entry.file_name());
+                self.budget.memory -= 1;
+            } else if metadata.nlink() > 1 {
+                let is_first_link = self.linked.insert(metadata.ino());
+                if !is_first_link {
+                    continue;
+                }
+                self.budget.memory -= 1;
             }
+
+            self.bytes = self.bytes.saturating_add(metadata.blocks().saturating_mul(BLOCK));
         }
+
         Ok(level)
     }
 }

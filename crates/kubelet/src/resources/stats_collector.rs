@@ -6,18 +6,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::meta;
-use container_runtime::ContainerState;
+use container_runtime::{ContainerRuntime, ContainerState};
 use jiff::Timestamp;
 use kubelet_core::env::Sources;
 use kubelet_core::model;
 use kubelet_core::resources::cgroup_parent;
-use kubelet_core::stats::{self, Claim, Container, NodeStats, Pod, Usage};
+use kubelet_core::stats::{self, Claim, ClaimPath, Container, LifecycleCounters, NodeStats, Pod, Usage};
 use parking_lot::Mutex;
 use supervisor::Error;
 
 use crate::Uid;
 use crate::context::KubeletContext;
 use crate::node::host_info;
+use crate::node::host_monitor::HostMonitor;
+use crate::node::node_info::SharedNodeInfo;
+use crate::plugins::csi::Csi;
+use crate::pods::pod_manager::PodManager;
+use crate::pods::pod_queue::PodQueue;
+use crate::pods::references::ReferenceCache;
+use crate::runtime::runtime_cache::{RuntimeCache, Scope};
 use crate::volumes::mounts::blocking;
 
 /// The interval between the two snapshots of a rate under regular polling.
@@ -29,11 +36,31 @@ const FIRST_RATE_WINDOW: Duration = Duration::from_secs(1);
 /// Snapshots older than this are discarded.
 const SNAPSHOT_MAX_AGE: Duration = Duration::from_secs(90);
 
-/// Takes snapshots of resource usage on demand.
-#[derive(Debug)]
+/// Takes snapshots of resource usage on demand. Clones share their earlier snapshots.
+#[derive(Clone)]
 pub struct StatsCollector {
-    kubelet: Arc<KubeletContext>,
-    snapshots: Mutex<Snapshots>,
+    host: HostMonitor,
+    node_info: SharedNodeInfo,
+    runtime: Arc<dyn ContainerRuntime>,
+    cache: Arc<RuntimeCache>,
+    pods: Arc<PodManager>,
+    references: Arc<ReferenceCache>,
+    csi: Arc<Csi>,
+    counters: Arc<Mutex<LifecycleCounters>>,
+    queue: PodQueue,
+    snapshots: Arc<Mutex<Snapshots>>,
+}
+
+impl std::fmt::Debug for StatsCollector {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("StatsCollector").finish_non_exhaustive()
+    }
+}
+
+struct RunningContainer {
+    container: container_runtime::Container,
+    pid: u32,
+    started_at: Timestamp,
 }
 
 /// Earlier snapshots for computing rates.
@@ -44,10 +71,35 @@ struct Snapshots {
     before: Option<Arc<NodeStats>>,
 }
 
+impl Snapshots {
+    /// Records a new snapshot, and returns the one to compare it with. The first is compared with itself.
+    fn rotate(&mut self, now: &Arc<NodeStats>) -> Arc<NodeStats> {
+        if self.last.as_ref().is_some_and(|last| between(now, last) > SNAPSHOT_MAX_AGE) {
+            *self = Self::default();
+        }
+        if self.last.as_ref().is_none_or(|last| between(now, last) >= RATE_WINDOW) {
+            self.before = self.last.replace(now.clone());
+        }
+
+        self.before.as_ref().or(self.last.as_ref()).unwrap_or(now).clone()
+    }
+}
+
 impl StatsCollector {
     /// Creates a collector for this node.
     pub fn new(kubelet: Arc<KubeletContext>) -> Self {
-        Self { kubelet, snapshots: Mutex::default() }
+        Self {
+            host: HostMonitor::new(&kubelet),
+            node_info: kubelet.node_info.clone(),
+            runtime: kubelet.runtime.clone(),
+            cache: kubelet.cache.clone(),
+            pods: kubelet.pods.clone(),
+            references: kubelet.references.clone(),
+            csi: kubelet.csi.clone(),
+            counters: kubelet.counters.clone(),
+            queue: kubelet.queue.clone(),
+            snapshots: Arc::default(),
+        }
     }
 
     /// Takes a snapshot.
@@ -55,7 +107,8 @@ impl StatsCollector {
     /// # Errors
     /// Fails if the runtime does not respond.
     pub async fn collect(&self) -> Result<Arc<NodeStats>, Error> {
-        Ok(self.compare().await?.0)
+        let (now, _before) = self.compare().await?;
+        Ok(now)
     }
 
     /// Returns a new snapshot and an earlier one for computing rates. Snapshots are taken only on demand, so the first
@@ -69,44 +122,34 @@ impl StatsCollector {
         if rest.is_zero() {
             return Ok((now, before));
         }
+
         tokio::time::sleep(rest).await;
         self.compare().await
     }
 
     async fn compare(&self) -> Result<(Arc<NodeStats>, Arc<NodeStats>), Error> {
         let now = Arc::new(self.snapshot().await?);
-        let mut snapshots = self.snapshots.lock();
-        if snapshots.last.as_ref().is_some_and(|last| between(&now, last) > SNAPSHOT_MAX_AGE) {
-            *snapshots = Snapshots::default();
-        }
-        let Snapshots { last, before } = &mut *snapshots;
-        if last.as_ref().is_none_or(|last| between(&now, last) >= RATE_WINDOW) {
-            *before = last.replace(now.clone());
-        }
-        let earlier = before.clone().or_else(|| last.clone()).unwrap_or_else(|| now.clone());
+        let earlier = self.snapshots.lock().rotate(&now);
         Ok((now, earlier))
     }
 
     async fn snapshot(&self) -> Result<NodeStats, Error> {
-        let machine = self.kubelet.host_info().await;
+        let machine = self.host.info().await;
         let at = clock::now();
-        let mut running: BTreeMap<Uid, Vec<(container_runtime::Container, u32, Timestamp)>> = BTreeMap::new();
-        if !self.kubelet.cache.is_known() {
-            crate::pods::sync_triggers::list(&self.kubelet, crate::runtime::runtime_cache::Scope::All).await?;
+        if !self.cache.is_known() {
+            self.cache.refresh_and_wake(Scope::All, &self.queue).await?;
         }
-        for container in self.kubelet.cache.containers() {
-            if let ContainerState::Running { pid, started_at } = container.state {
-                running.entry(container.pod.uid.clone()).or_default().push((container, pid, started_at));
-            }
-        }
+
+        let mut running = self.running_containers();
         let mut pods = Vec::new();
-        for object in self.kubelet.pods.list() {
+        for object in self.pods.list() {
             let Some(containers) = running.remove(meta::uid(&object)) else { continue };
-            if let Ok(pod) = self.kubelet.pods.read(&object) {
+            if let Ok(pod) = self.pods.read(&object) {
                 pods.push(self.pod(&pod, containers).await);
             }
         }
         self.add_usage(&mut pods).await;
+
         let disk = kubelet_core::node::Disk {
             bytes: machine.disk_bytes,
             bytes_free: machine.disk_bytes_free,
@@ -114,28 +157,45 @@ impl StatsCollector {
         };
         Ok(NodeStats {
             at,
-            node: self.kubelet.name.clone(),
+            node: self.node_info.get().name.clone(),
             started_at: host_info::started_at(),
             usage: host_info::usage(),
             cpus: machine.cpu_milli / 1000,
-            memory: (machine.memory_bytes, machine.memory_bytes_free),
+            memory_bytes: machine.memory_bytes,
+            memory_bytes_available: machine.memory_bytes_free,
             processes: machine.pids,
             devices: host_info::devices("self"),
-            disks: (disk, machine.image_disk),
+            disk,
+            image_disk: machine.image_disk,
             pods,
-            counters: self.kubelet.counters.lock().clone(),
+            counters: self.counters.lock().clone(),
         })
     }
 
+    fn running_containers(&self) -> BTreeMap<Uid, Vec<RunningContainer>> {
+        let mut by_pod: BTreeMap<Uid, Vec<_>> = BTreeMap::new();
+        for container in self.cache.containers() {
+            if let ContainerState::Running { pid, started_at } = container.state {
+                let of_pod = by_pod.entry(container.pod.uid.clone()).or_default();
+                of_pod.push(RunningContainer { container, pid, started_at });
+            }
+        }
+
+        by_pod
+    }
+
     /// Collects a pod's stats, except for cgroup usage.
-    async fn pod(&self, pod: &model::Pod, running: Vec<(container_runtime::Container, u32, Timestamp)>) -> Pod {
-        let cgroup = cgroup_parent(&self.kubelet.node_info().cgroup_root, pod);
+    async fn pod(&self, pod: &model::Pod, running: Vec<RunningContainer>) -> Pod {
+        let cgroup = cgroup_parent(&self.node_info.get().cgroup_root, pod);
+        let started_at = running.iter().map(|container| container.started_at).min().unwrap_or_default();
+
+        // The containers share a network namespace, so any of them shows the pod's interfaces.
         let devices = match running.first() {
-            Some((_, pid, _)) if !pod.spec.host_network => host_info::devices(&pid.to_string()),
+            Some(container) if !pod.spec.host_network => host_info::devices(&container.pid.to_string()),
             _ => Vec::new(),
         };
-        let started_at = running.iter().map(|(.., started_at)| *started_at).min().unwrap_or_default();
-        let containers = running.into_iter().map(|(container, _, started_at)| Container {
+
+        let containers = running.into_iter().map(|RunningContainer { container, started_at, .. }| Container {
             usage: Usage::default(),
             cgroup: cgroup.join(container.id.as_str()).display().to_string(),
             id: container.id.to_string(),
@@ -144,6 +204,7 @@ impl StatsCollector {
             started_at,
         });
         let containers = containers.collect();
+
         Pod {
             namespace: pod.metadata.namespace.clone(),
             name: pod.metadata.name.clone(),
@@ -159,29 +220,40 @@ impl StatsCollector {
 
     /// Fills in the cgroup usage. A cgroup that has disappeared reports zero.
     async fn add_usage(&self, pods: &mut [Pod]) {
-        let cgroups = pods.iter().flat_map(|pod| pod.containers.iter().map(|one| &one.cgroup).chain([&pod.cgroup]));
-        let used = self.kubelet.runtime.usage(cgroups.map(PathBuf::from).collect()).await.unwrap_or_default();
-        let of = |cgroup: &str| used.get(Path::new(cgroup)).copied();
+        let mut cgroups = Vec::new();
+        for pod in pods.iter() {
+            cgroups.extend(pod.containers.iter().map(|container| PathBuf::from(&container.cgroup)));
+            cgroups.push(PathBuf::from(&pod.cgroup));
+        }
+
+        let used = self.runtime.usage(cgroups).await.unwrap_or_default();
+        let usage_of = |cgroup: &str| used.get(Path::new(cgroup)).copied();
+
         for pod in pods {
-            pod.usage = of(&pod.cgroup).unwrap_or_default();
+            pod.usage = usage_of(&pod.cgroup).unwrap_or_default();
+
             // In a sandbox with its own kernel, containers have no host cgroups. A single container gets the pod's
             // usage.
-            let otherwise = if pod.containers.len() == 1 { pod.usage } else { Usage::default() };
-            pod.containers.iter_mut().for_each(|one| one.usage = of(&one.cgroup).unwrap_or(otherwise));
+            let fallback = if pod.containers.len() == 1 { pod.usage } else { Usage::default() };
+            for container in &mut pod.containers {
+                container.usage = usage_of(&container.cgroup).unwrap_or(fallback);
+            }
         }
     }
 
     async fn claims(&self, pod: &model::Pod) -> Vec<Claim> {
-        let (references, node) = (self.kubelet.references.of(pod), self.kubelet.node_info());
-        let found = stats::claims(&Sources { pod, pod_ips: &[], references: &references, node: &node });
-        if found.is_empty() {
+        let references = self.references.of(pod);
+        let node = self.node_info.get();
+        let mounted = stats::claims(&Sources { pod, pod_ips: &[], references: &references, node: &node });
+        if mounted.is_empty() {
             return Vec::new();
         }
+
         // Filesystem calls can block.
-        let kubelet = self.kubelet.clone();
+        let csi = self.csi.clone();
         let measured = blocking(move || {
-            let with_disk = found.into_iter().filter_map(|(volume, name, dir)| {
-                Some(Claim { volume, name, disk: kubelet.csi.disk(&dir, host_info::disk)? })
+            let with_disk = mounted.into_iter().filter_map(|ClaimPath { volume, name, path }| {
+                Some(Claim { volume, name, disk: csi.disk(&path, host_info::disk)? })
             });
             Ok(with_disk.collect())
         });

@@ -9,15 +9,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::meta;
-use container_runtime::{Container, ContainerState, PodRef, Sandbox};
+use container_runtime::{Container, ContainerRuntime, ContainerState, PodRef, Sandbox};
 use hyper::body::Incoming;
 use jiff::Timestamp;
 use messages as cri;
 use tonic::Status;
 use tracing::warn;
 
-use crate::context::KubeletContext;
+use crate::network::NetworkHandle;
 use crate::plugins::grpc;
+use crate::pods::pod_manager::PodManager;
 use crate::resources::stats_collector::StatsCollector;
 
 /// The socket's name in the state directory.
@@ -25,21 +26,25 @@ const SOCKET: &str = "cri.sock";
 
 type Labels = BTreeMap<String, String>;
 
-struct Service {
-    kubelet: Arc<KubeletContext>,
-    stats: StatsCollector,
+pub(crate) struct Service {
+    pub(crate) runtime: Arc<dyn ContainerRuntime>,
+    pub(crate) pods: Arc<PodManager>,
+    pub(crate) network: NetworkHandle,
+    pub(crate) stats: StatsCollector,
+    pub(crate) logs_dir: PathBuf,
+    pub(crate) state_dir: PathBuf,
 }
 
 /// Serves until the future is dropped.
-pub(crate) async fn serve(kubelet: Arc<KubeletContext>, state_dir: PathBuf) {
-    let socket = state_dir.join(SOCKET);
+pub(crate) async fn serve(service: Arc<Service>) {
+    let socket = service.state_dir.join(SOCKET);
     let restrict =
         |listener| std::fs::set_permissions(&socket, std::fs::Permissions::from_mode(0o600)).map(|()| listener);
     let listener = match grpc::listen(&socket).await.and_then(restrict) {
         Ok(listener) => listener,
         Err(error) => return warn!(socket = %socket.display(), %error, "cannot serve the CRI socket"),
     };
-    let service = Arc::new(Service { stats: StatsCollector::new(kubelet.clone()), kubelet });
+
     grpc::serve(listener, move |request| call(service.clone(), request)).await;
 }
 
@@ -113,7 +118,7 @@ fn describe(container: &Container) -> cri::Container {
 
 impl Service {
     async fn version(&self) -> Result<cri::VersionResponse, Status> {
-        let runtime = self.kubelet.runtime.version().await.map_err(unavailable)?;
+        let runtime = self.runtime.version().await.map_err(unavailable)?;
         let (version, runtime_api_version) = ("0.1.0".to_owned(), "v1".to_owned());
         Ok(cri::VersionResponse {
             version,
@@ -124,8 +129,8 @@ impl Service {
     }
 
     async fn status(&self) -> Result<cri::StatusResponse, Status> {
-        let runtime = self.kubelet.runtime.version().await.err().map(|error| error.to_string());
-        let network = self.kubelet.network.borrow().is_none().then(|| "the pod network is not ready".to_owned());
+        let runtime = self.runtime.version().await.err().map(|error| error.to_string());
+        let network = (!self.network.is_open()).then(|| "the pod network is not ready".to_owned());
         let conditions = [("RuntimeReady", runtime), ("NetworkReady", network)].map(|(kind, error)| {
             cri::RuntimeCondition { kind: kind.to_owned(), status: error.is_none(), message: error.unwrap_or_default() }
         });
@@ -133,7 +138,7 @@ impl Service {
     }
 
     fn describe_sandbox(&self, sandbox: Sandbox) -> cri::PodSandbox {
-        let (pod, owned) = (self.kubelet.pod(&sandbox.pod.uid).unwrap_or_default(), |(name, value): (&str, &str)| {
+        let (pod, owned) = (self.pods.desired(&sandbox.pod.uid).unwrap_or_default(), |(name, value): (&str, &str)| {
             (name.into(), value.into())
         });
         let labels = meta::labels(&pod).map(owned).chain(pod_labels(&sandbox.pod)).collect();
@@ -149,8 +154,7 @@ impl Service {
     }
 
     async fn list_sandboxes(&self, request: cri::ListPodSandboxRequest) -> Result<cri::ListPodSandboxResponse, Status> {
-        let (filter, all) =
-            (request.filter.unwrap_or_default(), self.kubelet.runtime.sandboxes().await.map_err(unavailable)?);
+        let (filter, all) = (request.filter.unwrap_or_default(), self.runtime.sandboxes().await.map_err(unavailable)?);
         let items = all.into_iter().map(|sandbox| self.describe_sandbox(sandbox)).filter(|one| {
             one.id.starts_with(&filter.id)
                 && filter.state.as_ref().is_none_or(|wanted| wanted.state == one.state)
@@ -160,9 +164,8 @@ impl Service {
     }
 
     async fn sandbox_status(&self, request: cri::IdRequest) -> Result<cri::PodSandboxStatusResponse, Status> {
-        let sandbox =
-            only(self.kubelet.runtime.sandboxes().await.map_err(unavailable)?, |one| one.id.as_str(), &request.id)?;
-        let addresses = self.kubelet.attachment(&sandbox.pod.uid).into_iter().flat_map(|network| network.addresses);
+        let sandbox = only(self.runtime.sandboxes().await.map_err(unavailable)?, |one| one.id.as_str(), &request.id)?;
+        let addresses = self.network.attachment(&sandbox.pod.uid).into_iter().flat_map(|network| network.addresses);
         let mut addresses =
             addresses.map(|address| cri::PodIps { ip: address.to_string(), additional_ips: Vec::new() });
         let network =
@@ -176,8 +179,7 @@ impl Service {
         &self,
         request: cri::ListContainersRequest,
     ) -> Result<cri::ListContainersResponse, Status> {
-        let (filter, all) =
-            (request.filter.unwrap_or_default(), self.kubelet.runtime.containers().await.map_err(unavailable)?);
+        let (filter, all) = (request.filter.unwrap_or_default(), self.runtime.containers().await.map_err(unavailable)?);
         let containers = all.iter().map(describe).filter(|one| {
             one.id.starts_with(&filter.id)
                 && one.pod_sandbox_id.starts_with(&filter.pod_sandbox_id)
@@ -188,7 +190,7 @@ impl Service {
     }
 
     async fn container(&self, prefix: &str) -> Result<Container, Status> {
-        only(self.kubelet.runtime.containers().await.map_err(unavailable)?, |one| one.id.as_str(), prefix)
+        only(self.runtime.containers().await.map_err(unavailable)?, |one| one.id.as_str(), prefix)
     }
 
     async fn container_status(&self, request: cri::IdRequest) -> Result<cri::ContainerStatusResponse, Status> {
@@ -196,7 +198,7 @@ impl Service {
         let cri::Container { id, metadata, image, image_ref, state, created_at, labels, .. } = describe(&container);
         let PodRef { uid, namespace, name } = &container.pod;
         let log = format!("{namespace}_{name}_{uid}/{}/{}.log", container.name, container.attempt);
-        let log_path = self.kubelet.paths.logs.join(log).display().to_string();
+        let log_path = self.logs_dir.join(log).display().to_string();
         let mut status = cri::ContainerStatus {
             id,
             metadata,
@@ -255,7 +257,7 @@ impl Service {
     /// Returns all images, or the one with this name or digest.
     async fn images(&self, wanted: Option<String>) -> Result<cri::ImagesResponse, Status> {
         let mut images: BTreeMap<String, cri::Image> = BTreeMap::new();
-        for image in self.kubelet.runtime.images().await.map_err(unavailable)? {
+        for image in self.runtime.images().await.map_err(unavailable)? {
             let new = cri::Image { id: image.digest.clone(), repo_tags: Vec::new(), size: image.size };
             images.entry(image.digest).or_insert(new).repo_tags.push(image.reference);
         }

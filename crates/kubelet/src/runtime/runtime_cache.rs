@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::Uid;
+use crate::pods::pod_queue::PodQueue;
 
 /// How long an image lookup is cached. If the image is removed meanwhile, the next container creation fails and
 /// triggers a new lookup.
@@ -49,9 +50,14 @@ struct PodListing {
 impl PodListing {
     /// Returns whether `id` belongs to this pod. The runtime treats a sandbox with a process as a container.
     fn has(&self, id: &ContainerId) -> bool {
-        self.containers.iter().any(|one| one.id == *id)
-            || self.sandboxes.iter().any(|one| one.id.as_str() == id.as_str())
+        self.containers.iter().any(|container| container.id == *id)
+            || self.sandboxes.iter().any(|sandbox| sandbox.id.as_str() == id.as_str())
     }
+}
+
+struct CachedImage {
+    image: Image,
+    fetched_at: Instant,
 }
 
 /// The runtime's state as of the last listing.
@@ -59,7 +65,7 @@ pub struct RuntimeCache {
     runtime: Arc<dyn ContainerRuntime>,
     pods: RwLock<Option<BTreeMap<Uid, PodListing>>>,
     outage: watch::Sender<Option<RuntimeOutage>>,
-    images: RwLock<BTreeMap<String, (Image, Instant)>>,
+    images: RwLock<BTreeMap<String, CachedImage>>,
     /// The number of relist requests. `done` is the last request that a full listing has covered.
     requested: AtomicU64,
     done: tokio::sync::Mutex<u64>,
@@ -105,35 +111,51 @@ impl RuntimeCache {
     /// # Errors
     /// Returns the runtime's error. The cached state is kept.
     pub async fn refresh(&self, scope: Scope<'_>) -> Result<BTreeSet<Uid>, RuntimeError> {
-        let mine = self.requested.fetch_add(1, Ordering::AcqRel) + 1;
+        let request = self.requested.fetch_add(1, Ordering::AcqRel) + 1;
         let mut done = self.done.lock().await;
-        if *done >= mine {
+        if *done >= request {
             return Ok(BTreeSet::new());
         }
-        let covers = self.requested.load(Ordering::Acquire);
-        let is_few = |uids: &BTreeSet<Uid>| uids.len() as u64 + covers - mine <= SINGLY_MAX;
+
+        let latest_request = self.requested.load(Ordering::Acquire);
+        let waiting = latest_request - request;
+
         // A failure for one pod does not mean that the runtime is down.
-        if let Some(uids) = self.pods_in(scope).filter(is_few)
+        if let Some(uids) = self.pods_in(scope)
+            && uids.len() as u64 + waiting <= SINGLY_MAX
             && let Ok(listed) = self.list_some(&uids).await
         {
             return Ok(self.replace(Some(uids), listed));
         }
+
         let listed = self.list_all().await.inspect_err(|error| {
             debug!(%error, "cannot list the runtime's containers");
             // Omit the error's sources, which only repeat it.
             self.set_outage(Some(error.to_string()));
         })?;
-        *done = covers;
+        *done = latest_request;
         let changed = self.replace(None, listed);
+
         // Notify last, because the woken tasks read the new listing.
         self.set_outage(None);
         Ok(changed)
     }
 
+    /// Relists and queues a sync of the pods that changed, because the next listing will not report them again.
+    pub(crate) async fn refresh_and_wake(&self, scope: Scope<'_>, queue: &PodQueue) -> Result<(), RuntimeError> {
+        let changed = self.refresh(scope).await?;
+        queue.wake_each(&changed);
+        Ok(())
+    }
+
     /// Returns the pods in `scope`, or `None` if a full listing is needed.
     fn pods_in(&self, scope: Scope<'_>) -> Option<BTreeSet<Uid>> {
         let pods = self.pods.read();
-        let pods = pods.as_ref().filter(|_| self.outage.borrow().is_none())?;
+        let pods = pods.as_ref()?;
+        if self.outage.borrow().is_some() {
+            return None;
+        }
+
         let owner = |id: &ContainerId| pods.iter().find(|(_, listed)| listed.has(id)).map(|(uid, _)| uid.clone());
         match scope {
             Scope::All => None,
@@ -143,26 +165,30 @@ impl RuntimeCache {
     }
 
     /// Replaces the cached state of the given pods, or of all pods. Returns the pods that changed.
-    fn replace(&self, of: Option<BTreeSet<Uid>>, mut listed: BTreeMap<Uid, PodListing>) -> BTreeSet<Uid> {
+    fn replace(&self, uids: Option<BTreeSet<Uid>>, mut listed: BTreeMap<Uid, PodListing>) -> BTreeSet<Uid> {
         let mut pods = self.pods.write();
         let pods = pods.get_or_insert_default();
-        let mut changed = of.unwrap_or_else(|| pods.keys().chain(listed.keys()).cloned().collect());
+
+        let mut changed = uids.unwrap_or_else(|| pods.keys().chain(listed.keys()).cloned().collect());
         changed.retain(|uid| pods.get(uid) != listed.get(uid));
+
         for uid in &changed {
             match listed.remove(uid) {
                 Some(listed) => pods.insert(uid.clone(), listed),
                 None => pods.remove(uid),
             };
         }
+
         changed
     }
 
     fn set_outage(&self, why: Option<String>) {
-        self.outage.send_if_modified(|known| {
-            let since = known.as_ref().map_or_else(clock::now, |outage| outage.since);
+        self.outage.send_if_modified(|published| {
+            let since = published.as_ref().map_or_else(clock::now, |outage| outage.since);
             let current = why.map(|why| RuntimeOutage { why, since });
-            let changed = *known != current;
-            *known = current;
+
+            let changed = *published != current;
+            *published = current;
             changed
         });
     }
@@ -195,7 +221,7 @@ impl RuntimeCache {
 
     /// Returns the image digests of all containers.
     pub fn images_in_use(&self) -> BTreeSet<String> {
-        self.containers().into_iter().map(|one| one.image_digest).collect()
+        self.containers().into_iter().map(|container| container.image_digest).collect()
     }
 
     /// Returns the pods that have a sandbox or container.
@@ -205,28 +231,30 @@ impl RuntimeCache {
 
     /// Returns the images that are present for the given references.
     pub async fn images(&self, references: BTreeSet<String>) -> BTreeMap<String, Image> {
-        let mut found = BTreeMap::new();
+        let mut present = BTreeMap::new();
         for reference in references {
             if let Some(image) = self.image(&reference).await {
-                found.insert(reference, image);
+                present.insert(reference, image);
             }
         }
-        found
+        present
     }
 
     async fn image(&self, reference: &str) -> Option<Image> {
-        if let Some((image, at)) = self.images.read().get(reference)
-            && at.elapsed() < IMAGE_FRESH
+        if let Some(cached) = self.images.read().get(reference)
+            && cached.fetched_at.elapsed() < IMAGE_FRESH
         {
-            return Some(image.clone());
+            return Some(cached.image.clone());
         }
+
         // An invalid reference or a runtime error counts as a missing image. The pull then reports the cause.
         let image = self.runtime.image(reference).await.ok().flatten().map(Image::from)?;
+
         let mut images = self.images.write();
         if images.len() >= IMAGES_MAX {
             images.clear();
         }
-        images.insert(reference.to_owned(), (image.clone(), Instant::now()));
+        images.insert(reference.to_owned(), CachedImage { image: image.clone(), fetched_at: Instant::now() });
         Some(image)
     }
 
@@ -243,11 +271,13 @@ fn by_pod(containers: Vec<Container>, sandboxes: Vec<Sandbox>) -> BTreeMap<Uid, 
         listed.pod = container.pod.clone();
         listed.containers.push(container);
     }
+
     for sandbox in sandboxes {
         let listed = pods.entry(sandbox.pod.uid.clone()).or_default();
         listed.pod = sandbox.pod.clone();
         listed.sandboxes.push(sandbox);
     }
+
     pods
 }
 

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use container_runtime::ContainerRuntime;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::warn;
 
-use crate::context::KubeletContext;
 use crate::network::error_chain;
+use crate::runtime::runtime_cache::RuntimeCache;
 
 /// The same as the resync interval, so that an idle node wakes up once for both.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs until dropped.
-pub(crate) async fn collect(kubelet: &KubeletContext) {
+pub(crate) async fn collect(runtime: &dyn ContainerRuntime, cache: &RuntimeCache) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -20,8 +21,8 @@ pub(crate) async fn collect(kubelet: &KubeletContext) {
         ticks.tick().await;
 
         // An outage of the runtime is reported elsewhere.
-        if let Err(error) = kubelet.runtime.collect_leaks().await
-            && kubelet.cache.outage().is_none()
+        if let Err(error) = runtime.collect_leaks().await
+            && cache.outage().is_none()
         {
             warn!(error = error_chain(&error), "failed to collect leaked shims and mounts");
         }

@@ -33,35 +33,66 @@ const PARSER_MAX: Duration = Duration::from_secs(30);
 /// Maximum size of a seccomp profile. One that lists every syscall with its arguments is a tenth of this.
 const BYTES_MAX: u64 = 1 << 20;
 
+/// Why a container's profile cannot be enforced.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProfileError {
+    #[error("cannot load seccomp profile {}: {cause}", api::gotext::quote(name))]
+    Seccomp { name: String, cause: io::Error },
+    #[error("AppArmor is not enabled on the host")]
+    AppArmorDisabled,
+    #[error("apparmor profile not found {name}")]
+    NotFound { name: String },
+    #[error("cannot load the default AppArmor profile: {0}")]
+    LoadFailed(LoadError),
+    #[error("{}", LoadError::Timeout)]
+    LoadTimedOut,
+}
+
+/// Why the parser did not load an AppArmor profile.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LoadError {
+    #[error("{parser} is not on this node: install the package apparmor")]
+    NoParser { parser: String },
+    #[error("{parser}: {cause}")]
+    Io { parser: String, cause: io::Error },
+    #[error("{parser}: {output}")]
+    Rejected { parser: String, output: String },
+    #[error("{PARSER} took more than {PARSER_MAX:?}")]
+    Timeout,
+}
+
 /// Resolves a container's seccomp profile, reading its file if it has one.
 ///
-/// The file is in `own_dir`, or else in the kubelet's root directory, where tools that install profiles put it.
+/// The file is in `profiles_dir`, or else in the kubelet's root directory, where tools that install profiles put it.
 ///
 /// # Errors
 /// Fails if the file does not exist or is too large.
-pub async fn seccomp(own_dir: &Path, root: &Root, profile: &Seccomp) -> Result<Seccomp, String> {
+pub(crate) async fn seccomp(profiles_dir: &Path, root: &Root, profile: &Seccomp) -> Result<Seccomp, ProfileError> {
     let Seccomp::Localhost(file) = profile.clone() else { return Ok(profile.clone()) };
 
-    let own_file = tokio::fs::symlink_metadata(own_dir.join(&file)).await;
-    let is_missing = own_file.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-    let dir = if is_missing { root.join("seccomp") } else { own_dir.to_owned() };
+    let metadata = tokio::fs::symlink_metadata(profiles_dir.join(&file)).await;
+    let is_missing = metadata.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    let dir = if is_missing { root.join("seccomp") } else { profiles_dir.to_owned() };
 
     let name = dir.join(&file).display().to_string();
-    let text = blocking(move || read(&dir, file)).await;
-    let text = text.map_err(|why| format!("cannot load seccomp profile {}: {why}", api::gotext::quote(&name)))?;
-    Ok(Seccomp::Profile { name, text })
+    match blocking(move || read(&dir, file)).await {
+        Ok(text) => Ok(Seccomp::Profile { name, text }),
+        Err(cause) => Err(ProfileError::Seccomp { name, cause }),
+    }
 }
 
 /// Checks that a pod's AppArmor profiles can be enforced, and loads the default profile if it is missing.
 ///
 /// # Errors
 /// Returns the reason and message of the rejected pod.
-pub async fn app_armor(pod: &Pod) -> Result<(), PodFailure> {
-    let (mut loaded, mut failure) = (host_info::app_armor(), None);
+pub(crate) async fn app_armor(pod: &Pod) -> Result<(), PodFailure> {
+    let mut loaded = host_info::app_armor();
+    let mut failure = None;
     if app_armor::lacks_default(pod, loaded.as_deref()) {
-        failure = load_default().await.flatten().err();
+        failure = load_default().await.err().map(|error| error.to_string());
         loaded = host_info::app_armor();
     }
+
     app_armor::check_profiles(pod, loaded.as_deref(), failure.as_deref())
 }
 
@@ -69,7 +100,7 @@ pub async fn app_armor(pod: &Pod) -> Result<(), PodFailure> {
 ///
 /// # Errors
 /// Fails if a requested profile cannot be enforced.
-pub async fn resolve_app_armor(profile: &AppArmor) -> Result<AppArmor, String> {
+pub(crate) async fn resolve_app_armor(profile: &AppArmor) -> Result<AppArmor, ProfileError> {
     resolve_with(profile, host_info::app_armor().as_deref(), load_default()).await
 }
 
@@ -77,64 +108,79 @@ pub async fn resolve_app_armor(profile: &AppArmor) -> Result<AppArmor, String> {
 async fn resolve_with(
     profile: &AppArmor,
     loaded: Option<&[String]>,
-    load: impl Future<Output = Result<Result<(), String>, String>>,
-) -> Result<AppArmor, String> {
+    load: impl Future<Output = Result<(), LoadError>>,
+) -> Result<AppArmor, ProfileError> {
     static WARNING: Once = Once::new();
+
     let name = match (profile, loaded) {
         (AppArmor::Unconfined, _) | (AppArmor::HostDefault, None) => return Ok(AppArmor::Unconfined),
-        (AppArmor::Profile(_), None) => return Err("AppArmor is not enabled on the host".to_owned()),
+        (AppArmor::Profile(_), None) => return Err(ProfileError::AppArmorDisabled),
         (AppArmor::HostDefault, Some(_)) => app_armor::RUNTIME_DEFAULT,
         (AppArmor::Profile(name), Some(_)) => name,
     };
-    if loaded.unwrap_or_default().iter().any(|one| one == name) {
+
+    if loaded.unwrap_or_default().iter().any(|loaded_name| loaded_name == name) {
         return Ok(AppArmor::Profile(name.to_owned()));
     }
     if name != app_armor::RUNTIME_DEFAULT {
-        return Err(format!("apparmor profile not found {name}"));
+        return Err(ProfileError::NotFound { name: name.to_owned() });
     }
-    match load.await? {
+
+    match load.await {
         Ok(()) => Ok(AppArmor::Profile(name.to_owned())),
+        // A timeout says nothing about whether the host supports AppArmor.
+        Err(LoadError::Timeout) => Err(ProfileError::LoadTimedOut),
         // The kernel has AppArmor, but this node cannot use it, as in a container.
         Err(why) if *profile == AppArmor::HostDefault => {
-            WARNING.call_once(|| warn!(why, "cannot load the default AppArmor profile; containers run without one"));
+            WARNING.call_once(|| warn!(%why, "cannot load the default AppArmor profile; containers run without one"));
             Ok(AppArmor::Unconfined)
         }
-        Err(why) => Err(format!("cannot load the default AppArmor profile: {why}")),
+        Err(error) => Err(ProfileError::LoadFailed(error)),
     }
 }
 
-/// Loads the default profile unless another task just did. The outer error is a timeout, which says nothing about
-/// whether the host supports AppArmor.
-async fn load_default() -> Result<Result<(), String>, String> {
+/// Loads the default profile unless another task just did.
+async fn load_default() -> Result<(), LoadError> {
     static LOADING: Mutex<()> = Mutex::const_new(());
+
     let work = async {
         let _turn = LOADING.lock().await;
-        if !host_info::app_armor().unwrap_or_default().iter().any(|one| one == app_armor::RUNTIME_DEFAULT) {
+        if !host_info::app_armor()
+            .unwrap_or_default()
+            .iter()
+            .any(|loaded_name| loaded_name == app_armor::RUNTIME_DEFAULT)
+        {
             load(PARSER, app_armor::PROFILE).await?;
             info!("loaded the RuntimeDefault AppArmor profile");
         }
         Ok(())
     };
-    timeout(PARSER_MAX, work).await.map_err(|_| format!("{PARSER} took more than {PARSER_MAX:?}"))
+
+    timeout(PARSER_MAX, work).await.map_err(|_| LoadError::Timeout)?
 }
 
-async fn load(parser: &str, profile: &str) -> Result<(), String> {
+async fn load(parser: &str, profile: &str) -> Result<(), LoadError> {
+    let io_error = |cause| LoadError::Io { parser: parser.to_owned(), cause };
+
     let mut command = Command::new(parser);
     command.args(["--skip-cache", "--replace"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut running = command.kill_on_drop(true).spawn().map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => format!("{parser} is not on this node: install the package apparmor"),
-        _ => format!("{parser}: {error}"),
+        io::ErrorKind::NotFound => LoadError::NoParser { parser: parser.to_owned() },
+        _ => io_error(error),
     })?;
+
     if let Some(mut input) = running.stdin.take() {
         // If the parser exits early, its stderr has the reason.
         let _ = input.write_all(profile.as_bytes()).await;
     }
-    let ended = running.wait_with_output().await.map_err(|error| format!("{parser}: {error}"))?;
-    let stderr = String::from_utf8_lossy(&ended.stderr);
-    match ended.status.success() {
-        true => Ok(()),
-        false => Err(format!("{parser}: {}", stderr.lines().last().unwrap_or("failed with no output"))),
+    let exited = running.wait_with_output().await.map_err(io_error)?;
+    if exited.status.success() {
+        return Ok(());
     }
+
+    let stderr = String::from_utf8_lossy(&exited.stderr);
+    let last_line = stderr.lines().last().unwrap_or("failed with no output");
+    Err(LoadError::Rejected { parser: parser.to_owned(), output: last_line.to_owned() })
 }
 
 fn read(dir: &Path, file: PathBuf) -> io::Result<Box<[u8]>> {
@@ -143,6 +189,7 @@ fn read(dir: &Path, file: PathBuf) -> io::Result<Box<[u8]>> {
     if text.len() as u64 > BYTES_MAX {
         return Err(io::Error::other(format!("the file is larger than {BYTES_MAX} bytes")));
     }
+
     Ok(text.into())
 }
 
@@ -159,20 +206,24 @@ mod tests {
             std::fs::set_permissions(&parser, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
         };
         let name = parser.to_str().unwrap();
+        let load_profile = async || load(name, "profile").await.map_err(|error| error.to_string());
         let missing = format!("{name} is not on this node: install the package apparmor");
-        assert_eq!(load(name, "profile").await, Err(missing));
+        assert_eq!(load_profile().await, Err(missing));
         script(&format!("cat > {}", taken.display()));
-        assert_eq!(load(name, "profile").await, Ok(()));
+        assert_eq!(load_profile().await, Ok(()));
         assert_eq!(std::fs::read_to_string(&taken).unwrap(), "profile");
         script("echo syntax error >&2; exit 1");
-        assert_eq!(load(name, "profile").await, Err(format!("{name}: syntax error")));
+        assert_eq!(load_profile().await, Err(format!("{name}: syntax error")));
     }
 
     #[tokio::test]
     async fn default_profile_is_loaded_when_a_container_needs_it() {
         let named = |name: &str| AppArmor::Profile(name.to_owned());
         let (implicit, explicit) = (AppArmor::HostDefault, named(app_armor::RUNTIME_DEFAULT));
-        let (works, fails, hangs) = (Ok(Ok(())), Ok(Err("no parser".to_owned())), Err("timeout".to_owned()));
+        type Load = fn() -> Result<(), LoadError>;
+        let works: Load = || Ok(());
+        let fails: Load = || Err(LoadError::NoParser { parser: PARSER.to_owned() });
+        let hangs: Load = || Err(LoadError::Timeout);
         let (nothing, default): (&[String], &[String]) = (&[], &[app_armor::RUNTIME_DEFAULT.to_owned()]);
         let cases = [
             (&implicit, None, &works, Some(AppArmor::Unconfined)),
@@ -186,8 +237,8 @@ mod tests {
             (&named("own"), Some(default), &works, None),
         ];
         for (profile, loaded, load, expect) in cases {
-            let found = resolve_with(profile, loaded, std::future::ready(load.clone())).await;
-            assert_eq!(found.ok(), expect, "{profile:?} {loaded:?} {load:?}");
+            let found = resolve_with(profile, loaded, std::future::ready(load())).await;
+            assert_eq!(found.ok(), expect, "{profile:?} {loaded:?} {:?}", load());
         }
     }
 
@@ -219,7 +270,7 @@ mod tests {
         let found = load("profiles/a.json").await.unwrap();
         assert!(matches!(found, Seccomp::Profile { text, .. } if *text == *b"{}"));
         for bad in ["../b.json", "b.json", "long.json", "profiles", "none.json"] {
-            let refused = load(bad).await.unwrap_err();
+            let refused = load(bad).await.unwrap_err().to_string();
             let expect = format!("cannot load seccomp profile \"{}\": ", directory.join(bad).display());
             assert!(refused.starts_with(&expect), "{refused}");
         }

@@ -37,29 +37,32 @@ impl UserRanges {
     pub fn get_or_allocate(&self, uid: &str, count: u32) -> io::Result<UserNamespaceSpec> {
         let dir = self.pods.join(uid);
         let _guard = self.allocating.lock();
-        let range = match self.known(uid) {
-            Some(known) => known,
+
+        let range = match self.recorded_range(uid) {
+            Some(range) => range,
             None => {
-                let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
-                let node =
-                    user_namespaces::of_node(&text("/etc/subuid"), &text("/etc/subgid")).map_err(io::Error::other)?;
-                let used: Vec<IdRange> =
-                    orphans::pod_dirs(&self.pods).iter().filter_map(|pod| self.known(pod)).collect();
-                let free = || {
-                    io::Error::other(format!(
-                        "no free range of {count} IDs is left on this node for the pod's user namespace"
-                    ))
-                };
-                let range = user_namespaces::allocate(node, count, &used, rand::random()).ok_or_else(free)?;
+                let range = self.find_free_range(count)?;
                 fs::create_dir_all(&dir)?;
                 checkpoint::write(&dir.join(NAME), user_namespaces::write(range).as_bytes())?;
                 range
             }
         };
+
         Ok(UserNamespaceSpec { path: dir.join(NAMESPACE), first: range.first, count: range.count })
     }
 
-    fn known(&self, uid: &str) -> Option<IdRange> {
+    fn find_free_range(&self, count: u32) -> io::Result<IdRange> {
+        let subuid = fs::read_to_string("/etc/subuid").unwrap_or_default();
+        let subgid = fs::read_to_string("/etc/subgid").unwrap_or_default();
+        let node_range = user_namespaces::of_node(&subuid, &subgid).map_err(io::Error::other)?;
+
+        let used: Vec<_> = orphans::pod_dirs(&self.pods).iter().filter_map(|uid| self.recorded_range(uid)).collect();
+        user_namespaces::allocate(node_range, count, &used, rand::random()).ok_or_else(|| {
+            io::Error::other(format!("no free range of {count} IDs is left on this node for the pod's user namespace"))
+        })
+    }
+
+    fn recorded_range(&self, uid: &str) -> Option<IdRange> {
         user_namespaces::read(&fs::read_to_string(self.pods.join(uid).join(NAME)).ok()?)
     }
 }
@@ -78,7 +81,7 @@ mod tests {
         assert_ne!(one, other);
         assert_eq!((first("one"), first("other")), (one, other));
         fs::remove_dir_all(dir.path().join("one")).unwrap();
-        assert!(UserRanges::new(dir.path().to_owned()).known("one").is_none());
+        assert!(UserRanges::new(dir.path().to_owned()).recorded_range("one").is_none());
         assert_eq!(first("other"), other);
     }
 }

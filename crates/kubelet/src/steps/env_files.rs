@@ -10,8 +10,8 @@ use crate::volumes::beneath::read_within;
 
 /// Reads all the given files.
 pub(super) async fn read(files: Vec<EnvFile>) -> EnvFiles {
-    let all = move || files.into_iter().map(|file| (file.clone(), text(&file))).collect();
-    EnvFiles(tokio::task::spawn_blocking(all).await.unwrap_or_default())
+    let read_all = move || files.into_iter().map(|file| (file.clone(), text(&file))).collect();
+    EnvFiles(tokio::task::spawn_blocking(read_all).await.unwrap_or_default())
 }
 
 fn text(file: &EnvFile) -> FileText {

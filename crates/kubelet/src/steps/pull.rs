@@ -9,32 +9,36 @@ use api_views::{Pod, Secret, ServiceAccount};
 use container_runtime::PullError;
 use container_runtime::pushed::is_pushed;
 use kubelet_core::observed::{Image, Observed};
-use kubelet_core::step::Outcome;
 use tracing::warn;
 
-use super::StepExecutor;
+use super::{StepError, StepExecutor};
 use crate::images::credential_providers::PullIdentity;
 use crate::images::pull_records::{ImageSource, Login, Owner, PullRecords, logins_of};
-use crate::network::error_chain;
 use crate::pods::reboot;
 
 impl StepExecutor<'_> {
     /// Pulls a container's image, unless the pod turns out to have access to the local copy. A plan sees only the
     /// pod's Secrets, not its ServiceAccount or the credential providers.
-    pub(super) async fn pull_for(&self, container: &str, reference: &str, secrets: &[String], any: bool) -> Outcome {
+    pub(super) async fn pull_for(
+        &self,
+        container: &str,
+        reference: &str,
+        secrets: &[String],
+        any: bool,
+    ) -> Result<Image, StepError> {
         // A node that is cut off probably has no registry either, and nothing would replace the pod.
         if let Some(image) = self.image_of_earlier_attempt(container, reference).await
-            && reboot::is_cut_off(self.kubelet).await
+            && reboot::is_cut_off(&self.kubelet.api, &self.kubelet.name).await
         {
             warn!(image = reference, "no quorum is reachable; restarting a container without pulling its image");
-            return Outcome::Pulled(image);
+            return Ok(image);
         }
 
         if self.accepts_local_image(container)
             && let Ok(Some(image)) = self.kubelet.runtime.image(reference).await.map(|image| image.map(Image::from))
             && self.has_access(reference, &image, secrets).await
         {
-            return Outcome::Pulled(image);
+            return Ok(image);
         }
 
         self.pull(reference, secrets, any).await
@@ -74,20 +78,10 @@ impl StepExecutor<'_> {
     }
 
     /// Pulls an image. If `any` image of that name will do, it may also come from another node.
-    pub(super) async fn pull(&self, reference: &str, secrets: &[String], any: bool) -> Outcome {
-        let pulled = self.pull_from_any_source(reference, secrets, any).await;
-        let errors = match pulled {
-            Ok(image) => {
-                self.kubelet.cache.forget_images();
-                return Outcome::Pulled(image);
-            }
-            Err(errors) => errors,
-        };
-
-        let mut messages: Vec<_> = errors.iter().map(|error| error_chain(error)).collect();
-        messages.dedup();
-        let message = messages.join(", ");
-        Outcome::Failed { message: if messages.len() > 1 { format!("[{message}]") } else { message } }
+    pub(super) async fn pull(&self, reference: &str, secrets: &[String], any: bool) -> Result<Image, StepError> {
+        let image = self.pull_from_any_source(reference, secrets, any).await.map_err(StepError::Pull)?;
+        self.kubelet.cache.forget_images();
+        Ok(image)
     }
 
     async fn pull_from_any_source(
@@ -96,7 +90,9 @@ impl StepExecutor<'_> {
         secrets: &[String],
         any: bool,
     ) -> Result<Image, Vec<PullError>> {
-        if let Some(peers) = self.kubelet.peer_images.as_ref().filter(|_| is_pushed(reference)) {
+        if is_pushed(reference)
+            && let Some(peers) = &self.kubelet.peer_images
+        {
             return peers.pull_pushed(reference).await.map(Image::from).map_err(|error| vec![error]);
         }
         if any && let Some(image) = self.copy_from_peer(reference, ImageSource::Imported).await {
@@ -182,7 +178,7 @@ impl StepExecutor<'_> {
             // As upstream, the pull proceeds without a Secret that is missing or invalid.
             let Some(secret) = self.pull_secret(&pod.namespace, name).await else { continue };
             match logins_of(&secret, reference) {
-                Ok(found) => logins.extend(found),
+                Ok(matching) => logins.extend(matching),
                 Err(error) => warn!(namespace = pod.namespace, secret = name, %error, "invalid image pull secret"),
             }
         }
@@ -210,9 +206,12 @@ impl StepExecutor<'_> {
     }
 
     async fn service_account(&self) -> Option<Owner> {
-        let name = Some(self.service_account_name()).filter(|name| !name.is_empty())?;
-        let account = self.kubelet.api.get(&SERVICE_ACCOUNT, &self.worker.pod_ref().namespace, &name).await.ok()?;
+        let name = self.service_account_name();
+        if name.is_empty() {
+            return None;
+        }
 
+        let account = self.kubelet.api.get(&SERVICE_ACCOUNT, &self.worker.pod_ref().namespace, &name).await.ok()?;
         Some(Owner::ServiceAccount(ServiceAccount::of(&account).metadata().uid().to_owned()))
     }
 }

@@ -19,20 +19,18 @@ const LOG_TAIL_BYTES: u64 = 64 << 10;
 
 /// Removes a container's log and its rotated files.
 pub(super) fn remove_log(log: &Path) -> io::Result<()> {
-    let (Some(dir), Some(name)) = (log.parent(), log.file_name().and_then(|name| name.to_str())) else {
-        return Ok(());
-    };
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
+    let Some(dir) = log.parent() else { return Ok(()) };
+    let Some(name) = log.file_name().and_then(|name| name.to_str()) else { return Ok(()) };
+    let Some(entries) = if_exists(fs::read_dir(dir))? else { return Ok(()) };
+
+    let rotated_prefix = format!("{name}.");
     for entry in entries {
         let entry = entry?;
-        let rotated = |file: &str| file == name || file.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
-        if entry.file_name().to_str().is_some_and(rotated) {
+        if entry.file_name().to_str().is_some_and(|file| file == name || file.starts_with(&rotated_prefix)) {
             fs::remove_file(entry.path())?;
         }
     }
+
     // The directory is empty, and so is removed, only after the last attempt.
     let _ = fs::remove_dir(dir);
     Ok(())
@@ -43,7 +41,9 @@ pub(super) fn remove_log(log: &Path) -> io::Result<()> {
 pub(super) async fn read_termination_message(file: PathBuf, bytes_max: usize, log: Option<PathBuf>) -> Outcome {
     let read = blocking(move || {
         let mut message = read_tail(&file, FILE_TAIL_BYTES)?;
-        if let Some(log) = log.filter(|_| message.is_empty()) {
+        if message.is_empty()
+            && let Some(log) = log
+        {
             message = log_end(&log)?;
         }
 
@@ -53,7 +53,7 @@ pub(super) async fn read_termination_message(file: PathBuf, bytes_max: usize, lo
 
     match read.await {
         Ok(text) => Outcome::Text(text),
-        Err(message) => Outcome::Failed { message },
+        Err(error) => Outcome::Failed { message: error.to_string() },
     }
 }
 

@@ -6,30 +6,35 @@ use std::path::PathBuf;
 use kubelet_core::step::Prepare;
 use kubelet_core::volume::{Content, File, Medium, Source, VOLUMES, Volume};
 
-use super::{Failure, StepExecutor};
-use crate::plugins::csi::Csi;
+use super::{StepError, StepExecutor};
+use crate::plugins::csi::MountMode;
 use crate::volumes::atomic_writer::{self, Payload};
 use crate::volumes::mounts::blocking;
 use crate::volumes::saved_token::SavedToken;
+use crate::volumes::tokens::TokenError;
 use crate::volumes::{cleanup, empty_dir, export, host_path, nfs, persistent, prepare, tokens};
 
 /// The state of a volume that containers can use.
 enum Freshness {
     Current,
     /// A token could not be renewed, for this reason. The old one is still in place.
-    OldToken(String),
+    OldToken(TokenError),
 }
 
 impl StepExecutor<'_> {
     /// Sets up or refreshes a volume. If only a token's renewal or the export fails, the step fails, so that it is
     /// reported and retried, but the volume counts as set up.
-    pub(super) async fn prepare_volume(&self, volume: &Volume) -> Result<(), Failure> {
-        let freshness = self.set_up(volume).await.inspect_err(|_| {
-            // Only files are still usable after a failed update.
-            if !matches!(volume.source, Source::Files { .. }) {
-                self.worker.inner.lock().volumes.remove(&volume.name);
+    pub(super) async fn prepare_volume(&self, volume: &Volume) -> Result<(), StepError> {
+        let freshness = match self.set_up(volume).await {
+            Ok(freshness) => freshness,
+            Err(error) => {
+                // Only files are still usable after a failed update.
+                if !matches!(volume.source, Source::Files { .. }) {
+                    self.worker.inner.lock().volumes.remove(&volume.name);
+                }
+                return Err(setup_failure(volume, error));
             }
-        })?;
+        };
 
         let exported = self.export(volume).await;
         let fingerprint = volume.fingerprint();
@@ -37,37 +42,32 @@ impl StepExecutor<'_> {
 
         match freshness {
             Freshness::Current => exported,
-            Freshness::OldToken(reason) => Err(setup_failure(volume, &reason)),
+            Freshness::OldToken(error) => Err(setup_failure(volume, error.into())),
         }
     }
 
-    async fn set_up(&self, volume: &Volume) -> Result<Freshness, Failure> {
+    async fn set_up(&self, volume: &Volume) -> Result<Freshness, StepError> {
         let path = volume.path.clone();
         let fs_group = volume.fs_group;
-        let failed = |reason: String| setup_failure(volume, &reason);
 
         match &volume.source {
             Source::Files { files, medium, mount_points } => {
-                let written = self.write_files(volume, files, *medium, mount_points.clone()).await;
-                return written.map_err(|Failure(reason)| failed(reason));
+                return self.write_files(volume, files, *medium, mount_points.clone()).await;
             }
-            &Source::Empty { medium } => {
-                blocking(move || empty_dir::create(&path, medium, fs_group)).await.map_err(failed)?;
-            }
-            &Source::Host { check } => blocking(move || host_path::check(&path, check)).await.map_err(failed)?,
+            &Source::Empty { medium } => blocking(move || empty_dir::create(&path, medium, fs_group)).await?,
+            &Source::Host { check } => blocking(move || host_path::check(&path, check)).await?,
             &Source::Persistent { create, size_limit, on_root_mismatch } => {
                 let marker = self.kubelet.pod_dir(&self.worker.uid).join(VOLUMES).join(&volume.name);
                 let prepared = blocking(move || {
                     persistent::prepare(&path, &marker, create, on_root_mismatch, fs_group)?;
                     size_limit.map_or(Ok(()), |bytes| project_quota::limit(&path, bytes).map(drop))
                 });
-                prepared.await.map_err(failed)?;
+                prepared.await?;
             }
-            Source::Nfs { from, options } => nfs::mount(from, options, &path).await.map_err(failed)?,
-            Source::Csi(csi) => Csi::mount(self.kubelet, &self.worker.pod_ref(), volume, csi, false).await?,
+            Source::Nfs { from, options } => nfs::mount(from, options, &path).await?,
+            Source::Csi(csi) => self.kubelet.csi.mount(&self.worker.pod_ref(), volume, csi, MountMode::Ensure).await?,
             Source::Image { reference, policy, secrets } => {
-                let mounted = self.mount_image_volume(volume, (reference, policy), secrets).await;
-                mounted.map_err(|Failure(reason)| failed(reason))?;
+                self.mount_image_volume(volume, reference, policy, secrets).await?;
             }
         }
 
@@ -80,7 +80,7 @@ impl StepExecutor<'_> {
         files: &[File],
         medium: Medium,
         mount_points: BTreeSet<PathBuf>,
-    ) -> Result<Freshness, Failure> {
+    ) -> Result<Freshness, StepError> {
         let pod = self.worker.pod_ref();
         let mut freshness = Freshness::Current;
         let mut validities = BTreeMap::new();
@@ -91,13 +91,11 @@ impl StepExecutor<'_> {
                 Content::Bytes(bytes) => bytes.clone(),
                 Content::Token(request) => {
                     let path = volume.path.join(atomic_writer::DATA).join(&file.path);
-                    let known = self.worker.inner.lock().tokens.get(&request.key).copied();
+                    let validity = self.worker.inner.lock().tokens.get(&request.key).copied();
                     let key = self.kubelet.disk_key.clone();
                     let saved = SavedToken::new(&self.kubelet.paths.pods, &pod.uid, &request.key, key);
 
-                    let token = tokens::get(&self.kubelet.api, &pod, request, known, &path, saved).await;
-                    let token = token.map_err(|error| error.to_string())?;
-
+                    let token = tokens::get(&self.kubelet.api, &pod, request, validity, &path, saved).await?;
                     if let Some(reason) = token.renewal_error {
                         freshness = Freshness::OldToken(reason);
                     }
@@ -127,19 +125,19 @@ impl StepExecutor<'_> {
         Ok(freshness)
     }
 
-    async fn export(&self, volume: &Volume) -> Result<(), Failure> {
+    async fn export(&self, volume: &Volume) -> Result<(), StepError> {
         let Some(export) = volume.export.clone() else { return Ok(()) };
         let node = self.kubelet.node_info();
         let uid = self.worker.uid.clone();
         let source = volume.path.clone();
 
-        blocking(move || export::add_volume(&node, &uid, &source, &export)).await.map_err(|reason| {
+        blocking(move || export::add_volume(&node, &uid, &source, &export)).await.map_err(|cause| {
             let dir = self.kubelet.node_info().root.join("pods");
-            Failure(format!("volume {:?} works, but node agents cannot see it in {dir:?}: {reason}", volume.name))
+            StepError::VolumeExport { volume: volume.name.clone(), dir, cause }
         })
     }
 
-    pub(super) async fn prepare_container(&self, prerequisites: &[Prepare]) -> Result<(), Failure> {
+    pub(super) async fn prepare_container(&self, prerequisites: &[Prepare]) -> Result<(), StepError> {
         let node = self.kubelet.node_info();
         let uid = self.worker.uid.clone();
         let prerequisites = prerequisites.to_vec();
@@ -147,20 +145,24 @@ impl StepExecutor<'_> {
         Ok(blocking(move || prepare::create_all(&node, &uid, &prerequisites)).await?)
     }
 
-    pub(super) async fn remove_volumes(&self) -> Result<(), Failure> {
+    pub(super) async fn remove_volumes(&self) -> Result<(), StepError> {
         let pods_dir = self.kubelet.paths.pods.clone();
         let uid = self.worker.uid.clone();
 
         self.release_images(&pods_dir.join(&uid)).await?;
         // A subPath mount would keep a driver's volume busy, so the drivers come last.
         blocking(move || cleanup::remove_volumes(&pods_dir, &uid)).await?;
-        Csi::unmount(self.kubelet, &self.worker.uid).await?;
+        self.kubelet.csi.unmount(&self.worker.uid).await?;
 
         self.worker.inner.lock().volumes.clear();
         Ok(())
     }
 }
 
-fn setup_failure(volume: &Volume, reason: &str) -> Failure {
-    Failure(format!("MountVolume.SetUp failed for volume {:?} : {reason}", volume.name))
+fn setup_failure(volume: &Volume, error: StepError) -> StepError {
+    match error {
+        // These already name the volume and the operation.
+        StepError::Csi(_) => error,
+        _ => StepError::VolumeSetUp { volume: volume.name.clone(), cause: Box::new(error) },
+    }
 }

@@ -9,7 +9,7 @@ async fn lists_and_inspects_but_never_changes_containers() {
     let (node, dir) = (node().await, tempfile::tempdir().unwrap());
     node.create("web", "serve", Value::Null).await;
     node.until("web", |pod| pod.is_some_and(|pod| pod["status"]["phase"] == "Running")).await;
-    let mut serving = Box::pin(cri::serve(node.kubelet.kubelet.clone(), dir.path().into()));
+    let mut serving = Box::pin(cri::serve(actors::cri(&node.kubelet.kubelet, dir.path().into())));
     // The first poll binds the socket.
     assert!(futures::poll!(&mut serving).is_pending());
     tokio::spawn(serving);

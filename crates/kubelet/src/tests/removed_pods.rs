@@ -9,7 +9,7 @@ fn set_manifest(node: &Node, command: &str) -> Uid {
     let lifecycle = json!({ "preStop": { "sleep": { "seconds": 1 } } });
     let container = json!({ "name": "c", "image": "busybox", "imagePullPolicy": "Never", "command": [command], "lifecycle": lifecycle });
     let manifest = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "p" }, "spec": { "containers": [container] } });
-    let pod = Arc::new(kubelet_core::node::static_pod(&manifest.to_string(), "n1").unwrap());
+    let pod = Arc::new(kubelet_core::node::static_pod(&manifest.to_string(), "n1").unwrap().to_value());
 
     let key = (meta::namespace(&pod).to_owned(), meta::name(&pod).to_owned());
     node.kubelet.kubelet.pods.set_static_pods([(key, pod.clone())].into());

@@ -47,9 +47,9 @@ async fn shutdown_waits_for_pods() {
     node.until("bare", |pod| phase(pod) == "Running").await;
     node.create("web", "serve", json!({ "restartPolicy": "Never" })).await;
     node.until("web", |pod| phase(pod) == "Running").await;
-    let kubelet = node.kubelet.kubelet.clone();
+    let handles = actors::node_shutdown(&node.kubelet.kubelet);
     let periods = Config::read("shutdownGracePeriod: 30s\nshutdownGracePeriodCriticalPods: 10s").0.shutdown;
-    let watching = tokio::spawn(async move { watch(&kubelet, &bus, &periods).await.to_string() });
+    let watching = tokio::spawn(async move { watch(&handles, &bus, &periods).await });
     let mut lock = timeout(TIMEOUT, locks.recv()).await.expect("no timeout").expect("the inhibitor lock is taken");
 
     let emitter = SignalEmitter::new(&server, LOGIND).unwrap();

@@ -96,11 +96,13 @@ pub fn read_within(root: &Path, path: &Path, bytes_max: usize) -> io::Result<Vec
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
+
     let mut bytes = Vec::new();
-    let most = u64::try_from(bytes_max).unwrap_or(u64::MAX);
-    if file.take(most.saturating_add(1)).read_to_end(&mut bytes)? > bytes_max {
+    let limit = u64::try_from(bytes_max).unwrap_or(u64::MAX);
+    if file.take(limit.saturating_add(1)).read_to_end(&mut bytes)? > bytes_max {
         return Err(io::Error::other(format!("the file is larger than {bytes_max} bytes")));
     }
+
     Ok(bytes)
 }
 

@@ -49,7 +49,7 @@ fn records_dir(pods_dir: &Path) -> PathBuf {
 
 /// Returns the UIDs of the pods that have an export.
 pub(crate) fn pods(pods_dir: &Path) -> impl Iterator<Item = Uid> + use<> {
-    let records = fs::read_dir(records_dir(pods_dir)).into_iter().flatten().flatten();
+    let records = dirs::readable_entries(&records_dir(pods_dir));
     records.filter_map(|record| record.file_name().into_string().ok())
 }
 

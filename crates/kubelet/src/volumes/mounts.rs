@@ -166,10 +166,7 @@ pub(crate) fn is_mounted(path: &Path) -> io::Result<bool> {
 /// Runs blocking I/O on the blocking thread pool.
 ///
 /// # Errors
-/// Returns the error's message.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, String> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done.map_err(|error| error.to_string()),
-        Err(panic) => Err(panic.to_string()),
-    }
+/// Returns the work's error, or its panic as an error.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }

@@ -37,11 +37,13 @@ pub fn prepare(path: &Path, marker: &Path, create: bool, on_root_mismatch: bool,
     if marker.is_dir() && path.is_dir() {
         return Ok(());
     }
+
     // If the marker exists, this pod used the directory before and its data was lost.
     if create && !marker.is_dir() {
         path.parent().map_or(Ok(()), |parent| dirs::ensure(parent, VOLUMES))?;
         dirs::ensure(path, WORLD_WRITABLE)?;
     }
+
     let metadata = fs::metadata(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => io::Error::other(format!("path {path:?} does not exist: {MISSING}")),
         _ => io::Error::other(format!("path {path:?} cannot be read: {error}")),
@@ -49,12 +51,14 @@ pub fn prepare(path: &Path, marker: &Path, create: bool, on_root_mismatch: bool,
     if !metadata.is_dir() {
         return Err(io::Error::other(format!("path {path:?} is not a directory")));
     }
+
     if let Some(group) = group {
         let has_group = metadata.gid() == group && metadata.permissions().mode() & DIR_BITS == DIR_BITS;
         if !(on_root_mismatch && has_group) {
             apply_fs_group(path, group)?;
         }
     }
+
     dirs::ensure(marker, WORLD_WRITABLE)
 }
 
@@ -109,14 +113,15 @@ fn set_group(file: &File, group: u32) -> io::Result<()> {
 }
 
 /// Maps the errors of an entry that was removed or replaced meanwhile to `None`.
-fn skip_vanished<T>(found: io::Result<T>) -> io::Result<Option<T>> {
+fn skip_vanished<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     let is_gone = |error: &io::Error| {
         let code = error.raw_os_error().map(Errno::from_raw);
         matches!(code, Some(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP))
     };
-    match found {
+
+    match result {
         Err(error) if is_gone(&error) => Ok(None),
-        found => found.map(Some),
+        result => result.map(Some),
     }
 }
 

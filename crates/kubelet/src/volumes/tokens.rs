@@ -41,11 +41,11 @@ pub(crate) struct VolumeToken {
     pub(crate) bytes: Vec<u8>,
     pub(crate) validity: Token,
     /// Set if this is still the old token, because its renewal failed.
-    pub(crate) renewal_error: Option<String>,
+    pub(crate) renewal_error: Option<TokenError>,
 }
 
 /// An error from requesting a token.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum TokenError {
     #[error("failed to fetch token: {0}")]
     Api(ApiError),
@@ -60,18 +60,19 @@ pub(crate) async fn get(
     api: &Api,
     pod: &PodRef,
     request: &TokenRequest,
-    known: Option<Token>,
+    validity: Option<Token>,
     token_path: &Path,
     saved: SavedToken,
 ) -> Result<VolumeToken, TokenError> {
-    let from_parts = |(bytes, validity)| VolumeToken { bytes, validity, renewal_error: None };
-    let fetch = || async move { request_token(api, pod, request).await.map(from_parts) };
+    let fetch = || request_token(api, pod, request);
+    let bytes = tokio::fs::read(token_path).await.ok();
+    let in_volume = bytes.zip(validity).map(|(bytes, validity)| VolumeToken::new(bytes, validity));
 
-    let token = match tokio::fs::read(token_path).await.ok().zip(known).map(from_parts) {
+    let token = match in_volume {
         Some(current) if !request.renew && !current.bytes.is_empty() => current,
-        Some(current) => fetch().await.unwrap_or_else(|error| current.not_renewed(&error)),
+        Some(current) => fetch().await.unwrap_or_else(|error| current.not_renewed(error)),
         // If the copy is lost, an empty token serves the pod as well as an expired one: there is no API to use it on.
-        None => match saved.load().or_else(|| known.map(|validity| from_parts((Vec::new(), validity)))) {
+        None => match saved.load().or_else(|| Some(VolumeToken::new(Vec::new(), validity?))) {
             Some(earlier) => fetch_or_restore(fetch, earlier).await?,
             None => fetch().await?,
         },
@@ -79,7 +80,7 @@ pub(crate) async fn get(
 
     let copy = token.clone();
     if let Err(error) = blocking(move || saved.store(&copy)).await {
-        warn!(error, pod = %pod.uid, "cannot save a token for a reboot without quorum");
+        warn!(%error, pod = %pod.uid, "cannot save a token for a reboot without quorum");
     }
     Ok(token)
 }
@@ -98,12 +99,16 @@ where
         }
     };
 
-    timeout(RESTORE_AFTER, response).await.unwrap_or_else(|_| Ok(earlier.not_renewed(&TokenError::Timeout)))
+    timeout(RESTORE_AFTER, response).await.unwrap_or_else(|_| Ok(earlier.not_renewed(TokenError::Timeout)))
 }
 
 impl VolumeToken {
-    fn not_renewed(self, error: &TokenError) -> Self {
-        Self { renewal_error: Some(error.to_string()), ..self }
+    fn new(bytes: Vec<u8>, validity: Token) -> Self {
+        Self { bytes, validity, renewal_error: None }
+    }
+
+    fn not_renewed(self, error: TokenError) -> Self {
+        Self { renewal_error: Some(error), ..self }
     }
 }
 
@@ -111,11 +116,7 @@ impl VolumeToken {
 ///
 /// # Errors
 /// Returns the API error.
-pub(crate) async fn request_token(
-    api: &Api,
-    pod: &PodRef,
-    request: &TokenRequest,
-) -> Result<(Vec<u8>, Token), TokenError> {
+pub(crate) async fn request_token(api: &Api, pod: &PodRef, request: &TokenRequest) -> Result<VolumeToken, TokenError> {
     let audiences: Vec<&str> = request.audience.as_deref().into_iter().collect();
     let body = json!({
         "apiVersion": "authentication.k8s.io/v1",
@@ -126,6 +127,7 @@ pub(crate) async fn request_token(
             "boundObjectRef": { "apiVersion": "v1", "kind": "Pod", "name": pod.name, "uid": pod.uid },
         },
     });
+
     let issued_at = clock::now();
     let response =
         api.create_subresource(&SERVICE_ACCOUNT, &pod.namespace, &request.service_account, "token", &body).await;
@@ -133,7 +135,7 @@ pub(crate) async fn request_token(
 
     let status = api_views::TokenRequest::of(&response).status();
     let expires_at: Timestamp = status.expiration_timestamp().parse().map_err(TokenError::Expiration)?;
-    Ok((status.token().as_bytes().to_vec(), Token { issued_at, expires_at }))
+    Ok(VolumeToken::new(status.token().as_bytes().to_vec(), Token { issued_at, expires_at }))
 }
 
 /// Loads the validity periods of a pod's tokens.
@@ -151,6 +153,7 @@ pub fn save(pod_dir: &Path, tokens: &BTreeMap<String, Token>) -> io::Result<()> 
     if load(pod_dir) == *tokens {
         return Ok(());
     }
+
     let stored: BTreeMap<&str, (Timestamp, Timestamp)> =
         tokens.iter().map(|(key, token)| (key.as_str(), (token.issued_at, token.expires_at))).collect();
     fs::create_dir_all(pod_dir)?;

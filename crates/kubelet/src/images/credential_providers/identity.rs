@@ -64,21 +64,24 @@ impl PullIdentity<'_> {
         if self.service_account.is_empty() {
             return Ok(AccountInfo::NoAccount);
         }
+
         let account = self.api.get(&SERVICE_ACCOUNT, &self.pod.namespace, self.service_account).await;
         let account = account.map_err(|error| io::Error::other(error.to_string()))?;
+
         let mut annotations = BTreeMap::new();
-        let required = attributes.required_service_account_annotation_keys.iter().map(|key| (key, true));
-        let optional = attributes.optional_service_account_annotation_keys.iter().map(|key| (key, false));
-        for (key, is_required) in required.chain(optional) {
-            match meta::annotation(&account, key) {
-                Some(value) => _ = annotations.insert(key.clone(), value.to_owned()),
-                None if is_required => {
-                    let of = format!("{}/{}", self.pod.namespace, self.service_account);
-                    return Err(io::Error::other(format!("ServiceAccount {of} has no annotation {key}")));
-                }
-                None => {}
+        for key in &attributes.required_service_account_annotation_keys {
+            let Some(value) = meta::annotation(&account, key) else {
+                let name = format!("{}/{}", self.pod.namespace, self.service_account);
+                return Err(io::Error::other(format!("ServiceAccount {name} has no annotation {key}")));
+            };
+            annotations.insert(key.clone(), value.to_owned());
+        }
+        for key in &attributes.optional_service_account_annotation_keys {
+            if let Some(value) = meta::annotation(&account, key) {
+                annotations.insert(key.clone(), value.to_owned());
             }
         }
+
         Ok(AccountInfo::Account {
             uid: meta::uid(&account).to_owned(),
             key: format!("{} {annotations:?}", meta::uid(&account)),
@@ -95,7 +98,8 @@ impl PullIdentity<'_> {
             expiration_seconds: TOKEN_SECONDS,
             renew: false,
         };
-        let (token, _) = tokens::request_token(self.api, self.pod, &request).await.map_err(io::Error::other)?;
-        String::from_utf8(token).map_err(io::Error::other)
+
+        let token = tokens::request_token(self.api, self.pod, &request).await.map_err(io::Error::other)?;
+        String::from_utf8(token.bytes).map_err(io::Error::other)
     }
 }

@@ -8,7 +8,7 @@ use super::{Login, Owner};
 
 /// Returns a Secret's credentials for an image, the most specific first.
 pub(crate) fn logins_of(secret: &Secret, reference: &str) -> Result<Vec<Login>, SecretsError> {
-    let data = |key| decoded(secret, key).unwrap_or_default();
+    let data = |key| decoded(secret.as_value(), key).unwrap_or_default();
     let mut parsed = PullSecrets::default();
     match secret.type_() {
         "kubernetes.io/dockercfg" => parsed.add_legacy(&data(".dockercfg"))?,

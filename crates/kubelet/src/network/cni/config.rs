@@ -5,12 +5,15 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use api::meta;
-use api::quantity::Quantity;
+use api::quantity::{Quantity, QuantityError};
 use api_json::{Value, json};
+use api_views::Pod;
 use serde::{Deserialize, Serialize};
 
+use super::CniError;
+
 /// The type of Mesh's plugin, and the name of its network.
-pub(super) const OWN: &str = "mesh";
+pub(super) const MESH_PLUGIN: &str = "mesh";
 
 /// The version of the specification that Mesh's list uses.
 pub(super) const VERSION: &str = "1.0.0";
@@ -18,10 +21,25 @@ pub(super) const VERSION: &str = "1.0.0";
 const LIST: &str = "10-mesh.conflist";
 
 /// A list is used only if it starts with one of these. Any other is another pod network's, such as a former flannel's.
-const FIRST_PLUGINS: [&str; 3] = [OWN, "multus", "multus-shim"];
+const FIRST_PLUGINS: [&str; 3] = [MESH_PLUGIN, "multus", "multus-shim"];
 
 /// The burst that the kubelet requests with a bandwidth limit, in bits.
 const BURST: i32 = i32::MAX;
+
+/// Why a configuration list cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("its first plugin must be of type mesh")]
+    NoMeshPlugin,
+    #[error("a plugin has no type")]
+    MissingType,
+    #[error("the pod's annotation {annotation}: {cause}")]
+    Bandwidth { annotation: String, cause: QuantityError },
+}
 
 /// A node's CNI settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +64,11 @@ pub(super) fn install(settings: &CniSettings, records: &Path) -> io::Result<()> 
     if !settings.chaining {
         return Ok(());
     }
-    [&settings.conf_dir, &settings.bin_dir, records].into_iter().try_for_each(fs::create_dir_all)?;
+
+    for dir in [&settings.conf_dir, &settings.bin_dir, records] {
+        fs::create_dir_all(dir)?;
+    }
+
     let quoted = records.to_string_lossy().replace('\'', r"'\''");
     let script = format!(
         r#"#!/bin/sh
@@ -61,13 +83,14 @@ VERSION) echo '{{"cniVersion":"{VERSION}","supportedVersions":["{VERSION}"]}}' ;
 esac
 "#
     );
-    let list = json!({ "cniVersion": VERSION, "name": OWN, "plugins": [{ "type": OWN }] });
-    replace(&settings.bin_dir.join(OWN), &script, 0o755)?;
-    if settings.conf_dir.join(LIST).exists() {
-        Ok(())
-    } else {
-        replace(&settings.conf_dir.join(LIST), &format!("{list:#}\n"), 0o644)
+    replace(&settings.bin_dir.join(MESH_PLUGIN), &script, 0o755)?;
+
+    let list_path = settings.conf_dir.join(LIST);
+    if list_path.exists() {
+        return Ok(());
     }
+    let list = json!({ "cniVersion": VERSION, "name": MESH_PLUGIN, "plugins": [{ "type": MESH_PLUGIN }] });
+    replace(&list_path, &format!("{list:#}\n"), 0o644)
 }
 
 fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
@@ -79,51 +102,81 @@ fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
 
 /// Returns the configuration of each plugin for a pod, from the first usable list. An invalid file is an error, because
 /// skipping it could start a pod outside its service mesh.
-pub(super) fn plugins(settings: &CniSettings, records: &Path, pod: &Value) -> Result<Vec<Value>, String> {
+pub(super) fn plugins(settings: &CniSettings, records: &Path, pod: &Pod) -> Result<Vec<Value>, CniError> {
     if !settings.chaining {
         return Ok(Vec::new());
     }
-    let failed = |path: &Path, why: &dyn std::fmt::Display| format!("CNI configuration {}: {why}", path.display());
-    let ready = if settings.conf_dir.join(LIST).exists() { Ok(()) } else { install(settings, records) };
-    let entries =
-        ready.and_then(|()| fs::read_dir(&settings.conf_dir)).map_err(|error| failed(&settings.conf_dir, &error))?;
-    let is_config = |path: &PathBuf| {
-        path.extension().is_some_and(|own| ["conflist", "conf", "json"].iter().any(|known| own == *known))
-    };
-    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(is_config).collect();
-    paths.sort();
+
+    let paths = config_files(settings, records)
+        .map_err(|error| CniError::Config { path: settings.conf_dir.clone(), cause: error.into() })?;
     for path in paths {
-        let bytes = fs::read(&path).map_err(|error| failed(&path, &error))?;
-        let text = api::encoding::decode(&bytes).map_err(|error| failed(&path, &error))?;
-        let list: Value = serde_json::from_str(&text).map_err(|error| failed(&path, &error))?;
-        let plugins = list["plugins"].as_array().map_or(std::slice::from_ref(&list), |plugins| plugins);
-        if plugins.first().is_some_and(|first| FIRST_PLUGINS.iter().any(|known| first["type"] == *known)) {
-            return plugins
-                .iter()
-                .map(|plugin| configure(plugin, &list, pod))
-                .collect::<Result<_, _>>()
-                .map_err(|why| failed(&path, &why));
+        if let Some(plugins) = read_list(&path, pod).map_err(|cause| CniError::Config { path, cause })? {
+            return Ok(plugins);
         }
     }
-    Err(failed(&settings.conf_dir.join(LIST), &"its first plugin must be of type mesh"))
+
+    Err(CniError::Config { path: settings.conf_dir.join(LIST), cause: ConfigError::NoMeshPlugin })
 }
 
-fn configure(plugin: &Value, list: &Value, pod: &Value) -> Result<Value, String> {
-    let mut plugin = Some(plugin).filter(|plugin| plugin["type"].is_string()).ok_or("a plugin has no type")?.clone();
-    (plugin["name"], plugin["cniVersion"]) = (list["name"].clone(), list["cniVersion"].clone());
-    let (mut runtime, mut bandwidth) = (json!({}), json!({}));
-    for direction in ["ingress", "egress"].into_iter().filter(|_| plugin["capabilities"]["bandwidth"] == true) {
-        let name = format!("kubernetes.io/{direction}-bandwidth");
-        let Some(text) = meta::annotation(pod, &name) else { continue };
-        let rate =
-            Quantity::from_json(&text.into()).map_err(|error| format!("the pod's annotation {name}: {error}"))?;
-        (bandwidth[&*format!("{direction}Rate")], bandwidth[&*format!("{direction}Burst")]) =
-            (rate.value().into(), BURST.into());
-        runtime["bandwidth"] = bandwidth.clone();
+/// Returns the configuration files in order of precedence. Installs Mesh's list again if it was removed.
+fn config_files(settings: &CniSettings, records: &Path) -> io::Result<Vec<PathBuf>> {
+    if !settings.conf_dir.join(LIST).exists() {
+        install(settings, records)?;
+    }
+
+    let mut paths: Vec<PathBuf> = fs::read_dir(&settings.conf_dir)?.flatten().map(|entry| entry.path()).collect();
+    paths.retain(|path| matches!(path.extension().unwrap_or_default().to_str(), Some("conflist" | "conf" | "json")));
+    paths.sort();
+    Ok(paths)
+}
+
+/// Returns a list's plugins, configured for a pod, or `None` if the list belongs to another pod network.
+fn read_list(path: &Path, pod: &Pod) -> Result<Option<Vec<Value>>, ConfigError> {
+    let bytes = fs::read(path)?;
+    let text = api::encoding::decode(&bytes).map_err(io::Error::other)?;
+    let list: Value = serde_json::from_str(&text)?;
+
+    // A file without a list configures a single plugin.
+    let plugins = list["plugins"].as_array().map_or(std::slice::from_ref(&list), Vec::as_slice);
+    let first_type = plugins.first().and_then(|plugin| plugin["type"].as_str()).unwrap_or_default();
+    if !FIRST_PLUGINS.contains(&first_type) {
+        return Ok(None);
+    }
+
+    let configured = plugins.iter().map(|plugin| configure(plugin, &list, pod)).collect::<Result<_, _>>()?;
+    Ok(Some(configured))
+}
+
+/// Adds the list's name and version to a plugin's configuration, and the pod's data that its capabilities request.
+fn configure(plugin: &Value, list: &Value, pod: &Pod) -> Result<Value, ConfigError> {
+    if !plugin["type"].is_string() {
+        return Err(ConfigError::MissingType);
+    }
+
+    let mut runtime = json!({});
+    if plugin["capabilities"]["bandwidth"] == true {
+        add_bandwidth_limit(&mut runtime, pod, "ingress")?;
+        add_bandwidth_limit(&mut runtime, pod, "egress")?;
     }
     if plugin["capabilities"]["io.kubernetes.cri.pod-annotations"] == true {
-        runtime["io.kubernetes.cri.pod-annotations"] = pod["metadata"]["annotations"].clone();
+        // Copied as JSON, so that absent annotations stay null.
+        runtime["io.kubernetes.cri.pod-annotations"] = pod.metadata().as_value()["annotations"].clone();
     }
+
+    let mut plugin = plugin.clone();
+    plugin["name"] = list["name"].clone();
+    plugin["cniVersion"] = list["cniVersion"].clone();
     plugin["runtimeConfig"] = runtime;
     Ok(plugin)
+}
+
+fn add_bandwidth_limit(runtime: &mut Value, pod: &Pod, direction: &str) -> Result<(), ConfigError> {
+    let annotation = format!("kubernetes.io/{direction}-bandwidth");
+    let Some(text) = meta::annotation(pod.as_value(), &annotation) else { return Ok(()) };
+    let rate = Quantity::from_json(&text.into()).map_err(|cause| ConfigError::Bandwidth { annotation, cause })?;
+
+    let bandwidth = &mut runtime["bandwidth"];
+    bandwidth[format!("{direction}Rate").as_str()] = rate.value().into();
+    bandwidth[format!("{direction}Burst").as_str()] = BURST.into();
+    Ok(())
 }

@@ -7,14 +7,15 @@ use api::meta;
 use api_common::ApiError;
 use api_common::client::PatchType;
 use api_json::{Value, json};
+use api_views::Node;
 use kubelet_core::node::lease::Schedule;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::debug;
 
+use super::Handles;
 use super::registration::{lease, renewal};
-use crate::context::KubeletContext;
 
 const NAMESPACE: &str = "kube-node-lease";
 
@@ -40,13 +41,13 @@ impl LeaseRenewer {
 
     /// Renews the Lease if it is due, and returns the delay until the next renewal. Returns `None` if renewal fails,
     /// for example without quorum. The Lease then correctly goes stale.
-    pub(super) async fn renew_if_due(&self, kubelet: &KubeletContext, node: &Value) -> Option<Duration> {
+    pub(super) async fn renew_if_due(&self, handles: &Handles, node: &Node) -> Option<Duration> {
         // After a step, the stored time is wrong.
         if self.clock_steps.lock().borrow_and_update().has_changed() {
             self.make_due();
         }
 
-        let configured = kubelet.node_info().config.lease;
+        let configured = handles.node_info.get().config.lease;
         if std::mem::replace(&mut *self.configured.lock(), configured) != configured {
             self.make_due();
         }
@@ -56,8 +57,8 @@ impl LeaseRenewer {
             return Some(remaining);
         }
 
-        let schedule = schedule(kubelet);
-        if let Err(error) = renew(kubelet, node, schedule.lease_duration()).await {
+        let schedule = schedule(handles);
+        if let Err(error) = renew(handles, node, schedule.lease_duration()).await {
             debug!(%error, "cannot renew the node Lease");
             return None;
         }
@@ -69,21 +70,21 @@ impl LeaseRenewer {
 }
 
 /// Returns the schedule for the current settings and cluster size.
-pub(super) fn schedule(kubelet: &KubeletContext) -> Schedule {
-    let nodes = kubelet.membership.borrow().as_ref().map_or(1, |membership| membership.nodes);
-    Schedule::new(kubelet.node_info().config.lease, nodes)
+pub(super) fn schedule(handles: &Handles) -> Schedule {
+    let nodes = handles.membership.borrow().as_ref().map_or(1, |membership| membership.nodes);
+    Schedule::new(handles.node_info.get().config.lease, nodes)
 }
 
-async fn renew(kubelet: &KubeletContext, node: &Value, duration: Duration) -> Result<Value, ApiError> {
-    let spec = renewal(&kubelet.name, duration, clock::now());
-    let annotations = json!({ EXTENDED: kubelet.node_info().config.lease.is_none().to_string() });
+async fn renew(handles: &Handles, node: &Node, duration: Duration) -> Result<Value, ApiError> {
+    let spec = renewal(&handles.name, duration, clock::now());
+    let annotations = json!({ EXTENDED: handles.node_info.get().config.lease.is_none().to_string() });
     let patch = json!({ "metadata": { "annotations": annotations }, "spec": spec });
 
-    match kubelet.api.patch(&LEASE, NAMESPACE, &kubelet.name, "", &patch, PatchType::MergePatch).await {
+    match handles.api.patch(&LEASE, NAMESPACE, &handles.name, "", &patch, PatchType::MergePatch).await {
         Err(error) if error.code() == 404 => {
-            let mut object = lease(&kubelet.name, meta::uid(node), &spec);
+            let mut object = lease(&handles.name, node.metadata().uid(), &spec);
             meta::set(&mut object, "annotations", Some(annotations));
-            kubelet.api.create(&LEASE, NAMESPACE, &object).await
+            handles.api.create(&LEASE, NAMESPACE, &object).await
         }
         result => result,
     }

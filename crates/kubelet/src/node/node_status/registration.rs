@@ -7,13 +7,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use api::kinds::node::{BACKUP_TARGET, CLOUD_PROVIDER, MEMBER_ID};
-use api::kinds::read::{items, text};
 use api::meta;
 use api_json::{Map, Value, json};
+use api_views::Node;
 use ipnet::IpNet;
 use jiff::Timestamp;
 
-use super::super::host_info;
+use crate::node::host_info;
 
 /// The annotation that passes the configured node IPs to the cloud-controller-manager.
 const PROVIDED: &str = "alpha.kubernetes.io/provided-node-ip";
@@ -64,12 +64,20 @@ pub struct CloudSettings {
     pub node_ips: Vec<IpAddr>,
 }
 
-impl CloudSettings {
-    fn annotations(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let ips: Vec<String> = self.node_ips.iter().map(ToString::to_string).collect();
-        let provided = (!ips.is_empty()).then(|| (PROVIDED, ips.join(",")));
-        [(CLOUD_PROVIDER, "external".to_owned())].into_iter().chain(provided).filter(|_| self.is_external)
+/// Returns the annotations that the kubelet owns.
+fn annotations(registration: &Registration) -> BTreeMap<&'static str, String> {
+    let mut annotations = BTreeMap::from([(MEMBER_ID, registration.id.clone())]);
+
+    let cloud = &registration.cloud;
+    if cloud.is_external {
+        annotations.insert(CLOUD_PROVIDER, "external".to_owned());
+        if !cloud.node_ips.is_empty() {
+            let ips: Vec<String> = cloud.node_ips.iter().map(ToString::to_string).collect();
+            annotations.insert(PROVIDED, ips.join(","));
+        }
     }
+
+    annotations
 }
 
 /// Returns the labels that the kubelet owns.
@@ -83,6 +91,7 @@ pub(super) fn labels(name: &str, registration: &Registration) -> BTreeMap<String
     set("kubernetes.io/arch", host_info::architecture());
     set("beta.kubernetes.io/os", "linux");
     set("beta.kubernetes.io/arch", host_info::architecture());
+
     if !registration.zone.is_empty() {
         set(ZONE, &registration.zone);
     }
@@ -92,6 +101,7 @@ pub(super) fn labels(name: &str, registration: &Registration) -> BTreeMap<String
     if registration.is_private {
         set(PRIVATE, "true");
     }
+
     labels
 }
 
@@ -99,14 +109,13 @@ pub(super) fn ranges(registration: &Registration) -> Vec<String> {
     registration.pod_ranges.iter().map(ToString::to_string).collect()
 }
 
-pub(super) fn pod_cidrs(node: &Value) -> Vec<String> {
-    items(node, "/spec/podCIDRs").iter().filter_map(Value::as_str).map(str::to_owned).collect()
+pub(super) fn pod_cidrs(node: &Node) -> Vec<String> {
+    node.spec().pod_cidrs().iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// Builds the Node object for registration.
 pub(super) fn object(name: &str, registration: &Registration) -> Value {
     let cloud = &registration.cloud;
-    let annotations = cloud.annotations().chain([(MEMBER_ID, registration.id.clone())]);
     let mut spec = json!({ "podCIDR": ranges(registration).first(), "podCIDRs": ranges(registration) });
     if cloud.is_external {
         spec["taints"] = json!([{ "key": UNINITIALIZED, "value": "true", "effect": "NoSchedule" }]);
@@ -114,76 +123,95 @@ pub(super) fn object(name: &str, registration: &Registration) -> Value {
     if !cloud.provider_id.is_empty() {
         spec["providerID"] = cloud.provider_id.clone().into();
     }
+
     json!({
         "apiVersion": "v1",
         "kind": "Node",
         "metadata": {
             "name": name,
             "labels": labels(name, registration),
-            "annotations": annotations.collect::<BTreeMap<_, _>>(),
+            "annotations": annotations(registration),
         },
         "spec": spec,
     })
 }
 
 /// Returns a merge patch for the fields that the kubelet owns, or null if nothing differs.
-pub(super) fn node_patch(name: &str, registration: &Registration, node: &Value) -> Value {
-    let desired = labels(name, registration);
-    let is_stale = |key: &&str| !desired.contains_key(*key) && meta::label(node, key).is_some();
-    let stale: Vec<_> = [SITE, PRIVATE].into_iter().filter(is_stale).map(|key| (key.to_owned(), Value::Null)).collect();
-    let labels: Map = desired
-        .into_iter()
-        // An external cloud provider owns the zone label.
-        .filter(|(key, _)| !(registration.cloud.is_external && key == ZONE))
-        .filter(|(key, value)| meta::label(node, key) != Some(value.as_str()))
-        .map(|(key, value)| (key, value.into()))
-        .chain(stale)
-        .collect();
-    let mut patch = Map::new();
-    let mut metadata = Map::new();
+pub(super) fn node_patch(name: &str, registration: &Registration, node: &Node) -> Value {
+    let mut patch = Node::from(Value::Null);
+
+    let labels = labels_patch(name, registration, node);
     if !labels.is_empty() {
-        metadata.insert("labels", labels.into());
+        patch.metadata_mut().set_labels(Value::from(labels));
     }
-    let mut annotations: Map = registration
-        .cloud
-        .annotations()
-        .chain([(MEMBER_ID, registration.id.clone())])
-        .filter(|(key, value)| meta::annotation(node, key) != Some(value.as_str()))
-        .map(|(key, value)| (key.to_owned(), value.into()))
-        .collect();
-    if !registration.cloud.is_external && meta::annotation(node, CLOUD_PROVIDER).is_some() {
-        annotations.insert(CLOUD_PROVIDER, Value::Null);
-    }
+
+    let annotations = annotations_patch(registration, node);
     if !annotations.is_empty() {
-        metadata.insert("annotations", annotations.into());
+        patch.metadata_mut().set_annotations(Value::from(annotations));
     }
-    if !metadata.is_empty() {
-        patch.insert("metadata", metadata.into());
+
+    // Existing CIDRs are immutable, but one can be added for dual-stack.
+    let current = pod_cidrs(node);
+    let desired = ranges(registration);
+    if current.len() < desired.len() && desired.starts_with(&current) {
+        patch.spec_mut().set_pod_cidr(desired.first());
+        patch.spec_mut().set_pod_cidrs(desired);
     }
-    let mut spec = Map::new();
-    let (known, ranges) = (pod_cidrs(node), ranges(registration));
-    // Existing CIDRs are immutable, but a second family can be added for dual-stack.
-    if known.len() < ranges.len() && ranges.starts_with(&known) {
-        spec.insert("podCIDR", json!(ranges.first()));
-        spec.insert("podCIDRs", json!(ranges));
-    }
+
     // `providerID` is immutable once set.
-    if !registration.cloud.provider_id.is_empty() && text(node, "/spec/providerID").is_empty() {
-        spec.insert("providerID", registration.cloud.provider_id.clone().into());
+    let provider_id = &registration.cloud.provider_id;
+    if !provider_id.is_empty() && node.spec().provider_id().is_empty() {
+        patch.spec_mut().set_provider_id(provider_id);
     }
-    if !spec.is_empty() {
-        patch.insert("spec", spec.into());
+
+    patch.into()
+}
+
+fn labels_patch(name: &str, registration: &Registration, node: &Node) -> Map {
+    let mut desired = labels(name, registration);
+    // An external cloud provider owns the zone label.
+    if registration.cloud.is_external {
+        desired.remove(ZONE);
     }
-    if patch.is_empty() { Value::Null } else { patch.into() }
+
+    let mut patch = Map::new();
+    for (key, value) in &desired {
+        if meta::label(node.as_value(), key) != Some(value.as_str()) {
+            patch.insert(key.as_str(), value.as_str().into());
+        }
+    }
+    for key in [SITE, PRIVATE] {
+        if !desired.contains_key(key) && meta::label(node.as_value(), key).is_some() {
+            patch.insert(key, Value::Null);
+        }
+    }
+
+    patch
+}
+
+fn annotations_patch(registration: &Registration, node: &Node) -> Map {
+    let mut patch = Map::new();
+    for (key, value) in annotations(registration) {
+        if meta::annotation(node.as_value(), key) != Some(value.as_str()) {
+            patch.insert(key, value.into());
+        }
+    }
+    if !registration.cloud.is_external && meta::annotation(node.as_value(), CLOUD_PROVIDER).is_some() {
+        patch.insert(CLOUD_PROVIDER, Value::Null);
+    }
+
+    patch
 }
 
 /// Returns the node's addresses. With an external cloud provider, its addresses are kept; until it sets any, the
 /// configured node IPs are used.
-pub(super) fn addresses(name: &str, registration: &Registration, node: &Value) -> Value {
-    let (cloud, current) = (&registration.cloud, items(node, "/status/addresses"));
+pub(super) fn addresses(name: &str, registration: &Registration, node: &Node) -> Value {
+    let cloud = &registration.cloud;
+    let current = node.status().addresses();
     if cloud.is_external && (!current.is_empty() || cloud.node_ips.is_empty()) {
-        return current.to_vec().into();
+        return json!(current);
     }
+
     let internal = registration.addresses.iter().map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
     let external = registration.external_addresses.iter();
     let external = external.map(|ip| json!({ "type": "ExternalIP", "address": ip.to_string() }));
@@ -240,20 +268,20 @@ mod tests {
             (&node["spec"]["providerID"], meta::annotation(&node, PROVIDED)),
             (&json!("c://1"), Some("10.0.0.1"))
         );
-        assert_eq!(addresses("n1", &of_cloud, &node)[0]["address"], "10.0.0.1");
+        assert_eq!(addresses("n1", &of_cloud, Node::of(&node))[0]["address"], "10.0.0.1");
         node["status"]["addresses"] = json!([{ "type": "ExternalIP", "address": "192.0.2.1" }]);
         node["metadata"]["labels"][ZONE] = "eu-1".into();
-        assert_eq!(addresses("n1", &of_cloud, &node), node["status"]["addresses"]);
-        assert_eq!(node_patch("n1", &of_cloud, &node), Value::Null);
+        assert_eq!(addresses("n1", &of_cloud, Node::of(&node)), node["status"]["addresses"]);
+        assert_eq!(node_patch("n1", &of_cloud, Node::of(&node)), Value::Null);
         let found = Registration { cloud: CloudSettings { node_ips: Vec::new(), ..of_cloud.cloud }, ..registration() };
         assert_eq!(
-            addresses("n1", &found, &object("n1", &found)),
+            addresses("n1", &found, Node::of(&object("n1", &found))),
             json!([]),
             "the cloud provider must set the addresses"
         );
         // Without an external cloud provider, the annotation is removed.
         assert_eq!(
-            node_patch("n1", &registration(), &node)["metadata"]["annotations"],
+            node_patch("n1", &registration(), Node::of(&node))["metadata"]["annotations"],
             json!({ CLOUD_PROVIDER: null })
         );
     }
@@ -267,23 +295,23 @@ mod tests {
         assert_eq!(node, object("n1", &registration()));
 
         node["metadata"]["labels"][BACKUP_TARGET] = "false".into();
-        assert_eq!(node_patch("n1", &configured, &node), Value::Null);
+        assert_eq!(node_patch("n1", &configured, Node::of(&node)), Value::Null);
     }
 
     #[test]
     fn keeps_user_labels_and_restores_owned_ones() {
         let mut node = object("n1", &registration());
-        assert_eq!(node_patch("n1", &registration(), &node), Value::Null);
+        assert_eq!(node_patch("n1", &registration(), Node::of(&node)), Value::Null);
         node["metadata"]["labels"]["mine"] = "x".into();
         let both = Registration {
             pod_ranges: vec!["10.42.3.0/24".parse().unwrap(), "fd00:42::/64".parse().unwrap()],
             ..registration()
         };
         let ranges = json!({ "podCIDR": "10.42.3.0/24", "podCIDRs": ["10.42.3.0/24", "fd00:42::/64"] });
-        assert_eq!(node_patch("n1", &both, &node), json!({ "spec": ranges }));
+        assert_eq!(node_patch("n1", &both, Node::of(&node)), json!({ "spec": ranges }));
         node["metadata"]["labels"]["disk"] = "hdd".into();
         node["spec"]["taints"] = json!([{ "key": "a", "effect": "NoSchedule" }]);
-        let patch = node_patch("n1", &registration(), &node);
+        let patch = node_patch("n1", &registration(), Node::of(&node));
         assert_eq!(patch, json!({ "metadata": { "labels": { "disk": "ssd" } } }));
     }
 }

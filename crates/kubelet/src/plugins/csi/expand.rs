@@ -5,17 +5,20 @@
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::meta;
 use api::quantity::{Format, Quantity};
+use api_common::ApiError;
 use api_common::client::PatchType;
 use api_json::{Value, json};
+use api_views::Pod;
 use kubelet_core::event::PodEvent;
 use kubelet_core::volume::Expansion;
 use tonic::{Code, Status};
 use tracing::warn;
 
 use super::wire::{CapacityRange, ExpandRequest, ExpandResponse};
-use super::{Driver, is_final};
-use crate::context::KubeletContext;
-use crate::plugins::grpc::client::format_status;
+use super::{CsiError, Driver, Handles, VolumeKey, is_final};
+
+/// The reason of the Events about a completed expansion.
+const REASON: &str = "FileSystemResizeSuccessful";
 
 /// Billionths per unit.
 const NANOS: i128 = 1_000_000_000;
@@ -28,48 +31,53 @@ const CONDITIONS: [&str; 4] = ["FileSystemResizePending", "Resizing", "Controlle
 /// # Errors
 /// Fails if the call must be retried. A driver that cannot expand a volume in use is called again for the next pod.
 pub(super) async fn expand(
-    kubelet: &KubeletContext,
+    handles: &Handles,
     driver: &Driver,
     mut request: ExpandRequest,
-    (name, pod): (&str, &str),
+    key: &VolumeKey,
     expansion: &Expansion,
-) -> Result<(), String> {
+) -> Result<(), CsiError> {
     if expansion.tracks_status {
-        patch_status(kubelet, expansion, json!({ "allocatedResourceStatuses": { "storage": "NodeResizeInProgress" } }))
-            .await?;
+        let in_progress = json!({ "allocatedResourceStatuses": { "storage": "NodeResizeInProgress" } });
+        patch_status(handles, expansion, in_progress).await?;
     }
+
     request.range = Some(CapacityRange { required: expansion.bytes });
     let expanded: Result<ExpandResponse, Status> = driver.call("/csi.v1.Node/NodeExpandVolume", request).await;
-    let Err(status) = expanded else {
-        let message = format!("MountVolume.NodeExpandVolume succeeded for volume {name:?} {}", kubelet.name);
-        if !expansion.is_reported {
-            let claim = patch_status(kubelet, expansion, finished(expansion.bytes)).await?;
-            kubelet.recorder.object(&claim, "Normal", REASON, &message);
-        }
-        if let Some(pod) = kubelet.pod(pod) {
-            let event = PodEvent { warning: false, reason: REASON, message, field_path: String::new() };
-            kubelet.recorder.pod(&pod, event);
-        }
-        return Ok(());
-    };
-    let why = format!("Expander.NodeExpand failed to expand the volume : {}", format_status(&status));
-    if let Some(patch) = failed(expansion, &status, &why)
-        && let Err(error) = patch_status(kubelet, expansion, patch).await
+    let Err(status) = expanded else { return Ok(report_success(handles, key, expansion).await?) };
+
+    let failure = CsiError::Expand(status.clone());
+    if let Some(patch) = failed(expansion, &status, &failure.to_string())
+        && let Err(error) = patch_status(handles, expansion, patch).await
     {
-        warn!(%error, volume = name, "cannot report the failed expansion on the claim");
+        warn!(%error, volume = key.volume, "cannot report the failed expansion on the claim");
     }
-    if status.code() == Code::FailedPrecondition { Ok(()) } else { Err(why) }
+
+    let is_in_use = status.code() == Code::FailedPrecondition;
+    if is_in_use { Ok(()) } else { Err(failure) }
 }
 
-const REASON: &str = "FileSystemResizeSuccessful";
+async fn report_success(handles: &Handles, key: &VolumeKey, expansion: &Expansion) -> Result<(), ApiError> {
+    let message = format!("MountVolume.NodeExpandVolume succeeded for volume {:?} {}", key.volume, handles.name);
+
+    if !expansion.is_reported {
+        let claim = patch_status(handles, expansion, finished(expansion.bytes)).await?;
+        handles.recorder.object(&claim, "Normal", REASON, &message);
+    }
+
+    if let Some(pod) = handles.pods.desired(&key.pod) {
+        let event = PodEvent { warning: false, reason: REASON, message, field_path: String::new() };
+        handles.recorder.pod(Pod::of(&pod), event);
+    }
+    Ok(())
+}
 
 /// Patches the claim's status.
-async fn patch_status(kubelet: &KubeletContext, expansion: &Expansion, status: Value) -> Result<Value, String> {
-    let ((namespace, name), patch) = (&expansion.claim, json!({ "status": status }));
-    let api = &kubelet.api;
-    let patched =
-        api.patch(&PERSISTENT_VOLUME_CLAIM, namespace, name, "status", &patch, PatchType::StrategicPatch).await;
-    patched.map_err(|error| error.to_string())
+async fn patch_status(handles: &Handles, expansion: &Expansion, status: Value) -> Result<Value, ApiError> {
+    let (namespace, name) = &expansion.claim;
+    let patch = json!({ "status": status });
+
+    handles.api.patch(&PERSISTENT_VOLUME_CLAIM, namespace, name, "status", &patch, PatchType::StrategicPatch).await
 }
 
 fn finished(bytes: i64) -> Value {
@@ -85,10 +93,12 @@ fn failed(expansion: &Expansion, status: &Status, why: &str) -> Option<Value> {
     if !is_final(status) || !expansion.tracks_status {
         return None;
     }
+
     let condition = json!({
         "type": "NodeResizeError", "status": "True", "lastTransitionTime": meta::time(clock::now()),
         "message": format!("failed to expand pvc with {why}"),
     });
+
     let mut patch = json!({ "conditions": [condition] });
     if expansion.is_outdated || [InvalidArgument, NotFound, OutOfRange].contains(&status.code()) {
         patch["allocatedResourceStatuses"] = json!({ "storage": "NodeResizeInfeasible" });

@@ -1,7 +1,7 @@
 //! The `vol_data.json` record next to each CSI volume, with upstream's fields and Mesh's extensions.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::{fs, io};
 
 use kubelet_core::root_dir::{CSI, Root};
@@ -9,8 +9,9 @@ use kubelet_core::volume::CsiVolume;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::Key;
+use super::VolumeKey;
 use crate::pods::checkpoint;
+use crate::volumes::dirs::{if_exists, readable_entries};
 
 const NAME: &str = "vol_data.json";
 
@@ -60,28 +61,27 @@ pub(super) struct Record {
     #[serde(rename = "requiresRepublish", skip_serializing_if = "std::ops::Not::not")]
     pub(super) requires_republish: bool,
     /// The size at the last expansion or mount. Set only for volumes that were expanded or that nodes share.
-    #[serde(rename = "meshBytes", skip_serializing_if = "is_nothing")]
+    #[serde(rename = "meshBytes", skip_serializing_if = "is_zero")]
     pub(super) bytes: i64,
     /// Whether attaching failed because of the node's volume limit.
     #[serde(skip)]
-    pub(super) is_crowded: bool,
+    pub(super) is_over_limit: bool,
     /// Whether the pod no longer has the volume, but unstaging it has failed so far.
     #[serde(skip)]
     pub(super) is_unpublished: bool,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
-fn is_nothing(bytes: &i64) -> bool {
+fn is_zero(bytes: &i64) -> bool {
     *bytes == 0
 }
 
 impl Record {
     /// Creates the record for a pod's volume.
     pub(super) fn of(volume: &CsiVolume, uid: &str, node: &str) -> Self {
-        let handle = match volume.is_ephemeral() {
-            true => format!("csi-{}", hash(&[uid, &volume.name])),
-            false => volume.handle.clone(),
-        };
+        let handle =
+            if volume.is_ephemeral() { format!("csi-{}", hash(&[uid, &volume.name])) } else { volume.handle.clone() };
+
         Self {
             name: volume.name.clone(),
             attachment: String::new(),
@@ -93,7 +93,7 @@ impl Record {
             state: State::Pending,
             requires_republish: false,
             bytes: 0,
-            is_crowded: false,
+            is_over_limit: false,
             is_unpublished: false,
         }
     }
@@ -117,12 +117,14 @@ impl Record {
     /// Removes the record and its empty parent directories. Blocking.
     pub(super) fn remove(&self, root: &Root, uid: &str) -> io::Result<()> {
         let dir = dir(root, uid, &self.name);
-        match fs::remove_file(dir.join(NAME)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
+        if_exists(fs::remove_file(dir.join(NAME)))?;
+
+        let pods_dir = root.join("pods");
+        for ancestor in dir.ancestors() {
+            if ancestor == pods_dir || fs::remove_dir(ancestor).is_err() {
+                break;
+            }
         }
-        let pods = root.join("pods");
-        dir.ancestors().take_while(|one| *one != pods).all(|one| fs::remove_dir(one).is_ok());
         Ok(())
     }
 }
@@ -132,8 +134,8 @@ fn dir(root: &Root, uid: &str, name: &str) -> PathBuf {
 }
 
 /// Returns the name of the volume's VolumeAttachment, as upstream derives it.
-pub(super) fn attachment(of: &Record) -> String {
-    format!("csi-{}", hash(&[&of.handle, &of.driver, &of.node]))
+pub(super) fn attachment(record: &Record) -> String {
+    format!("csi-{}", hash(&[&record.handle, &record.driver, &record.node]))
 }
 
 /// Returns the hex SHA-256 of the concatenated strings, as upstream uses for generated names.
@@ -143,17 +145,20 @@ pub(super) fn hash(texts: &[&str]) -> String {
 }
 
 /// Loads all records. Blocking.
-pub(super) fn load_all(root: &Root) -> BTreeMap<Key, Record> {
-    let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
+pub(super) fn load_all(root: &Root) -> BTreeMap<VolumeKey, Record> {
     let mut records = BTreeMap::new();
-    for pod in entries(&root.join("pods")).take(PODS_MAX) {
+    for pod in readable_entries(&root.join("pods")).take(PODS_MAX) {
         let Ok(uid) = pod.file_name().into_string() else { continue };
-        for volume in entries(&pod.path().join(CSI)) {
-            let read = fs::read(volume.path().join(NAME)).ok().and_then(|text| serde_json::from_slice(&text).ok());
-            let Some(record) = read.filter(|record: &Record| record.state != State::Pending) else { continue };
-            records.insert((uid.clone(), record.name.clone()), record);
+
+        for volume in readable_entries(&pod.path().join(CSI)) {
+            let Ok(json) = fs::read(volume.path().join(NAME)) else { continue };
+            let Ok(record) = serde_json::from_slice::<Record>(&json) else { continue };
+            if record.state != State::Pending {
+                records.insert(VolumeKey { pod: uid.clone(), volume: record.name.clone() }, record);
+            }
         }
     }
+
     records
 }
 
@@ -172,7 +177,10 @@ mod tests {
         let other = dir(&root, "other", "x");
         fs::create_dir_all(&other).unwrap();
         fs::write(other.join(NAME), theirs).unwrap();
-        assert_eq!(load_all(&root), BTreeMap::from([(("u".to_owned(), "pv".to_owned()), record.clone())]));
+        assert_eq!(
+            load_all(&root),
+            BTreeMap::from([(VolumeKey { pod: "u".into(), volume: "pv".into() }, record.clone())])
+        );
         record.remove(&root, "u").unwrap();
         record.remove(&root, "u").unwrap();
         assert!(load_all(&root).is_empty() && other.exists() && !root.join("pods/u").exists());

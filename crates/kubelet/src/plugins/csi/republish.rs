@@ -7,66 +7,81 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_views::Pod;
 use container_runtime::PodRef;
 use kubelet_core::env::Sources;
 use kubelet_core::event::PodEvent;
-use kubelet_core::model::Pod;
+use kubelet_core::model;
 use kubelet_core::volume::{self, Source};
 use tokio::time::sleep;
 
 use super::record::State;
-use super::{Csi, Key};
-use crate::context::KubeletContext;
+use super::{Csi, MountMode, OperationError, VolumeKey};
+use crate::node::node_info::SharedNodeInfo;
+use crate::pods::references::ReferenceCache;
 
 /// The republish interval, about the same as upstream's pod sync period.
 const PERIOD: Duration = Duration::from_secs(60);
 
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) csi: Arc<Csi>,
+    pub(crate) references: Arc<ReferenceCache>,
+    pub(crate) node_info: SharedNodeInfo,
+}
+
 /// Republishes periodically until dropped. Idle while no volume requires it.
-pub async fn run(kubelet: Arc<KubeletContext>) {
-    let mut changed = kubelet.csi.changed.subscribe();
+pub(crate) async fn run(handles: Handles) {
+    let csi = &handles.csi;
+    let mut changed = csi.changes();
     loop {
-        let due = due(&kubelet.csi);
+        let due = due(csi);
         if due.is_empty() {
             if changed.changed().await.is_err() {
                 return;
             }
             continue;
         }
+
         sleep(PERIOD).await;
         for key in due {
-            if let Err(message) = republish(&kubelet, &key).await
-                && let Some(pod) = kubelet.pod(&key.0)
+            if let Err(error) = republish(&handles, &key).await
+                && let Some(pod) = csi.handles.pods.desired(&key.pod)
             {
-                kubelet.recorder.pod(&pod, PodEvent::warning("FailedMount", message));
+                csi.handles.recorder.pod(Pod::of(&pod), PodEvent::warning("FailedMount", error.to_string()));
             }
         }
     }
 }
 
-fn due(csi: &Csi) -> Vec<Key> {
+fn due(csi: &Csi) -> Vec<VolumeKey> {
     let volumes = csi.volumes.lock();
     let due = volumes.iter().filter(|(_, record)| record.requires_republish && record.state == State::Mounted);
     due.map(|(key, _)| key.clone()).collect()
 }
 
-async fn republish(kubelet: &Arc<KubeletContext>, (uid, name): &Key) -> Result<(), String> {
-    let Some(object) = kubelet.pod(uid) else { return Ok(()) };
-    let pod = Pod::read(&object).map_err(|error| error.to_string())?;
+async fn republish(handles: &Handles, key: &VolumeKey) -> Result<(), OperationError> {
+    let csi = &handles.csi;
+    let Some(object) = csi.handles.pods.desired(&key.pod) else { return Ok(()) };
+    let pod = model::Pod::read(Pod::of(&object))?;
     if pod.metadata.deletion_timestamp.is_some() {
         return Ok(());
     }
-    let (references, node) = (kubelet.references.of(&pod), kubelet.node_info());
+
+    let references = handles.references.of(&pod);
+    let node = handles.node_info.get();
     let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
     let pod_ref =
-        PodRef { uid: uid.clone(), namespace: pod.metadata.namespace.clone(), name: pod.metadata.name.clone() };
+        PodRef { uid: key.pod.clone(), namespace: pod.metadata.namespace.clone(), name: pod.metadata.name.clone() };
 
     for spec in &pod.spec.volumes {
         if let Ok(volume) = volume::plan(&sources, spec, &BTreeMap::new(), clock::now())
-            && let Source::Csi(driven) = &volume.source
-            && driven.name == *name
+            && let Source::Csi(csi_volume) = &volume.source
+            && csi_volume.name == key.volume
         {
-            return Csi::mount(kubelet, &pod_ref, &volume, driven, true).await;
+            return csi.mount(&pod_ref, &volume, csi_volume, MountMode::Republish).await;
         }
     }
+
     Ok(())
 }

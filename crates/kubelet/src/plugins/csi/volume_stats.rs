@@ -8,13 +8,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kubelet_core::node::Disk;
+use kubelet_core::node::{Disk, Inodes};
 use tokio::time::timeout;
 
-use super::record::State;
+use super::record::{Record, State};
 use super::wire::{GET_VOLUME_STATS, Usage, VolumeStatsRequest, VolumeStatsResponse};
-use super::{Csi, Key};
-use crate::context::KubeletContext;
+use super::{Csi, VolumeKey};
 
 /// The polling interval, as upstream.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -24,82 +23,97 @@ const BYTES: i32 = 1;
 const INODES: i32 = 2;
 
 /// Stats by volume. `None` if the driver reports none.
-pub(super) type StatsByVolume = BTreeMap<Key, Option<Disk>>;
+pub(super) type StatsByVolume = BTreeMap<VolumeKey, Option<Disk>>;
 
 impl Csi {
     /// Returns the usage of the volume at `path`, from its driver or else from `measure`. Returns `None` for a block
     /// volume whose driver reports no stats.
     pub fn disk(&self, path: &Path, measure: impl FnOnce(&Path) -> Option<Disk>) -> Option<Disk> {
-        let volumes = self.volumes.lock();
-        let its = volumes.iter().find(|((uid, name), one)| self.root.target(uid, name, one.is_device()) == path);
-        let Some((key, is_device)) = its.map(|(key, one)| (key.clone(), one.is_device())) else {
-            drop(volumes);
-            return measure(path);
-        };
-        drop(volumes);
+        let Some((key, record)) = self.volume_at(path) else { return measure(path) };
+
         let reported = self.usage.lock().get(&key).copied().flatten();
-        reported.or_else(|| if is_device { None } else { measure(path) })
+        if reported.is_some() || record.is_device() {
+            return reported;
+        }
+        measure(path)
+    }
+
+    fn volume_at(&self, path: &Path) -> Option<(VolumeKey, Record)> {
+        let volumes = self.volumes.lock();
+        let (key, record) = volumes.iter().find(|(key, record)| self.target(key, record) == path)?;
+        Some((key.clone(), record.clone()))
     }
 
     /// Returns the mounted volumes that have no stats yet, or all of them if `all` is set.
-    fn due(&self, all: bool) -> Vec<Key> {
-        let (volumes, mut usage) = (self.volumes.lock(), self.usage.lock());
+    fn due(&self, all: bool) -> Vec<VolumeKey> {
+        let volumes = self.volumes.lock();
+        let mut usage = self.usage.lock();
         usage.retain(|key, _| volumes.contains_key(key));
-        let mounted = volumes.iter().filter(|(_, one)| one.state == State::Mounted);
+
+        let mounted = volumes.iter().filter(|(_, record)| record.state == State::Mounted);
         mounted.map(|(key, _)| key).filter(|key| all || !usage.contains_key(*key)).cloned().collect()
     }
 }
 
 /// Queries each volume when it is mounted and then periodically, until dropped. Idle while there are no volumes.
-pub async fn run(kubelet: Arc<KubeletContext>) {
-    let mut changed = kubelet.csi.changed.subscribe();
-    let mut all = false;
+pub async fn run(csi: Arc<Csi>) {
+    let mut changed = csi.changes();
+    let mut has_period_passed = false;
+
     loop {
         changed.borrow_and_update();
-        for key in kubelet.csi.due(all) {
-            let reported = timeout(PERIOD, query_stats(&kubelet, &key)).await.ok().flatten();
-            kubelet.csi.usage.lock().insert(key, reported);
+        for key in csi.due(has_period_passed) {
+            let reported = timeout(PERIOD, query_stats(&csi, &key)).await.ok().flatten();
+            csi.usage.lock().insert(key, reported);
         }
-        let next = timeout(if kubelet.csi.usage.lock().is_empty() { Duration::MAX } else { PERIOD }, changed.changed());
-        match next.await {
-            Ok(Err(_)) => return,
-            reported => all = reported.is_err(),
-        }
+
+        let period = if csi.usage.lock().is_empty() { Duration::MAX } else { PERIOD };
+        has_period_passed = match timeout(period, changed.changed()).await {
+            Ok(Ok(())) => false,
+            Ok(Err(_closed)) => return,
+            Err(_elapsed) => true,
+        };
     }
 }
 
-async fn query_stats(kubelet: &KubeletContext, key: &Key) -> Option<Disk> {
-    let csi = &kubelet.csi;
-    let record = csi.volumes.lock().get(key).cloned()?;
+async fn query_stats(csi: &Csi, key: &VolumeKey) -> Option<Disk> {
+    let record = csi.record(key)?;
     let driver = csi.drivers.borrow().get(&record.driver).cloned()?;
     if !driver.capabilities().await.ok()?.contains(&GET_VOLUME_STATS) {
         return None;
     }
-    let target = csi.root.container_path(&csi.root.target(&key.0, &key.1, record.is_device()));
+
+    let target = csi.root.container_path(&csi.target(key, &record));
     let request = VolumeStatsRequest { volume: record.handle, path: target.display().to_string() };
     let reported: VolumeStatsResponse = driver.call("/csi.v1.Node/NodeGetVolumeStats", request).await.ok()?;
     disk(&reported.usage)
 }
 
 fn disk(reported: &[Usage]) -> Option<Disk> {
-    let of = |unit: i32| reported.iter().find(|one| one.unit == unit).map(amounts);
-    let count = |count: i64| u64::try_from(count).ok();
-    let (free, all) = of(BYTES)?;
-    let inodes = of(INODES).filter(|(_, all)| *all > 0);
-    Some(Disk {
-        bytes: all,
-        bytes_free: free,
-        inodes: inodes.and_then(|(free, all)| Some((count(free)?, count(all)?))),
-    })
+    let bytes = amounts(reported, BYTES)?;
+    Some(Disk { bytes: bytes.total, bytes_free: bytes.free, inodes: inodes(reported) })
 }
 
-/// Returns (free, total). For a block device, often only the size is known. Space that the filesystem reserves does not
-/// count toward the total.
-fn amounts(one: &Usage) -> (i64, i64) {
-    match one.used.saturating_add(one.available) {
-        0 => (one.total, one.total),
-        all => (one.available, all),
+fn inodes(reported: &[Usage]) -> Option<Inodes> {
+    let inodes = amounts(reported, INODES).filter(|inodes| inodes.total > 0)?;
+    Some(Inodes { free: inodes.free.try_into().ok()?, total: inodes.total.try_into().ok()? })
+}
+
+struct Amounts {
+    free: i64,
+    total: i64,
+}
+
+fn amounts(reported: &[Usage], unit: i32) -> Option<Amounts> {
+    let usage = reported.iter().find(|usage| usage.unit == unit)?;
+
+    // Space that the filesystem reserves does not count toward the total.
+    let usable = usage.used.saturating_add(usage.available);
+    if usable == 0 {
+        // For a block device, often only the size is known.
+        return Some(Amounts { free: usage.total, total: usage.total });
     }
+    Some(Amounts { free: usage.available, total: usable })
 }
 
 #[cfg(test)]
@@ -113,7 +127,10 @@ mod tests {
             assert_eq!(disk(reported).map(|disk| (disk.bytes, disk.bytes_free, disk.inodes)), expect);
         };
         check(&[], None);
-        check(&[usage(BYTES, 100, 60, 40), usage(INODES, 10, 7, 3)], Some((100, 60, Some((7, 10)))));
+        check(
+            &[usage(BYTES, 100, 60, 40), usage(INODES, 10, 7, 3)],
+            Some((100, 60, Some(Inodes { free: 7, total: 10 }))),
+        );
         check(&[usage(BYTES, 100, 0, 100)], Some((100, 0, None)));
         check(&[usage(BYTES, 100, 55, 40)], Some((95, 55, None)));
         check(&[usage(BYTES, 100, 0, 0)], Some((100, 100, None)));

@@ -4,18 +4,29 @@
 //! See <https://github.com/cncf-tags/container-device-interface/blob/main/SPEC.md>.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use container_runtime::{CdiDevice, CdiMount, ContainerSpec, Hook};
 use serde::Deserialize;
 use tracing::warn;
+
+use crate::volumes::dirs::readable_entries;
 
 /// The spec directories. Later ones take precedence.
 pub(crate) const DIRS: &[&str] = &["/etc/cdi", "/var/run/cdi"];
 
 /// Maximum size of a spec file, in bytes.
 const BYTES_MAX: u64 = 1 << 20;
+
+/// Why a device cannot be given to a container.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum CdiError {
+    #[error("invalid CDI device name {name:?}")]
+    InvalidName { name: String },
+    #[error("unresolvable CDI devices {name}")]
+    Unresolvable { name: String },
+}
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -57,58 +68,83 @@ struct HookEdit {
 ///
 /// # Errors
 /// Fails if no CDI spec describes one of the devices.
-pub(crate) fn inject_devices(names: &BTreeSet<String>, dirs: &[&str], spec: &mut ContainerSpec) -> Result<(), String> {
+pub(crate) fn inject_devices(
+    names: &BTreeSet<String>,
+    dirs: &[&str],
+    spec: &mut ContainerSpec,
+) -> Result<(), CdiError> {
     if names.is_empty() {
         return Ok(());
     }
-    let files: Vec<SpecFile> = dirs.iter().flat_map(|dir| read(Path::new(dir))).collect();
-    let mut used = BTreeSet::new();
+
+    let files: Vec<SpecFile> = dirs.iter().flat_map(|dir| read_dir(Path::new(dir))).collect();
+    let mut used_files = BTreeSet::new();
     for name in names {
-        let (kind, device) = name.split_once('=').ok_or_else(|| format!("invalid CDI device name {name:?}"))?;
-        let of_kind = files.iter().enumerate().rev().filter(|(_, file)| file.kind == kind);
-        let found = of_kind.flat_map(|(at, file)| file.devices.iter().map(move |one| (at, one)));
-        let found = found.into_iter().find(|(_, one)| one.name == device);
-        let (at, found) = found.ok_or_else(|| format!("unresolvable CDI devices {name}"))?;
+        let (file_index, device) = find_device(&files, name)?;
+
         // Apply a file's common edits only once.
-        if used.insert(at) {
-            apply(&files[at].container_edits, spec);
+        if used_files.insert(file_index) {
+            apply(&files[file_index].container_edits, spec);
         }
-        apply(&found.container_edits, spec);
+        apply(&device.container_edits, spec);
     }
+
     Ok(())
 }
 
-fn read(dir: &Path) -> Vec<SpecFile> {
-    let mut paths: Vec<PathBuf> = fs::read_dir(dir).into_iter().flatten().flatten().map(|one| one.path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|end| end == "json" || end == "yaml"));
-    paths.sort();
-    let read = |path: &PathBuf| {
-        let length = fs::metadata(path).map_err(|error| error.to_string())?.len();
-        if length > BYTES_MAX {
-            return Err("the file is too large".to_owned());
+/// Returns the index of the last file that describes a device, and its description there.
+fn find_device<'a>(files: &'a [SpecFile], name: &str) -> Result<(usize, &'a Device), CdiError> {
+    let (kind, short_name) = name.split_once('=').ok_or_else(|| CdiError::InvalidName { name: name.to_owned() })?;
+
+    for (index, file) in files.iter().enumerate().rev() {
+        if file.kind == kind
+            && let Some(device) = file.devices.iter().find(|device| device.name == short_name)
+        {
+            return Ok((index, device));
         }
-        let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
-        serde_saphyr::from_str(&text).map_err(|error| error.to_string())
-    };
-    let read_or_warn = |path: &PathBuf| {
-        read(path).inspect_err(|why| warn!(path = %path.display(), why, "cannot read a CDI spec")).ok()
-    };
-    paths.iter().filter_map(read_or_warn).collect()
+    }
+
+    Err(CdiError::Unresolvable { name: name.to_owned() })
+}
+
+fn read_dir(dir: &Path) -> Vec<SpecFile> {
+    let mut paths: Vec<PathBuf> = readable_entries(dir).map(|entry| entry.path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "json" || extension == "yaml"));
+    paths.sort();
+
+    let mut files = Vec::new();
+    for path in paths {
+        match read_file(&path) {
+            Ok(file) => files.push(file),
+            Err(error) => warn!(path = %path.display(), why = error.to_string(), "cannot read a CDI spec"),
+        }
+    }
+
+    files
+}
+
+fn read_file(path: &Path) -> io::Result<SpecFile> {
+    if fs::metadata(path)?.len() > BYTES_MAX {
+        return Err(io::Error::other("the file is too large"));
+    }
+
+    serde_saphyr::from_str(&fs::read_to_string(path)?).map_err(io::Error::other)
 }
 
 fn apply(edits: &Edits, spec: &mut ContainerSpec) {
-    let env = edits.env.iter().filter_map(|one| one.split_once('='));
+    let env = edits.env.iter().filter_map(|variable| variable.split_once('='));
     spec.env.0.extend(env.map(|(name, value)| (name.to_owned(), value.to_owned())));
 
     spec.cdi_devices.extend_from_slice(&edits.device_nodes);
     spec.cdi_mounts.extend_from_slice(&edits.mounts);
-    spec.hooks.extend(edits.hooks.iter().map(|one| Hook {
-        stage: one.hook_name.clone(),
-        path: one.path.clone(),
-        args: one.args.clone(),
-        env: one.env.clone(),
-        timeout: one.timeout,
+    spec.hooks.extend(edits.hooks.iter().map(|hook| Hook {
+        stage: hook.hook_name.clone(),
+        path: hook.path.clone(),
+        args: hook.args.clone(),
+        env: hook.env.clone(),
+        timeout: hook.timeout,
     }));
+
     let groups = edits.groups.iter().filter(|group| **group != 0);
     spec.security.groups.extend(groups.copied());
 }
@@ -147,7 +183,7 @@ mod tests {
         assert_eq!(spec.cdi_mounts[0].options.as_deref().unwrap(), ["ro", "nosuid", "bind"]);
         assert_eq!((spec.hooks[0].stage.as_str(), spec.hooks[0].args.len()), ("createContainer", 2));
         for unknown in ["example.com/gpu=2", "example.com/nic=0", "nonsense"] {
-            assert!(inject_devices(&names(&[unknown]), &dirs, &mut spec).unwrap_err().contains(unknown));
+            assert!(inject_devices(&names(&[unknown]), &dirs, &mut spec).unwrap_err().to_string().contains(unknown));
         }
     }
 }

@@ -18,11 +18,11 @@ use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 use tracing::warn;
 
-use super::cdi;
 use super::wire::{
     AllocateRequest, AllocateResponse, ContainerPreference, ContainerResponse, Empty, HEALTHY, Ids,
     ListAndWatchResponse, Options, PreferredAllocationRequest,
 };
+use super::{AllocationError, DeviceCount, cdi};
 
 /// The prefix of annotations whose values are CDI device names.
 const CDI_ANNOTATIONS: &str = "cdi.k8s.io/";
@@ -55,10 +55,10 @@ impl Plugin {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Returns the number of devices and the number of healthy ones.
-    pub(super) fn counts(&self) -> (Option<usize>, usize) {
+    pub(super) fn count(&self) -> DeviceCount {
         let devices = self.0.devices.read();
-        (Some(devices.len()), devices.values().filter(|is_healthy| **is_healthy).count())
+        let healthy = devices.values().filter(|is_healthy| **is_healthy).count();
+        DeviceCount { capacity: Some(devices.len()), allocatable: healthy }
     }
 
     /// Returns the IDs of the healthy devices.
@@ -82,7 +82,8 @@ impl Plugin {
     }
 
     pub(super) fn set_devices(&self, listed: ListAndWatchResponse) {
-        *self.0.devices.write() = listed.devices.into_iter().map(|one| (one.id, one.health == HEALTHY)).collect();
+        *self.0.devices.write() =
+            listed.devices.into_iter().map(|device| (device.id, device.health == HEALTHY)).collect();
     }
 
     /// Calls `ListAndWatch`, which streams the device list on every change.
@@ -110,20 +111,19 @@ impl Plugin {
         resource: &str,
         count: usize,
         taken: &BTreeSet<String>,
-    ) -> Result<BTreeSet<String>, String> {
-        let devices = self.0.devices.read().clone();
-        let free = devices.into_iter().filter(|(id, is_healthy)| *is_healthy && !taken.contains(id)).map(|(id, _)| id);
-        let free: BTreeSet<String> = free.collect();
+    ) -> Result<BTreeSet<String>, AllocationError> {
+        let free: BTreeSet<String> = self.healthy().difference(taken).cloned().collect();
         if free.len() < count {
-            return Err(format!(
-                "Allocate failed due to requested number of devices unavailable for {resource}. Requested: {count}, \
-                 Available: {}, which is unexpected",
-                free.len()
-            ));
+            return Err(AllocationError::Unavailable {
+                resource: resource.to_owned(),
+                requested: count,
+                available: free.len(),
+            });
         }
+
         let preferred = if self.0.options.has_preferences { self.prefer(&free, count).await } else { BTreeSet::new() };
-        let rest = free.iter().filter(|id| !preferred.contains(*id)).cloned();
-        Ok(preferred.iter().cloned().chain(rest).take(count).collect())
+        let rest = free.difference(&preferred);
+        Ok(preferred.iter().chain(rest).take(count).cloned().collect())
     }
 
     async fn prefer(&self, free: &BTreeSet<String>, count: usize) -> BTreeSet<String> {
@@ -131,29 +131,34 @@ impl Plugin {
             available: free.iter().cloned().collect(),
             count: i32::try_from(count).unwrap_or(i32::MAX),
         };
-        let response: Result<AllocateRequest, Status> =
-            self.call("GetPreferredAllocation", PreferredAllocationRequest { containers: vec![choice] }).await;
-        let response =
-            response.inspect_err(|error| warn!(%error, "the device plugin's GetPreferredAllocation call failed"));
-        let ids = response.unwrap_or_default().containers.into_iter().flat_map(|one| one.ids);
+        let request = PreferredAllocationRequest { containers: vec![choice] };
+
+        let response: AllocateRequest = match self.call("GetPreferredAllocation", request).await {
+            Ok(response) => response,
+            Err(error) => {
+                warn!(%error, "the device plugin's GetPreferredAllocation call failed");
+                return BTreeSet::new();
+            }
+        };
+
+        let ids = response.containers.into_iter().flat_map(|container| container.ids);
         ids.filter(|id| free.contains(id)).collect()
     }
 
     /// Calls `Allocate` and applies the response to the container spec.
-    pub(super) async fn allocate(&self, ids: &BTreeSet<String>, spec: &mut ContainerSpec) -> Result<(), String> {
-        let rpc_error = |status: Status| {
-            format!(
-                "Allocate failed due to rpc error: code = {:?} desc = {}, which is unexpected",
-                status.code(),
-                status.message()
-            )
-        };
+    pub(super) async fn allocate(
+        &self,
+        ids: &BTreeSet<String>,
+        spec: &mut ContainerSpec,
+    ) -> Result<(), AllocationError> {
         let ids = Ids { ids: ids.iter().cloned().collect() };
         let request = AllocateRequest { containers: vec![ids.clone()] };
-        let response: AllocateResponse = self.call("Allocate", request).await.map_err(rpc_error)?;
+        let response: AllocateResponse = self.call("Allocate", request).await?;
+
         if self.0.options.pre_start_required {
-            let _: Empty = self.call("PreStartContainer", ids).await.map_err(rpc_error)?;
+            let _: Empty = self.call("PreStartContainer", ids).await?;
         }
+
         response.containers.into_iter().try_for_each(|response| apply_response(response, spec))
     }
 }
@@ -163,42 +168,47 @@ fn path(method: &str) -> PathAndQuery {
     PathAndQuery::try_from(format!("/v1beta1.DevicePlugin/{method}")).unwrap_or_else(|_| PathAndQuery::from_static("/"))
 }
 
-fn apply_response(response: ContainerResponse, spec: &mut ContainerSpec) -> Result<(), String> {
+fn apply_response(response: ContainerResponse, spec: &mut ContainerSpec) -> Result<(), AllocationError> {
     let mut env: Vec<(String, String)> = response.env.into_iter().collect();
     env.sort();
     // Variables from the pod spec take precedence.
-    env.retain(|(name, _)| !spec.env.0.iter().any(|(own, _)| own == name));
+    env.retain(|(name, _)| !spec.env.0.iter().any(|(existing, _)| existing == name));
     spec.env.0.extend(env);
-    response.mounts.iter().try_for_each(|one| create_if_missing(Path::new(&one.source)))?;
-    let mounts = response.mounts.into_iter().map(|one| Mount {
-        source: one.source.into(),
-        target: one.target.into(),
-        read_only: one.read_only,
+
+    response.mounts.iter().try_for_each(|mount| create_if_missing(Path::new(&mount.source)))?;
+    let mounts = response.mounts.into_iter().map(|mount| Mount {
+        source: mount.source.into(),
+        target: mount.target.into(),
+        read_only: mount.read_only,
         ..Mount::default()
     });
     // The last mount or device at a path wins, and that must be the pod's own.
     spec.mounts.splice(..0, mounts);
 
-    let devices = response.devices.into_iter().map(|one| HostDevice {
-        source: one.source.into(),
-        target: one.target.into(),
-        access: one.access,
+    let devices = response.devices.into_iter().map(|device| HostDevice {
+        source: device.source.into(),
+        target: device.target.into(),
+        access: device.access,
     });
     spec.devices.splice(..0, devices);
 
-    let annotated = response.annotations.iter().filter(|(name, _)| name.starts_with(CDI_ANNOTATIONS));
-    let annotated = annotated.flat_map(|(_, names)| names.split(',')).map(|name| name.trim().to_owned());
-    let names: BTreeSet<String> = response.cdi.into_iter().map(|one| one.name).chain(annotated).collect();
-    cdi::inject_devices(&names, cdi::DIRS, spec)
+    let mut names: BTreeSet<String> = response.cdi.into_iter().map(|device| device.name).collect();
+    for (key, list) in &response.annotations {
+        if key.starts_with(CDI_ANNOTATIONS) {
+            names.extend(list.split(',').map(|name| name.trim().to_owned()));
+        }
+    }
+    Ok(cdi::inject_devices(&names, cdi::DIRS, spec)?)
 }
 
 /// Creates a mount's missing host path as a directory, as containerd's CRI plugin does.
-fn create_if_missing(path: &Path) -> Result<(), String> {
+fn create_if_missing(path: &Path) -> Result<(), AllocationError> {
     if path.exists() {
         return Ok(());
     }
+
     let created = DirBuilder::new().recursive(true).mode(0o755).create(path);
-    created.map_err(|error| format!("cannot create the device plugin's host path {}: {error}", path.display()))
+    created.map_err(|cause| AllocationError::HostPath { path: path.to_owned(), cause })
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! The registration service for device plugins, on the well-known socket `kubelet.sock`.
 
 use std::path::{Component, Path};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use api::names::qualified_name;
+use hyper::body::Incoming;
 use tonic::Status;
 use tracing::{debug, info, warn};
 
@@ -15,6 +16,17 @@ use crate::plugins::grpc;
 /// The name of the kubelet's socket.
 const SOCKET: &str = "kubelet.sock";
 
+/// Why a registration is rejected.
+#[derive(Debug, thiserror::Error)]
+enum InvalidRegistration {
+    #[error("requested API version {0:?} is not supported by kubelet. Supported version is {VERSION:?}")]
+    Version(String),
+    #[error("the ResourceName {0:?} is invalid")]
+    ResourceName(String),
+    #[error("the endpoint {0:?} must be the name of a socket in the same directory as {SOCKET}")]
+    Endpoint(String),
+}
+
 /// Serves registrations and watches each plugin's devices, until dropped.
 pub async fn serve(devices: Arc<DeviceManager>) {
     // Plugins notice the new socket and register again.
@@ -22,71 +34,75 @@ pub async fn serve(devices: Arc<DeviceManager>) {
         Ok(listener) => listener,
         Err(error) => return warn!(dir = %devices.dir.display(), %error, "cannot listen for device plugins"),
     };
-    let call = move |request: hyper::Request<hyper::body::Incoming>| {
-        let devices = devices.clone();
-        async move {
-            match request.uri().path() {
-                "/v1beta1.Registration/Register" => {
-                    let registered = |registration: RegisterRequest| async move {
-                        register(&devices, registration).map(|()| Empty {}).map_err(Status::invalid_argument)
-                    };
-                    grpc::unary(request, registered).await
-                }
-                _ => grpc::unknown(&request),
-            }
-        }
-    };
-    grpc::serve(listener, call).await;
+
+    grpc::serve(listener, move |request| call(devices.clone(), request)).await;
 }
 
-fn register(devices: &Arc<DeviceManager>, registration: RegisterRequest) -> Result<(), String> {
-    check(&registration)?;
+async fn call(devices: Arc<DeviceManager>, request: hyper::Request<Incoming>) -> hyper::Response<tonic::body::Body> {
+    match request.uri().path() {
+        "/v1beta1.Registration/Register" => {
+            grpc::unary(request, |registration| async move { register(&devices, registration) }).await
+        }
+        _ => grpc::unknown(&request),
+    }
+}
+
+fn register(devices: &Arc<DeviceManager>, registration: RegisterRequest) -> Result<Empty, Status> {
+    check(&registration).map_err(|error| Status::invalid_argument(error.to_string()))?;
+
     let plugin = Plugin::new(devices.dir.join(&registration.endpoint), registration.options.unwrap_or_default());
     info!(resource = registration.resource, "device plugin registered");
     tokio::spawn(watch_plugin(Arc::downgrade(devices), plugin, registration.resource));
-    Ok(())
+    Ok(Empty {})
 }
 
-fn check(registration: &RegisterRequest) -> Result<(), String> {
+fn check(registration: &RegisterRequest) -> Result<(), InvalidRegistration> {
     let RegisterRequest { version, endpoint, resource, .. } = registration;
     if version != VERSION {
-        return Err(format!(
-            "requested API version {version:?} is not supported by kubelet. Supported version is {VERSION:?}"
-        ));
+        return Err(InvalidRegistration::Version(version.clone()));
     }
+
     let is_native = !resource.contains('/') || resource.contains("kubernetes.io/") || resource.starts_with("requests.");
     if is_native || !qualified_name(resource).is_empty() {
-        return Err(format!("the ResourceName {resource:?} is invalid"));
+        return Err(InvalidRegistration::ResourceName(resource.clone()));
     }
+
     let mut parts = Path::new(endpoint).components();
     match (parts.next(), parts.next()) {
         (Some(Component::Normal(_)), None) => Ok(()),
-        _ => Err(format!("the endpoint {endpoint:?} must be the name of a socket in the same directory as {SOCKET}")),
+        _ => Err(InvalidRegistration::Endpoint(endpoint.clone())),
     }
 }
 
 /// Tracks a plugin's devices until the plugin or the kubelet stops.
-async fn watch_plugin(devices: std::sync::Weak<DeviceManager>, plugin: Plugin, resource: String) {
-    let ended = async {
-        let mut updates = plugin.list_and_watch().await?;
-        let mut is_first = true;
-        while let Some(listed) = updates.message().await? {
-            plugin.set_devices(listed);
-            let Some(devices) = devices.upgrade() else { return Ok(()) };
-            match std::mem::take(&mut is_first) {
-                true => devices.offer(&resource, plugin.clone()),
-                false => devices.changed.send_replace(()),
-            }
-        }
-        Ok::<_, Status>(())
-    };
-    if let Err(error) = ended.await {
+async fn watch_plugin(devices: Weak<DeviceManager>, plugin: Plugin, resource: String) {
+    if let Err(error) = read_updates(&devices, &plugin, &resource).await {
         debug!(resource, %error, "the device plugin's stream failed");
     }
+
     info!(resource, "device plugin disconnected");
     if let Some(devices) = devices.upgrade() {
         devices.withdraw(&resource, &plugin);
     }
+}
+
+async fn read_updates(devices: &Weak<DeviceManager>, plugin: &Plugin, resource: &str) -> Result<(), Status> {
+    let mut updates = plugin.list_and_watch().await?;
+    let mut is_offered = false;
+
+    while let Some(listed) = updates.message().await? {
+        plugin.set_devices(listed);
+
+        let Some(devices) = devices.upgrade() else { break };
+        if is_offered {
+            devices.changed.send_replace(());
+        } else {
+            devices.offer(resource, plugin.clone());
+            is_offered = true;
+        }
+    }
+
+    Ok(())
 }
 
 #[cfg(test)]
@@ -99,7 +115,7 @@ mod tests {
             let [version, endpoint, resource] = [version, endpoint, resource].map(str::to_owned);
             let result = check(&RegisterRequest { version, endpoint, resource, options: None });
             assert!(
-                result.err().as_deref().map_or(expect.is_none(), |why| expect.is_some_and(|part| why.contains(part)))
+                result.err().map_or(expect.is_none(), |why| expect.is_some_and(|part| why.to_string().contains(part)))
             );
         };
         check(VERSION, "a.sock", "example.com/gpu", None);

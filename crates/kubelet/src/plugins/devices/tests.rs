@@ -87,11 +87,15 @@ fn container_gets_only_free_devices() {
         ("main".to_owned(), (held(&["2"]), false)),
         ("side".to_owned(), (held(&["3"]), false)),
     ]);
-    let known = NodeAllocations { others: vec![held(&["4"]), held(&["5", "6"])], own };
+    let containers = own
+        .into_iter()
+        .map(|(name, (allocation, is_released))| (name, ContainerAllocation { allocation, is_released }))
+        .collect();
+    let known = NodeAllocations { other_pods: vec![held(&["4"]), held(&["5", "6"])], containers };
     let taken = |container: &str| known.taken(container, "r").into_iter().collect::<Vec<_>>().concat();
     assert_eq!(taken("main"), "3456");
     assert_eq!(taken("new"), "23456");
-    assert_eq!(known.own("main", "r").map(BTreeSet::len), Some(1));
+    assert_eq!(known.of_container("main", "r").map(BTreeSet::len), Some(1));
     assert!(known.taken("main", "other").is_empty());
 }
 
@@ -104,7 +108,7 @@ fn only_a_finished_init_container_releases_its_devices() {
             "containers": [{ "name": "main" }],
         },
     });
-    let pod = Pod::read(&pod).unwrap();
+    let pod = Pod::read(&pod.into()).unwrap();
     let time = jiff::Timestamp::UNIX_EPOCH;
     let exit = observed::Exit { code: Some(0), oom_killed: false, started_at: time, finished_at: time, message: None };
     let exited = ContainerState::Exited(exit);

@@ -2,31 +2,35 @@
 //!
 //! See <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
 
-use api::meta;
-use api_json::Value;
+use api_views::ResourceClaim;
 use tonic::{Status, Streaming};
 
 use super::wire::{Claim, ClaimsRequest, HealthRequest, HealthResponse, PrepareResponse, UnprepareResponse};
-use super::{Device, Record};
-use crate::plugins::grpc::client::{PluginClient, format_status};
+use super::{Device, DraError, Record};
+use crate::plugins::grpc::client::PluginClient;
+use crate::plugins::plugin_watcher::RegistrationError;
 use crate::plugins::plugin_watcher::wire::PluginInfo;
 
-/// The supported API versions in order of preference, each with its service name and two methods.
-const VERSIONS: &[(&str, [&str; 2])] = &[
-    (
-        "v1.DRAPlugin",
-        [
-            "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/NodePrepareResources",
-            "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/NodeUnprepareResources",
-        ],
-    ),
-    (
-        "v1beta1.DRAPlugin",
-        [
-            "/k8s.io.kubelet.pkg.apis.dra.v1beta1.DRAPlugin/NodePrepareResources",
-            "/k8s.io.kubelet.pkg.apis.dra.v1beta1.DRAPlugin/NodeUnprepareResources",
-        ],
-    ),
+/// A version of the DRA API, with the paths of its methods.
+#[derive(Debug)]
+struct ApiVersion {
+    name: &'static str,
+    prepare: &'static str,
+    unprepare: &'static str,
+}
+
+/// The supported versions, in order of preference.
+const VERSIONS: &[ApiVersion] = &[
+    ApiVersion {
+        name: "v1.DRAPlugin",
+        prepare: "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/NodePrepareResources",
+        unprepare: "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/NodeUnprepareResources",
+    },
+    ApiVersion {
+        name: "v1beta1.DRAPlugin",
+        prepare: "/k8s.io.kubelet.pkg.apis.dra.v1beta1.DRAPlugin/NodePrepareResources",
+        unprepare: "/k8s.io.kubelet.pkg.apis.dra.v1beta1.DRAPlugin/NodeUnprepareResources",
+    },
 ];
 
 /// A registered DRA driver.
@@ -35,43 +39,45 @@ pub(super) struct Driver {
     socket: PluginClient,
     /// The endpoint that the driver advertised.
     pub(super) endpoint: String,
-    methods: &'static [&'static str; 2],
+    version: &'static ApiVersion,
 }
 
 impl Driver {
     /// Creates a client. Fails if the driver supports no known API version.
-    pub(super) fn of(socket: PluginClient, info: &PluginInfo) -> Result<Self, String> {
-        let versions = &info.versions;
-        let supported = VERSIONS.iter().find(|(name, _)| versions.iter().any(|version| version == name));
-        let known: Vec<&str> = VERSIONS.iter().map(|(name, _)| *name).collect();
-        let (_, methods) = supported.ok_or_else(|| {
-            format!(
-                "none of the versions specified {versions:?} are supported, the kubelet supports {}",
-                known.join(", ")
-            )
-        })?;
-        Ok(Self { socket, endpoint: info.endpoint.clone(), methods })
+    pub(super) fn of(socket: PluginClient, info: &PluginInfo) -> Result<Self, RegistrationError> {
+        for version in VERSIONS {
+            if info.versions.iter().any(|name| name == version.name) {
+                return Ok(Self { socket, endpoint: info.endpoint.clone(), version });
+            }
+        }
+
+        let supported = VERSIONS.iter().map(|version| version.name).collect();
+        Err(RegistrationError::DraVersion { versions: info.versions.clone(), supported })
     }
 
     /// Calls `NodePrepareResources` for a claim. `name` is the driver's name.
-    pub(super) async fn prepare(&self, name: &str, claim: &Value) -> Result<Vec<Device>, String> {
-        let (uid, of) = (meta::uid(claim), meta::name(claim));
-        let claim_ref = Claim { namespace: meta::namespace(claim).into(), uid: uid.into(), name: of.into() };
-        let response: Result<PrepareResponse, _> =
-            self.socket.call(self.methods[0], ClaimsRequest { claims: vec![claim_ref] }).await;
-        let mut response = response.map_err(|status| format!("NodePrepareResources: {}", format_status(&status)))?;
-        let ready = response.claims.remove(uid).ok_or("NodePrepareResources skipped 1 ResourceClaims")?;
-        if !ready.error.is_empty() {
-            return Err(format!("NodePrepareResources failed for ResourceClaim {of}: {}", ready.error));
+    pub(super) async fn prepare(&self, name: &str, claim: &ResourceClaim) -> Result<Vec<Device>, DraError> {
+        let method = "NodePrepareResources";
+        let metadata = claim.metadata();
+        let claim_ref =
+            Claim { namespace: metadata.namespace().into(), uid: metadata.uid().into(), name: metadata.name().into() };
+
+        let response = self.socket.call(self.version.prepare, ClaimsRequest { claims: vec![claim_ref] }).await;
+        let mut response: PrepareResponse = response.map_err(|status| DraError::Rpc { method, status })?;
+
+        let result = response.claims.remove(metadata.uid()).ok_or(DraError::Skipped { method })?;
+        if !result.error.is_empty() {
+            return Err(DraError::Driver { method, claim: metadata.name().to_owned(), message: result.error });
         }
-        let device = |one: super::wire::Device| Device {
+
+        let devices = result.devices.into_iter().map(|prepared| Device {
             driver: name.to_owned(),
-            pool: one.pool,
-            device: one.device,
-            requests: one.requests,
-            cdi: one.cdi,
-        };
-        Ok(ready.devices.into_iter().map(device).collect())
+            pool: prepared.pool,
+            device: prepared.device,
+            requests: prepared.requests,
+            cdi: prepared.cdi,
+        });
+        Ok(devices.collect())
     }
 
     /// Calls `NodeWatchResources`, which is optional and streams the health of the driver's devices.
@@ -80,15 +86,17 @@ impl Driver {
     }
 
     /// Calls `NodeUnprepareResources` for a claim.
-    pub(super) async fn unprepare(&self, uid: &str, record: &Record) -> Result<(), String> {
+    pub(super) async fn unprepare(&self, uid: &str, record: &Record) -> Result<(), DraError> {
+        let method = "NodeUnprepareResources";
         let claim_ref = Claim { namespace: record.namespace.clone(), uid: uid.into(), name: record.name.clone() };
-        let response: Result<UnprepareResponse, _> =
-            self.socket.call(self.methods[1], ClaimsRequest { claims: vec![claim_ref] }).await;
-        let mut response = response.map_err(|status| format!("NodeUnprepareResources: {}", format_status(&status)))?;
-        let result = response.claims.remove(uid).ok_or("NodeUnprepareResources skipped 1 ResourceClaims")?;
-        match result.error.as_str() {
-            "" => Ok(()),
-            why => Err(format!("NodeUnprepareResources failed for ResourceClaim {}: {why}", record.name)),
+
+        let response = self.socket.call(self.version.unprepare, ClaimsRequest { claims: vec![claim_ref] }).await;
+        let mut response: UnprepareResponse = response.map_err(|status| DraError::Rpc { method, status })?;
+
+        let result = response.claims.remove(uid).ok_or(DraError::Skipped { method })?;
+        if !result.error.is_empty() {
+            return Err(DraError::Driver { method, claim: record.name.clone(), message: result.error });
         }
+        Ok(())
     }
 }

@@ -3,6 +3,7 @@
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#device-health-monitoring>.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -12,10 +13,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 use tracing::debug;
 
-use super::Device;
 use super::driver::Driver;
 use super::wire::{HealthReport, HealthResponse};
-use crate::context::KubeletContext;
+use super::{Device, DraManager};
+use crate::pods::pod_queue::PodQueue;
 
 /// How long a report is valid, unless the driver says otherwise.
 const DEFAULT_VALIDITY: Duration = Duration::from_secs(30);
@@ -29,8 +30,18 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The API's limit for a health message, in bytes.
 const MESSAGE_LIMIT: usize = 1024;
 
-/// One driver's reports and their expiry times, by pool and device.
-type Reports = BTreeMap<(String, String), (DeviceHealth, Instant)>;
+/// Values of the API's `HealthStatus`.
+const HEALTHY: i32 = 1;
+const UNHEALTHY: i32 = 2;
+
+/// One driver's reports, by pool and device.
+type Reports = BTreeMap<(String, String), CachedReport>;
+
+#[derive(Debug)]
+struct CachedReport {
+    health: DeviceHealth,
+    expires_at: Instant,
+}
 
 /// The current reports, by driver.
 #[derive(Debug, Default)]
@@ -38,59 +49,89 @@ pub(super) struct HealthCache(Mutex<BTreeMap<String, Reports>>);
 
 impl HealthCache {
     pub(super) fn get(&self, device: &Device) -> DeviceHealth {
+        let key = (device.pool.clone(), device.device.clone());
+
         let drivers = self.0.lock();
-        let report = drivers.get(&device.driver).and_then(|all| all.get(&(device.pool.clone(), device.device.clone())));
-        report.map_or(DeviceHealth::new("Unknown"), |(health, _)| health.clone())
+        let report = drivers.get(&device.driver).and_then(|reports| reports.get(&key));
+        report.map_or(DeviceHealth::new("Unknown"), |report| report.health.clone())
     }
 
     /// Stores new reports and drops expired ones. Returns whether any device's health changed.
     fn update(&self, driver: &str, reports: Vec<HealthReport>, now: Instant) -> bool {
         let mut drivers = self.0.lock();
-        let known = drivers.entry(driver.to_owned()).or_default();
-        let before = known.len();
-        known.retain(|_, (_, expires)| *expires > now);
-        let mut changed = known.len() != before;
+        let cached = drivers.entry(driver.to_owned()).or_default();
+
+        let before = cached.len();
+        cached.retain(|_, report| report.expires_at > now);
+        let mut changed = cached.len() != before;
+
         for report in reports {
-            let seconds = u64::try_from(report.timeout_seconds).ok().filter(|seconds| *seconds > 0);
-            let validity = seconds.map_or(DEFAULT_VALIDITY, Duration::from_secs).min(MAX_VALIDITY);
-            let (health, id) = (health(&report), report.device.unwrap_or_default());
-            let old = known.insert((id.pool, id.device), (health.clone(), now + validity));
-            changed |= old.is_none_or(|(old, _)| old != health);
+            let health = health(&report);
+            let expires_at = now + validity(&report);
+            let id = report.device.unwrap_or_default();
+
+            let previous = cached.insert((id.pool, id.device), CachedReport { health: health.clone(), expires_at });
+            changed |= previous.is_none_or(|previous| previous.health != health);
         }
+
         changed
     }
 
     fn next_expiry(&self, driver: &str) -> Option<Instant> {
-        self.0.lock().get(driver)?.values().map(|(_, expires)| *expires).min()
+        self.0.lock().get(driver)?.values().map(|report| report.expires_at).min()
     }
 
     /// Drops the reports of the drivers that `keep` rejects. Returns whether there were any.
     fn retain(&self, keep: impl Fn(&str) -> bool) -> bool {
-        self.0.lock().extract_if(.., |driver, _| !keep(driver)).filter(|(_, reports)| !reports.is_empty()).count() > 0
+        let mut drivers = self.0.lock();
+        let had_reports = drivers.iter().any(|(driver, reports)| !keep(driver) && !reports.is_empty());
+
+        drivers.retain(|driver, _| keep(driver));
+        had_reports
+    }
+}
+
+fn validity(report: &HealthReport) -> Duration {
+    match u64::try_from(report.timeout_seconds) {
+        Ok(0) | Err(_) => DEFAULT_VALIDITY,
+        Ok(seconds) => Duration::from_secs(seconds).min(MAX_VALIDITY),
     }
 }
 
 fn health(report: &HealthReport) -> DeviceHealth {
     let status = match report.health {
-        1 => "Healthy",
-        2 => "Unhealthy",
+        HEALTHY => "Healthy",
+        UNHEALTHY => "Unhealthy",
         _ => "Unknown",
     };
-    let message = match report.message.len() > MESSAGE_LIMIT {
-        true => format!("{}...", &report.message[..report.message.floor_char_boundary(MESSAGE_LIMIT - 3)]),
-        false => report.message.clone(),
-    };
+
+    let mut message = report.message.clone();
+    if message.len() > MESSAGE_LIMIT {
+        let ellipsis = "...";
+        message.truncate(message.floor_char_boundary(MESSAGE_LIMIT - ellipsis.len()));
+        message.push_str(ellipsis);
+    }
+
     DeviceHealth { status, message }
 }
 
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) claims: Arc<DraManager>,
+    pub(crate) queue: PodQueue,
+}
+
 /// Follows the newest instance of every registered driver, until dropped.
-pub(crate) async fn follow(kubelet: &KubeletContext) {
-    let mut registered = kubelet.claims.drivers.subscribe();
+pub(crate) async fn follow(handles: Handles) {
+    let mut registered = handles.claims.drivers.subscribe();
     loop {
         let drivers = registered.borrow_and_update().clone();
-        wake_if(kubelet, kubelet.claims.health.retain(|name| drivers.contains_key(name)));
+        if handles.claims.health.retain(|name| drivers.contains_key(name)) {
+            wake_pods(&handles);
+        }
+
         let streams =
-            drivers.iter().filter_map(|(name, instances)| Some(follow_driver(kubelet, name, instances.last()?)));
+            drivers.iter().filter_map(|(name, instances)| Some(follow_driver(&handles, name, instances.last()?)));
         let streams = async {
             join_all(streams).await;
             std::future::pending().await
@@ -103,35 +144,43 @@ pub(crate) async fn follow(kubelet: &KubeletContext) {
 }
 
 /// Returns if the driver does not report health.
-async fn follow_driver(kubelet: &KubeletContext, name: &str, driver: &Driver) {
+async fn follow_driver(handles: &Handles, name: &str, driver: &Driver) {
     loop {
-        let ended = read_stream(kubelet, name, driver).await;
-        wake_if(kubelet, kubelet.claims.health.retain(|other| other != name));
-        match ended {
-            Err(status) if status.code() == Code::Unimplemented => return,
-            ended => debug!(driver = name, error = ?ended.err(), "a DRA driver's health stream ended"),
+        let result = read_stream(handles, name, driver).await;
+        if handles.claims.health.retain(|other| other != name) {
+            wake_pods(handles);
         }
+
+        match result {
+            Err(status) if status.code() == Code::Unimplemented => return,
+            result => debug!(driver = name, error = ?result.err(), "a DRA driver's health stream ended"),
+        }
+
         sleep(RETRY_DELAY).await;
     }
 }
 
-async fn read_stream(kubelet: &KubeletContext, name: &str, driver: &Driver) -> Result<(), Status> {
-    let (cache, mut stream) = (&kubelet.claims.health, driver.watch_health().await?);
+async fn read_stream(handles: &Handles, name: &str, driver: &Driver) -> Result<(), Status> {
+    let cache = &handles.claims.health;
+    let mut stream = driver.watch_health().await?;
+
     loop {
+        // When a report expires, an empty update drops it.
         let expiry = cache.next_expiry(name);
         let response = tokio::select! {
             response = stream.message() => response?,
             () = sleep_until(expiry.unwrap_or_else(Instant::now)), if expiry.is_some() => Some(HealthResponse::default()),
         };
         let Some(response) = response else { return Ok(()) };
-        wake_if(kubelet, cache.update(name, response.devices, Instant::now()));
+
+        if cache.update(name, response.devices, Instant::now()) {
+            wake_pods(handles);
+        }
     }
 }
 
-fn wake_if(kubelet: &KubeletContext, changed: bool) {
-    if changed {
-        kubelet.claims.pods().iter().for_each(|uid| kubelet.wake(uid));
-    }
+fn wake_pods(handles: &Handles) {
+    handles.queue.wake_each(&handles.claims.pods());
 }
 
 #[cfg(test)]

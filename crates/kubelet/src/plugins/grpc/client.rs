@@ -49,6 +49,7 @@ impl PluginClient {
             let codec: ProstCodec<Q, A> = ProstCodec::default();
             Ok(client.unary(Request::new(request), PathAndQuery::from_static(method), codec).await?.into_inner())
         };
+
         timeout(TIMEOUT, exchange).await.map_err(|_| Status::deadline_exceeded("context deadline exceeded"))?
     }
 

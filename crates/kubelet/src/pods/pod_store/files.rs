@@ -14,14 +14,18 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::Checkpoint;
+use super::{Checkpoint, ObjectKey};
 use crate::pods::checkpoint;
+use crate::volumes::dirs::if_exists;
 
 /// The directory of version 2, in the data directory.
 pub(super) const DIR: &str = "last-known";
 
 /// The file of version 1, in the data directory.
 pub(super) const SINGLE_FILE: &str = "pods.sealed";
+
+const SINGLE_FILE_VERSION: u32 = 1;
+const DIR_VERSION: u32 = 2;
 
 /// The extension of the files in [`DIR`]. Others are unfinished writes.
 const EXTENSION: &str = "sealed";
@@ -62,7 +66,7 @@ impl Files {
     /// Returns `None` if there is no checkpoint.
     pub(super) fn read(&mut self) -> io::Result<Option<Checkpoint>> {
         // If both exist, an earlier release wrote the single file after a rollback.
-        if let Some(contents) = if_exists(self.read_file(&self.data_dir.join(SINGLE_FILE), 1))? {
+        if let Some(contents) = if_exists(self.read_file(&self.data_dir.join(SINGLE_FILE), SINGLE_FILE_VERSION))? {
             return Ok(Some(Checkpoint::new(contents.pods, contents.objects)));
         }
         let Some(entries) = if_exists(fs::read_dir(self.data_dir.join(DIR)))? else { return Ok(None) };
@@ -73,7 +77,7 @@ impl Files {
         for entry in entries {
             let path = entry?.path();
             if path.extension().is_some_and(|extension| extension == EXTENSION) {
-                let contents = self.read_file(&path, 2).unwrap_or_else(|error| {
+                let contents = self.read_file(&path, DIR_VERSION).unwrap_or_else(|error| {
                     warn!(path = %path.display(), %error, "cannot read a checkpointed pod or object");
                     is_intact = false;
                     Contents::default()
@@ -88,13 +92,17 @@ impl Files {
 
         let checkpoint = Checkpoint::new(pods, objects);
         self.written = is_intact.then(|| checkpoint.clone());
-        Ok((is_intact || !checkpoint.pods.is_empty()).then_some(checkpoint))
+        if !is_intact && checkpoint.pods.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(checkpoint))
     }
 
     fn read_file(&self, path: &Path, version: u32) -> io::Result<Contents> {
         if fs::metadata(path)?.len() > FILE_LIMIT {
             return Err(io::Error::other("the file is too large"));
         }
+
         let opened = self.key.open(CONTEXT, &fs::read(path)?).map_err(io::Error::other)?;
         match serde_json::from_slice::<Contents>(&opened).map_err(io::Error::other)? {
             contents if contents.version == version => Ok(contents),
@@ -109,49 +117,60 @@ impl Files {
             // read either, it is replaced.
             _ = self.read();
         }
+
         match self.written.take() {
             Some(old) if old == *new => {}
             Some(old) => self.write_changes(&dir, &old, new)?,
-            // The directory appears all at once, because a part of it would read as a node with fewer pods.
-            None => {
-                let partial = dir.with_extension("new");
-                if_exists(fs::remove_dir_all(&partial))?;
-                DirBuilder::new().recursive(true).mode(0o700).create(&partial)?;
-                self.write_changes(&partial, &Checkpoint::default(), new)?;
-                let replaced = dir.with_extension("old");
-                if_exists(fs::remove_dir_all(&replaced))?;
-                if_exists(fs::rename(&dir, &replaced))?;
-                fs::rename(&partial, &dir)?;
-                // Otherwise a power cut could keep the removals and lose the rename.
-                File::open(&self.data_dir)?.sync_all()?;
-                if_exists(fs::remove_dir_all(&replaced))?;
-                if_exists(fs::remove_file(self.data_dir.join(SINGLE_FILE)))?;
-            }
+            None => self.replace_dir(&dir, new)?,
         }
+
         self.written = Some(new.clone());
+        Ok(())
+    }
+
+    /// Writes a new directory that appears all at once, because a part of it would read as a node with fewer pods.
+    fn replace_dir(&self, dir: &Path, new: &Checkpoint) -> io::Result<()> {
+        let partial = dir.with_extension("new");
+        if_exists(fs::remove_dir_all(&partial))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&partial)?;
+        self.write_changes(&partial, &Checkpoint::default(), new)?;
+
+        let replaced = dir.with_extension("old");
+        if_exists(fs::remove_dir_all(&replaced))?;
+        if_exists(fs::rename(dir, &replaced))?;
+        fs::rename(&partial, dir)?;
+
+        // Otherwise a power cut could keep the removals and lose the rename.
+        File::open(&self.data_dir)?.sync_all()?;
+        if_exists(fs::remove_dir_all(&replaced))?;
+        if_exists(fs::remove_file(self.data_dir.join(SINGLE_FILE)))?;
         Ok(())
     }
 
     /// Writes in an order in which every pod on disk has the objects that it references.
     fn write_changes(&self, dir: &Path, old: &Checkpoint, new: &Checkpoint) -> io::Result<()> {
         let pod_path = |uid: &String| path(dir, uid);
-        let object_path =
-            |(kind, namespace, name): &(String, String, String)| path(dir, &format!("{kind}/{namespace}/{name}"));
+        let object_path = |key: &ObjectKey| path(dir, &format!("{}/{}/{}", key.kind, key.namespace, key.name));
+
         concurrently(changed(&old.objects, &new.objects), |(key, object)| {
             self.write_file(&object_path(key), Contents { objects: vec![object.clone()], ..Contents::default() })
         })?;
         concurrently(changed(&old.pods, &new.pods), |(uid, pod)| {
             self.write_file(&pod_path(uid), Contents { pods: vec![pod.clone()], ..Contents::default() })
         })?;
-        let pods = removed(&old.pods, &new.pods).map(pod_path);
-        pods.chain(removed(&old.objects, &new.objects).map(object_path))
-            .try_for_each(|path| if_exists(fs::remove_file(path)).map(drop))?;
+
+        for uid in removed(&old.pods, &new.pods) {
+            if_exists(fs::remove_file(pod_path(uid)))?;
+        }
+        for key in removed(&old.objects, &new.objects) {
+            if_exists(fs::remove_file(object_path(key)))?;
+        }
 
         File::open(dir)?.sync_all()
     }
 
     fn write_file(&self, path: &Path, contents: Contents) -> io::Result<()> {
-        let json = serde_json::to_vec(&Contents { version: 2, ..contents }).map_err(io::Error::other)?;
+        let json = serde_json::to_vec(&Contents { version: DIR_VERSION, ..contents }).map_err(io::Error::other)?;
         let sealed = self.key.seal(CONTEXT, &json, &mut rand::rng());
         checkpoint::write_synced(path, &sealed)
     }
@@ -168,11 +187,18 @@ pub(super) fn concurrently<T: Copy + Sync>(
     if items.len() <= FILES_PER_THREAD {
         return write_all(&items);
     }
+
+    let chunk_size = items.len().div_ceil(THREADS_MAX).max(FILES_PER_THREAD);
     thread::scope(|scope| {
-        let chunks = items.chunks(items.len().div_ceil(THREADS_MAX).max(FILES_PER_THREAD));
-        let threads = chunks.map(|chunk| thread::Builder::new().spawn_scoped(scope, move || write_all(chunk)));
-        let threads = threads.collect::<io::Result<Vec<_>>>()?;
-        threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| io::Error::other("a write panicked"))?)
+        let mut threads = Vec::new();
+        for chunk in items.chunks(chunk_size) {
+            threads.push(thread::Builder::new().spawn_scoped(scope, move || write_all(chunk))?);
+        }
+
+        for thread in threads {
+            thread.join().map_err(|_| io::Error::other("a write panicked"))??;
+        }
+        Ok(())
     })
 }
 
@@ -191,11 +217,4 @@ fn changed<'a, K: Ord>(old: &'a Objects<K>, new: &'a Objects<K>) -> impl Iterato
 
 fn removed<'a, K: Ord>(old: &'a Objects<K>, new: &'a Objects<K>) -> impl Iterator<Item = &'a K> {
     old.keys().filter(|key| !new.contains_key(key))
-}
-
-fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
 }

@@ -34,7 +34,7 @@ async fn new_pod_waits_for_claims_and_old_pod_uses_checkpoint() {
     last_known.save(vec![Arc::new(pod("old"))], known).unwrap();
     let unreachable_api = FakeVoters::new(vec![None]).api();
     let services = Informer::start(unreachable_api.clone(), &api::kinds::service::SERVICE, "", &[]);
-    let watched = ReferenceCache::new(unreachable_api, services, last_known);
+    let watched = ReferenceCache::new(unreachable_api, services, last_known, PodQueue::default());
     let lookup = |uid: &str| {
         let found = watched.of(&api_json::from_value(pod(uid)).unwrap());
         [found.config_maps.get("m"), found.claims.get("c"), found.volumes.get("w")]
@@ -61,10 +61,14 @@ async fn checkpoints_only_services_that_local_pods_need() {
             .await;
     }
     let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
-    let watched = |api: Api| ReferenceCache::new(api.clone(), Informer::start(api, kind, "", &[]), last_known.clone());
+    let watched = |api: Api| {
+        ReferenceCache::new(api.clone(), Informer::start(api, kind, "", &[]), last_known.clone(), PodQueue::default())
+    };
     let (online, pods) = (watched(cluster.local_api()), vec![Arc::new(pod("old"))]);
     online.services().wait_synced().await;
-    last_known.save(pods.clone(), online.objects(&[Arc::new(Pod::read(&pods[0]).unwrap())])).unwrap();
+    last_known
+        .save(pods.clone(), online.objects(&[Arc::new(Pod::read(api_views::Pod::of(&pods[0])).unwrap())]))
+        .unwrap();
     assert_eq!(["n", "n2"].map(|name| last_known.object("Service", name, name).is_some()), [true, false]);
     let offline = watched(FakeVoters::new(vec![None]).api());
     let knows = |uid| {
@@ -80,7 +84,7 @@ async fn a_watch_ends_with_its_last_pod() {
     let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
     let api = FakeVoters::new(vec![None]).api();
     let services = Informer::start(api.clone(), &api::kinds::service::SERVICE, "", &[]);
-    let cache = ReferenceCache::new(api, services, last_known);
+    let cache = ReferenceCache::new(api, services, last_known, PodQueue::default());
     for uid in ["a", "b", "a"] {
         cache.of(&api_json::from_value(pod(uid)).unwrap());
     }
@@ -96,7 +100,7 @@ async fn a_watch_ends_with_its_last_pod() {
 async fn checkpoint_keeps_unfetched_objects_and_known_absences() {
     let mut object = pod("old");
     object["spec"]["runtimeClassName"] = json!("boxed");
-    let parsed = Arc::new(Pod::read(&object).unwrap());
+    let parsed = Arc::new(Pod::read(api_views::Pod::of(&object)).unwrap());
     let saved = vec![
         Arc::new(json!({ "kind": "RuntimeClass", "metadata": { "name": "boxed" } })),
         Arc::new(json!({ "kind": "AbsentConfigMap", "metadata": { "namespace": "n", "name": "m" } })),
@@ -108,7 +112,7 @@ async fn checkpoint_keeps_unfetched_objects_and_known_absences() {
 
     let api = FakeVoters::new(vec![None]).api();
     let services = Informer::start(api.clone(), &api::kinds::service::SERVICE, "", &[]);
-    let cache = ReferenceCache::new(api, services, last_known);
+    let cache = ReferenceCache::new(api, services, last_known, PodQueue::default());
 
     assert!(matches!(cache.of(&parsed).config_maps["m"], Reference::Missing));
     assert!(cache.cached(&RUNTIME_CLASS, "", "boxed").is_some());
