@@ -8,15 +8,16 @@ pub mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::kinds::read::{items, text};
 use api::meta;
 use api_json::{Value, json};
+use api_views::Ingress;
 use jiff::Timestamp;
 
-use crate::certificate::Certificate;
+use crate::certificate::{Certificate, SecretHost};
 use crate::claims::CONFIG_MAP;
 use crate::gateway;
 use crate::source::{Filter, LEVEL, Listener, Match, Name, PathMatch, Protocol, Route, Rule, Source};
+use crate::views::gateway_api::Gateway;
 
 /// Set this annotation to `true` on an Ingress or Gateway to issue the certificates that it refers to.
 pub const ANNOTATION: &str = "kubernetes.io/tls-acme";
@@ -48,46 +49,54 @@ pub type DesiredCertificates = BTreeMap<Name, DesiredCertificate>;
 /// Returns the certificates that an Ingress requests.
 #[must_use]
 pub fn of_ingress(ingress: &Value) -> DesiredCertificates {
-    let ruled = || items(ingress, "/spec/rules").iter().map(|rule| text(rule, "/host").to_owned()).collect();
-    let all = items(ingress, "/spec/tls").iter().map(|tls| {
-        let named: Vec<String> = items(tls, "/hosts").iter().filter_map(Value::as_str).map(str::to_owned).collect();
-        (text(tls, "/secretName"), if named.is_empty() { ruled() } else { named })
-    });
-    desired_certificates(ingress, all)
+    let spec = Ingress::of(ingress).spec();
+    let mut requested = Vec::new();
+    for tls in spec.tls() {
+        let mut hosts: Vec<&str> = tls.hosts().iter().filter_map(Value::as_str).collect();
+        if hosts.is_empty() {
+            hosts.extend(spec.rules().iter().map(|rule| rule.host()));
+        }
+        requested.extend(hosts.into_iter().map(|host| SecretHost { secret: tls.secret_name(), host }));
+    }
+
+    desired_certificates(ingress, requested)
 }
 
 /// Returns the certificates that a Gateway requests, in its own namespace only.
 #[must_use]
 pub fn of_gateway(gateway: &Value) -> DesiredCertificates {
-    desired_certificates(gateway, gateway::own_certificates(gateway))
+    desired_certificates(gateway, gateway::own_certificates(Gateway(gateway)))
 }
 
-fn desired_certificates<'a>(
-    object: &'a Value,
-    all: impl Iterator<Item = (&'a str, Vec<String>)>,
-) -> DesiredCertificates {
+fn desired_certificates(object: &Value, requested: Vec<SecretHost<'_>>) -> DesiredCertificates {
     let mut desired = DesiredCertificates::new();
     if meta::annotation(object, ANNOTATION) != Some("true") || meta::is_being_deleted(object) {
         return desired;
     }
-    for (secret, hosts) in all.filter(|(secret, _)| !secret.is_empty()) {
-        let entry = desired.entry(Name::new(meta::namespace(object), secret)).or_default();
-        entry.hosts.extend(hosts.iter().filter(|host| !host.is_empty()).map(|host| host.to_ascii_lowercase()));
+
+    for SecretHost { secret, host } in requested {
+        if !secret.is_empty() && !host.is_empty() {
+            let entry = desired.entry(Name::new(meta::namespace(object), secret)).or_default();
+            entry.hosts.insert(host.to_ascii_lowercase());
+        }
     }
-    desired.retain(|_, entry| !entry.hosts.is_empty());
+
     let metadata =
         json!({ "name": meta::name(object), "namespace": meta::namespace(object), "uid": meta::uid(object) });
-    let about = json!({ "apiVersion": meta::api_version(object), "kind": meta::kind(object), "metadata": metadata });
-    desired.values_mut().for_each(|entry| entry.requesters = vec![about.clone()]);
+    let requester =
+        json!({ "apiVersion": meta::api_version(object), "kind": meta::kind(object), "metadata": metadata });
+    for entry in desired.values_mut() {
+        entry.requesters = vec![requester.clone()];
+    }
     desired
 }
 
 /// Merges `more` into `all`. A Secret that several objects name covers the hosts of all of them.
 pub fn merge(all: &mut DesiredCertificates, more: DesiredCertificates) {
     for (secret, entry) in more {
-        let known = all.entry(secret).or_default();
-        known.hosts.extend(entry.hosts);
-        known.requesters.extend(entry.requesters);
+        let merged = all.entry(secret).or_default();
+        merged.hosts.extend(entry.hosts);
+        merged.requesters.extend(entry.requesters);
     }
 }
 
@@ -95,19 +104,29 @@ impl DesiredCertificate {
     /// Returns why the certificate cannot be requested, with a suggested fix.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
-        let wildcard = self.hosts.iter().find(|host| host.starts_with('*'));
-        let wildcard = wildcard.map(|host| {
-            format!("wildcard certificates require a DNS-01 challenge, which cert-manager supports ({host})")
-        });
-        let local = self.hosts.iter().find(|host| !host.contains('.') || host.parse::<std::net::IpAddr>().is_ok());
-        let local = local.map(|host| format!("{host} is not a public DNS name: create the Secret yourself"));
-        let many = || {
-            format!("{} hosts exceed the limit of {HOSTS_MAX} per certificate: use several Secrets", self.hosts.len())
-        };
-        let foreign = self.foreign.first().map(|host| {
-            format!("{host} belongs to another namespace: an administrator can share it in ConfigMap kube-system/{CONFIG_MAP}")
-        });
-        wildcard.or(local).or(foreign).or_else(|| (self.hosts.len() > HOSTS_MAX).then(many))
+        if let Some(host) = self.hosts.iter().find(|host| host.starts_with('*')) {
+            return Some(format!(
+                "wildcard certificates require a DNS-01 challenge, which cert-manager supports ({host})"
+            ));
+        }
+
+        let is_local = |host: &&String| !host.contains('.') || host.parse::<std::net::IpAddr>().is_ok();
+        if let Some(host) = self.hosts.iter().find(is_local) {
+            return Some(format!("{host} is not a public DNS name: create the Secret yourself"));
+        }
+
+        if let Some(host) = self.foreign.first() {
+            return Some(format!(
+                "{host} belongs to another namespace: an administrator can share it in ConfigMap \
+                 kube-system/{CONFIG_MAP}"
+            ));
+        }
+
+        let count = self.hosts.len();
+        if count > HOSTS_MAX {
+            return Some(format!("{count} hosts exceed the limit of {HOSTS_MAX} per certificate: use several Secrets"));
+        }
+        None
     }
 }
 
@@ -125,9 +144,9 @@ pub enum Due {
 /// Returns when an existing Secret's certificate is due. It is renewed after two thirds of its lifetime.
 #[must_use]
 pub fn due(secret: &Value, hosts: &BTreeSet<String>, directory: &str, now: Timestamp) -> Due {
-    let Some(known) = meta::annotation(secret, DIRECTORY) else { return Due::Foreign };
+    let Some(issuer) = meta::annotation(secret, DIRECTORY) else { return Due::Foreign };
     let Some(certificate) = Certificate::of_secret(secret) else { return Due::Now };
-    if known != directory || !hosts.is_subset(&certificate.names) {
+    if issuer != directory || !hosts.is_subset(&certificate.names) {
         return Due::Now;
     }
 
@@ -140,12 +159,15 @@ pub fn due(secret: &Value, hosts: &BTreeSet<String>, directory: &str, now: Times
 /// Returns the route that answers challenges for these hosts, or `None` if there are no hosts.
 #[must_use]
 pub fn challenge_source(thumbprint: &str, hosts: BTreeSet<String>) -> Option<Source> {
+    if hosts.is_empty() || thumbprint.is_empty() {
+        return None;
+    }
+
     let matches = vec![Match { path: PathMatch::Regex(CHALLENGE_PATH.into(), false), ..Match::default() }];
     let rule = Rule { matches, filters: vec![Filter::Challenge(thumbprint.to_owned())], ..Rule::default() };
     let route = Route { ports: vec![HTTP], hosts: hosts.into_iter().collect(), rules: vec![rule], ..Route::default() };
     let listener = Listener { port: HTTP, protocol: Protocol::Http, ..Listener::default() };
-    let is_needed = !route.hosts.is_empty() && !thumbprint.is_empty();
-    is_needed.then(|| Source { needs: LEVEL, listeners: vec![listener], routes: vec![route], ..Source::default() })
+    Some(Source { needs: LEVEL, listeners: vec![listener], routes: vec![route], ..Source::default() })
 }
 
 /// The port on which CAs validate HTTP-01 challenges.

@@ -10,6 +10,12 @@ use x509_parser::prelude::GeneralName;
 
 use crate::host::matches_pattern;
 
+/// A host for which an object names a Secret in its own namespace.
+pub(crate) struct SecretHost<'a> {
+    pub(crate) secret: &'a str,
+    pub(crate) host: &'a str,
+}
+
 /// The first certificate of a chain.
 #[derive(Clone, Debug)]
 pub struct Certificate {

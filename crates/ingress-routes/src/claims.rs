@@ -50,6 +50,14 @@ pub struct Grant {
     pub parents: BTreeSet<String>,
 }
 
+/// A claim was denied, because its host belongs to another namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
+#[error("the host belongs to namespace {owner}")]
+pub struct HostTaken {
+    /// That namespace.
+    pub owner: String,
+}
+
 /// Granted claims, by pattern. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger(OrdMap<String, BTreeMap<Claimant, Grant>>);
@@ -105,7 +113,7 @@ impl Ledger {
         claim: &Claim,
         sharing: &Sharing,
         certificate_only: &BTreeSet<&Claim>,
-    ) -> Result<Grant, String> {
+    ) -> Result<Grant, HostTaken> {
         let Claim { host, claimant } = claim;
 
         for (pattern, holders) in host::patterns(host).filter_map(|pattern| self.0.get_key_value(&*pattern)) {
@@ -114,12 +122,12 @@ impl Ledger {
                 continue;
             }
 
-            let own = holders.iter().find(|(holder, _)| holder.namespace == claimant.namespace);
+            let same_namespace = holders.iter().find(|(holder, _)| holder.namespace == claimant.namespace);
             let mut others: BTreeSet<String> = holders.keys().map(|holder| holder.namespace.clone()).collect();
             others.remove(&claimant.namespace);
 
             let is_shared = [pattern, host].iter().any(|shared| sharing.allows(shared, &claimant.namespace));
-            if own.is_none() && !is_shared {
+            if same_namespace.is_none() && !is_shared {
                 let reserves = |holder: &Claimant| {
                     !certificate_only.contains(&Claim { host: pattern.clone(), claimant: holder.clone() })
                 };
@@ -131,14 +139,14 @@ impl Ledger {
                     holders.keys().any(|holder| holder.namespace == *namespace && holder.is_attached_to(claimant))
                 };
                 if let Some(owner) = others.iter().find(|namespace| !consents(namespace)) {
-                    return Err(owner.clone());
+                    return Err(HostTaken { owner: owner.clone() });
                 }
             }
 
             if is_wider {
                 return Ok(Grant { legacy: false, parents: others });
             }
-            return Ok(own.map(|(_, grant)| grant.clone()).unwrap_or_default());
+            return Ok(same_namespace.map(|(_, grant)| grant.clone()).unwrap_or_default());
         }
 
         Ok(Grant::default())
@@ -151,10 +159,13 @@ impl Ledger {
     pub(crate) fn applies<'a>(&'a self, pattern: &str, host: &str) -> impl Fn(Option<&Claimant>) -> bool + use<'a> {
         let mut narrower = host::patterns(host).take_while(|candidate| candidate != pattern);
         let owners = narrower.find_map(|candidate| self.0.get(&candidate));
-        let own = owners.and_then(|_| self.0.get(pattern));
+        let holders = if owners.is_some() { self.0.get(pattern) } else { None };
+
         move |claimant| {
-            let (Some(owners), Some(claimant)) = (owners, claimant) else { return true };
-            let is_legacy = own.and_then(|all| all.get(claimant)).is_some_and(|grant| grant.legacy);
+            let Some(owners) = owners else { return true };
+            let Some(claimant) = claimant else { return true };
+
+            let is_legacy = holders.and_then(|holders| holders.get(claimant)).is_some_and(|grant| grant.legacy);
             owners.iter().any(|(owner, grant)| {
                 owner.namespace == claimant.namespace
                     || (owner.gateway.is_some() && owner.gateway == claimant.gateway)

@@ -78,10 +78,10 @@ impl Classes {
     pub fn new(objects: &[IngressClass], adopted: &BTreeSet<String>) -> Self {
         let mut classes = Self::default();
         for object in objects {
-            let name = meta::name(object);
+            let name = object.metadata().name();
             classes.owners.insert(name.to_owned(), ClassOwner::of(object));
 
-            if let Some(dialect) = meta::annotation(object, RULES_ANNOTATION).and_then(parse_dialect) {
+            if let Some(dialect) = meta::annotation(object.as_value(), RULES_ANNOTATION).and_then(parse_dialect) {
                 classes.dialects.insert(name.to_owned(), dialect);
             }
         }
@@ -121,8 +121,8 @@ impl Classes {
 
     /// Returns a class of Mesh's own on the nodes' addresses, preferably `mesh`.
     fn own_class(&self) -> Option<&str> {
-        let own = self.owners.iter().filter(|(_, owner)| **owner == ClassOwner::Mesh);
-        own.map(|(name, _)| name.as_str()).min_by_key(|name| *name != BUILT_IN_CLASS)
+        let mesh_classes = self.owners.iter().filter(|(_, owner)| **owner == ClassOwner::Mesh);
+        mesh_classes.map(|(name, _)| name.as_str()).min_by_key(|name| *name != BUILT_IN_CLASS)
     }
 
     /// Returns whether a running Traefik with default settings serves an Ingress. Unless the Ingress has the field
@@ -131,7 +131,7 @@ impl Classes {
     pub fn is_for_traefik(&self, ingress: &Ingress) -> bool {
         match ingress.spec().ingress_class_name_opt() {
             Some(class) => self.owner(class) == Some(ClassOwner::Traefik),
-            None => ["", TRAEFIK_CLASS].contains(&ingress::class(ingress)),
+            None => ["", TRAEFIK_CLASS].contains(&ingress::class(ingress.as_value())),
         }
     }
 
@@ -151,7 +151,7 @@ impl Classes {
     /// Returns a warning if no controller serves an Ingress.
     #[must_use]
     pub fn missing_controller(&self, ingress: &Ingress) -> Option<String> {
-        let class = ingress::class(ingress);
+        let class = ingress::class(ingress.as_value());
         let is_served_by_traefik = self.has(ClassOwner::Traefik) && self.is_for_traefik(ingress);
         let is_turned_off = !self.owners.values().any(|owner| owner.is_built_in());
         if self.owner(class).is_some() || is_served_by_traefik || is_turned_off {

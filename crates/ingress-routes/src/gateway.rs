@@ -12,10 +12,10 @@ mod http;
 mod listener;
 mod reference;
 pub mod service;
+mod status;
 
 use std::sync::Arc;
 
-use api::kinds::read::text;
 use api::{condition, meta};
 use api_json::{Value, json};
 pub use class::shares_node_addresses;
@@ -24,6 +24,7 @@ use jiff::Timestamp;
 pub(crate) use listener::own_certificates;
 
 use crate::source::Name;
+use crate::views::gateway_api;
 
 /// The Gateway API group.
 pub const GROUP: &str = "gateway.networking.k8s.io";
@@ -55,13 +56,37 @@ pub struct DesiredStatus {
 /// Returns the name of a Gateway's class.
 #[must_use]
 pub fn class_of(gateway: &Value) -> Name {
-    Name::new("", text(gateway, "/spec/gatewayClassName"))
+    Name::new("", gateway_api::Gateway(gateway).class_name())
+}
+
+/// The reason and message of a condition that is false.
+#[derive(Clone, Debug, PartialEq)]
+struct Fault {
+    reason: &'static str,
+    message: String,
+}
+
+impl Fault {
+    fn new(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into() }
+    }
+}
+
+/// Builds a condition that is true unless there is a fault.
+fn condition_unless(kind: &str, fault: Option<&Fault>, object: &Value) -> Value {
+    match fault {
+        None => condition(kind, true, kind, "", object),
+        Some(fault) => condition(kind, false, fault.reason, &fault.message, object),
+    }
 }
 
 /// Builds a condition for the object's current generation.
 fn condition(kind: &str, is_true: bool, reason: &str, message: &str, object: &Value) -> Value {
     json!({
-        "type": kind, "status": if is_true { "True" } else { "False" }, "reason": reason, "message": message,
+        "type": kind,
+        "status": if is_true { "True" } else { "False" },
+        "reason": reason,
+        "message": message,
         "observedGeneration": meta::generation(object),
     })
 }
@@ -74,21 +99,15 @@ impl DesiredStatus {
         let before = self.object.get("status").cloned().unwrap_or_else(|| json!({}));
         let mut status = self.status.clone();
         merge_conditions(&mut status, &before, now);
-        for (field, key) in [("listeners", "name"), ("parents", "parentRef")] {
-            let known = before.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
-            for one in status.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten() {
-                let own = |other: &&Value| {
-                    other.get(key) == one.get(key) && other.get("controllerName") == one.get("controllerName")
-                };
-                let own = known.iter().find(own).cloned().unwrap_or_default();
-                merge_conditions(one, &own, now);
-            }
-            if field == "parents"
-                && let Some(parents) = status.get_mut(field).and_then(Value::as_array_mut)
-            {
-                parents.extend(known.into_iter().filter(|one| text(one, "/controllerName") != CONTROLLER));
-            }
+        merge_entries(&mut status, &before, "listeners", "name", now);
+        merge_entries(&mut status, &before, "parents", "parentRef", now);
+
+        if let Some(parents) = status.get_mut("parents").and_then(Value::as_array_mut) {
+            let existing = gateway_api::Route(&self.object).parent_statuses();
+            let foreign = existing.into_iter().filter(|parent| parent.controller_name() != CONTROLLER);
+            parents.extend(foreign.map(|parent| parent.0.clone()));
         }
+
         let mut after = before.clone();
         for (field, value) in status.as_object().into_iter().flatten() {
             after[field.as_str()] = value.clone();
@@ -97,12 +116,24 @@ impl DesiredStatus {
     }
 }
 
+/// Merges the conditions of each entry of `list` into those of the previous entry with the same `key` and controller.
+fn merge_entries(status: &mut Value, before: &Value, list: &str, key: &str, now: Timestamp) {
+    let Some(entries) = status.get_mut(list).and_then(Value::as_array_mut) else { return };
+
+    for entry in entries {
+        let is_same = |other: &&Value| other[key] == entry[key] && other["controllerName"] == entry["controllerName"];
+        let previous = before[list].as_array().into_iter().flatten().find(is_same);
+        merge_conditions(entry, previous.unwrap_or(&Value::Null), now);
+    }
+}
+
 /// Merges the conditions of `status` into those of `before`.
 fn merge_conditions(status: &mut Value, before: &Value, now: Timestamp) {
     let Some(new) = status.get_mut("conditions").map(Value::take) else { return };
+
     let mut list = json!({ "conditions": before.get("conditions").cloned().unwrap_or_else(|| json!([])) });
-    for one in new.as_array().into_iter().flatten() {
-        condition::set(&mut list, one.clone(), now);
+    for desired in new.as_array().into_iter().flatten() {
+        condition::set(&mut list, desired.clone(), now);
     }
     status["conditions"] = list["conditions"].take();
 }

@@ -14,12 +14,15 @@ pub fn matches_pattern(pattern: &str, host: &str) -> bool {
 }
 
 /// Returns the patterns that can match a host, most specific first.
+///
+/// For `a.b.test`, they are `a.b.test`, `*.b.test`, `**.b.test`, `**.test` and the empty pattern.
 pub fn patterns(host: &str) -> impl Iterator<Item = String> + '_ {
-    let suffixes = host.match_indices('.').map(|(at, _)| &host[at..]).filter(|suffix| suffix.len() > 1);
-    let wildcards = suffixes.enumerate().flat_map(|(labels, suffix)| {
-        let one = (labels == 0).then(|| format!("*{suffix}"));
-        one.into_iter().chain([format!("**{suffix}")])
+    let suffixes = host.match_indices('.').map(|(dot, _)| &host[dot..]).filter(|suffix| suffix.len() > 1);
+    let wildcards = suffixes.enumerate().flat_map(|(index, suffix)| {
+        let single_label = (index == 0).then(|| format!("*{suffix}"));
+        single_label.into_iter().chain([format!("**{suffix}")])
     });
+
     let exact = (!host.is_empty()).then(|| host.to_owned());
     exact.into_iter().chain(wildcards).chain([String::new()])
 }
@@ -42,7 +45,8 @@ impl<T: Clone> PatternMap<T> {
         }
 
         let key = pattern.trim_start_matches('*');
-        let map = match pattern.len() - key.len() {
+        let asterisks = pattern.len() - key.len();
+        let map = match asterisks {
             0 => &mut self.exact,
             1 => &mut self.one_label,
             _ => &mut self.any_labels,
@@ -55,7 +59,7 @@ impl<T: Clone> PatternMap<T> {
 
     /// Iterates lazily over the values whose patterns match a host, in the order of [`patterns`].
     pub(crate) fn matching<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a T> {
-        let suffixes = || host.match_indices('.').map(|(at, _)| &host[at..]);
+        let suffixes = || host.match_indices('.').map(|(dot, _)| &host[dot..]);
         let keys = std::iter::once((&self.exact, host))
             .chain(suffixes().take(1).map(|suffix| (&self.one_label, suffix)))
             .chain(suffixes().map(|suffix| (&self.any_labels, suffix)));
@@ -73,7 +77,7 @@ pub(crate) fn written(pattern: &str) -> &str {
 #[must_use]
 pub fn of_authority(authority: &str) -> String {
     let host = match authority.strip_prefix('[') {
-        Some(six) => six.split(']').next().unwrap_or_default(),
+        Some(ipv6) => ipv6.split(']').next().unwrap_or_default(),
         None => authority.split(':').next().unwrap_or_default(),
     };
     host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()

@@ -88,20 +88,23 @@ impl Report {
     /// Returns event reasons and messages.
     #[must_use]
     pub fn messages(&self) -> Vec<(&'static str, String)> {
-        let refused = self.worst().filter(|_| self.is_refused()).map(|Problem { annotation, why, effect, .. }| {
+        let mut messages = Vec::new();
+        if self.is_refused()
+            && let Some(Problem { annotation, why, effect, .. }) = self.worst()
+        {
             let paths = if *effect == Effect::BlocksHosts { "all paths of its hosts" } else { "its paths" };
-            ("Refused", format!("not served: annotation {annotation}: {why}; {paths} return 503"))
-        });
-        let mut messages = Vec::from_iter(refused);
+            messages.push(("Refused", format!("not served: annotation {annotation}: {why}; {paths} return 503")));
+        }
 
-        messages.extend(
-            self.invalid_paths.iter().map(|why| ("InvalidPath", format!("{why}; the affected paths return 503"))),
-        );
+        if let Some(why) = &self.invalid_paths {
+            messages.push(("InvalidPath", format!("{why}; the affected paths return 503")));
+        }
         messages.extend(self.invalid_backends.iter().map(|why| ("InvalidBackend", why.clone())));
         if self.ignores_default_backend {
             let message = "as in Traefik, spec.defaultBackend is ignored if there are rules; to serve it, add a path /";
             messages.push(("DefaultBackendIgnored", message.to_owned()));
         }
+
         for Problem { annotation, why, .. } in self.problems.iter().filter(|problem| problem.effect == Effect::Ignored)
         {
             messages.push(("AnnotationsIgnored", format!("annotation {annotation} is ignored: {why}")));
@@ -178,7 +181,7 @@ pub fn read_as(ingress: &Value, dialect: Dialect, settings: &Settings, lookup: L
     middlewares::read(&mut annotations, &mut behaviour, &environment);
     let problems = annotations.finish(&mut behaviour);
 
-    let mut report = Report { class: class(ingress).to_owned(), problems, ..Report::default() };
+    let mut report = Report { class: class(ingress.as_value()).to_owned(), problems, ..Report::default() };
     let services = backends::Services::new(&environment);
     let reader = RuleReader { annotations: &routing, services, behaviour: &mut behaviour, report: &mut report };
     let routes = reader.routes(ingress);
@@ -211,7 +214,7 @@ fn primary_source(
     behaviour: Behaviour,
     effect: Effect,
 ) -> Source {
-    let claimant = Claimant { namespace: meta::namespace(ingress).to_owned(), ..Claimant::default() };
+    let claimant = Claimant { namespace: ingress.metadata().namespace().to_owned(), ..Claimant::default() };
     let mut listeners = routes::listeners(ingress, &claimant);
     let is_served = effect == Effect::Ignored;
 

@@ -31,29 +31,44 @@ impl IngressAddress {
 /// no conflict.
 #[must_use]
 pub fn describe_conflicts(addresses: &[IngressAddress], ports: &[u16]) -> Option<String> {
-    let mut conflicts: BTreeMap<&Name, (BTreeSet<u16>, BTreeSet<&str>)> = BTreeMap::new();
+    let mut conflicts: BTreeMap<&Name, Conflict<'_>> = BTreeMap::new();
     for address in addresses {
         for (port, service) in address.taken.iter().filter(|(port, _)| ports.contains(port)) {
-            let (taken, at) = conflicts.entry(service).or_default();
-            taken.insert(*port);
-            at.insert(&address.ip);
+            let conflict = conflicts.entry(service).or_default();
+            conflict.ports.insert(*port);
+            conflict.ips.insert(&address.ip);
         }
     }
-    let each = conflicts.into_iter().map(|(service, (ports, at))| {
-        let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
-        let more = at.len().saturating_sub(MAX_LISTED);
-        let more = if more == 0 { String::new() } else { format!(" and {more} more") };
-        let at: Vec<&str> = at.into_iter().take(MAX_LISTED).collect();
+    if conflicts.is_empty() {
+        return None;
+    }
+
+    let descriptions: Vec<String> = conflicts.iter().map(|(service, conflict)| conflict.describe(service)).collect();
+    Some(format!(
+        "{}: set pools in ConfigMap kube-system/mesh-load-balancer, so that the Service gets its own address",
+        descriptions.join("; ")
+    ))
+}
+
+/// The ports and addresses that one Service has taken.
+#[derive(Default)]
+struct Conflict<'a> {
+    ports: BTreeSet<u16>,
+    ips: BTreeSet<&'a str>,
+}
+
+impl Conflict<'_> {
+    fn describe(&self, service: &Name) -> String {
+        let ports: Vec<String> = self.ports.iter().map(u16::to_string).collect();
+        let listed: Vec<&str> = self.ips.iter().copied().take(MAX_LISTED).collect();
+        let more = match self.ips.len() - listed.len() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+
         let Name { namespace, name } = service;
-        format!("port {} of {}{more} is used by Service {namespace}/{name}", ports.join(" and "), at.join(", "))
-    });
-    let each: Vec<String> = each.collect();
-    (!each.is_empty()).then(|| {
-        format!(
-            "{}: set pools in ConfigMap kube-system/mesh-load-balancer, so that the Service gets its own address",
-            each.join("; ")
-        )
-    })
+        format!("port {} of {}{more} is used by Service {namespace}/{name}", ports.join(" and "), listed.join(", "))
+    }
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ pub mod source;
 pub mod table;
 mod target;
 pub mod template;
+mod views;
 
 pub use ingress_address::IngressAddress;
 pub use source::{Backend, Listener, Name, Port, Protocol, Route, Rule, Source};

@@ -47,7 +47,8 @@ impl<'a> OpenPaths<'a> {
     #[must_use]
     pub fn find(&self, name: &Name, ingress: &Ingress) -> Option<String> {
         let options = self.sources.get(name).and_then(|source| source.options.as_ref());
-        if handover::protection(ingress).is_none() && !options.is_some_and(|options| options.is_restricted()) {
+        if handover::protection(ingress.as_value()).is_none() && !options.is_some_and(|options| options.is_restricted())
+        {
             return None;
         }
 
@@ -68,10 +69,8 @@ impl Host<'_> {
         let Ok(target) = Target::new(host, path) else { return false };
         let request = RouteRequest { port: HTTPS, target: &target, method: &Method::GET, headers: &HeaderMap::new() };
 
-        let found = self.table.get_or_init(|| self.compile()).find(&request);
-        found.is_some_and(|found| {
-            !found.rule.backends.is_empty() && !found.rule.is_restricted() && found.guards.is_empty()
-        })
+        let Some(route) = self.table.get_or_init(|| self.compile()).find(&request) else { return false };
+        !route.rule.backends.is_empty() && !route.rule.is_restricted() && route.guards.is_empty()
     }
 
     fn compile(&self) -> Table {

@@ -36,6 +36,7 @@ pub fn normalize(path: &str) -> Result<Cow<'_, str>, InvalidTarget> {
     if !path.starts_with('/') {
         return Err(InvalidTarget::Path);
     }
+
     let is_unusual = |pair: &[u8]| matches!(pair, [b'/', b'/' | b'.'] | [_, b'%' | b'\\']);
     if !path.as_bytes().windows(2).any(is_unusual) {
         return Ok(Cow::Borrowed(path));
@@ -90,8 +91,11 @@ fn decode_unreserved(path: &str) -> Result<String, InvalidTarget> {
 /// Splits the text after a percent sign into the escaped byte and the rest.
 fn split_escape(text: &str) -> Option<(u8, &str)> {
     let (digits, rest) = text.split_at_checked(2)?;
-    let byte = u8::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))?;
-    Some((byte, rest))
+    // `from_str_radix` would accept a sign.
+    if digits.starts_with('+') {
+        return None;
+    }
+    Some((u8::from_str_radix(digits, 16).ok()?, rest))
 }
 
 /// Returns the URI to forward after a rule has changed the path. `path` is percent-encoded.

@@ -77,8 +77,8 @@ impl Default for Steps {
 
 impl Regex {
     pub(crate) fn new(text: &str, ignore_case: bool) -> Result<Self, InvalidRegex> {
-        let (prefix, is_literal) = literal_prefix(text);
-        let engine = if is_literal {
+        let prefix = literal_prefix(text);
+        let engine = if prefix.is_whole {
             Engine::Literal
         } else if text.len() > TEXT_BYTES {
             return Err(InvalidRegex::TooLong);
@@ -87,7 +87,7 @@ impl Regex {
         } else {
             Engine::Automaton(compile(text, ignore_case)?)
         };
-        Ok(Self { prefix, ignore_case, engine })
+        Ok(Self { prefix: prefix.text, ignore_case, engine })
     }
 
     /// Returns the memory that it uses beyond its text, in bytes.
@@ -138,9 +138,10 @@ impl Regex {
                 engine.captures(&mut engine.create_cache(), Input::new(text).anchored(Anchored::Yes), &mut captures);
                 captures.iter().map(|span| copy(span.map_or(0..0, |span| span.range()))).collect()
             }
-            Engine::Backtracking(engine) => {
-                engine.groups(text).ok().flatten().into_iter().flatten().map(copy).collect()
-            }
+            Engine::Backtracking(engine) => match engine.groups(text) {
+                Ok(Some(groups)) => groups.map(copy).collect(),
+                Ok(None) | Err(OutOfSteps) => Vec::new(),
+            },
         }
     }
 }
@@ -182,6 +183,7 @@ pub(crate) fn needs_backtracking(text: &str) -> bool {
     if text.len() > TEXT_BYTES {
         return false;
     }
+
     match regex_syntax::ast::parse::Parser::new().parse(text) {
         // The automaton reads the possessive `a++` as `(a+)+`.
         Ok(_) => text
@@ -239,30 +241,42 @@ fn has_flag(text: &str, flag: char) -> bool {
     text.split("(?").skip(1).any(mentions)
 }
 
-/// The text that every match starts with, and whether it is the whole expression.
+/// The text that every match of an expression starts with.
+#[derive(Debug, PartialEq)]
+pub(crate) struct LiteralPrefix {
+    pub(crate) text: String,
+    /// Whether it is the whole expression.
+    pub(crate) is_whole: bool,
+}
+
+/// Returns the literal start of an expression.
 ///
 /// This reads the text rather than a syntax tree, because it must also work for expressions that only nginx can parse.
-pub(crate) fn literal_prefix(text: &str) -> (String, bool) {
+pub(crate) fn literal_prefix(text: &str) -> LiteralPrefix {
+    let partial = |text| LiteralPrefix { text, is_whole: false };
     let mut prefix = String::new();
     if has_flag(text, 'x') || may_alternate(text) {
-        return (prefix, false);
+        return partial(prefix);
     }
+
     let mut chars = text.strip_prefix('^').unwrap_or(text).chars();
     while let Some(c) = chars.next() {
         match c {
             '\\' => match chars.next().filter(|next| next.is_ascii_punctuation() && !matches!(next, '<' | '>')) {
                 Some(escaped) => prefix.push(escaped),
-                None => return (prefix, false),
+                None => return partial(prefix),
             },
             '*' | '+' | '?' | '{' => {
+                // The quantifier applies to the previous character.
                 prefix.pop();
-                return (prefix, false);
+                return partial(prefix);
             }
-            '.' | '(' | ')' | '[' | '^' | '$' => return (prefix, false),
+            '.' | '(' | ')' | '[' | '^' | '$' => return partial(prefix),
             _ => prefix.push(c),
         }
     }
-    (prefix, true)
+
+    LiteralPrefix { text: prefix, is_whole: true }
 }
 
 /// Whether there may be a `|` outside all groups.
@@ -270,6 +284,7 @@ fn may_alternate(text: &str) -> bool {
     let mut depth = 0_usize;
     let mut in_class = false;
     let mut chars = text.chars().peekable();
+
     while let Some(c) = chars.next() {
         match (c, in_class) {
             ('\\', _) => _ = chars.next(),
@@ -277,6 +292,7 @@ fn may_alternate(text: &str) -> bool {
             ('[', true) => return text.contains('|'),
             ('[', false) => {
                 in_class = true;
+                // A `]` at the start of a class is a literal.
                 chars.next_if_eq(&'^');
                 chars.next_if_eq(&']');
             }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::claims::{CONFIG_MAP, Claim, Claimant, Grant, Ledger, Sharing};
+use crate::claims::{CONFIG_MAP, Claim, Claimant, Grant, HostTaken, Ledger, Sharing};
 use crate::classes::is_class_part;
 use crate::classes::shared_ports::Receiver;
 use crate::gateway::Key;
@@ -47,20 +47,23 @@ impl Rejection {
     /// Returns reasons and messages for the object's author.
     #[must_use]
     pub fn messages(&self) -> Vec<(&'static str, String)> {
-        let hosts = self.hosts.first_key_value().map(|(host, owner)| {
+        let mut messages = Vec::new();
+        if let Some((host, owner)) = self.hosts.first_key_value() {
             let more =
                 if self.hosts.len() > 1 { format!(" (and {} more)", self.hosts.len() - 1) } else { String::new() };
-            ("HostnameConflict", conflict(host, owner) + &more)
-        });
-        let budget = self.over_budget.then(|| {
-            let (namespace, total) = (NAMESPACE_BYTES >> 20, TOTAL_BYTES >> 20);
+            messages.push(("HostnameConflict", conflict(host, owner) + &more));
+        }
+
+        if self.over_budget {
+            let namespace = NAMESPACE_BYTES >> 20;
+            let total = TOTAL_BYTES >> 20;
             let message = format!(
                 "rules with regular expressions return 503: older objects use this namespace's memory for them \
                  ({namespace} MiB at most, of {total} MiB in the cluster)"
             );
-            ("RegexLimitExceeded", message)
-        });
-        hosts.into_iter().chain(budget).collect()
+            messages.push(("RegexLimitExceeded", message));
+        }
+        messages
     }
 }
 
@@ -104,7 +107,7 @@ struct Object {
 #[derive(Debug, Default, PartialEq)]
 struct Decision {
     /// For each claim, in order: its terms, or the namespace that owns the host.
-    claims: Vec<Result<Grant, String>>,
+    claims: Vec<Result<Grant, HostTaken>>,
     over_budget: bool,
 }
 
@@ -149,7 +152,9 @@ impl Registry {
 
     /// Sets the hosts that an administrator shares, and whether ownership is enforced yet. If it is not, every claim is granted.
     pub fn set_policy(&mut self, sharing: Sharing, enforced: bool) {
-        (self.sharing, self.enforced, self.dirty) = (sharing, enforced, true);
+        self.sharing = sharing;
+        self.enforced = enforced;
+        self.dirty = true;
     }
 
     /// Makes all pending decisions. Returns the objects for which [`Self::allowed`] may have changed.
@@ -157,9 +162,11 @@ impl Registry {
         if std::mem::take(&mut self.dirty) {
             let denied = self.decide_claims();
             let over_budget = self.over_budget();
+
             for (key, object) in &mut self.objects {
-                let outcome = |claim: &Claim| {
-                    self.granted.get(claim).cloned().ok_or_else(|| denied.get(claim).cloned().unwrap_or_default())
+                let outcome = |claim: &Claim| match self.granted.get(claim) {
+                    Some(grant) => Ok(grant.clone()),
+                    None => Err(denied.get(claim).cloned().unwrap_or_default()),
                 };
                 let claims = object.claims.keys().map(outcome).collect();
                 let decision = Decision { claims, over_budget: over_budget.contains(key) };
@@ -169,16 +176,17 @@ impl Registry {
                 }
             }
         }
+
         std::mem::take(&mut self.changed)
     }
 
     /// Decides the claims that are not stored, oldest first. Returns the denied ones with the owners of their hosts.
-    fn decide_claims(&mut self) -> BTreeMap<Claim, String> {
-        let all = || self.objects.values().flat_map(|object| &object.claims);
-        let used: BTreeSet<&Claim> = all().map(|(claim, _)| claim).collect();
+    fn decide_claims(&mut self) -> BTreeMap<Claim, HostTaken> {
+        let all_claims = || self.objects.values().flat_map(|object| &object.claims);
+        let used: BTreeSet<&Claim> = all_claims().map(|(claim, _)| claim).collect();
         self.unused = self.stored.claims().filter(|claim| !used.contains(claim)).collect();
 
-        let mut pending: Vec<_> = all().filter(|(claim, _)| self.stored.get(claim).is_none()).collect();
+        let mut pending: Vec<_> = all_claims().filter(|(claim, _)| self.stored.get(claim).is_none()).collect();
         pending.sort_by_key(|(claim, since)| (**since, !claim.claimant.listener));
 
         let certificate_only = self.certificate_only();
@@ -200,7 +208,7 @@ impl Registry {
                     granted.insert(claim.clone(), grant.clone());
                     unstored.push((claim.clone(), grant));
                 }
-                Err(owner) => _ = denied.insert(claim.clone(), owner),
+                Err(taken) => _ = denied.insert(claim.clone(), taken),
             }
         }
 
@@ -224,6 +232,7 @@ impl Registry {
     fn over_budget(&self) -> BTreeSet<Key> {
         let mut users: Vec<_> = self.objects.iter().filter(|(_, object)| object.source.regex_bytes > 0).collect();
         users.sort_by_key(|(_, object)| object.source.created.as_str());
+
         let users =
             users.into_iter().map(|(key, object)| (key, key.name.namespace.as_str(), object.source.regex_bytes));
         budget::over_budget(&users.collect::<Vec<_>>()).into_iter().cloned().collect()
@@ -239,14 +248,16 @@ impl Registry {
         for (claim, outcome) in claims.keys().zip(&decision.claims) {
             match outcome {
                 Ok(grant) => source.claims.push((claim.clone(), grant.clone())),
-                Err(owner) => _ = denied.insert((claim.host.as_str(), &claim.claimant), owner),
+                Err(HostTaken { owner }) => _ = denied.insert((claim.host.as_str(), &claim.claimant), owner),
             }
         }
 
         let mut rejection = Rejection { over_budget: decision.over_budget, ..Rejection::default() };
         let mut is_granted = |host: &str, claimant: Option<&Claimant>| {
-            let owner = claimant.and_then(|claimant| denied.get(&(host, claimant)).map(|owner| (*owner).clone()));
-            owner.map(|owner| rejection.hosts.insert(host.to_owned(), owner)).is_none()
+            let Some(claimant) = claimant else { return true };
+            let Some(&owner) = denied.get(&(host, claimant)) else { return true };
+            rejection.hosts.insert(host.to_owned(), owner.clone());
+            false
         };
         let mut remove_denied = |listeners: &mut Vec<Listener>, routes: &mut Vec<Route>| {
             for claim in certificate_only.iter().filter(|claim| denied.contains_key(&(&*claim.host, &claim.claimant))) {

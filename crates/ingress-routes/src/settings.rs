@@ -12,6 +12,27 @@ use crate::claims::Sharing;
 use crate::classes::shared_ports::SharedPorts;
 use crate::classes::{ADOPTED, Classes};
 
+/// What is wrong with a setting. The message follows the setting's key.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum SettingError {
+    #[error(
+        "unknown key (expected access-log, adopt-classes, cross-namespace-backends, external-backends, \
+         proxy-protocol, share-ports, shared-hosts or trusted-proxies)"
+    )]
+    UnknownKey,
+    #[error("must be true or false")]
+    Boolean,
+    #[error("{0:?} names no addresses")]
+    NoAddresses(String),
+    #[error("{0:?} is not an IP address or CIDR")]
+    Address(String),
+    #[error("requires trusted-proxies, the addresses that send it")]
+    NoTrustedProxies,
+    #[error("{0:?} must be HOST: NAMESPACE")]
+    SharedHost(String),
+}
+
 /// The settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
@@ -68,46 +89,41 @@ impl Default for Settings {
 impl Settings {
     /// Parses the ConfigMap. Also returns each invalid key with the reason. Such a key keeps its default.
     #[must_use]
-    pub fn read(config_map: &Value) -> (Self, Vec<(String, String)>) {
+    pub fn read(config_map: &Value) -> (Self, Vec<(String, SettingError)>) {
         let mut settings = Self::default();
         let mut errors = Vec::new();
 
         for (key, value) in ConfigMap::of(config_map).data() {
-            let key = key.as_str();
             let value = value.as_str().unwrap_or_default().trim_start_matches('\u{feff}').trim();
-            errors.extend(settings.set(key, value).err().map(|why| (key.to_owned(), why)));
+            if let Err(error) = settings.set(key, value) {
+                errors.push((key.clone(), error));
+            }
         }
 
         if settings.proxy.proxy_protocol && settings.proxy.trusted_proxies.is_empty() {
-            errors.push(("proxy-protocol".into(), "requires trusted-proxies, the addresses that send it".into()));
+            errors.push(("proxy-protocol".into(), SettingError::NoTrustedProxies));
         }
 
         let (_, invalid) = Sharing::read(config_map);
-        errors.extend(invalid.iter().map(|line| ("shared-hosts".into(), format!("{line:?} must be HOST: NAMESPACE"))));
+        errors.extend(invalid.into_iter().map(|line| ("shared-hosts".into(), SettingError::SharedHost(line))));
         (settings, errors)
     }
 
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        let flag = match key {
-            "external-backends" => &mut self.external_backends,
-            "cross-namespace-backends" => &mut self.cross_namespace_backends,
-            "proxy-protocol" => &mut self.proxy.proxy_protocol,
-            "share-ports" => &mut self.share_ports,
-            "access-log" => &mut self.proxy.access_log,
-            "trusted-proxies" => return ranges(value).map(|ranges| self.proxy.trusted_proxies = ranges),
+    fn set(&mut self, key: &str, value: &str) -> Result<(), SettingError> {
+        let boolean_or = |default| if value.is_empty() { Ok(default) } else { boolean(value) };
+
+        match key {
+            "external-backends" => self.external_backends = boolean_or(self.external_backends)?,
+            "cross-namespace-backends" => self.cross_namespace_backends = boolean_or(self.cross_namespace_backends)?,
+            "proxy-protocol" => self.proxy.proxy_protocol = boolean_or(self.proxy.proxy_protocol)?,
+            "share-ports" => self.share_ports = boolean_or(self.share_ports)?,
+            "access-log" => self.proxy.access_log = boolean_or(self.proxy.access_log)?,
+            "trusted-proxies" => self.proxy.trusted_proxies = ranges(value)?,
             "adopt-classes" if !value.is_empty() => {
                 self.adopted_classes = list(value).filter(|class| *class != "none").map(str::to_owned).collect();
-                return Ok(());
             }
-            "adopt-classes" | "shared-hosts" => return Ok(()),
-            _ => {
-                return Err("unknown key (expected access-log, adopt-classes, cross-namespace-backends, \
-                            external-backends, proxy-protocol, share-ports, shared-hosts or trusted-proxies)"
-                    .to_owned());
-            }
-        };
-        if !value.is_empty() {
-            *flag = boolean(value)?;
+            "adopt-classes" | "shared-hosts" => {}
+            _ => return Err(SettingError::UnknownKey),
         }
         Ok(())
     }
@@ -125,22 +141,22 @@ pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Parses a Boolean as Go does.
-pub(crate) fn boolean(text: &str) -> Result<bool, String> {
+pub(crate) fn boolean(text: &str) -> Result<bool, SettingError> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "t" | "1" => Ok(true),
         "false" | "f" | "0" => Ok(false),
-        _ => Err("must be true or false".to_owned()),
+        _ => Err(SettingError::Boolean),
     }
 }
 
 /// Parses a list of addresses and CIDRs.
-pub(crate) fn ranges(text: &str) -> Result<Vec<IpNet>, String> {
+pub(crate) fn ranges(text: &str) -> Result<Vec<IpNet>, SettingError> {
     if !text.is_empty() && list(text).next().is_none() {
-        return Err(format!("{text:?} names no addresses"));
+        return Err(SettingError::NoAddresses(text.to_owned()));
     }
 
     let range = |item: &str| item.parse::<IpNet>().or_else(|_| item.parse().map(|ip: IpAddr| IpNet::from(ip)));
-    list(text).map(|item| range(item).map_err(|_| format!("{item:?} is not an IP address or CIDR"))).collect()
+    list(text).map(|item| range(item).map_err(|_| SettingError::Address(item.to_owned()))).collect()
 }
 
 #[cfg(test)]

@@ -72,26 +72,14 @@ impl Source {
             return Ok(source);
         }
 
-        fn each<'a>(value: &'a mut Value, field: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
-            value.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
-        }
         let mut value: Value = serde_json::from_slice(json)?;
 
         // Without `routing`, a host is ordered by the matches alone, so a rule of an unknown kind still blocks its paths.
         let mut has_known_routing = Routing::deserialize(&value["routing"]).is_ok();
-        let mut outline = |part: &mut Value| {
-            for rule in each(part, "routes").flat_map(|route| each(route, "rules")) {
-                let declared = Option::<Declared>::deserialize(&rule["declared"]);
-                has_known_routing &= declared.is_ok();
-                *rule = json!({
-                    "matches": Vec::<Match>::deserialize(&rule["matches"]).unwrap_or_default(),
-                    "path": rule["path"].as_str().unwrap_or_default(),
-                    "declared": declared.unwrap_or_default(),
-                });
-            }
-        };
-        outline(&mut value);
-        each(&mut value, "dedicated").for_each(outline);
+        has_known_routing &= reduce_to_matches(&mut value);
+        for part in items_mut(&mut value, "dedicated") {
+            has_known_routing &= reduce_to_matches(part);
+        }
 
         if let Some(fields) = value.as_object_mut() {
             fields.remove("options");
@@ -111,10 +99,35 @@ impl Source {
     pub(crate) fn claim_hosts(&mut self) {
         let routes = self.routes.iter().chain(self.dedicated.iter().flat_map(|part| &part.routes));
         let routed = routes.flat_map(|route| route.hosts.iter().map(|host| (host, &route.claimant)));
-        let all = routed.chain(self.listeners.iter().map(|listener| (&listener.host, &listener.claimant)));
-        let claims = all.filter_map(|(host, claimant)| Some(Claim { host: host.clone(), claimant: claimant.clone()? }));
-        self.claims = claims.collect::<BTreeSet<_>>().into_iter().map(|claim| (claim, Grant::default())).collect();
+        let listening = self.listeners.iter().map(|listener| (&listener.host, &listener.claimant));
+
+        let mut claims = BTreeSet::new();
+        for (host, claimant) in routed.chain(listening) {
+            if let Some(claimant) = claimant {
+                claims.insert(Claim { host: host.clone(), claimant: claimant.clone() });
+            }
+        }
+        self.claims = claims.into_iter().map(|claim| (claim, Grant::default())).collect();
     }
+}
+
+/// Strips each encoded rule down to what it matches. Returns whether this version knows the kinds of all rules.
+fn reduce_to_matches(part: &mut Value) -> bool {
+    let mut has_known_kinds = true;
+    for rule in items_mut(part, "routes").flat_map(|route| items_mut(route, "rules")) {
+        let declared = Option::<Declared>::deserialize(&rule["declared"]);
+        has_known_kinds &= declared.is_ok();
+        *rule = json!({
+            "matches": Vec::<Match>::deserialize(&rule["matches"]).unwrap_or_default(),
+            "path": rule["path"].as_str().unwrap_or_default(),
+            "declared": declared.unwrap_or_default(),
+        });
+    }
+    has_known_kinds
+}
+
+fn items_mut<'a>(value: &'a mut Value, field: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+    value.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
 }
 
 /// An object's contribution to a Gateway with dedicated addresses.

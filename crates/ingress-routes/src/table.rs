@@ -135,7 +135,9 @@ impl Table {
     /// Returns the table for a port of a dedicated address, or the shared table if `address` is `None`.
     #[must_use]
     pub fn at(&self, address: Option<IpAddr>, port: u16) -> Option<&Self> {
-        address.map_or(Some(self), |address| self.dedicated.get(self.addresses.get(&(address, port))?))
+        let Some(address) = address else { return Some(self) };
+        let name = self.addresses.get(&(address, port))?;
+        self.dedicated.get(name)
     }
 
     /// Whether a port uses TLS. Gateways that share it may disagree. Then TLS wins, except on port 80, so that one
@@ -154,12 +156,13 @@ impl Table {
             return false;
         }
 
-        let default = self.ports.get(&port).filter(|port| port.has_default_listener).map(|_| "");
-        let listener = |name| {
+        let has_default_listener = self.ports.get(&port).is_some_and(|port| port.has_default_listener);
+        let default = has_default_listener.then_some("");
+        let listener_pattern = |name| {
             let listening = self.hosts.matching(name).find(|host| host.listeners(port).next().is_some());
             listening.map(|host| &*host.pattern).or(default)
         };
-        listener(host).is_some_and(|own| Some(own) != listener(named))
+        listener_pattern(host).is_some_and(|pattern| Some(pattern) != listener_pattern(named))
     }
 
     /// Returns the certificate Secrets for a host, best match first.
@@ -240,13 +243,19 @@ impl Rule {
     /// zero.
     pub fn choose(&self, random: impl FnOnce(u64) -> u64) -> Option<&crate::Backend> {
         let total: u64 = self.backends.iter().map(|backend| u64::from(backend.weight)).sum();
-        let mut left = if total == 0 { return None } else { random(total) };
-        self.backends.iter().find(|backend| {
+        if total == 0 {
+            return None;
+        }
+
+        let mut remaining = random(total);
+        for backend in &self.backends {
             let weight = u64::from(backend.weight);
-            let chosen = left < weight;
-            left = left.saturating_sub(weight);
-            chosen
-        })
+            if remaining < weight {
+                return Some(backend);
+            }
+            remaining -= weight;
+        }
+        None
     }
 
     /// Iterates over all backends, including mirrors, the canary and the authentication server.

@@ -3,8 +3,8 @@
 //! No CA is contacted without `accept-terms: "true"`, because CAs require a person to accept their terms. An invalid
 //! setting is reported and also disables ACME, so that the wrong CA is never used.
 
-use api::kinds::read::entries;
 use api_json::Value;
+use api_views::ConfigMap;
 
 /// Name of the ConfigMap, in `kube-system`.
 pub const NAME: &str = "mesh-acme";
@@ -32,42 +32,64 @@ pub struct Settings {
     pub errors: Vec<String>,
 }
 
+/// What is wrong with a setting.
+#[derive(Debug, thiserror::Error)]
+enum SettingError<'a> {
+    #[error("{0:?} is neither \"true\" nor \"false\"")]
+    Boolean(&'a str),
+    #[error("{0:?} is not an email address")]
+    Email(&'a str),
+    #[error("{0:?} is not an https:// URL")]
+    Url(&'a str),
+    #[error("it contains no PEM certificate")]
+    Certificate,
+    #[error("unknown setting; the settings are {ACCEPT}, {EMAIL}, {DIRECTORY} and {AUTHORITY}")]
+    UnknownKey,
+}
+
 impl Settings {
     /// Reads the ConfigMap, if there is one.
     #[must_use]
     pub fn read(config: Option<&Value>) -> Self {
         let mut settings = Self { directory: LETS_ENCRYPT.into(), ..Self::default() };
-        for (key, value) in config.into_iter().flat_map(|config| entries(config, "/data")) {
-            let value = value.as_str().unwrap_or_default().trim();
-            let errors = match (key, value) {
-                (ACCEPT, "true") => {
-                    settings.enabled = true;
-                    None
-                }
-                (ACCEPT, "false" | "") | (DIRECTORY, "") => None,
-                (ACCEPT, other) => Some(format!("{other:?} is neither \"true\" nor \"false\"")),
-                (EMAIL, address) => {
-                    settings.email = address.to_owned();
-                    let is_invalid =
-                        !address.is_empty() && (!address.contains('@') || address.contains(char::is_whitespace));
-                    is_invalid.then(|| format!("{address:?} is not an email address"))
-                }
-                (DIRECTORY, url) => {
-                    settings.directory = url.to_owned();
-                    let is_invalid = !url.starts_with("https://") || url.parse::<http::Uri>().is_err();
-                    is_invalid.then(|| format!("{url:?} is not an https:// URL"))
-                }
-                (AUTHORITY, pem) => {
-                    settings.authority = pem.to_owned();
-                    let is_invalid = !pem.is_empty() && !pem.contains("-----BEGIN CERTIFICATE-----");
-                    is_invalid.then(|| "it contains no PEM certificate".to_owned())
-                }
-                _ => Some(format!("unknown setting; the settings are {ACCEPT}, {EMAIL}, {DIRECTORY} and {AUTHORITY}")),
-            };
-            settings.errors.extend(errors.map(|why| format!("{key}: {why}")));
+        let Some(config) = config else { return settings };
+
+        for (key, value) in ConfigMap::of(config).data() {
+            if let Err(error) = settings.set(key, value.as_str().unwrap_or_default().trim()) {
+                settings.errors.push(format!("{key}: {error}"));
+            }
         }
+
         settings.enabled &= settings.errors.is_empty();
         settings
+    }
+
+    fn set<'a>(&mut self, key: &str, value: &'a str) -> Result<(), SettingError<'a>> {
+        match (key, value) {
+            (ACCEPT | EMAIL | DIRECTORY | AUTHORITY, "") | (ACCEPT, "false") => {}
+            (ACCEPT, "true") => self.enabled = true,
+            (ACCEPT, other) => return Err(SettingError::Boolean(other)),
+            (EMAIL, address) => {
+                self.email = address.to_owned();
+                if !address.contains('@') || address.contains(char::is_whitespace) {
+                    return Err(SettingError::Email(address));
+                }
+            }
+            (DIRECTORY, url) => {
+                self.directory = url.to_owned();
+                if !url.starts_with("https://") || url.parse::<http::Uri>().is_err() {
+                    return Err(SettingError::Url(url));
+                }
+            }
+            (AUTHORITY, pem) => {
+                self.authority = pem.to_owned();
+                if !pem.contains("-----BEGIN CERTIFICATE-----") {
+                    return Err(SettingError::Certificate);
+                }
+            }
+            _ => return Err(SettingError::UnknownKey),
+        }
+        Ok(())
     }
 }
 

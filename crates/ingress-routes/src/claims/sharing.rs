@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api_json::Value;
+use api_views::ConfigMap;
 
 /// The ConfigMap in `kube-system` that lists the shared hosts.
 pub const CONFIG_MAP: &str = "mesh-ingress";
@@ -21,16 +22,21 @@ impl Sharing {
     /// Parses the ConfigMap. Also returns the invalid lines, which have no effect.
     #[must_use]
     pub fn read(config_map: &Value) -> (Self, Vec<String>) {
-        let (mut sharing, mut invalid) = (Self::default(), Vec::new());
-        let lines = config_map["data"][KEY].as_str().unwrap_or_default().lines().map(str::trim);
+        let mut sharing = Self::default();
+        let mut invalid = Vec::new();
+
+        let text = ConfigMap::of(config_map).data().get(KEY).and_then(Value::as_str).unwrap_or_default();
+        let lines = text.lines().map(str::trim);
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let Some((host, namespaces)) = line.split_once(':') else {
                 invalid.push(line.to_owned());
                 continue;
             };
+
             let namespaces = namespaces.split(',').map(|namespace| namespace.trim().to_owned());
             sharing.0.entry(host.trim().to_ascii_lowercase()).or_default().extend(namespaces);
         }
+
         (sharing, invalid)
     }
 

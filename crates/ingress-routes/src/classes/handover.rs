@@ -75,21 +75,21 @@ pub fn protection(ingress: &Value) -> Option<&str> {
 #[must_use]
 pub fn original_class<'a>(ingress: &'a Value, classes: &Classes) -> Option<&'a str> {
     let has_own_class = classes.owner(ingress::class(ingress)) == Some(ClassOwner::Mesh);
-    meta::annotation(ingress, ORIGINAL_CLASS).filter(|_| has_own_class)
+    if has_own_class { meta::annotation(ingress, ORIGINAL_CLASS) } else { None }
 }
 
 /// Returns the Ingress with Mesh's class, or `None` if the built-in ingress is turned off.
 #[must_use]
 pub fn retained(ingress: &Ingress, classes: &Classes) -> Option<Ingress> {
     let mut retained = with_class(ingress, classes.own_class()?);
-    retained["metadata"]["annotations"][ORIGINAL_CLASS] = ingress::class(ingress).into();
+    retained.as_value_mut()["metadata"]["annotations"][ORIGINAL_CLASS] = ingress::class(ingress.as_value()).into();
     Some(retained)
 }
 
 /// Returns the Ingress as its author wrote it.
 #[must_use]
 pub fn original(ingress: &Ingress, classes: &Classes) -> Ingress {
-    match original_class(ingress, classes) {
+    match original_class(ingress.as_value(), classes) {
         Some(class) => with_class(ingress, class),
         None => ingress.clone(),
     }
@@ -97,14 +97,14 @@ pub fn original(ingress: &Ingress, classes: &Classes) -> Ingress {
 
 /// Sets the class where the Ingress has it now, because a new Ingress may not have both the field and the annotation.
 fn with_class(ingress: &Ingress, class: &str) -> Ingress {
-    let mut changed = ingress.clone();
-    if ingress.spec().ingress_class_name_opt().is_none() && meta::annotation(ingress, CLASS_ANNOTATION).is_some() {
+    let mut changed = ingress.to_value();
+    if ingress.spec().ingress_class_name_opt().is_none() && meta::annotation(&changed, CLASS_ANNOTATION).is_some() {
         changed["metadata"]["annotations"][CLASS_ANNOTATION] = class.into();
     } else {
         changed["spec"]["ingressClassName"] = if class.is_empty() { Value::Null } else { class.into() };
     }
 
-    changed
+    changed.into()
 }
 
 /// Returns the Ingress to store in place of `new`, if Traefik must not see it even briefly.
@@ -115,11 +115,11 @@ pub fn on_write(new: &Ingress, old: Option<&Ingress>, classes: &Classes) -> Opti
     }
 
     // Applying a manifest again resets the class and leaves the annotation.
-    let is_reapplied = meta::annotation(new, ORIGINAL_CLASS) == Some(ingress::class(new));
+    let is_reapplied = meta::annotation(new.as_value(), ORIGINAL_CLASS) == Some(ingress::class(new.as_value()));
 
     // An unrelated update must not move an Ingress that Traefik already serves to another address.
-    let was_ignored = old.is_some_and(|old| classes.is_for_traefik(old) && protection(old).is_some());
-    let needs_protection = classes.has(ClassOwner::Traefik) && protection(new).is_some() && !was_ignored;
+    let was_ignored = old.is_some_and(|old| classes.is_for_traefik(old) && protection(old.as_value()).is_some());
+    let needs_protection = classes.has(ClassOwner::Traefik) && protection(new.as_value()).is_some() && !was_ignored;
 
     if is_reapplied || needs_protection { retained(new, classes) } else { None }
 }
@@ -139,16 +139,17 @@ pub fn reasons<'a>(
 
     for ingress in ingresses {
         if !classes.is_for_traefik(&original(ingress, classes)) {
-            if matches!(classes.owner(ingress::class(ingress)), Some(ClassOwner::Mesh | ClassOwner::Adopted)) {
+            let owner = classes.owner(ingress::class(ingress.as_value()));
+            if matches!(owner, Some(ClassOwner::Mesh | ClassOwner::Adopted)) {
                 with_mesh.push(ingress);
             }
             continue;
         }
 
-        let protected = protection(ingress).map(|annotation| Reason::Protection(annotation.to_owned()));
+        let protected = protection(ingress.as_value()).map(|annotation| Reason::Protection(annotation.to_owned()));
         match protected.or_else(|| needed_feature(ingress).map(Reason::Feature)) {
             Some(reason) => {
-                reasons.insert(meta::name(ingress), reason);
+                reasons.insert(ingress.metadata().name(), reason);
                 with_mesh.push(ingress);
             }
             None => hosts(ingress).for_each(|host| undecided.entry(host).or_default().push(ingress)),
@@ -158,7 +159,7 @@ pub fn reasons<'a>(
     // A host needs one controller. Otherwise the `/` of one would serve the `/admin` that the other protects.
     while let Some(anchor) = with_mesh.pop() {
         for sibling in hosts(anchor).filter_map(|host| undecided.get(host)).flatten() {
-            if reasons.contains_key(meta::name(sibling)) {
+            if reasons.contains_key(sibling.metadata().name()) {
                 continue;
             }
 
@@ -167,7 +168,7 @@ pub fn reasons<'a>(
                 continue;
             }
 
-            reasons.insert(meta::name(sibling), Reason::SharesHost(meta::name(anchor).to_owned()));
+            reasons.insert(sibling.metadata().name(), Reason::SharesHost(anchor.metadata().name().to_owned()));
             with_mesh.push(sibling);
         }
     }
@@ -176,8 +177,8 @@ pub fn reasons<'a>(
 }
 
 fn is_open(ingress: &Ingress) -> bool {
-    let middlewares = meta::annotation(ingress, MIDDLEWARES);
-    protection(ingress).is_none() && middlewares.is_none()
+    let middlewares = meta::annotation(ingress.as_value(), MIDDLEWARES);
+    protection(ingress.as_value()).is_none() && middlewares.is_none()
 }
 
 /// Returns the host patterns of an Ingress. One without rules has a default backend, for every host.

@@ -20,6 +20,7 @@ use crate::source::{
     Backend, BackendProtocol, Dedicated, Listener, Match, Name, PathMatch, Port, Protocol, Route, Rule, Source,
     ValueMatch,
 };
+use crate::views::traefik::IngressRoute;
 
 /// The resources of Traefik's own routes, which Mesh does not serve.
 pub const ROUTE_PLURALS: [&str; 3] = ["ingressroutes", "ingressroutetcps", "ingressrouteudps"];
@@ -163,8 +164,8 @@ pub fn object_hosts(object: &Value) -> BTreeSet<String> {
     }
 
     let mut hosts = BTreeSet::new();
-    for rule in object["spec"]["routes"].as_array().into_iter().flatten() {
-        let Some(expression) = rule["match"].as_str() else { continue };
+    for rule in IngressRoute(object).rules() {
+        let Some(expression) = rule.expression() else { continue };
         if !HOST_MATCHER.is_match(expression) {
             hosts.insert(String::new());
         }

@@ -13,6 +13,7 @@ use super::shared_ports::{Receiver, SharedPorts, object_hosts};
 use crate::host::matches_pattern;
 use crate::ingress;
 use crate::source::Name;
+use crate::views::traefik::{Certificate, Domain, IngressRoute, TlsOption, TlsStore};
 
 /// The resources with Traefik's cluster-wide TLS settings. Only the objects named `default` apply to all routes.
 pub const TLS_PLURALS: [&str; 2] = ["tlsstores", "tlsoptions"];
@@ -46,33 +47,39 @@ pub struct TraefikTls {
 impl TraefikTls {
     /// Adds an Ingress, a route, a TLSStore or a TLSOption.
     pub fn add(&mut self, object: &Value) {
-        let spec = &object["spec"];
-        let secret = |holder: &Value| Some(Name::new(meta::namespace(object), holder["secretName"].as_str()?));
-
         match (meta::kind(object), meta::name(object)) {
             ("Ingress", _) => self.add_ingress(object),
-            ("TLSStore", "default") => {
-                self.secrets.extend(list(&spec["certificates"]).filter_map(secret));
-                self.default_secret = secret(&spec["defaultCertificate"]);
-                self.ordered.push(domain_names(&spec["defaultGeneratedCert"]["domain"]));
-            }
+            ("TLSStore", "default") => self.add_store(TlsStore(object)),
             ("TLSOption", "default") => {
-                self.needs_every_handshake |= spec["clientAuth"].is_object() || spec["sniStrict"] == true;
+                let option = TlsOption(object);
+                self.needs_every_handshake |= option.client_auth().is_object() || option.sni_strict();
             }
-            (kind, _) => {
-                let tls = &spec["tls"];
-                self.secrets.extend(secret(tls));
+            (kind, _) => self.add_route(kind, IngressRoute(object)),
+        }
+    }
 
-                let has_resolver = !tls["certResolver"].is_null();
-                if has_resolver {
-                    self.ordered.extend(list(&tls["domains"]).map(domain_names));
-                }
+    fn add_store(&mut self, store: TlsStore<'_>) {
+        let namespace = meta::namespace(store.0);
+        let secret = |certificate: Certificate<'_>| Some(Name::new(namespace, certificate.secret_name()?));
 
-                let has_options = tls["options"]["name"].as_str().is_some_and(|name| name != "default");
-                if kind != "IngressRoute" || has_resolver || has_options {
-                    self.own_handshake.extend(object_hosts(object));
-                }
-            }
+        self.secrets.extend(store.certificates().into_iter().filter_map(secret));
+        self.default_secret = secret(store.default_certificate());
+        self.ordered.push(domain_names(store.generated_domain()));
+    }
+
+    fn add_route(&mut self, kind: &str, route: IngressRoute<'_>) {
+        if let Some(name) = route.secret_name() {
+            self.secrets.insert(Name::new(meta::namespace(route.0), name));
+        }
+
+        let has_resolver = route.cert_resolver().is_some();
+        if has_resolver {
+            self.ordered.extend(route.domains().into_iter().map(domain_names));
+        }
+
+        let has_options = route.tls_options().is_some_and(|name| name != "default");
+        if kind != "IngressRoute" || has_resolver || has_options {
+            self.own_handshake.extend(object_hosts(route.0));
         }
     }
 
@@ -107,14 +114,17 @@ impl TraefikTls {
             let covering = certificates.iter().filter(|(_, names)| covers(names, host));
             let Some((secret, names)) = covering.min_by_key(|(_, names)| !names.contains(host)) else { continue };
 
-            let mut also_covered = shared.hosts_of(Receiver::Mesh).filter(|own| covers(names, own)).peekable();
+            let mut also_covered =
+                shared.hosts_of(Receiver::Mesh).filter(|mesh_host| covers(names, mesh_host)).peekable();
             if also_covered.peek().is_none() {
                 continue;
             }
 
-            match secret.filter(|_| !self.needs_every_handshake && !self.own_handshake.contains(host)) {
-                Some(secret) => _ = termination.hosts.insert(host.to_owned(), secret.clone()),
-                None => termination.misdirected.extend(also_covered.map(|own| (own.to_owned(), host.to_owned()))),
+            let may_terminate = !self.needs_every_handshake && !self.own_handshake.contains(host);
+            if may_terminate && let Some(secret) = *secret {
+                termination.hosts.insert(host.to_owned(), secret.clone());
+            } else {
+                termination.misdirected.extend(also_covered.map(|mesh_host| (mesh_host.to_owned(), host.to_owned())));
             }
         }
 
@@ -126,12 +136,8 @@ fn covers(names: &BTreeSet<String>, host: &str) -> bool {
     names.iter().any(|name| !name.is_empty() && matches_pattern(name, host))
 }
 
-fn domain_names(domain: &Value) -> BTreeSet<String> {
-    list(&domain["sans"]).chain([&domain["main"]]).filter_map(Value::as_str).map(str::to_owned).collect()
-}
-
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
+fn domain_names(domain: Domain<'_>) -> BTreeSet<String> {
+    domain.sans().into_iter().chain(domain.main().map(str::to_owned)).collect()
 }
 
 #[cfg(test)]

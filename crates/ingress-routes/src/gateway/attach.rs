@@ -4,18 +4,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::kinds::read::{items, text};
-use api::meta;
 use api_json::{Value, json};
 use imbl::OrdMap;
 
 use super::evaluator::{GATEWAYS, TrackedLookup};
-use super::listener::{Fault, Gateway, Listener, pattern};
-use super::{CONTROLLER, GROUP, condition, grpc, http, reference};
+use super::listener::{Gateway, Listener, pattern};
+use super::{CONTROLLER, Fault, GROUP, condition_unless, grpc, http, reference};
 use crate::claims::Claimant;
 use crate::host;
 use crate::regex::budget;
 use crate::source::{Dedicated, LEVEL, Name, Route, Rule, Source};
+use crate::views::gateway_api::{self, ParentRef};
 
 /// The route resources.
 pub(super) const ROUTES: [&str; 3] = ["httproutes", "grpcroutes", "tlsroutes"];
@@ -24,8 +23,10 @@ pub(super) const ROUTES: [&str; 3] = ["httproutes", "grpcroutes", "tlsroutes"];
 #[derive(Default)]
 pub(super) struct ParsedRules {
     pub(super) rules: Vec<Rule>,
+    /// Whether it is a TLSRoute.
+    pub(super) is_passthrough: bool,
     /// Why the route is not accepted.
-    pub(super) refused: Option<Fault>,
+    pub(super) rejection: Option<Fault>,
     /// A reference that cannot be resolved.
     pub(super) unresolved: Option<Fault>,
     /// Memory used by its regular expressions.
@@ -46,115 +47,147 @@ pub(super) struct Attached {
 /// Attaches a route to the mesh Gateways that it refers to. Returns `None` if it is unrelated to them.
 pub(super) fn attach(
     plural: &str,
-    route: &Value,
+    route: gateway_api::Route<'_>,
     gateways: &OrdMap<Name, Arc<Gateway>>,
     lookup: &TrackedLookup<'_>,
 ) -> Option<Attached> {
-    let created = text(route, "/metadata/creationTimestamp").to_owned();
+    let created = route.metadata().creation_timestamp().to_owned();
     let mut source = Source { needs: LEVEL, created, ..Source::default() };
-    let (own, mut parents) = (meta::namespace(route).to_owned(), Vec::new());
-    let hosts: Vec<String> = items(route, "/spec/hostnames").iter().filter_map(Value::as_str).map(pattern).collect();
-    let (mut read, mut listener_indexes) = (None, BTreeMap::<Name, Vec<usize>>::new());
-    for parent in items(route, "/spec/parentRefs") {
-        if !["", GROUP].contains(&text(parent, "/group")) || !["", "Gateway"].contains(&text(parent, "/kind")) {
-            continue;
-        }
-        let name = reference::name(parent, &own);
+    let mut parents = Vec::new();
+    let mut listener_indexes = BTreeMap::<Name, Vec<usize>>::new();
+    // Parsing looks up the backends, so it waits until a parent turns out to be one of Mesh's Gateways.
+    let mut parsed = None;
+
+    for parent in route.parent_refs().into_iter().filter(|parent| is_gateway(*parent)) {
+        let name = reference::name(parent.target(), route.metadata().namespace());
         lookup.track(GATEWAYS, &name);
         let Some(gateway) = gateways.get(&name) else { continue };
-        let read = read.get_or_insert_with(|| read_rules(plural, route, lookup));
-        source.regex_bytes = read.regex_bytes;
-        let chosen = choose(gateway, parent, route, &hosts, lookup);
-        let refused =
-            chosen.as_ref().err().copied().map(|reason| (reason, String::new())).or_else(|| read.refused.clone());
-        for (at, hosts) in chosen.into_iter().flatten() {
-            listener_indexes.entry(name.clone()).or_default().push(at);
-            let listener = &gateway.listeners[at];
-            if !listener.is_served() {
-                continue;
-            }
-            // The Gateway claims the listener's host and shares it with routes. A route must claim a narrower host
-            // itself.
-            let (shared, narrower): (Vec<_>, Vec<_>) = hosts.into_iter().partition(|host| *host == listener.host);
-            let claimant = Claimant { namespace: own.clone(), gateway: Some(name.clone()), listener: false };
-            for (hosts, claimant) in [(shared, gateway.claimant()), (narrower, claimant)] {
-                if !hosts.is_empty() {
-                    let (ports, except) = (vec![listener.port], gateway.others(listener));
-                    let (passthrough, rules, claimant) = (plural == "tlsroutes", read.rules.clone(), Some(claimant));
-                    add(
-                        &mut source,
-                        gateway,
-                        Route { ports, hosts, except, passthrough, rules, claimant, alias_of: None },
-                    );
-                }
-            }
+
+        let parsed = parsed.get_or_insert_with(|| read_rules(plural, route, lookup));
+        source.regex_bytes = parsed.regex_bytes;
+
+        let attachments = choose_listeners(gateway, parent, route, lookup);
+        let rejection = attachments.as_ref().err().or(parsed.rejection.as_ref());
+        let conditions = [
+            condition_unless("Accepted", rejection, route.0),
+            condition_unless("ResolvedRefs", parsed.unresolved.as_ref(), route.0),
+        ];
+        parents.push(json!({ "parentRef": parent.0, "controllerName": CONTROLLER, "conditions": conditions }));
+
+        for attachment in attachments.unwrap_or_default() {
+            listener_indexes.entry(name.clone()).or_default().push(attachment.listener_index);
+            add_routes(&mut source, gateway, attachment, route.metadata().namespace(), parsed);
         }
-        let condition_for = |kind: &str, fault: &Option<Fault>| match fault {
-            None => condition(kind, true, kind, "", route),
-            Some((reason, message)) => condition(kind, false, reason, message, route),
-        };
-        parents.push(json!({
-            "parentRef": parent, "controllerName": CONTROLLER,
-            "conditions": [condition_for("Accepted", &refused), condition_for("ResolvedRefs", &read.unresolved)],
-        }));
     }
-    let was_ours = || items(route, "/status/parents").iter().any(|one| text(one, "/controllerName") == CONTROLLER);
-    if parents.is_empty() && !was_ours() {
+
+    // A route that has left Mesh's Gateways still needs its old status removed.
+    let was_attached = || route.parent_statuses().iter().any(|status| status.controller_name() == CONTROLLER);
+    if parents.is_empty() && !was_attached() {
         return None;
     }
+
     source.claim_hosts();
     let is_served = !(source.routes.is_empty() && source.dedicated.is_empty());
     Some(Attached { parents, source: is_served.then_some(source), listener_indexes })
 }
 
-fn read_rules(plural: &str, route: &Value, lookup: &TrackedLookup<'_>) -> ParsedRules {
-    let mut read = match plural {
+fn is_gateway(parent: ParentRef<'_>) -> bool {
+    ["", GROUP].contains(&parent.target().group()) && ["", "Gateway"].contains(&parent.target().kind())
+}
+
+fn read_rules(plural: &str, route: gateway_api::Route<'_>, lookup: &TrackedLookup<'_>) -> ParsedRules {
+    let mut parsed = match plural {
         "httproutes" => http::read(route, lookup),
         "grpcroutes" => grpc::read(route, lookup),
         _ => http::read_tls(route, lookup),
     };
-    let usage = budget::limit(read.rules.iter_mut().collect());
-    let invalid = usage.error.map(|why| ("UnsupportedValue", format!("{why}; the affected rules return 503")));
-    ParsedRules { refused: read.refused.or(invalid), regex_bytes: usage.bytes, ..read }
+
+    let usage = budget::limit(parsed.rules.iter_mut().collect());
+    let invalid =
+        usage.error.map(|why| Fault::new("UnsupportedValue", format!("{why}; the affected rules return 503")));
+    ParsedRules { rejection: parsed.rejection.or(invalid), regex_bytes: usage.bytes, ..parsed }
 }
 
-/// Adds a route to the shared or dedicated addresses of its Gateway.
-fn add(source: &mut Source, gateway: &Gateway, route: Route) {
-    match gateway.is_dedicated() {
-        true => {
-            source.dedicated.push(Dedicated { gateway: gateway.name(), routes: vec![route], ..Dedicated::default() })
+/// A listener that accepts a route.
+struct Attachment {
+    listener_index: usize,
+    /// The host patterns that the listener and the route have in common.
+    hosts: Vec<String>,
+}
+
+/// Adds the rules of a route in `namespace` to the shared or dedicated addresses of its Gateway.
+fn add_routes(source: &mut Source, gateway: &Gateway, attachment: Attachment, namespace: &str, parsed: &ParsedRules) {
+    let listener = &gateway.listeners[attachment.listener_index];
+    if !listener.is_served() {
+        return;
+    }
+
+    // The Gateway claims the listener's host and shares it with routes. A route must claim a narrower host itself.
+    let (shared, narrower): (Vec<_>, Vec<_>) = attachment.hosts.into_iter().partition(|host| *host == listener.host);
+    let route_claimant = Claimant { namespace: namespace.to_owned(), gateway: Some(gateway.name()), listener: false };
+
+    for (hosts, claimant) in [(shared, gateway.claimant()), (narrower, route_claimant)] {
+        if hosts.is_empty() {
+            continue;
         }
-        false => source.routes.push(route),
+
+        let route = Route {
+            ports: vec![listener.port],
+            hosts,
+            except: gateway.narrower_hosts(listener),
+            passthrough: parsed.is_passthrough,
+            rules: parsed.rules.clone(),
+            claimant: Some(claimant),
+            alias_of: None,
+        };
+        if gateway.is_dedicated() {
+            source.dedicated.push(Dedicated { gateway: gateway.name(), routes: vec![route], ..Dedicated::default() });
+        } else {
+            source.routes.push(route);
+        }
     }
 }
 
-/// Returns the indexes of the listeners that accept a route, each with its hosts, or the reason why none does.
-fn choose(
+/// Returns the listeners that accept a route, or the reason why none does.
+fn choose_listeners(
     gateway: &Gateway,
-    parent: &Value,
-    route: &Value,
-    hosts: &[String],
+    parent: ParentRef<'_>,
+    route: gateway_api::Route<'_>,
     lookup: &TrackedLookup<'_>,
-) -> Result<Vec<(usize, Vec<String>)>, &'static str> {
-    let (section, port) = (text(parent, "/sectionName"), parent.get("port").and_then(Value::as_u64));
-    let named = |one: &Listener| {
-        ["", text(&one.spec, "/name")].contains(&section) && port.is_none_or(|port| port == u64::from(one.port))
+) -> Result<Vec<Attachment>, Fault> {
+    let is_named = |listener: &Listener| {
+        ["", listener.spec().name()].contains(&parent.section_name())
+            && parent.port().is_none_or(|port| port == u64::from(listener.port))
     };
-    let named: Vec<_> = gateway.listeners.iter().enumerate().filter(|(_, one)| named(one)).collect();
-    if named.is_empty() {
-        return Err("NoMatchingParent");
+    let mut candidates: Vec<_> =
+        gateway.listeners.iter().enumerate().filter(|(_, listener)| is_named(listener)).collect();
+    if candidates.is_empty() {
+        return Err(Fault::new("NoMatchingParent", ""));
     }
-    let own = gateway.name().namespace;
-    let open = |one: &Listener| {
-        one.kinds.contains(&meta::kind(route)) && one.allows_namespace(meta::namespace(route), &own, lookup)
-    };
-    let open: Vec<_> = named.into_iter().filter(|(_, one)| one.is_accepted() && open(one)).collect();
-    if open.is_empty() {
-        return Err("NotAllowedByListeners");
+
+    let gateway_namespace = gateway.name().namespace;
+    candidates.retain(|(_, listener)| {
+        listener.is_accepted()
+            && listener.kinds.contains(&route.kind())
+            && listener.allows_namespace(route.metadata().namespace(), &gateway_namespace, lookup)
+    });
+    if candidates.is_empty() {
+        return Err(Fault::new("NotAllowedByListeners", ""));
     }
-    let both = open.into_iter().map(|(at, one)| (at, common(&one.host, hosts)));
-    let both: Vec<_> = both.filter(|(_, hosts)| !hosts.is_empty()).collect();
-    if both.is_empty() { Err("NoMatchingListenerHostname") } else { Ok(both) }
+
+    let route_hosts: Vec<String> = route.hostnames().iter().map(|host| pattern(host)).collect();
+    let mut attachments = Vec::new();
+    for (listener_index, listener) in candidates {
+        let hosts = common_hosts(&listener.host, &route_hosts);
+        if !hosts.is_empty() {
+            attachments.push(Attachment { listener_index, hosts });
+        }
+    }
+    if attachments.is_empty() {
+        return Err(Fault::new("NoMatchingListenerHostname", ""));
+    }
+
+    Ok(attachments)
 }
 
 /// Returns whether every host that matches `narrow` also matches `wide`.
@@ -167,14 +200,18 @@ pub(super) fn covers(wide: &str, narrow: &str) -> bool {
 }
 
 /// Returns the intersection of a listener's and a route's hosts.
-fn common(listener: &str, route: &[String]) -> Vec<String> {
+fn common_hosts(listener: &str, route: &[String]) -> Vec<String> {
     if route.is_empty() {
         return vec![listener.to_owned()];
     }
-    let both = |host: &String| match (covers(listener, host), covers(host, listener)) {
-        (true, _) => Some(host.clone()),
-        (_, true) => Some(listener.to_owned()),
-        _ => None,
-    };
-    route.iter().filter_map(both).collect()
+
+    let mut common = Vec::new();
+    for host in route {
+        if covers(listener, host) {
+            common.push(host.clone());
+        } else if covers(host, listener) {
+            common.push(listener.to_owned());
+        }
+    }
+    common
 }

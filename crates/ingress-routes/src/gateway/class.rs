@@ -1,10 +1,10 @@
 //! The status and supported features of mesh's GatewayClasses. See <https://gateway-api.sigs.k8s.io/geps/gep-2162/>.
 
-use api::kinds::read::text;
 use api::meta;
 use api_json::{Value, json};
 
 use super::{CONTROLLER, condition};
+use crate::views::gateway_api::GatewayClass;
 
 /// If this annotation is `dedicated`, each Gateway of the class gets its own addresses.
 const ADDRESSES: &str = "mesh.dev/addresses";
@@ -60,7 +60,7 @@ const DEDICATED_FEATURES: &[&str] = &[
 ];
 
 pub(super) fn is_ours(class: &Value) -> bool {
-    text(class, "/spec/controllerName") == CONTROLLER
+    GatewayClass(class).controller_name() == CONTROLLER
 }
 
 /// Returns whether the class belongs to mesh and gives each Gateway its own addresses.
@@ -81,9 +81,13 @@ fn message(class: &Value) -> String {
 
 /// Returns the status of a mesh GatewayClass.
 pub(super) fn status(class: &Value) -> Value {
-    let mut features = [FEATURES, if is_dedicated(class) { DEDICATED_FEATURES } else { &[] }].concat();
+    let mut features = FEATURES.to_vec();
+    if is_dedicated(class) {
+        features.extend(DEDICATED_FEATURES);
+    }
     // The API requires sorted features.
     features.sort_unstable();
+
     json!({
         "conditions": [condition("Accepted", true, "Accepted", &message(class), class)],
         "supportedFeatures": features.iter().map(|name| json!({ "name": name })).collect::<Vec<_>>(),
@@ -98,6 +102,8 @@ pub fn shares_node_addresses(class: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use api::kinds::read::text;
+
     use super::*;
 
     #[test]

@@ -14,8 +14,9 @@ use super::attach::{self, Attached};
 use super::listener::Gateway;
 use super::{DesiredStatus, GatewayObjects, PLURALS, class, class_of, condition};
 use crate::ingress_address::IngressAddress;
-use crate::registry::Findings;
+use crate::registry::{Findings, Rejection};
 use crate::source::{Name, Source};
+use crate::views::gateway_api;
 
 /// The core resources that Gateways and routes depend on.
 const CORE: [&str; 3] = ["namespaces", "secrets", "services"];
@@ -37,7 +38,7 @@ impl Key {
     /// Returns the key of an object, or `None` if its resource is irrelevant here.
     #[must_use]
     pub fn new(plural: &str, namespace: &str, name: &str) -> Option<Self> {
-        let plural = PLURALS.into_iter().chain(CORE).find(|known| *known == plural)?;
+        let plural = PLURALS.into_iter().chain(CORE).find(|relevant| *relevant == plural)?;
         // The ReferenceGrants of a namespace are tracked as one dependency.
         Some(Self { plural, name: Name::new(namespace, if plural == GRANTS { "" } else { name }) })
     }
@@ -49,13 +50,13 @@ impl Key {
 
 /// Looks up objects and records them as dependencies.
 pub(super) struct TrackedLookup<'a> {
-    world: &'a dyn GatewayObjects,
+    objects: &'a dyn GatewayObjects,
     dependencies: RefCell<BTreeSet<Key>>,
 }
 
 impl<'a> TrackedLookup<'a> {
-    fn new(world: &'a dyn GatewayObjects) -> Self {
-        Self { world, dependencies: RefCell::default() }
+    fn new(objects: &'a dyn GatewayObjects) -> Self {
+        Self { objects, dependencies: RefCell::default() }
     }
 
     pub(super) fn track(&self, plural: &'static str, name: &Name) {
@@ -64,12 +65,12 @@ impl<'a> TrackedLookup<'a> {
 
     pub(super) fn get(&self, plural: &'static str, name: &Name) -> Option<Arc<Value>> {
         self.track(plural, name);
-        self.world.get(plural, name)
+        self.objects.get(plural, name)
     }
 
     pub(super) fn grants(&self, namespace: &str) -> Vec<Arc<Value>> {
         self.track(GRANTS, &Name::new(namespace, ""));
-        self.world.grants(namespace)
+        self.objects.grants(namespace)
     }
 }
 
@@ -89,35 +90,41 @@ pub struct GatewayEvaluator {
 
 impl GatewayEvaluator {
     /// Re-evaluates the dependents of the changed objects. Returns the objects whose source or status may have changed.
-    pub fn update(&mut self, world: &dyn GatewayObjects, changed: impl IntoIterator<Item = Key>) -> BTreeSet<Key> {
+    pub fn update(&mut self, objects: &dyn GatewayObjects, changed: impl IntoIterator<Item = Key>) -> BTreeSet<Key> {
         let mut due = BTreeSet::new();
         for key in changed {
+            // A Gateway's routes are added below, and only if the change affects them.
             if key.plural != GATEWAYS {
                 due.extend(self.dependents.get(&key).into_iter().flatten().cloned());
             }
             due.insert(key);
         }
+
         // Evaluate Gateways first, because routes depend on their listeners.
         let gateways: Vec<Key> = due.iter().filter(|key| key.plural == GATEWAYS).cloned().collect();
         for key in gateways {
             let before = self.gateways.get(&key.name).cloned();
-            self.evaluate_gateway(world, &key);
+            self.evaluate_gateway(objects, &key);
             let after = self.gateways.get(&key.name);
-            if before.as_ref().map(|one| one.for_routes()) != after.map(|one| one.for_routes()) {
+            if before.as_ref().map(|gateway| gateway.for_routes()) != after.map(|gateway| gateway.for_routes()) {
                 due.extend(self.dependents.get(&key).into_iter().flatten().cloned());
             }
         }
-        let mut counted = BTreeSet::new();
+
+        // A Gateway's status counts its attached routes.
+        let mut to_recount = BTreeSet::new();
         for key in due.iter().filter(|key| key.is_route()) {
             let before = self.routes.get(key).cloned();
-            self.evaluate_route(world, key);
-            let (before, after) = (before.as_deref(), self.routes.get(key).map(|route| &**route));
-            if before.map(|route| &route.listener_indexes) != after.map(|route| &route.listener_indexes) {
-                counted
-                    .extend(before.into_iter().chain(after).flat_map(|route| route.listener_indexes.keys().cloned()));
+            self.evaluate_route(objects, key);
+            let after = self.routes.get(key);
+            if before.as_ref().map(|route| &route.listener_indexes) != after.map(|route| &route.listener_indexes) {
+                for route in before.iter().chain(after) {
+                    to_recount.extend(route.listener_indexes.keys().cloned());
+                }
             }
         }
-        due.extend(counted.into_iter().map(|name| Key { plural: GATEWAYS, name }));
+
+        due.extend(to_recount.into_iter().map(|name| Key { plural: GATEWAYS, name }));
         due.retain(|key| PLURALS.contains(&key.plural) && key.plural != GRANTS);
         due
     }
@@ -158,24 +165,14 @@ impl GatewayEvaluator {
     ) -> Option<DesiredStatus> {
         let key = Key::new(plural, api::meta::namespace(&object), api::meta::name(&object))?;
         let rejection = self.findings.rejections.get(&key).cloned().unwrap_or_default();
+
         let status = match key.plural {
-            CLASSES => class::is_ours(&object).then(|| class::status(&object)),
-            GATEWAYS => {
-                self.gateways.get(&key.name).map(|one| one.status(addresses, &self.attached(&key), &rejection.hosts))
-            }
-            _ => self.routes.get(&key).map(|route| {
-                let mut parents = route.parents.clone();
-                if let Some((reason, message)) = rejection.messages().first() {
-                    // `Accepted` is the first condition of each parent.
-                    let accepted = parents.iter_mut().map(|parent| &mut parent["conditions"][0]);
-                    for accepted in accepted.filter(|accepted| accepted["status"] == "True") {
-                        *accepted = condition("Accepted", false, reason, message, &object);
-                    }
-                }
-                json!({ "parents": parents })
-            }),
+            CLASSES if class::is_ours(&object) => class::status(&object),
+            CLASSES => return None,
+            GATEWAYS => self.gateways.get(&key.name)?.status(addresses, &self.attached(&key), &rejection.hosts),
+            _ => route_status(self.routes.get(&key)?, &object, &rejection),
         };
-        status.map(|status| DesiredStatus { object, status })
+        Some(DesiredStatus { object, status })
     }
 
     /// Returns one listener index for each route attachment to a Gateway.
@@ -184,23 +181,24 @@ impl GatewayEvaluator {
         routes.filter_map(|route| route.listener_indexes.get(&gateway.name)).flatten().copied().collect()
     }
 
-    fn evaluate_gateway(&mut self, world: &dyn GatewayObjects, key: &Key) {
-        let lookup = TrackedLookup::new(world);
-        let ours = lookup.get(GATEWAYS, &key.name).and_then(|one| {
-            let class = lookup.get(CLASSES, &class_of(&one))?;
-            class::is_ours(&class).then(|| Gateway::read(one, &class, &lookup))
+    fn evaluate_gateway(&mut self, objects: &dyn GatewayObjects, key: &Key) {
+        let lookup = TrackedLookup::new(objects);
+        let evaluated = lookup.get(GATEWAYS, &key.name).and_then(|object| {
+            let class = lookup.get(CLASSES, &class_of(&object))?;
+            class::is_ours(&class).then(|| Gateway::read(object, &class, &lookup))
         });
-        match ours {
+
+        match evaluated {
             Some(gateway) => _ = self.gateways.insert(key.name.clone(), Arc::new(gateway)),
             None => _ = self.gateways.remove(&key.name),
         }
         self.record_dependencies(key, lookup);
     }
 
-    fn evaluate_route(&mut self, world: &dyn GatewayObjects, key: &Key) {
-        let lookup = TrackedLookup::new(world);
+    fn evaluate_route(&mut self, objects: &dyn GatewayObjects, key: &Key) {
+        let lookup = TrackedLookup::new(objects);
         let route = lookup.get(key.plural, &key.name);
-        match route.and_then(|route| attach::attach(key.plural, &route, &self.gateways, &lookup)) {
+        match route.and_then(|route| attach::attach(key.plural, gateway_api::Route(&route), &self.gateways, &lookup)) {
             Some(attached) => _ = self.routes.insert(key.clone(), Arc::new(attached)),
             None => _ = self.routes.remove(key),
         }
@@ -209,24 +207,40 @@ impl GatewayEvaluator {
 
     /// Records the dependencies of `key`, or clears them if the object was deleted.
     fn record_dependencies(&mut self, key: &Key, lookup: TrackedLookup<'_>) {
-        let is_there = lookup.world.get(key.plural, &key.name).is_some();
-        let mut dependencies = if is_there { lookup.dependencies.into_inner() } else { BTreeSet::new() };
+        let exists = lookup.objects.get(key.plural, &key.name).is_some();
+        let mut dependencies = if exists { lookup.dependencies.into_inner() } else { BTreeSet::new() };
         dependencies.remove(key);
+
         let before = self.dependencies.remove(key).unwrap_or_default();
         for gone in before.difference(&dependencies) {
-            let left = self.dependents.remove(gone).map(|mut all| {
-                all.remove(key);
-                all
-            });
-            if let Some(left) = left.filter(|left| !left.is_empty()) {
-                self.dependents.insert(gone.clone(), left);
+            let Some(dependents) = self.dependents.get_mut(gone) else { continue };
+            dependents.remove(key);
+            if dependents.is_empty() {
+                self.dependents.remove(gone);
             }
         }
         for new in dependencies.difference(&before) {
             self.dependents.entry(new.clone()).or_default().insert(key.clone());
         }
-        if is_there {
+
+        if exists {
             self.dependencies.insert(key.clone(), Arc::new(dependencies));
         }
     }
+}
+
+/// Returns a route's status. A rejection by the registry overrides the acceptance by each parent.
+fn route_status(route: &Attached, object: &Value, rejection: &Rejection) -> Value {
+    let mut parents = route.parents.clone();
+    if let Some((reason, message)) = rejection.messages().first() {
+        for parent in &mut parents {
+            // `Accepted` is the first condition of each parent.
+            let accepted = &mut parent["conditions"][0];
+            if accepted["status"] == "True" {
+                *accepted = condition("Accepted", false, reason, message, object);
+            }
+        }
+    }
+
+    json!({ "parents": parents })
 }

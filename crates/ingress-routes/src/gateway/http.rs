@@ -1,16 +1,14 @@
 //! Translates HTTPRoute rules. See <https://gateway-api.sigs.k8s.io/reference/spec/#httprouterule>.
 
-use api::kinds::read::{items, text};
-use api::meta;
-use api_json::Value;
-
+use super::Fault;
 use super::attach::ParsedRules;
 use super::evaluator::TrackedLookup;
 use super::reference::{self, Referrer};
 use crate::source::{
-    Backend, BackendProtocol, Cors, Filter, HeaderChange, Match, Mirror, PathChange, PathMatch, Port, Redirect, Retry,
-    Rewrite, Rule, ValueMatch,
+    Backend, BackendProtocol, Cors, Filter, HeaderChange, Match, Mirror, Name, PathChange, PathMatch, Port, Redirect,
+    Retry, Rewrite, Rule, ValueMatch,
 };
+use crate::views::gateway_api::{self, BackendRef, HeaderModifier, HttpMatch, PathModifier, Reference, Route};
 
 /// The denominator of request fractions.
 const MILLION: u64 = 1_000_000;
@@ -23,192 +21,196 @@ const MAX_AGE: u64 = 5;
 
 /// Translates a route's rules and resolves their references.
 pub(super) struct Reader<'a> {
-    pub(super) from: Referrer<'a>,
-    pub(super) lookup: &'a TrackedLookup<'a>,
-    pub(super) speaks: BackendProtocol,
-    pub(super) read: ParsedRules,
+    from: Referrer<'a>,
+    lookup: &'a TrackedLookup<'a>,
+    speaks: BackendProtocol,
+    pub(super) parsed: ParsedRules,
 }
 
 /// Reads an HTTPRoute.
-pub(super) fn read(route: &Value, lookup: &TrackedLookup<'_>) -> ParsedRules {
-    let from = Referrer { kind: "HTTPRoute", namespace: meta::namespace(route) };
-    let mut reader = Reader { from, lookup, speaks: BackendProtocol::Http1, read: ParsedRules::default() };
-    let rules = items(route, "/spec/rules").iter().map(|rule| {
-        let matches = items(rule, "/matches").iter().map(matches).collect();
-        reader.rule(rule, matches)
-    });
-    let rules: Vec<Rule> = rules.collect();
-    ParsedRules { rules, ..reader.read }
+pub(super) fn read(route: Route<'_>, lookup: &TrackedLookup<'_>) -> ParsedRules {
+    let mut reader = Reader::new("HTTPRoute", route, BackendProtocol::Http1, lookup);
+    for rule in route.rules() {
+        reader.add_rule(rule, rule.http_matches().into_iter().map(conditions).collect());
+    }
+    reader.parsed
 }
 
 /// Reads a TLSRoute, whose bytes are passed through to its backends.
-pub(super) fn read_tls(route: &Value, lookup: &TrackedLookup<'_>) -> ParsedRules {
-    let from = Referrer { kind: "TLSRoute", namespace: meta::namespace(route) };
-    let mut reader = Reader { from, lookup, speaks: BackendProtocol::Http1, read: ParsedRules::default() };
-    let rules: Vec<Rule> = items(route, "/spec/rules").iter().map(|rule| reader.rule(rule, Vec::new())).collect();
-    ParsedRules { rules, ..reader.read }
+pub(super) fn read_tls(route: Route<'_>, lookup: &TrackedLookup<'_>) -> ParsedRules {
+    let mut reader = Reader::new("TLSRoute", route, BackendProtocol::Http1, lookup);
+    for rule in route.rules() {
+        reader.add_rule(rule, Vec::new());
+    }
+    ParsedRules { is_passthrough: true, ..reader.parsed }
 }
 
-impl Reader<'_> {
-    pub(super) fn rule(&mut self, rule: &Value, matches: Vec<Match>) -> Rule {
-        let timeout = |name: &str| duration(text(rule, &format!("/timeouts/{name}")));
-        Rule {
+impl<'a> Reader<'a> {
+    pub(super) fn new(kind: &'a str, route: Route<'a>, speaks: BackendProtocol, lookup: &'a TrackedLookup<'a>) -> Self {
+        let from = Referrer { kind, namespace: route.metadata().namespace() };
+        Self { from, lookup, speaks, parsed: ParsedRules::default() }
+    }
+
+    pub(super) fn add_rule(&mut self, spec: gateway_api::Rule<'_>, matches: Vec<Match>) {
+        let rule = Rule {
             matches,
-            filters: items(rule, "/filters").iter().map(|filter| self.filter(filter)).collect(),
-            backends: items(rule, "/backendRefs").iter().map(|backend| self.backend(backend)).collect(),
-            request_timeout: timeout("request"),
-            backend_timeout: timeout("backendRequest"),
-            retry: rule.get("retry").map(retry),
+            filters: spec.filters().into_iter().map(|filter| self.filter(filter)).collect(),
+            backends: spec.backend_refs().into_iter().map(|backend| self.backend(backend)).collect(),
+            request_timeout: duration(spec.request_timeout()),
+            backend_timeout: duration(spec.backend_timeout()),
+            retry: spec.retry().map(retry),
             ..Rule::default()
-        }
+        };
+        self.parsed.rules.push(rule);
     }
 
     /// Resolves a backend reference. An invalid backend gets an empty name, which makes the proxy respond with 500.
-    fn backend(&mut self, reference: &Value) -> Backend {
-        let service = reference::name(reference, self.from.namespace);
-        let port = reference.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
-        let is_service = text(reference, "/group").is_empty() && ["", "Service"].contains(&text(reference, "/kind"));
-        let full_name = format!("{}/{}", service.namespace, service.name);
-        let fault = if !is_service {
-            Some(("InvalidKind", format!("{full_name} is not a Service")))
-        } else if !reference::allowed(self.from, "Service", &service, self.lookup) {
-            Some(("RefNotPermitted", format!("no ReferenceGrant allows Service {full_name}")))
-        } else if self.lookup.get("services", &service).is_none() {
-            Some(("BackendNotFound", format!("Service {full_name} does not exist")))
-        } else {
-            None
-        };
-        let weight =
-            reference.get("weight").and_then(Value::as_u64).map_or(1, |weight| weight.try_into().unwrap_or(u32::MAX));
-        let filters = items(reference, "/filters").iter().map(|filter| self.filter(filter)).collect();
-        let service = if fault.is_none() { service } else { Default::default() };
-        self.read.unresolved = self.read.unresolved.take().or(fault);
+    fn backend(&mut self, spec: BackendRef<'_>) -> Backend {
+        let filters = spec.filters().into_iter().map(|filter| self.filter(filter)).collect();
+        let service = self.service(spec.target()).unwrap_or_else(|fault| {
+            self.parsed.unresolved.get_or_insert(fault);
+            Name::default()
+        });
+
         Backend {
             service,
-            port: Port::Number(port.unwrap_or_default()),
-            weight,
+            port: Port::Number(spec.port().unwrap_or_default()),
+            weight: spec.weight().map_or(1, |weight| weight.try_into().unwrap_or(u32::MAX)),
             speaks: self.speaks,
             filters,
             ..Backend::default()
         }
     }
 
-    fn filter(&mut self, filter: &Value) -> Filter {
-        let part = |name: &str| filter.get(name).unwrap_or(&Value::Null);
-        match text(filter, "/type") {
-            "RequestHeaderModifier" => Filter::RequestHeaders(headers(part("requestHeaderModifier"))),
-            "ResponseHeaderModifier" => Filter::ResponseHeaders(headers(part("responseHeaderModifier"))),
-            "RequestRedirect" => Filter::Redirect(redirect(part("requestRedirect"))),
-            "CORS" => Filter::Cors(cors(part("cors"))),
+    fn service(&self, target: Reference<'_>) -> Result<Name, Fault> {
+        let service = reference::name(target, self.from.namespace);
+        let full_name = format!("{}/{}", service.namespace, service.name);
+
+        if !reference::is_core_kind(target, "Service") {
+            return Err(Fault::new("InvalidKind", format!("{full_name} is not a Service")));
+        }
+        if !reference::allowed(self.from, "Service", &service, self.lookup) {
+            return Err(Fault::new("RefNotPermitted", format!("no ReferenceGrant allows Service {full_name}")));
+        }
+        if self.lookup.get("services", &service).is_none() {
+            return Err(Fault::new("BackendNotFound", format!("Service {full_name} does not exist")));
+        }
+        Ok(service)
+    }
+
+    fn filter(&mut self, filter: gateway_api::Filter<'_>) -> Filter {
+        match filter.type_() {
+            "RequestHeaderModifier" => Filter::RequestHeaders(headers(filter.request_headers())),
+            "ResponseHeaderModifier" => Filter::ResponseHeaders(headers(filter.response_headers())),
+            "RequestRedirect" => Filter::Redirect(redirect(filter.redirect())),
+            "CORS" => Filter::Cors(cors(filter.cors())),
             "URLRewrite" => {
-                let rewrite = part("urlRewrite");
-                Filter::Rewrite(Rewrite { host: some(text(rewrite, "/hostname")), path: path_change(rewrite) })
+                let rewrite = filter.rewrite();
+                Filter::Rewrite(Rewrite { host: non_empty(rewrite.hostname()), path: path_change(rewrite.path()) })
             }
             "RequestMirror" => {
-                let mirror = part("requestMirror");
-                Filter::Mirror(Mirror {
-                    backend: self.backend(part("requestMirror").get("backendRef").unwrap_or(&Value::Null)),
-                    per_million: share(mirror),
-                })
+                let mirror = filter.mirror();
+                Filter::Mirror(Mirror { backend: self.backend(mirror.backend_ref()), per_million: share(mirror) })
             }
             other => {
-                self.read.refused = Some(("UnsupportedValue", format!("filter {other} is not supported")));
+                self.parsed.rejection =
+                    Some(Fault::new("UnsupportedValue", format!("filter {other} is not supported")));
                 Filter::Respond(500)
             }
         }
     }
 }
 
-fn some(text: &str) -> Option<String> {
+fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-fn matches(one: &Value) -> Match {
-    let path = text(one, "/path/value");
-    let path = if path.is_empty() { "/" } else { path };
-    let path = match text(one, "/path/type") {
+fn conditions(spec: HttpMatch<'_>) -> Match {
+    let path = if spec.path().is_empty() { "/" } else { spec.path() };
+    let path = match spec.path_type() {
         "Exact" => PathMatch::Exact(path.into()),
         "RegularExpression" => PathMatch::Regex(format!("{path}$"), false),
         _ => PathMatch::Prefix(path.into()),
     };
+
     Match {
         path,
-        method: text(one, "/method").into(),
-        headers: values(one, "/headers"),
-        query: values(one, "/queryParams"),
+        method: spec.method().into(),
+        headers: header_matches(spec.headers()),
+        query: value_matches(spec.query_params(), str::to_owned),
         ..Match::default()
     }
 }
 
+/// Header names are case-insensitive, and query parameter names are not.
+pub(super) fn header_matches(specs: Vec<gateway_api::ValueMatch<'_>>) -> Vec<ValueMatch> {
+    value_matches(specs, str::to_ascii_lowercase)
+}
+
 /// Reads header or query matches. If several have the same name, the first wins.
-pub(super) fn values(one: &Value, pointer: &str) -> Vec<ValueMatch> {
-    let mut all: Vec<ValueMatch> = Vec::new();
-    for value in items(one, pointer) {
-        let name = text(value, "/name");
-        // Header names are case-insensitive, and query parameter names are not.
-        let name = if pointer == "/headers" { name.to_ascii_lowercase() } else { name.to_owned() };
-        if !all.iter().any(|known| known.name == name) {
-            let regex = text(value, "/type") == "RegularExpression";
-            all.push(ValueMatch { name, value: text(value, "/value").into(), regex });
+fn value_matches(specs: Vec<gateway_api::ValueMatch<'_>>, normalize: fn(&str) -> String) -> Vec<ValueMatch> {
+    let mut matches: Vec<ValueMatch> = Vec::new();
+    for spec in specs {
+        let name = normalize(spec.name());
+        if !matches.iter().any(|earlier| earlier.name == name) {
+            matches.push(ValueMatch { name, value: spec.value().into(), regex: spec.type_() == "RegularExpression" });
         }
     }
-    all
+    matches
 }
 
-fn headers(change: &Value) -> HeaderChange {
-    let pairs = |name: &str| {
-        let all = items(change, name).iter();
-        all.map(|one| (text(one, "/name").to_owned(), text(one, "/value").to_owned())).collect()
-    };
-    let remove = items(change, "/remove").iter().filter_map(Value::as_str).map(str::to_owned).collect();
-    HeaderChange { set: pairs("/set"), add: pairs("/add"), remove, skips_errors: false }
+fn headers(spec: HeaderModifier<'_>) -> HeaderChange {
+    let pair = |header: gateway_api::Header<'_>| (header.name().to_owned(), header.value().to_owned());
+    HeaderChange {
+        set: spec.set().into_iter().map(pair).collect(),
+        add: spec.add().into_iter().map(pair).collect(),
+        remove: spec.remove(),
+        skips_errors: false,
+    }
 }
 
-fn redirect(to: &Value) -> Redirect {
-    let number = |name: &str| to.get(name).and_then(Value::as_u64).and_then(|number| u16::try_from(number).ok());
+fn redirect(spec: gateway_api::Redirect<'_>) -> Redirect {
     Redirect {
-        scheme: some(text(to, "/scheme")),
-        host: some(text(to, "/hostname")),
-        port: number("port"),
-        path: path_change(to),
-        status: number("statusCode").unwrap_or(302),
+        scheme: non_empty(spec.scheme()),
+        host: non_empty(spec.hostname()),
+        port: spec.port(),
+        path: path_change(spec.path()),
+        status: spec.status_code().unwrap_or(302),
     }
 }
 
-fn cors(cors: &Value) -> Cors {
-    let list = |name: &str| items(cors, name).iter().filter_map(Value::as_str).map(str::to_owned).collect();
+fn cors(spec: gateway_api::Cors<'_>) -> Cors {
     Cors {
-        origins: list("/allowOrigins"),
-        methods: list("/allowMethods"),
-        headers: list("/allowHeaders"),
-        exposed: list("/exposeHeaders"),
-        credentials: cors.get("allowCredentials").and_then(Value::as_bool).unwrap_or_default(),
-        max_age: cors.get("maxAge").and_then(Value::as_u64).unwrap_or(MAX_AGE),
+        origins: spec.allow_origins(),
+        methods: spec.allow_methods(),
+        headers: spec.allow_headers(),
+        exposed: spec.expose_headers(),
+        credentials: spec.allow_credentials(),
+        max_age: spec.max_age().unwrap_or(MAX_AGE),
     }
 }
 
-fn retry(retry: &Value) -> Retry {
+fn retry(spec: gateway_api::Retry<'_>) -> Retry {
     Retry {
-        codes: items(retry, "/codes").iter().filter_map(|code| code.as_u64()?.try_into().ok()).collect(),
-        attempts: retry.get("attempts").and_then(Value::as_u64).unwrap_or(1),
-        backoff: duration(text(retry, "/backoff")).unwrap_or(BACKOFF),
+        codes: spec.codes().into_iter().flatten().collect(),
+        attempts: spec.attempts().unwrap_or(1),
+        backoff: duration(spec.backoff()).unwrap_or(BACKOFF),
     }
 }
 
-fn path_change(of: &Value) -> Option<PathChange> {
-    match text(of, "/path/type") {
-        "ReplaceFullPath" => Some(PathChange::Full(text(of, "/path/replaceFullPath").into())),
-        "ReplacePrefixMatch" => Some(PathChange::Prefix(text(of, "/path/replacePrefixMatch").into())),
+fn path_change(spec: PathModifier<'_>) -> Option<PathChange> {
+    match spec.type_() {
+        "ReplaceFullPath" => Some(PathChange::Full(spec.replace_full_path().into())),
+        "ReplacePrefixMatch" => Some(PathChange::Prefix(spec.replace_prefix_match().into())),
         _ => None,
     }
 }
 
 /// Returns the fraction of requests to mirror, per million. The default is all.
-fn share(mirror: &Value) -> u32 {
-    let number = |pointer: &str| mirror.pointer(pointer).and_then(Value::as_u64);
-    let share = match (number("/percent"), number("/fraction/numerator")) {
+fn share(mirror: gateway_api::Mirror<'_>) -> u32 {
+    let share = match (mirror.percent(), mirror.numerator()) {
         (Some(percent), _) => percent.saturating_mul(MILLION / 100),
-        (_, Some(part)) => part.saturating_mul(MILLION) / number("/fraction/denominator").unwrap_or(100).max(1),
+        (_, Some(numerator)) => numerator.saturating_mul(MILLION) / mirror.denominator().unwrap_or(100).max(1),
         _ => MILLION,
     };
     u32::try_from(share.min(MILLION)).unwrap_or_default()
@@ -216,7 +218,8 @@ fn share(mirror: &Value) -> u32 {
 
 /// Parses a Gateway API duration (GEP-2257), such as `1h10m30s` or `500ms`, into milliseconds. Zero means no limit.
 fn duration(text: &str) -> Option<u64> {
-    let (mut total, mut rest) = (0_u64, text);
+    let mut total = 0_u64;
+    let mut rest = text;
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit())?;
         let number: u64 = rest[..digits].parse().ok()?;

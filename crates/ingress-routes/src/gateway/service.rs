@@ -6,13 +6,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use api::kinds::read::{items, text};
 use api::meta;
 use api_json::{Value, json};
+use api_views::Service;
 
-use super::listener::{Fault, protocol};
-use super::{GROUP, class};
+use super::listener::protocol;
+use super::{Fault, GROUP, class};
 use crate::source::Name;
+use crate::views::gateway_api::Gateway;
 
 /// The label that marks a Gateway's Service.
 pub const LABEL: &str = "mesh.dev/gateway";
@@ -45,45 +46,58 @@ pub fn owned_name(prefix: &str, owner: &Value) -> String {
 /// Gateway needs none.
 #[must_use]
 pub fn desired(gateway: &Value, class: &Value) -> Option<Value> {
-    let listeners = items(gateway, "/spec/listeners").iter().filter(|one| protocol(one).is_some());
-    let ports: BTreeSet<u64> = listeners.filter_map(|one| one.get("port")?.as_u64()).collect();
-    let port = |port: &u64| json!({ "name": format!("tcp-{port}"), "port": port, "protocol": "TCP" });
+    let gateway = Gateway(gateway);
+    let supported = gateway.listeners().into_iter().filter(|listener| protocol(*listener).is_some());
+    let ports: BTreeSet<u16> = supported.filter_map(|listener| listener.port()).collect();
+    if !class::is_dedicated(class) || ports.is_empty() {
+        return None;
+    }
+
+    let port = |port: &u16| json!({ "name": format!("tcp-{port}"), "port": port, "protocol": "TCP" });
     let spec = json!({
-        "type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ipFamilyPolicy": "PreferDualStack",
+        "type": "LoadBalancer",
+        "allocateLoadBalancerNodePorts": false,
+        "ipFamilyPolicy": "PreferDualStack",
         "ports": ports.iter().map(port).collect::<Vec<_>>(),
     });
-    (class::is_dedicated(class) && !ports.is_empty()).then(|| json!({ "metadata": metadata(gateway), "spec": spec }))
+    Some(json!({ "metadata": metadata(gateway), "spec": spec }))
 }
 
-fn metadata(gateway: &Value) -> Value {
-    let given =
-        |pointer: &str| gateway.pointer(pointer).filter(|all| all.is_object()).cloned().unwrap_or_else(|| json!({}));
-    let (mut labels, mut annotations) =
-        (given("/spec/infrastructure/labels"), given("/spec/infrastructure/annotations"));
+fn metadata(gateway: Gateway<'_>) -> Value {
+    let copy = |map: &Value| if map.is_object() { map.clone() } else { json!({}) };
+    let gateway_name = gateway.metadata().name();
+
+    let mut labels = copy(gateway.infrastructure_labels());
     labels[LABEL] = "".into();
-    if meta::name(gateway).len() <= NAME_MAX {
-        labels[format!("{GROUP}/gateway-name")] = meta::name(gateway).into();
+    if gateway_name.len() <= NAME_MAX {
+        labels[format!("{GROUP}/gateway-name")] = gateway_name.into();
     }
+
+    let mut annotations = copy(gateway.infrastructure_annotations());
     let ips: Vec<String> = requested_ips(gateway).map(|ip| ip.to_string()).collect();
     if !ips.is_empty() {
         annotations[REQUESTED_IPS] = ips.join(",").into();
     }
+
     let owner = json!({
-        "apiVersion": format!("{GROUP}/v1"), "kind": "Gateway", "name": meta::name(gateway), "uid": meta::uid(gateway),
+        "apiVersion": format!("{GROUP}/v1"),
+        "kind": "Gateway",
+        "name": gateway_name,
+        "uid": gateway.metadata().uid(),
         "controller": true,
     });
-    json!({ "name": name(gateway).name, "labels": labels, "annotations": annotations, "ownerReferences": [owner] })
+    json!({ "name": name(gateway.0).name, "labels": labels, "annotations": annotations, "ownerReferences": [owner] })
 }
 
-fn requested_ips(gateway: &Value) -> impl Iterator<Item = IpAddr> {
-    items(gateway, "/spec/addresses").iter().filter_map(|one| text(one, "/value").parse().ok())
+fn requested_ips(gateway: Gateway<'_>) -> impl Iterator<Item = IpAddr> {
+    gateway.addresses().into_iter().filter_map(|address| address.value().parse().ok())
 }
 
 /// Returns a fault if the Gateway requests an unsupported address type.
-pub(super) fn unsupported(gateway: &Value) -> Option<Fault> {
-    let mut kinds = items(gateway, "/spec/addresses").iter().map(|one| text(one, "/type"));
+pub(super) fn unsupported(gateway: Gateway<'_>) -> Option<Fault> {
+    let mut kinds = gateway.addresses().into_iter().map(|address| address.type_());
     let other = kinds.find(|kind| !["", "IPAddress"].contains(kind))?;
-    Some(("UnsupportedAddress", format!("addresses of type {other} are not supported: use IPAddress")))
+    Some(Fault::new("UnsupportedAddress", format!("addresses of type {other} are not supported: use IPAddress")))
 }
 
 /// The addresses that a Gateway has through its Service.
@@ -98,25 +112,33 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    pub(super) fn of(gateway: &Value, service: &Value) -> Self {
-        let points = items(service, "/status/loadBalancer/ingress").iter();
-        let outside: Vec<IpAddr> = points.filter_map(|one| text(one, "/ip").parse().ok()).collect();
-        let inside = items(service, "/spec/clusterIPs").iter().filter_map(|ip| ip.as_str()?.parse().ok()).collect();
-        // The load balancer reports allocation failures in a condition.
-        let failure = items(service, "/status/conditions").iter().find(|one| text(one, "/status") == "False");
-        let why = failure.map(|one| text(one, "/message").to_owned());
-        let lacking = match (requested_ips(gateway).find(|ip| !outside.contains(ip)), why) {
-            (Some(_), Some(why)) => Some(("AddressNotUsable", why)),
-            (Some(ip), None) if !outside.is_empty() => Some((
-                "AddressNotUsable",
-                format!("{ip} was not assigned: request at most one address per IP family, from a pool"),
-            )),
-            (_, why) if outside.is_empty() => {
-                let waits = || format!("Service {} has no address yet", name(gateway).name);
-                Some(("AddressNotAssigned", why.unwrap_or_else(waits)))
-            }
-            _ => None,
-        };
-        Self { outside, inside, problem: lacking }
+    pub(super) fn of(gateway: Gateway<'_>, service: &Service) -> Self {
+        let assigned = service.status().load_balancer().ingress();
+        let outside: Vec<IpAddr> = assigned.iter().filter_map(|entry| entry.ip().parse().ok()).collect();
+        let inside = service.spec().cluster_ips().iter().filter_map(|ip| ip.as_str()?.parse().ok()).collect();
+
+        let problem = address_problem(gateway, service, &outside);
+        Self { outside, inside, problem }
     }
+}
+
+fn address_problem(gateway: Gateway<'_>, service: &Service, assigned: &[IpAddr]) -> Option<Fault> {
+    let missing = requested_ips(gateway).find(|ip| !assigned.contains(ip));
+    if missing.is_none() && !assigned.is_empty() {
+        return None;
+    }
+
+    // The load balancer reports allocation failures in a condition.
+    if let Some(failure) = service.status().conditions().iter().find(|condition| condition.status() == "False") {
+        let reason = if missing.is_some() { "AddressNotUsable" } else { "AddressNotAssigned" };
+        return Some(Fault::new(reason, failure.message()));
+    }
+
+    if let Some(ip) = missing
+        && !assigned.is_empty()
+    {
+        let message = format!("{ip} was not assigned: request at most one address per IP family, from a pool");
+        return Some(Fault::new("AddressNotUsable", message));
+    }
+    Some(Fault::new("AddressNotAssigned", format!("Service {} has no address yet", name(gateway.0).name)))
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use api::kinds::read::text;
+
 use super::*;
 use crate::Table;
 use crate::ingress_address::IngressAddress;

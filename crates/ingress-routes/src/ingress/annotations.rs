@@ -11,6 +11,7 @@ use std::fmt::Display;
 
 use api::meta;
 use api_json::Value;
+use api_views::Ingress;
 use catalog::{Impact, NGINX_PREFIX, Support, TRAEFIK_PREFIX};
 
 use super::values::{self, ValueError};
@@ -87,8 +88,8 @@ fn qualified(name: &str) -> String {
 }
 
 impl<'a> Annotations<'a> {
-    pub(super) fn of(ingress: &'a Value, dialect: Dialect) -> Self {
-        Self::with_prefix(ingress, "", dialect)
+    pub(super) fn of(ingress: &'a Ingress, dialect: Dialect) -> Self {
+        Self::with_prefix(ingress.as_value(), "", dialect)
     }
 
     /// Takes only the annotations whose names start with `prefix`.
@@ -161,7 +162,7 @@ impl<'a> Annotations<'a> {
         let ignores_case = !self.is_strict();
 
         self.parse(name, |text| {
-            let matches = |choice: &&str| *choice == text || ignores_case && choice.eq_ignore_ascii_case(text);
+            let matches = |choice: &&str| *choice == text || (ignores_case && choice.eq_ignore_ascii_case(text));
             choices.iter().copied().find(matches).ok_or(ValueError::Choice(choices))
         })
     }
@@ -199,7 +200,7 @@ impl<'a> Annotations<'a> {
     /// Completes the behaviour of an Ingress after all readers have run, and returns all problems.
     pub(super) fn finish(mut self, behaviour: &mut Behaviour) -> Vec<Problem> {
         for (name, value) in TLS_ONLY {
-            if self.unread.get(*name).is_some_and(|own| own.trim().eq_ignore_ascii_case(value)) {
+            if self.unread.get(*name).is_some_and(|given| given.trim().eq_ignore_ascii_case(value)) {
                 self.unread.remove(*name);
                 behaviour.rule.to_https = ToHttps::Always;
             }
@@ -242,25 +243,36 @@ impl<'a> Annotations<'a> {
 
     fn report_unread(&mut self) {
         for (annotation, value) in std::mem::take(&mut self.unread) {
-            let value = value.trim();
-            let is_off = value.is_empty() || value.eq_ignore_ascii_case("false");
-
-            let (impact, advice) = match catalog::find(&annotation).map(|entry| (entry.support, entry.impact)) {
-                Some((Support::Neutral, _)) => continue,
-                Some((Support::Honoured, _)) => (Impact::Harmless, "it belongs on another kind of object".to_owned()),
-                Some(_) if value.is_empty() || is_off && annotation.starts_with(NGINX_PREFIX) => continue,
-                Some((Support::Missing(advice), impact)) => (impact, advice.to_owned()),
-                None if is_off || value == "none" => continue,
-                None => match unknown::assess(&annotation) {
-                    Some(assessment) => assessment,
-                    None => continue,
-                },
-            };
+            let Some(Assessment { impact, advice }) = assess_unread(&annotation, value.trim()) else { continue };
 
             let effect = effect(&annotation, impact, self.dialect);
             let why = format!("not supported ({advice})");
             self.problems.push(Problem { annotation, why, is_invalid: false, effect });
         }
+    }
+}
+
+/// What it means that an annotation is not honoured.
+struct Assessment {
+    impact: Impact,
+    /// A suggested fix.
+    advice: String,
+}
+
+/// Returns `None` if it makes no difference that no reader took the annotation.
+fn assess_unread(annotation: &str, value: &str) -> Option<Assessment> {
+    let is_off = value.is_empty() || value.eq_ignore_ascii_case("false");
+    let Some(entry) = catalog::find(annotation) else {
+        return if is_off || value == "none" { None } else { unknown::assess(annotation) };
+    };
+
+    match entry.support {
+        Support::Neutral => None,
+        Support::Honoured => {
+            Some(Assessment { impact: Impact::Harmless, advice: "it belongs on another kind of object".to_owned() })
+        }
+        Support::Missing(_) if value.is_empty() || (is_off && annotation.starts_with(NGINX_PREFIX)) => None,
+        Support::Missing(advice) => Some(Assessment { impact: entry.impact, advice: advice.to_owned() }),
     }
 }
 

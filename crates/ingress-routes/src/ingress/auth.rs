@@ -19,34 +19,34 @@ const DENYLIST: &str = "denylist-source-range";
 
 const METHODS: &[&str] = &["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE"];
 
-pub(super) fn read(notes: &mut Annotations<'_>, out: &mut Behaviour, environment: &Environment<'_>) {
-    out.rule.clients = allowlist(notes, environment.dialect);
-    if let Some(text) = notes.raw(DENYLIST) {
-        out.rule.refused_clients = ranges(notes, DENYLIST, text, environment.dialect);
+pub(super) fn read(annotations: &mut Annotations<'_>, behaviour: &mut Behaviour, environment: &Environment<'_>) {
+    behaviour.rule.clients = allowlist(annotations, environment.dialect);
+    if let Some(text) = annotations.raw(DENYLIST) {
+        behaviour.rule.refused_clients = ranges(annotations, DENYLIST, text, environment.dialect);
     }
 
-    let access = &mut out.options.access;
-    access.basic = basic(notes, environment);
-    access.external = external(notes, environment);
-    access.client_ca = client_ca(notes, environment);
-    access.any = notes.choice("satisfy", &["all", "any"]) == Some("any");
+    let access = &mut behaviour.options.access;
+    access.basic = basic(annotations, environment);
+    access.external = external(annotations, environment);
+    access.client_ca = client_ca(annotations, environment);
+    access.any = annotations.choice("satisfy", &["all", "any"]) == Some("any");
 }
 
 /// The older name is only a fallback. Merging both lists would admit more clients than ingress-nginx does.
-fn allowlist(notes: &mut Annotations<'_>, dialect: Dialect) -> Vec<IpNet> {
-    let older = notes.raw(OLDER_ALLOWLIST).filter(|text| !text.is_empty());
-    let current = notes.raw(ALLOWLIST).filter(|text| older.is_none() || !text.trim().is_empty());
+fn allowlist(annotations: &mut Annotations<'_>, dialect: Dialect) -> Vec<IpNet> {
+    let older = annotations.raw(OLDER_ALLOWLIST).filter(|text| !text.is_empty());
+    let current = annotations.raw(ALLOWLIST).filter(|text| older.is_none() || !text.trim().is_empty());
 
     let Some(current) = current else {
-        return older.map(|text| ranges(notes, OLDER_ALLOWLIST, text, dialect)).unwrap_or_default();
+        return older.map(|text| ranges(annotations, OLDER_ALLOWLIST, text, dialect)).unwrap_or_default();
     };
     if older.is_some_and(|older| older != current) {
-        notes.ignored(OLDER_ALLOWLIST, format!("{ALLOWLIST} replaces it"));
+        annotations.ignored(OLDER_ALLOWLIST, format!("{ALLOWLIST} replaces it"));
     }
-    ranges(notes, ALLOWLIST, current, dialect)
+    ranges(annotations, ALLOWLIST, current, dialect)
 }
 
-fn ranges(notes: &mut Annotations<'_>, name: &str, text: &str, dialect: Dialect) -> Vec<IpNet> {
+fn ranges(annotations: &mut Annotations<'_>, name: &str, text: &str, dialect: Dialect) -> Vec<IpNet> {
     if dialect != Dialect::Nginx && text.trim().is_empty() {
         return Vec::new();
     }
@@ -57,21 +57,21 @@ fn ranges(notes: &mut Annotations<'_>, name: &str, text: &str, dialect: Dialect)
     } else {
         list(text).map(values::range).collect()
     };
-    parsed.map_err(|why| notes.invalid(name, why)).unwrap_or_default()
+    parsed.map_err(|why| annotations.invalid(name, why)).unwrap_or_default()
 }
 
-fn basic(notes: &mut Annotations<'_>, environment: &Environment<'_>) -> Option<BasicAuth> {
-    let realm = notes.parse("auth-realm", values::line).unwrap_or_default();
-    let is_map = notes.choice("auth-secret-type", &["auth-file", "auth-map"]) == Some("auth-map");
+fn basic(annotations: &mut Annotations<'_>, environment: &Environment<'_>) -> Option<BasicAuth> {
+    let realm = annotations.parse("auth-realm", values::line).unwrap_or_default();
+    let is_map = annotations.choice("auth-secret-type", &["auth-file", "auth-map"]) == Some("auth-map");
 
-    match (notes.choice("auth-type", &["basic", "digest"]), notes.text("auth-secret")) {
+    match (annotations.choice("auth-type", &["basic", "digest"]), annotations.text("auth-secret")) {
         (None, None) => {}
-        (Some(_), None) => notes.unusable("auth-type", "requires auth-secret"),
+        (Some(_), None) => annotations.unusable("auth-type", "requires auth-secret"),
         (Some("basic"), Some(reference)) => match users(environment, reference, is_map) {
             Ok(users) => return Some(BasicAuth { realm, users, ..BasicAuth::default() }),
-            Err(error) => notes.unusable("auth-secret", error),
+            Err(error) => annotations.unusable("auth-secret", error),
         },
-        (_, Some(_)) => notes.unusable("auth-secret", "requires auth-type: basic (digest is not supported)"),
+        (_, Some(_)) => annotations.unusable("auth-secret", "requires auth-type: basic (digest is not supported)"),
     }
     None
 }
@@ -93,30 +93,30 @@ fn users(
     Ok(secrets::password_file(&text)?.into_iter().rev().collect())
 }
 
-fn external(notes: &mut Annotations<'_>, environment: &Environment<'_>) -> Option<ExternalAuth> {
-    let mut request_headers = notes.resolve("auth-snippet", snippet::parse_request_headers).unwrap_or_default();
-    if let Some(target) = notes.parse("auth-request-redirect", Template::parse) {
+fn external(annotations: &mut Annotations<'_>, environment: &Environment<'_>) -> Option<ExternalAuth> {
+    let mut request_headers = annotations.resolve("auth-snippet", snippet::parse_request_headers).unwrap_or_default();
+    if let Some(target) = annotations.parse("auth-request-redirect", Template::parse) {
         request_headers.push(("x-auth-request-redirect".to_owned(), target));
     }
 
-    let parameter = notes.parse("auth-signin-redirect-param", values::token);
-    let response_headers = notes.parse("auth-response-headers", |text| values::items(text, values::header_name));
+    let parameter = annotations.parse("auth-signin-redirect-param", values::token);
+    let response_headers = annotations.parse("auth-response-headers", |text| values::items(text, values::header_name));
     let auth = ExternalAuth {
-        method: notes.choice("auth-method", METHODS).unwrap_or_default().to_owned(),
-        sign_in: notes.parse("auth-signin", |text| sign_in(text, parameter.as_deref().unwrap_or("rd"))),
+        method: annotations.choice("auth-method", METHODS).unwrap_or_default().to_owned(),
+        sign_in: annotations.parse("auth-signin", |text| sign_in(text, parameter.as_deref().unwrap_or("rd"))),
         request_headers,
         response_headers: response_headers.unwrap_or_default(),
-        always_sets_cookie: notes.flag("auth-always-set-cookie"),
+        always_sets_cookie: annotations.flag("auth-always-set-cookie"),
         ..ExternalAuth::default()
     };
 
-    let Some(url) = notes.parse("auth-url", values::url) else {
+    let Some(url) = annotations.parse("auth-url", values::url) else {
         if auth.sign_in.is_some() {
-            notes.ignored("auth-signin", "it protects nothing without auth-url".to_owned());
+            annotations.ignored("auth-signin", "it protects nothing without auth-url".to_owned());
         }
         return None;
     };
-    let backend = backends::of_url(environment, &url).map_err(|why| notes.unusable("auth-url", why)).ok()?;
+    let backend = backends::of_url(environment, &url).map_err(|why| annotations.unusable("auth-url", why)).ok()?;
     Some(ExternalAuth { url, backend, ..auth })
 }
 
@@ -132,23 +132,26 @@ fn sign_in(text: &str, parameter: &str) -> Parsed<Template> {
     values::location(&format!("{text}{separator}{parameter}=$scheme://$http_host$escaped_request_uri"))
 }
 
-fn client_ca(notes: &mut Annotations<'_>, environment: &Environment<'_>) -> Option<ClientCa> {
-    let mode = notes.choice("auth-tls-verify-client", &["on", "off", "optional", "optional_no_ca"]);
+fn client_ca(annotations: &mut Annotations<'_>, environment: &Environment<'_>) -> Option<ClientCa> {
+    let mode = annotations.choice("auth-tls-verify-client", &["on", "off", "optional", "optional_no_ca"]);
     let ca = ClientCa {
         pem: String::new(),
         optional: mode.is_some_and(|mode| mode != "on"),
         allows_unverified: mode == Some("optional_no_ca"),
-        depth: notes.number("auth-tls-verify-depth").unwrap_or(1),
-        forwards_certificate: notes.flag("auth-tls-pass-certificate-to-upstream"),
-        error_page: notes.parse("auth-tls-error-page", values::url),
+        depth: annotations.number("auth-tls-verify-depth").unwrap_or(1),
+        forwards_certificate: annotations.flag("auth-tls-pass-certificate-to-upstream"),
+        error_page: annotations.parse("auth-tls-error-page", values::url),
     };
 
-    let pem = notes.resolve("auth-tls-secret", |reference| ca_bundle(environment, reference));
-    if mode == Some("on") && pem.is_none() && !notes.has_problem("auth-tls-secret") {
-        notes.ignored("auth-tls-verify-client", "it protects nothing without auth-tls-secret".to_owned());
+    let pem = annotations.resolve("auth-tls-secret", |reference| ca_bundle(environment, reference));
+    if mode == Some("on") && pem.is_none() && !annotations.has_problem("auth-tls-secret") {
+        annotations.ignored("auth-tls-verify-client", "it protects nothing without auth-tls-secret".to_owned());
     }
 
-    pem.filter(|_| mode != Some("off")).map(|pem| ClientCa { pem, ..ca })
+    if mode == Some("off") {
+        return None;
+    }
+    Some(ClientCa { pem: pem?, ..ca })
 }
 
 fn ca_bundle(environment: &Environment<'_>, reference: &str) -> Result<String, SecretError> {

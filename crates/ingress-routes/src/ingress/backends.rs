@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use api::kinds::network_policy::NETWORK_POLICY;
-use api::kinds::read::{items, text};
 use api::kinds::service::SERVICE;
 use api::meta;
-use api_json::Value;
-use api_views::{NetworkPolicy, Service};
+use api_views::{IngressBackend, NetworkPolicy, Service, ServicePort};
 use auth::exposure::is_restricted;
 
 use super::annotations::Behaviour;
-use super::{Environment, service_annotations};
+use super::{Environment, HTTP, HTTPS, service_annotations};
 use crate::reach::Reach;
 use crate::source::{Backend, BackendProtocol, Name, Port};
 use crate::template::Template;
@@ -21,30 +19,68 @@ const AUTH_SERVER: &str = "mesh.dev/auth-server";
 
 const SETTINGS: &str = "ConfigMap kube-system/mesh-ingress";
 
+/// Why a backend or an authentication server cannot be used.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum BackendError {
+    #[error("a backend must be a Service")]
+    NotAService,
+    #[error("Service {service} leads to {host}, {problem}")]
+    ExternalName { service: String, host: String, problem: ExternalNameProblem },
+    #[error("the scheme and host must be constant, unless the host is $host")]
+    VariableHost,
+    #[error("{0:?} is not a valid host")]
+    InvalidHost(String),
+    #[error("{0} is outside the cluster, and {SETTINGS} turns off external-backends")]
+    OutsideCluster(String),
+    #[error(
+        "namespace {} has a NetworkPolicy; to let other namespaces use its Service {}, annotate the Service with \
+         {AUTH_SERVER}=true",
+        .0.namespace,
+        .0.name
+    )]
+    Isolated(Name),
+}
+
+/// Why the target of an ExternalName Service cannot be used.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum ExternalNameProblem {
+    #[error("which is in another namespace; to allow this, set cross-namespace-backends in {SETTINGS}")]
+    OtherNamespace,
+    #[error("but {SETTINGS} turns off external-backends")]
+    OutsideCluster,
+    #[error("but it does not list the port that the Ingress names")]
+    UnlistedPort,
+}
+
 /// The Services of one Ingress. Each is looked up once.
 pub(super) struct Services<'a> {
     environment: &'a Environment<'a>,
-    known: BTreeMap<Name, Value>,
+    cache: BTreeMap<Name, Service>,
 }
 
 impl<'a> Services<'a> {
     pub(super) fn new(environment: &'a Environment<'a>) -> Self {
-        Self { environment, known: BTreeMap::new() }
+        Self { environment, cache: BTreeMap::new() }
     }
 
     /// Translates a backend, and adds its Service's annotations to `behaviour`.
-    pub(super) fn backend(&mut self, backend: &Value, behaviour: &mut Behaviour) -> Result<Backend, String> {
-        let (environment, name) = (self.environment, text(backend, "/service/name"));
-        if name.is_empty() {
-            return Err("a backend must be a Service".to_owned());
+    pub(super) fn backend(
+        &mut self,
+        backend: &IngressBackend,
+        behaviour: &mut Behaviour,
+    ) -> Result<Backend, BackendError> {
+        let environment = self.environment;
+        let reference = backend.service();
+        if reference.name().is_empty() {
+            return Err(BackendError::NotAService);
         }
-        let port = match text(backend, "/service/port/name") {
-            "" => Port::Number(number(&backend["service"]["port"]["number"]).unwrap_or_default()),
+
+        let port = match reference.port().name() {
+            "" => Port::Number(reference.port().number().try_into().unwrap_or_default()),
             name => Port::Name(name.to_owned()),
         };
-        let name = Name::new(environment.namespace, name);
-        let service = self.known.entry(name.clone()).or_insert_with(|| service(environment, &name).unwrap_or_default());
-        let service = Service::of(service);
+        let name = Name::new(environment.namespace, reference.name());
+        let service = self.cache.entry(name.clone()).or_insert_with(|| service(environment, &name));
 
         let mut backend = Backend { service: name, port: port.clone(), weight: 1, ..Backend::default() };
         if service.spec().type_() == "ExternalName" {
@@ -56,62 +92,67 @@ impl<'a> Services<'a> {
     }
 }
 
-fn service(environment: &Environment<'_>, name: &Name) -> Option<Value> {
-    environment.get(SERVICE.group, SERVICE.plural, name)
+/// Returns a null view if the Service does not exist.
+fn service(environment: &Environment<'_>, name: &Name) -> Service {
+    environment.get(SERVICE.group, SERVICE.plural, name).unwrap_or_default().into()
 }
 
-fn number(port: &Value) -> Option<u16> {
-    port.as_u64()?.try_into().ok()
+/// Returns the number of the target port, or that of the Service's port if the target has none.
+fn target_port(port: &ServicePort) -> Option<Port> {
+    let number = port.target_port().as_i64().or(port.port_opt())?;
+    number.try_into().ok().map(Port::Number)
 }
 
 /// Points a backend at the target of its ExternalName Service.
-fn follow(environment: &Environment<'_>, alias: &Value, backend: Backend) -> Result<Backend, String> {
-    let is_named = |port: &&Value| match &backend.port {
-        Port::Name(name) => text(port, "/name") == name,
-        Port::Number(own) => number(&port["port"]) == Some(*own),
+fn follow(environment: &Environment<'_>, alias: &Service, backend: Backend) -> Result<Backend, BackendError> {
+    let listed = service_annotations::find_port(alias, &backend.port);
+    let port = listed.and_then(target_port).unwrap_or(backend.port);
+    let host = alias.spec().external_name().trim_end_matches('.');
+    let denied = |problem| BackendError::ExternalName {
+        service: alias.metadata().name().to_owned(),
+        host: host.to_owned(),
+        problem,
     };
-    let listed = items(alias, "/spec/ports").iter().find(is_named);
-    let port = listed.and_then(|port| number(&port["targetPort"]).or(number(&port["port"]))).map(Port::Number);
-    let (port, host) = (port.unwrap_or(backend.port), text(alias, "/spec/externalName").trim_end_matches('.'));
-    let denied = |why: String| Err(format!("Service {} leads to {host}, {why}", meta::name(alias)));
-    match cluster_service(environment, host) {
+
+    if let Some(service) = cluster_service(environment, host) {
         // Otherwise a tenant could publish another tenant's Service without its authentication.
-        Some(target) if target.namespace != environment.namespace && !environment.settings.cross_namespace_backends => {
-            denied(format!("which is in another namespace; to allow this, set cross-namespace-backends in {SETTINGS}"))
+        if service.namespace != environment.namespace && !environment.settings.cross_namespace_backends {
+            return Err(denied(ExternalNameProblem::OtherNamespace));
         }
-        Some(service) => Ok(Backend { service, port, ..backend }),
-        None if !environment.settings.external_backends => {
-            denied(format!("but {SETTINGS} turns off external-backends"))
-        }
-        None if matches!(port, Port::Name(_)) => {
-            denied("but it does not list the port that the Ingress names".to_owned())
-        }
-        None => {
-            // The author of the Ingress chooses the port only if the Service does not list it.
-            let is_tenants = is_restricted(alias) || (environment.is_restricted && listed.is_none());
-            let reach = if is_tenants { Reach::Outside } else { Reach::Nodes };
-            Ok(Backend { port, external: Some(host.to_owned()), reach, ..backend })
-        }
+        return Ok(Backend { service, port, ..backend });
     }
+
+    if !environment.settings.external_backends {
+        return Err(denied(ExternalNameProblem::OutsideCluster));
+    }
+    if matches!(port, Port::Name(_)) {
+        return Err(denied(ExternalNameProblem::UnlistedPort));
+    }
+
+    // The author of the Ingress chooses the port only if the Service does not list it.
+    let is_tenants = is_restricted(alias.as_value()) || (environment.is_restricted && listed.is_none());
+    let reach = if is_tenants { Reach::Outside } else { Reach::Nodes };
+    Ok(Backend { port, external: Some(host.to_owned()), reach, ..backend })
 }
 
 /// Returns the Service that a host name resolves to in a pod.
 fn cluster_service(environment: &Environment<'_>, host: &str) -> Option<Name> {
     let labels: Vec<&str> = host.split('.').collect();
-    let (name, is_certain) = match labels[..] {
-        [name] => (Name::new(environment.namespace, name), false),
-        [name, namespace] => (Name::new(namespace, name), false),
-        [name, namespace, "svc", ref domain @ ..] => (Name::new(namespace, name), matches!(domain, [] | [.., "local"])),
+    let name = match labels[..] {
+        [name, namespace, "svc"] | [name, namespace, "svc", .., "local"] => return Some(Name::new(namespace, name)),
+        // Anyone who can create a namespace named `com` could otherwise receive the requests for `example.com`.
+        [_, top] if top.len() == 2 || ["com", "net", "org", "dev", "app"].contains(&top) => return None,
+        [name] => Name::new(environment.namespace, name),
+        [name, namespace] | [name, namespace, "svc", ..] => Name::new(namespace, name),
         _ => return None,
     };
-    // Anyone who can create a namespace named `com` could otherwise receive the requests for `example.com`.
-    let is_public =
-        matches!(labels[..], [_, top] if top.len() == 2 || ["com", "net", "org", "dev", "app"].contains(&top));
-    (is_certain || !is_public && service(environment, &name).is_some()).then_some(name)
+
+    // These forms can also name a host outside the cluster.
+    if service(environment, &name).is_null() { None } else { Some(name) }
 }
 
 /// Returns the server that a URL names, or `None` if its host is that of the request.
-pub(super) fn of_url(environment: &Environment<'_>, url: &Template) -> Result<Option<Backend>, String> {
+pub(super) fn of_url(environment: &Environment<'_>, url: &Template) -> Result<Option<Backend>, BackendError> {
     let (scheme, rest) = url.as_str().split_once("://").unwrap_or_default();
     let authority = rest.split(['/', '?']).next().unwrap_or_default();
     if ["$host", "$http_host", "$best_http_host", "$server_name"].contains(&authority) {
@@ -119,16 +160,16 @@ pub(super) fn of_url(environment: &Environment<'_>, url: &Template) -> Result<Op
     }
     // The client would otherwise choose the server that approves its request.
     if authority.contains(['$', '@']) || scheme.contains('$') {
-        return Err("the scheme and host must be constant, unless the host is $host".to_owned());
+        return Err(BackendError::VariableHost);
     }
+
     let authority: http::uri::Authority =
-        authority.parse().map_err(|_| format!("{authority:?} is not a valid host"))?;
-    let (default, speaks) =
-        if scheme == "https" { (443, BackendProtocol::Https) } else { (80, BackendProtocol::Http1) };
+        authority.parse().map_err(|_| BackendError::InvalidHost(authority.to_owned()))?;
+    let is_https = scheme == "https";
     let backend = Backend {
-        port: Port::Number(authority.port_u16().unwrap_or(default)),
+        port: Port::Number(authority.port_u16().unwrap_or(if is_https { HTTPS } else { HTTP })),
         weight: 1,
-        speaks,
+        speaks: if is_https { BackendProtocol::Https } else { BackendProtocol::Http1 },
         ..Backend::default()
     };
     let host = crate::host::of_authority(authority.as_str());
@@ -137,7 +178,7 @@ pub(super) fn of_url(environment: &Environment<'_>, url: &Template) -> Result<Op
         return server_in_cluster(environment, Backend { service, ..backend }).map(Some);
     }
     if !environment.settings.external_backends {
-        return Err(format!("{host} is outside the cluster, and {SETTINGS} turns off external-backends"));
+        return Err(BackendError::OutsideCluster(host));
     }
 
     let reach = if environment.is_restricted { Reach::Websites } else { Reach::Nodes };
@@ -145,13 +186,13 @@ pub(super) fn of_url(environment: &Environment<'_>, url: &Template) -> Result<Op
 }
 
 /// Checks that the author of a URL may use the Service that it names.
-fn server_in_cluster(environment: &Environment<'_>, backend: Backend) -> Result<Backend, String> {
-    let Name { namespace, name } = &backend.service;
-    let server = Service::from(service(environment, &backend.service).unwrap_or_default());
+fn server_in_cluster(environment: &Environment<'_>, backend: Backend) -> Result<Backend, BackendError> {
+    let namespace = &backend.service.namespace;
+    let server = service(environment, &backend.service);
     let is_permitted = !environment.is_restricted
         || namespace == environment.namespace
         || environment.settings.cross_namespace_backends
-        || meta::annotation(&server, AUTH_SERVER) == Some("true");
+        || meta::annotation(server.as_value(), AUTH_SERVER) == Some("true");
 
     if server.spec().type_() == "ExternalName" {
         let backend = follow(environment, &server, backend)?;
@@ -160,10 +201,7 @@ fn server_in_cluster(environment: &Environment<'_>, backend: Backend) -> Result<
 
     // A policy that admits the proxy means to admit its own namespace's routes, and not any tenant's requests.
     if !is_permitted && isolates_pods(environment, namespace) {
-        return Err(format!(
-            "namespace {namespace} has a NetworkPolicy; to let other namespaces use its Service {name}, annotate the \
-             Service with {AUTH_SERVER}=true"
-        ));
+        return Err(BackendError::Isolated(backend.service));
     }
     Ok(backend)
 }

@@ -70,11 +70,11 @@ const TYPES: &[(&str, Support)] = &[
     ("stripPrefixRegex", Support::Honoured(urls::strip_prefix_regex)),
 ];
 
-pub(super) fn read(notes: &mut Annotations<'_>, out: &mut Behaviour, environment: &Environment<'_>) {
-    tls_options::read(notes, environment);
+pub(super) fn read(annotations: &mut Annotations<'_>, behaviour: &mut Behaviour, environment: &Environment<'_>) {
+    tls_options::read(annotations, environment);
 
     let mut pipeline = Pipeline::default();
-    notes.resolve(ANNOTATION, |references| {
+    annotations.resolve(ANNOTATION, |references| {
         let mut add = |reference| pipeline.add(&MIDDLEWARE.resolve(environment, reference)?, environment);
         match environment.dialect {
             Dialect::Traefik => references.split(',').map(str::trim).try_for_each(&mut add),
@@ -82,18 +82,18 @@ pub(super) fn read(notes: &mut Annotations<'_>, out: &mut Behaviour, environment
         }
     });
     for warning in pipeline.warnings {
-        notes.ignored(ANNOTATION, warning);
+        annotations.ignored(ANNOTATION, warning);
     }
 
     // The rule enforces the limit on a body of unknown length.
     for step in &pipeline.steps {
         if let Step::BodyLimit(bytes) = step {
-            out.rule.body_limit = Some(out.rule.body_limit.unwrap_or(u64::MAX).min(*bytes));
+            behaviour.rule.body_limit = Some(behaviour.rule.body_limit.unwrap_or(u64::MAX).min(*bytes));
         }
     }
 
-    out.needs_guard |= !pipeline.steps.is_empty();
-    out.options.steps = pipeline.steps;
+    behaviour.needs_guard |= !pipeline.steps.is_empty();
+    behaviour.options.steps = pipeline.steps;
 }
 
 #[derive(Default, Deserialize)]
@@ -123,20 +123,20 @@ impl Pipeline {
 
         // The API server prunes a misspelt type, which leaves an empty spec.
         let types: Vec<_> = object.spec.as_object().into_iter().flatten().collect();
-        if types.is_empty() || types.len() > 1 && environment.dialect == Dialect::Traefik {
+        if types.is_empty() || (types.len() > 1 && environment.dialect == Dialect::Traefik) {
             return Err(object.error(SpecError::Expected("spec", "exactly one type of Middleware")));
         }
 
-        let own = object.environment(environment);
+        let environment = object.environment(environment);
         for (kind, spec) in types {
             self.current.clone_from(&object.name);
 
-            match TYPES.iter().find(|(known, _)| known == kind).map(|(_, support)| support) {
+            match TYPES.iter().find(|(name, _)| name == kind).map(|(_, support)| support) {
                 Some(Support::Honoured(translate)) => {
-                    translate(spec, self, &own).map_err(|error| object.error(error))?
+                    translate(spec, self, &environment).map_err(|error| object.error(error))?
                 }
                 Some(Support::Chain) => {
-                    self.add_chain(ChainSpec::deserialize(spec).map_err(|error| object.error(error))?, &own)?
+                    self.add_chain(ChainSpec::deserialize(spec).map_err(|error| object.error(error))?, &environment)?
                 }
                 Some(Support::Harmless) => self.warn(&format!("{kind} is not supported")),
                 Some(Support::Refused) | None => return Err(object.error(SpecError::Unsupported(kind.clone()))),

@@ -17,86 +17,88 @@ const CORS_MAX_AGE: u64 = 1_728_000;
 const BURST_MULTIPLIER: u32 = 5;
 const CANARY_TOTAL: u32 = 100;
 
-pub(super) fn read(notes: &mut Annotations<'_>, out: &mut Behaviour, environment: &Environment<'_>) {
-    auth::read(notes, out, environment);
-    read_backend_protocol(notes, out, environment.dialect);
-    read_headers(notes, out);
+pub(super) fn read(annotations: &mut Annotations<'_>, behaviour: &mut Behaviour, environment: &Environment<'_>) {
+    auth::read(annotations, behaviour, environment);
+    read_backend_protocol(annotations, behaviour, environment.dialect);
+    read_headers(annotations, behaviour);
 
-    out.rule.backend_timeout = notes.parse("proxy-read-timeout", values::timeout);
-    out.options.send_timeout = notes.parse("proxy-send-timeout", values::timeout);
-    out.options.connect_timeout = notes.parse("proxy-connect-timeout", values::timeout);
-    out.rule.body_limit = notes.parse("proxy-body-size", values::size).filter(|size| *size > 0);
+    behaviour.rule.backend_timeout = annotations.parse("proxy-read-timeout", values::timeout);
+    behaviour.options.send_timeout = annotations.parse("proxy-send-timeout", values::timeout);
+    behaviour.options.connect_timeout = annotations.parse("proxy-connect-timeout", values::timeout);
+    behaviour.rule.body_limit = annotations.parse("proxy-body-size", values::size).filter(|size| *size > 0);
 
-    out.rule.filters.extend(cors(notes).map(Filter::Cors));
-    out.options.redirect = redirect(notes);
-    out.options.response_rewrites = response_rewrites(notes);
-    out.options.hash_by = notes.resolve("upstream-hash-by", Template::parse);
-    out.options.affinity = affinity(notes);
-    out.options.limits = limits(notes);
-    out.canary = canary(notes);
+    behaviour.rule.filters.extend(cors(annotations).map(Filter::Cors));
+    behaviour.options.redirect = redirect(annotations);
+    behaviour.options.response_rewrites = response_rewrites(annotations);
+    behaviour.options.hash_by = annotations.resolve("upstream-hash-by", Template::parse);
+    behaviour.options.affinity = affinity(annotations);
+    behaviour.options.limits = limits(annotations);
+    behaviour.canary = canary(annotations);
 
-    out.passthrough = notes.flag("ssl-passthrough");
+    behaviour.passthrough = annotations.flag("ssl-passthrough");
     // Passthrough would skip the Middlewares of the host's other Ingresses, which Traefik enforces.
-    if out.passthrough && environment.dialect == Dialect::Traefik {
-        out.passthrough = false;
-        notes.ignored("ssl-passthrough", "Traefik's class has no passthrough (use the class mesh)".to_owned());
+    if behaviour.passthrough && environment.dialect == Dialect::Traefik {
+        behaviour.passthrough = false;
+        annotations.ignored("ssl-passthrough", "Traefik's class has no passthrough (use the class mesh)".to_owned());
     }
 }
 
-fn redirect(notes: &mut Annotations<'_>) -> Option<(u16, Template)> {
+fn redirect(annotations: &mut Annotations<'_>) -> Option<(u16, Template)> {
     let mut read = |name: &str, default: u16, highest: u16| {
-        let status = notes.number(&format!("{name}-code")).filter(|status| (300..=highest).contains(status));
-        Some((status.unwrap_or(default), notes.parse(name, values::location)?))
+        let status = annotations.number(&format!("{name}-code")).filter(|status| (300..=highest).contains(status));
+        Some((status.unwrap_or(default), annotations.parse(name, values::location)?))
     };
 
     let permanent = read("permanent-redirect", 301, 308);
     read("temporal-redirect", 302, 307).or(permanent)
 }
 
-fn read_backend_protocol(notes: &mut Annotations<'_>, out: &mut Behaviour, dialect: Dialect) {
-    let older = notes.flag("secure-backends").then_some(BackendProtocol::Https);
-    let protocol = notes.resolve("backend-protocol", |text| match text.to_ascii_uppercase().as_str() {
+fn read_backend_protocol(annotations: &mut Annotations<'_>, behaviour: &mut Behaviour, dialect: Dialect) {
+    let older = annotations.flag("secure-backends").then_some(BackendProtocol::Https);
+    let protocol = annotations.resolve("backend-protocol", |text| match text.to_ascii_uppercase().as_str() {
         "HTTP" => Ok(BackendProtocol::Http1),
         "HTTPS" => Ok(BackendProtocol::Https),
         "GRPC" => Ok(BackendProtocol::H2c),
         "GRPCS" => Ok(BackendProtocol::H2),
         "AUTO_HTTP" => {
-            out.options.follows_scheme = dialect == Dialect::Nginx;
+            behaviour.options.follows_scheme = dialect == Dialect::Nginx;
             Ok(BackendProtocol::Http1)
         }
         _ => Err(ValueError::Choice(&["HTTP", "HTTPS", "AUTO_HTTP", "GRPC", "GRPCS"])),
     });
 
-    out.backend_protocol = protocol.or(older).unwrap_or_default();
+    behaviour.backend_protocol = protocol.or(older).unwrap_or_default();
 }
 
-fn read_headers(notes: &mut Annotations<'_>, out: &mut Behaviour) {
-    match notes.resolve("upstream-vhost", Template::parse) {
-        Some(host) if host.as_str().contains('$') => out.options.request_headers.push(("host".to_owned(), host)),
-        Some(host) => out.rule.filters.push(Filter::Rewrite(Rewrite { host: Some(host.as_str().into()), path: None })),
+fn read_headers(annotations: &mut Annotations<'_>, behaviour: &mut Behaviour) {
+    match annotations.resolve("upstream-vhost", Template::parse) {
+        Some(host) if host.as_str().contains('$') => behaviour.options.request_headers.push(("host".to_owned(), host)),
+        Some(host) => {
+            behaviour.rule.filters.push(Filter::Rewrite(Rewrite { host: Some(host.as_str().into()), path: None }))
+        }
         None => {}
     }
 
-    if let Some(prefix) = notes.parse("x-forwarded-prefix", Template::parse) {
-        out.options.request_headers.push(("x-forwarded-prefix".to_owned(), prefix));
+    if let Some(prefix) = annotations.parse("x-forwarded-prefix", Template::parse) {
+        behaviour.options.request_headers.push(("x-forwarded-prefix".to_owned(), prefix));
     }
 
-    if let Some(headers) = notes.resolve("configuration-snippet", snippet::parse) {
-        out.needs_guard = true;
-        out.options.request_headers.extend(headers.request);
-        out.rule.filters.extend(headers.response.into_iter().map(Filter::ResponseHeaders));
+    if let Some(headers) = annotations.resolve("configuration-snippet", snippet::parse) {
+        behaviour.needs_guard = true;
+        behaviour.options.request_headers.extend(headers.request);
+        behaviour.rule.filters.extend(headers.response.into_iter().map(Filter::ResponseHeaders));
     }
 }
 
-fn response_rewrites(notes: &mut Annotations<'_>) -> Option<ResponseRewrites> {
+fn response_rewrites(annotations: &mut Annotations<'_>) -> Option<ResponseRewrites> {
     let from =
-        notes.resolve("proxy-redirect-from", literal).filter(|from| !["off", "default"].contains(&from.as_str()));
-    let to = notes.resolve("proxy-redirect-to", literal).filter(|to| to.as_str() != "off");
+        annotations.resolve("proxy-redirect-from", literal).filter(|from| !["off", "default"].contains(&from.as_str()));
+    let to = annotations.resolve("proxy-redirect-to", literal).filter(|to| to.as_str() != "off");
 
     let rewrites = ResponseRewrites {
         location: from.zip(to).map(|(from, to)| Substitution { from, to }),
-        cookie_domain: notes.resolve("proxy-cookie-domain", substitution).flatten(),
-        cookie_path: notes.resolve("proxy-cookie-path", substitution).flatten(),
+        cookie_domain: annotations.resolve("proxy-cookie-domain", substitution).flatten(),
+        cookie_path: annotations.resolve("proxy-cookie-path", substitution).flatten(),
     };
     (rewrites != ResponseRewrites::default()).then_some(rewrites)
 }
@@ -122,22 +124,23 @@ fn substitution(text: &str) -> Parsed<Option<Substitution>> {
     }
 }
 
-fn cors(notes: &mut Annotations<'_>) -> Option<Cors> {
+fn cors(annotations: &mut Annotations<'_>) -> Option<Cors> {
     let mut names = |name: &str, default: &str| {
-        notes.parse(name, |text| items(text, token)).unwrap_or_else(|| list(default).map(str::to_owned).collect())
+        annotations.parse(name, |text| items(text, token)).unwrap_or_else(|| list(default).map(str::to_owned).collect())
     };
     let methods = names("cors-allow-methods", CORS_METHODS);
     let headers = names("cors-allow-headers", CORS_HEADERS);
     let exposed = names("cors-expose-headers", "");
 
-    let origins = notes.parse("cors-allow-origin", |text| items(text, origin)).unwrap_or_else(|| vec!["*".to_owned()]);
+    let origins =
+        annotations.parse("cors-allow-origin", |text| items(text, origin)).unwrap_or_else(|| vec!["*".to_owned()]);
     // ingress-nginx sends a literal `*`, with which browsers withhold credentials.
     let allows_all = origins.iter().any(|origin| origin == "*");
-    let credentials = notes.boolean("cors-allow-credentials").unwrap_or(true) && !allows_all;
-    let max_age = notes.number("cors-max-age").unwrap_or(CORS_MAX_AGE);
+    let credentials = annotations.boolean("cors-allow-credentials").unwrap_or(true) && !allows_all;
+    let max_age = annotations.number("cors-max-age").unwrap_or(CORS_MAX_AGE);
 
     // An invalid value must not fall back to the default, which allows more.
-    let is_enabled = notes.flag("enable-cors") && !notes.has_problem("cors-");
+    let is_enabled = annotations.flag("enable-cors") && !annotations.has_problem("cors-");
     is_enabled.then_some(Cors { origins, methods, headers, exposed, credentials, max_age })
 }
 
@@ -149,24 +152,32 @@ fn origin(text: &str) -> Parsed<String> {
     line(text.trim_end_matches('/'))
 }
 
-fn affinity(notes: &mut Annotations<'_>) -> Option<Affinity> {
-    let cookie = notes.parse("session-cookie-name", token).unwrap_or_else(|| Affinity::DEFAULT_COOKIE.to_owned());
-    let path = notes.parse("session-cookie-path", cookie_attribute).unwrap_or_else(|| "/".to_owned());
-    let expires = notes.number::<u64>("session-cookie-expires");
-    let attributes = [
-        Some(format!("; Path={path}; HttpOnly")),
-        notes.number("session-cookie-max-age").or(expires).map(|seconds| format!("; Max-Age={seconds}")),
-        notes.parse("session-cookie-domain", cookie_attribute).map(|domain| format!("; Domain={domain}")),
-        notes.parse("session-cookie-samesite", cookie_attribute).map(|policy| format!("; SameSite={policy}")),
-        notes.flag("session-cookie-secure").then(|| "; Secure".to_owned()),
-    ];
+fn affinity(annotations: &mut Annotations<'_>) -> Option<Affinity> {
+    let cookie = annotations.parse("session-cookie-name", token).unwrap_or_else(|| Affinity::DEFAULT_COOKIE.to_owned());
+    let path = annotations.parse("session-cookie-path", cookie_attribute).unwrap_or_else(|| "/".to_owned());
+    let expires = annotations.number::<u64>("session-cookie-expires");
 
-    notes.choice("affinity", &["cookie"])?;
-    Some(Affinity { cookie, attributes: attributes.into_iter().flatten().collect() })
+    let mut attributes = format!("; Path={path}; HttpOnly");
+    if let Some(seconds) = annotations.number("session-cookie-max-age").or(expires) {
+        attributes += &format!("; Max-Age={seconds}");
+    }
+    if let Some(domain) = annotations.parse("session-cookie-domain", cookie_attribute) {
+        attributes += &format!("; Domain={domain}");
+    }
+    if let Some(policy) = annotations.parse("session-cookie-samesite", cookie_attribute) {
+        attributes += &format!("; SameSite={policy}");
+    }
+    if annotations.flag("session-cookie-secure") {
+        attributes += "; Secure";
+    }
+
+    // This comes last, because an annotation that is not read is reported as a problem.
+    annotations.choice("affinity", &["cookie"])?;
+    Some(Affinity { cookie, attributes })
 }
 
-fn limits(notes: &mut Annotations<'_>) -> Limits {
-    let mut positive = |name| notes.number::<u32>(name).filter(|number| *number > 0);
+fn limits(annotations: &mut Annotations<'_>) -> Limits {
+    let mut positive = |name| annotations.number::<u32>(name).filter(|number| *number > 0);
     let multiplier = positive("limit-burst-multiplier").unwrap_or(BURST_MULTIPLIER);
     let concurrent = positive("limit-connections");
 
@@ -178,7 +189,7 @@ fn limits(notes: &mut Annotations<'_>) -> Limits {
         }
     }
 
-    let mut ranges = |name| notes.parse(name, |text| list(text).map(values::range).collect::<Parsed<Vec<_>>>());
+    let mut ranges = |name| annotations.parse(name, |text| list(text).map(values::range).collect::<Parsed<Vec<_>>>());
     let older = ranges("limit-whitelist");
     let exempt = ranges("limit-allowlist").or(older).unwrap_or_default();
 
@@ -188,17 +199,18 @@ fn limits(notes: &mut Annotations<'_>) -> Limits {
     Limits { rates, concurrent, exempt, status: 503 }
 }
 
-fn canary(notes: &mut Annotations<'_>) -> Option<Canary> {
+fn canary(annotations: &mut Annotations<'_>) -> Option<Canary> {
     // ingress-nginx ignores a total below its default.
-    let lowest_total = if notes.is_strict() { CANARY_TOTAL } else { 1 };
-    let total = notes.number("canary-weight-total").filter(|total| *total >= lowest_total).unwrap_or(CANARY_TOTAL);
+    let lowest_total = if annotations.is_strict() { CANARY_TOTAL } else { 1 };
+    let total =
+        annotations.number("canary-weight-total").filter(|total| *total >= lowest_total).unwrap_or(CANARY_TOTAL);
 
     let canary = Canary {
-        header: notes.parse("canary-by-header", token).unwrap_or_default(),
-        header_value: notes.parse("canary-by-header-value", line).unwrap_or_default(),
-        cookie: notes.parse("canary-by-cookie", token).unwrap_or_default(),
-        weight: (notes.number("canary-weight").unwrap_or_default(), total),
+        header: annotations.parse("canary-by-header", token).unwrap_or_default(),
+        header_value: annotations.parse("canary-by-header-value", line).unwrap_or_default(),
+        cookie: annotations.parse("canary-by-cookie", token).unwrap_or_default(),
+        weight: (annotations.number("canary-weight").unwrap_or_default(), total),
         ..Canary::default()
     };
-    notes.flag("canary").then_some(canary)
+    annotations.flag("canary").then_some(canary)
 }

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use api::meta;
 use api_json::Value;
 use api_views::{HTTPIngressPath, Ingress, IngressBackend};
 
@@ -35,14 +34,17 @@ impl RuleReader<'_> {
         let spec = ingress.spec();
         let default = spec.default_backend_opt();
         if spec.rules().is_empty() {
-            let catch_all = default.map(|backend| self.default_rule(RuleKind::CatchAll, backend));
-            return Vec::from_iter(catch_all.map(|rule| route(self.annotations, "", vec![rule])));
+            let Some(backend) = default else { return Vec::new() };
+            let catch_all = self.default_rule(RuleKind::CatchAll, backend);
+            return vec![route(self.annotations, "", vec![catch_all])];
         }
 
         let is_traefik = self.annotations.routing.dialect == Dialect::Traefik;
         self.report.ignores_default_backend = is_traefik && default.is_some();
-        let default =
-            default.filter(|_| !is_traefik).map(|backend| self.default_rule(RuleKind::DefaultBackend, backend));
+        let default = match default {
+            Some(backend) if !is_traefik => Some(self.default_rule(RuleKind::DefaultBackend, backend)),
+            _ => None,
+        };
 
         let mut routes = Vec::new();
         for of_host in spec.rules() {
@@ -56,8 +58,12 @@ impl RuleReader<'_> {
         let mut rule = self.rule(Match { path: PathMatch::Any, ..Match::default() }, kind.into(), backend);
 
         // ingress-nginx serves a host's default backend as the path `/`, and never rewrites for the catch-all.
-        let target = self.annotations.rewrite_target.as_deref();
-        rule.filters.extend(target.filter(|target| kind == RuleKind::DefaultBackend && *target != "/").map(rewrite));
+        if kind == RuleKind::DefaultBackend
+            && let Some(target) = &self.annotations.rewrite_target
+            && target != "/"
+        {
+            rule.filters.push(rewrite(target));
+        }
         rule
     }
 
@@ -175,7 +181,10 @@ fn redirect(kind: RuleKind, path: PathMatch, to: Redirect) -> Rule {
 }
 
 fn alias_routes(routes: &[Route], annotations: &RoutingAnnotations) -> Vec<Route> {
-    let Some(first) = routes.first().filter(|_| !annotations.aliases.is_empty()) else { return Vec::new() };
+    let Some(first) = routes.first() else { return Vec::new() };
+    if annotations.aliases.is_empty() {
+        return Vec::new();
+    }
 
     // ingress-nginx offers the aliases to every host of the Ingress, and Mesh's dialect to the first.
     let offered = if annotations.routing.dialect == Dialect::Nginx { routes } else { &routes[..1] };
@@ -240,15 +249,15 @@ pub(super) fn whole_hosts(routes: &[Route], listeners: &[Listener]) -> Route {
     let served = routes.iter().filter(|route| !route.rules.iter().any(is_www_redirect));
     let hosts: BTreeSet<&String> = served.flat_map(|route| &route.hosts).chain(secured).collect();
 
-    let mut all = Rule { matches: vec![Match { whole_host: true, ..Match::default() }], ..Rule::default() };
-    all.guard();
-    Route { ports: PORTS.into(), hosts: hosts.into_iter().cloned().collect(), rules: vec![all], ..Route::default() }
+    let mut rule = Rule { matches: vec![Match { whole_host: true, ..Match::default() }], ..Rule::default() };
+    rule.guard();
+    Route { ports: PORTS.into(), hosts: hosts.into_iter().cloned().collect(), rules: vec![rule], ..Route::default() }
 }
 
 /// Returns the HTTP and HTTPS listeners, plus one per TLS host with its certificate.
 pub(super) fn listeners(ingress: &Ingress, claimant: &Claimant) -> Vec<Listener> {
     let port = |port, protocol| Listener { port, protocol, ..Listener::default() };
-    let mut all = vec![port(HTTP, Protocol::Http), port(HTTPS, Protocol::Https)];
+    let mut listeners = vec![port(HTTP, Protocol::Http), port(HTTPS, Protocol::Https)];
 
     for tls in ingress.spec().tls().iter().filter(|tls| !tls.secret_name().is_empty()) {
         let mut hosts: BTreeSet<&str> = tls.hosts().iter().filter_map(Value::as_str).collect();
@@ -256,12 +265,12 @@ pub(super) fn listeners(ingress: &Ingress, claimant: &Claimant) -> Vec<Listener>
             hosts.extend(ingress.spec().rules().iter().map(|rule| rule.host()));
         }
 
-        all.extend(hosts.into_iter().map(|host| Listener {
+        listeners.extend(hosts.into_iter().map(|host| Listener {
             host: host.to_ascii_lowercase(),
-            certificates: vec![Name::new(meta::namespace(ingress), tls.secret_name())],
+            certificates: vec![Name::new(ingress.metadata().namespace(), tls.secret_name())],
             claimant: Some(claimant.clone()),
             ..port(HTTPS, Protocol::Https)
         }));
     }
-    all
+    listeners
 }

@@ -73,7 +73,7 @@ impl RoutingAnnotations {
     ///
     /// Charts often carry annotations for several controllers, and those of the other one are ignored where that is
     /// safe. If the Ingress depends on them, it gets Mesh's dialect, in which all annotations apply.
-    pub(super) fn read(notes: &mut Annotations<'_>, ingress: &Ingress, class: Dialect) -> Self {
+    pub(super) fn read(annotations: &mut Annotations<'_>, ingress: &Ingress, class: Dialect) -> Self {
         let routing = Routing {
             dialect: class,
             for_nginx: class == Dialect::Nginx || has_annotation(ingress, NGINX),
@@ -81,18 +81,18 @@ impl RoutingAnnotations {
             has_tls: !ingress.spec().tls().is_empty(),
             ..Routing::default()
         };
-        let mut read = Self {
+        let mut parsed = Self {
             routing,
-            aliases: notes.parse("server-alias", |text| aliases(text, class)).unwrap_or_default(),
-            app_root: notes.parse("app-root", app_root),
-            www_redirect: notes.flag("from-to-www-redirect"),
+            aliases: annotations.parse("server-alias", |text| aliases(text, class)).unwrap_or_default(),
+            app_root: annotations.parse("app-root", app_root),
+            www_redirect: annotations.flag("from-to-www-redirect"),
             ..Self::default()
         };
 
-        read.read_expressions(notes, ingress);
-        read.read_router(notes, ingress);
-        read.read_ports(notes, ingress, class);
-        read
+        parsed.read_expressions(annotations, ingress);
+        parsed.read_router(annotations, ingress);
+        parsed.read_ports(annotations, ingress, class);
+        parsed
     }
 
     /// Whether the Ingress's own paths are regular expressions.
@@ -100,19 +100,19 @@ impl RoutingAnnotations {
         self.use_regex || self.rewrite_target.is_some()
     }
 
-    fn read_expressions(&mut self, notes: &mut Annotations<'_>, ingress: &Ingress) {
+    fn read_expressions(&mut self, annotations: &mut Annotations<'_>, ingress: &Ingress) {
         let is_traefik = self.routing.dialect == Dialect::Traefik;
         if is_traefik && (paths(ingress).all(regex::is_plain) || has_annotation(ingress, PATH_MATCHER)) {
-            return ignore(notes, &["use-regex", "rewrite-target"], "Traefik");
+            return ignore(annotations, &["use-regex", "rewrite-target"], "Traefik");
         }
 
-        self.use_regex = notes.flag("use-regex");
-        self.rewrite_target = notes.parse("rewrite-target", line);
+        self.use_regex = annotations.flag("use-regex");
+        self.rewrite_target = annotations.parse("rewrite-target", line);
         if let Some(Err(error)) = self.rewrite_target.as_deref().map(check_rewrite_target) {
-            notes.unusable("rewrite-target", error.to_string());
+            annotations.unusable("rewrite-target", error.to_string());
         }
         // The Ingress is blocked then, and the block must cover whatever its paths could have matched.
-        self.use_regex |= notes.has_problem("use-regex") || notes.has_problem("rewrite-target");
+        self.use_regex |= annotations.has_problem("use-regex") || annotations.has_problem("rewrite-target");
 
         self.routing.regex_root = self.use_regex || self.rewrite_target.as_deref().is_some_and(|target| target != "/");
         if is_traefik && self.has_expressions() {
@@ -120,32 +120,33 @@ impl RoutingAnnotations {
         }
     }
 
-    fn read_router(&mut self, notes: &mut Annotations<'_>, ingress: &Ingress) {
+    fn read_router(&mut self, annotations: &mut Annotations<'_>, ingress: &Ingress) {
         if self.routing.dialect == Dialect::Nginx {
             if !has_annotation(ingress, MIDDLEWARES) {
-                return ignore(notes, &[PRIORITY, PATH_MATCHER, RULE_SYNTAX], "ingress-nginx");
+                return ignore(annotations, &[PRIORITY, PATH_MATCHER, RULE_SYNTAX], "ingress-nginx");
             }
             self.routing.dialect = Dialect::Mesh;
         }
 
         // Zero means the default.
-        self.routing.priority = notes.resolve(PRIORITY, priority).filter(|priority| *priority != 0);
-        self.routing.path_matcher = notes.resolve(PATH_MATCHER, path_matcher);
-        notes.resolve(RULE_SYNTAX, |text| {
-            matches!(text, "v3" | "default").then_some(()).ok_or(InvalidValue::RuleSyntax)
+        self.routing.priority = annotations.resolve(PRIORITY, priority).filter(|priority| *priority != 0);
+        self.routing.path_matcher = annotations.resolve(PATH_MATCHER, path_matcher);
+        annotations.resolve(RULE_SYNTAX, |text| match text {
+            "v3" | "default" => Ok(()),
+            _ => Err(InvalidValue::RuleSyntax),
         });
 
         if self.routing.path_matcher == Some(PathMatcher::Regex)
             && let Some(path) = paths(ingress).find(|path| regex::needs_backtracking(path))
         {
-            notes.unusable(PATH_MATCHER, InvalidValue::PathRegexp(path.to_owned()).to_string());
+            annotations.unusable(PATH_MATCHER, InvalidValue::PathRegexp(path.to_owned()).to_string());
         }
     }
 
     /// Decides which ports serve the Ingress, and whether port 80 redirects.
-    fn read_ports(&mut self, notes: &mut Annotations<'_>, ingress: &Ingress, class: Dialect) {
-        let named = notes.resolve(ENTRY_POINTS, entry_points);
-        let has_router_tls = notes.resolve(TLS, boolean).unwrap_or_else(|| has_annotation(ingress, TLS_SETTINGS));
+    fn read_ports(&mut self, annotations: &mut Annotations<'_>, ingress: &Ingress, class: Dialect) {
+        let named = annotations.resolve(ENTRY_POINTS, entry_points);
+        let has_router_tls = annotations.resolve(TLS, boolean).unwrap_or_else(|| has_annotation(ingress, TLS_SETTINGS));
         let is_https_only = has_router_tls || named == Some(EntryPoints::Https);
         self.routing.entry_points = match named {
             _ if self.routing.dialect == Dialect::Nginx => EntryPoints::Both,
@@ -159,8 +160,8 @@ impl RoutingAnnotations {
         let expects_http = class == Dialect::Traefik
             || self.routing.entry_points == EntryPoints::Http
             || (named.is_some() && !self.routing.for_nginx);
-        let redirects = notes.parse("ssl-redirect", boolean).unwrap_or(!expects_http);
-        self.to_https = if notes.flag("force-ssl-redirect") || is_https_only {
+        let redirects = annotations.parse("ssl-redirect", boolean).unwrap_or(!expects_http);
+        self.to_https = if annotations.flag("force-ssl-redirect") || is_https_only {
             ToHttps::Always
         } else if redirects {
             ToHttps::WithCertificate
@@ -169,24 +170,25 @@ impl RoutingAnnotations {
         };
 
         // Mesh's redirects always preserve it.
-        notes.flag("preserve-trailing-slash");
+        annotations.flag("preserve-trailing-slash");
     }
 }
 
 fn has_annotation(ingress: &Ingress, prefix: &str) -> bool {
     // Traefik ignores the case of these names.
     let is_named = |name: &str| regex::starts_with(name.as_bytes(), prefix.as_bytes(), true);
-    meta::annotations(ingress).any(|(name, value)| is_named(name) && !value.trim().is_empty())
+    meta::annotations(ingress.as_value()).any(|(name, value)| is_named(name) && !value.trim().is_empty())
 }
 
 fn paths(ingress: &Ingress) -> impl Iterator<Item = &str> {
     ingress.spec().rules().iter().flat_map(|rule| rule.http().paths()).map(|path| path.path())
 }
 
-fn ignore(notes: &mut Annotations<'_>, names: &[&str], controller: &str) {
+fn ignore(annotations: &mut Annotations<'_>, names: &[&str], controller: &str) {
     for name in names {
-        if notes.text(name).is_some() {
-            notes.ignored(name, format!("this class follows {controller}, which ignores it (class mesh applies it)"));
+        if annotations.text(name).is_some() {
+            annotations
+                .ignored(name, format!("this class follows {controller}, which ignores it (class mesh applies it)"));
         }
     }
 }

@@ -57,8 +57,8 @@ pub(super) fn get(environment: &Environment<'_>, reference: &str) -> Result<Secr
 
 /// Returns the text under one key.
 pub(super) fn file(secret: &Secret, key: &str) -> Result<String, SecretError> {
-    let missing = || SecretError::MissingKey { secret: api::meta::name(secret).to_owned(), key: key.to_owned() };
-    let bytes = decoded(secret, key).ok_or_else(missing)?;
+    let missing = || SecretError::MissingKey { secret: secret.metadata().name().to_owned(), key: key.to_owned() };
+    let bytes = decoded(secret.as_value(), key).ok_or_else(missing)?;
     if bytes.len() > MAX_FILE_BYTES {
         return Err(SecretError::TooLarge);
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api_json::Value;
-use api_views::Service;
+use api_views::{Service, ServicePort};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -25,28 +25,32 @@ pub(super) fn apply(
     service: &Service,
     port: &Port,
     backend: &mut Backend,
-    out: &mut Behaviour,
+    behaviour: &mut Behaviour,
     environment: &Environment<'_>,
 ) {
-    let named = match out.service_protocols.get(service.metadata().name()) {
+    let named = match behaviour.service_protocols.get(service.metadata().name()) {
         Some(protocol) => *protocol,
-        None => read(service, backend, out, environment),
+        None => read(service, backend, behaviour, environment),
     };
 
-    let implied =
-        (environment.dialect == Dialect::Traefik && is_https(service, port)).then_some(BackendProtocol::Https);
-    let annotated = Some(out.backend_protocol).filter(|protocol| *protocol != BackendProtocol::Http1);
-    backend.speaks = named.or(annotated).or(implied).unwrap_or_default();
+    backend.speaks = match named {
+        Some(protocol) => protocol,
+        None if behaviour.backend_protocol != BackendProtocol::Http1 => behaviour.backend_protocol,
+        None if environment.dialect == Dialect::Traefik && is_https(service, port) => BackendProtocol::Https,
+        None => BackendProtocol::Http1,
+    };
 }
 
 /// Traefik infers TLS from the number or the name of a Service's port.
 fn is_https(service: &Service, port: &Port) -> bool {
-    let listed = service.spec().ports().iter().find(|listed| match port {
+    find_port(service, port).is_some_and(|listed| listed.port() == 443 || listed.name().starts_with("https"))
+}
+
+pub(super) fn find_port<'a>(service: &'a Service, port: &Port) -> Option<&'a ServicePort> {
+    service.spec().ports().iter().find(|listed| match port {
         Port::Name(name) => listed.name() == name,
         Port::Number(number) => listed.port() == i64::from(*number),
-    });
-
-    listed.is_some_and(|listed| listed.port() == 443 || listed.name().starts_with("https"))
+    })
 }
 
 fn option(name: &str) -> String {
@@ -57,63 +61,74 @@ fn option(name: &str) -> String {
 fn read(
     service: &Service,
     backend: &Backend,
-    out: &mut Behaviour,
+    behaviour: &mut Behaviour,
     environment: &Environment<'_>,
 ) -> Option<BackendProtocol> {
-    let mut notes = Annotations::with_prefix(service, PREFIX, environment.dialect);
-    let protocol = match notes.choice(&option("serversscheme"), &["http", "https", "h2c"]) {
+    let mut annotations = Annotations::with_prefix(service.as_value(), PREFIX, environment.dialect);
+    let protocol = match annotations.choice(&option("serversscheme"), &["http", "https", "h2c"]) {
         Some("https") => Some(BackendProtocol::Https),
         Some("h2c") => Some(BackendProtocol::H2c),
-        Some(_) => Some(out.backend_protocol),
+        Some(_) => Some(behaviour.backend_protocol),
         None => None,
     };
-    out.service_protocols.insert(service.metadata().name().to_owned(), protocol);
+    behaviour.service_protocols.insert(service.metadata().name().to_owned(), protocol);
 
-    let affinity = sticky_cookie(&mut notes);
-    out.options.affinity = out.options.affinity.take().or(affinity);
+    let affinity = sticky_cookie(&mut annotations);
+    behaviour.options.affinity = behaviour.options.affinity.take().or(affinity);
 
     // The Service may also be behind a real Traefik, whose restrictions ingress-nginx would not see.
     if environment.dialect == Dialect::Nginx {
         return protocol;
     }
 
-    let transport = notes.resolve(&option("serverstransport"), |reference| {
+    let transport = annotations.resolve(&option("serverstransport"), |reference| {
         let object = SERVERS_TRANSPORT.resolve(environment, reference)?;
         transport(&object.spec, &object.environment(environment)).map_err(|error| object.error(error))
     });
-    let hides_host = notes.boolean(&option("passhostheader")) == Some(false);
+    let hides_host = annotations.boolean(&option("passhostheader")) == Some(false);
     let options = ServiceOptions { hides_host, ..transport.unwrap_or_default() };
     if options != ServiceOptions::default() {
-        out.options.services.insert(backend.service.name.clone(), options);
+        behaviour.options.services.insert(backend.service.name.clone(), options);
     }
 
-    for problem in notes.into_problems() {
+    for problem in annotations.into_problems() {
         let annotation = format!("{} of Service {}", problem.annotation, service.metadata().name());
         // The Ingress itself is well formed, so admission must not reject it.
-        out.service_problems.push(Problem { annotation, is_invalid: false, ..problem });
+        behaviour.service_problems.push(Problem { annotation, is_invalid: false, ..problem });
     }
     protocol
 }
 
-fn sticky_cookie(notes: &mut Annotations<'_>) -> Option<Affinity> {
+fn sticky_cookie(annotations: &mut Annotations<'_>) -> Option<Affinity> {
     let field = |name: &str| option(&format!("sticky.cookie.{name}"));
-    let name = notes.parse(&field("name"), values::token);
-    let path = notes.parse(&field("path"), cookie_attribute).unwrap_or_else(|| "/".to_owned());
-    let attributes = [
-        Some(format!("; Path={path}")),
-        notes.flag(&field("httponly")).then(|| "; HttpOnly".to_owned()),
-        notes.flag(&field("secure")).then(|| "; Secure".to_owned()),
-        notes.parse(&field("samesite"), cookie_attribute).map(|policy| format!("; SameSite={policy}")),
-        notes.parse(&field("domain"), cookie_attribute).map(|domain| format!("; Domain={domain}")),
-        notes.number::<i64>(&field("maxage")).filter(|age| *age != 0).map(|age| format!("; Max-Age={}", age.max(0))),
-    ];
+    let name = annotations.parse(&field("name"), values::token);
+    let path = annotations.parse(&field("path"), cookie_attribute).unwrap_or_else(|| "/".to_owned());
+
+    let mut attributes = format!("; Path={path}");
+    if annotations.flag(&field("httponly")) {
+        attributes += "; HttpOnly";
+    }
+    if annotations.flag(&field("secure")) {
+        attributes += "; Secure";
+    }
+    if let Some(policy) = annotations.parse(&field("samesite"), cookie_attribute) {
+        attributes += &format!("; SameSite={policy}");
+    }
+    if let Some(domain) = annotations.parse(&field("domain"), cookie_attribute) {
+        attributes += &format!("; Domain={domain}");
+    }
+    if let Some(age) = annotations.number::<i64>(&field("maxage"))
+        && age != 0
+    {
+        attributes += &format!("; Max-Age={}", age.max(0));
+    }
 
     // Without a cookie, this option does nothing in Traefik either.
-    notes.flag(&option("sticky"));
-    let is_enabled = notes.boolean(&option("sticky.cookie")).unwrap_or(name.is_some());
+    annotations.flag(&option("sticky"));
+    let is_enabled = annotations.boolean(&option("sticky.cookie")).unwrap_or(name.is_some());
 
     let cookie = name.unwrap_or_else(|| Affinity::DEFAULT_COOKIE.to_owned());
-    is_enabled.then(|| Affinity { cookie, attributes: attributes.into_iter().flatten().collect() })
+    is_enabled.then_some(Affinity { cookie, attributes })
 }
 
 /// The supported fields of a ServersTransport. The others concern client certificates and the server's identity.

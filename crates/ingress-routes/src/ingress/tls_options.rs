@@ -23,11 +23,13 @@ const HARMLESS: &[&str] = &[
     "preferServerCipherSuites",
 ];
 
-pub(super) fn read(notes: &mut Annotations<'_>, environment: &Environment<'_>) {
-    if let Some(reference) = notes.text(ANNOTATION).filter(|reference| *reference != DEFAULT) {
+pub(super) fn read(annotations: &mut Annotations<'_>, environment: &Environment<'_>) {
+    if let Some(reference) = annotations.text(ANNOTATION).filter(|reference| *reference != DEFAULT) {
         match TLS_OPTION.resolve(environment, reference).and_then(|object| check(&object)) {
-            Ok(()) => notes.ignored(ANNOTATION, "Mesh applies no TLSOption, and offers TLS 1.2 and 1.3".to_owned()),
-            Err(error) => notes.unusable(ANNOTATION, error),
+            Ok(()) => {
+                annotations.ignored(ANNOTATION, "Mesh applies no TLSOption, and offers TLS 1.2 and 1.3".to_owned())
+            }
+            Err(error) => annotations.unusable(ANNOTATION, error),
         }
         return;
     }
@@ -37,9 +39,9 @@ pub(super) fn read(notes: &mut Annotations<'_>, environment: &Environment<'_>) {
 
     match TLS_OPTION.all_named(environment, DEFAULT).iter().try_for_each(check) {
         Ok(()) => {}
-        Err(error) if environment.dialect == Dialect::Traefik => notes.unusable(ANNOTATION, error),
+        Err(error) if environment.dialect == Dialect::Traefik => annotations.unusable(ANNOTATION, error),
         // The object may be meant only for a Traefik that runs beside Mesh's own class.
-        Err(error) => notes.ignored(ANNOTATION, error.to_string()),
+        Err(error) => annotations.ignored(ANNOTATION, error.to_string()),
     }
 }
 

@@ -4,6 +4,7 @@ use api::meta;
 use api_json::Value;
 
 use super::Environment;
+use super::backends::BackendError;
 use super::secrets::SecretError;
 use super::values::ValueError;
 use crate::options::InvalidPattern;
@@ -52,8 +53,8 @@ pub(super) enum SpecError {
     Expected(&'static str, &'static str),
     #[error("the Ingress uses more than {0} {1}")]
     Limit(usize, &'static str),
-    #[error("{0}")]
-    Backend(String),
+    #[error(transparent)]
+    Backend(Box<BackendError>),
     // The message continues with every known field.
     #[error("{:.120}", .0.to_string())]
     Shape(#[from] serde_json::Error),
@@ -63,6 +64,12 @@ pub(super) enum SpecError {
     Secret(#[from] SecretError),
     #[error(transparent)]
     Pattern(#[from] InvalidPattern),
+}
+
+impl From<BackendError> for SpecError {
+    fn from(error: BackendError) -> Self {
+        Self::Backend(Box::new(error))
+    }
 }
 
 pub(super) struct Object {
@@ -123,8 +130,8 @@ impl Kind {
         let Some(joined) = reference.strip_suffix("@kubernetescrd") else {
             return Err(ObjectError::OtherProvider(self.name, reference.to_owned()));
         };
-        let hyphens = joined.match_indices('-').take_while(|(at, _)| *at <= NAMESPACE_BYTES);
-        let names: Vec<Name> = hyphens.map(|(at, _)| Name::new(&joined[..at], &joined[at + 1..])).collect();
+        let hyphens = joined.match_indices('-').take_while(|(hyphen, _)| *hyphen <= NAMESPACE_BYTES);
+        let names: Vec<Name> = hyphens.map(|(hyphen, _)| Name::new(&joined[..hyphen], &joined[hyphen + 1..])).collect();
 
         // A namespace with a similar name must not stand in for the Ingress's own, even while the object is missing.
         if let Some(name) = names.iter().rfind(|name| is_near(environment, &name.namespace)) {

@@ -13,6 +13,9 @@ const MAX_ITEMS: usize = 100;
 /// Timeouts are capped at a year, so that deadlines cannot overflow.
 const MAX_SECONDS: u64 = 365 * 86_400;
 
+/// The length of the prefix `::ffff:0:0/96` of IPv4-mapped addresses.
+const MAPPED_PREFIX_BITS: u8 = 96;
+
 /// A malformed value.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ValueError {
@@ -90,7 +93,7 @@ pub(super) fn range(text: &str) -> Parsed<IpNet> {
     let range: IpNet = if text.contains('/') { text.parse().map_err(|_| invalid())? } else { address.into() };
 
     // Clients never have IPv4-mapped addresses, so a denylist in that form would match none of them.
-    match (address.to_canonical(), range.prefix_len().checked_sub(96)) {
+    match (address.to_canonical(), range.prefix_len().checked_sub(MAPPED_PREFIX_BITS)) {
         (mapped @ IpAddr::V4(_), Some(bits)) => IpNet::new(mapped, bits).map_err(|_| invalid()),
         _ => Ok(range),
     }

@@ -86,36 +86,41 @@ impl Pattern {
     pub fn find<'a>(&self, text: &'a [u8], work: &mut PatternWork) -> Result<Option<&'a [u8]>, TooMuchWork> {
         self.charge(text.len(), work)?;
 
-        let found = self.engine.find(&mut self.engine.create_cache(), text);
-        Ok(found.map(|found| &text[found.range()]))
+        let matched = self.engine.find(&mut self.engine.create_cache(), text);
+        Ok(matched.map(|matched| &text[matched.range()]))
     }
 
     /// Replaces each match, expanding `$1` and `${name}`. Returns `None` if nothing matches.
     ///
     /// # Errors
     /// Fails if the searches could exceed the request's budget, or if the result is too long.
-    pub fn replace(&self, text: &str, with: &str, work: &mut PatternWork) -> Result<Option<String>, TooMuchWork> {
+    pub fn replace(
+        &self,
+        text: &str,
+        replacement: &str,
+        work: &mut PatternWork,
+    ) -> Result<Option<String>, TooMuchWork> {
         let text = text.as_bytes();
         self.charge(text.len(), work)?;
 
         let mut result = Vec::new();
-        let mut copied = None;
+        let mut copied_until = None;
         for captures in self.engine.captures_iter(&mut self.engine.create_cache(), text) {
-            let Some(found) = captures.get_match() else { break };
-            if result.len() + with.matches('$').count() * found.len() > RESULT_BYTES {
+            let Some(matched) = captures.get_match() else { break };
+            if result.len() + replacement.matches('$').count() * matched.len() > RESULT_BYTES {
                 return Err(TooMuchWork);
             }
 
-            result.extend_from_slice(&text[copied.unwrap_or(0)..found.start()]);
-            captures.interpolate_bytes_into(text, with.as_bytes(), &mut result);
-            copied = Some(found.end());
+            result.extend_from_slice(&text[copied_until.unwrap_or(0)..matched.start()]);
+            captures.interpolate_bytes_into(text, replacement.as_bytes(), &mut result);
+            copied_until = Some(matched.end());
 
             // The next search may read all the rest again.
-            self.charge(text.len() - found.end(), work)?;
+            self.charge(text.len() - matched.end(), work)?;
         }
 
-        let Some(copied) = copied else { return Ok(None) };
-        result.extend_from_slice(&text[copied..]);
+        let Some(copied_until) = copied_until else { return Ok(None) };
+        result.extend_from_slice(&text[copied_until..]);
         Ok(Some(String::from_utf8_lossy(&result).into_owned()))
     }
 

@@ -49,9 +49,11 @@ impl Backtracker {
     pub(super) fn groups(&self, text: &[u8]) -> Result<Option<impl Iterator<Item = Range<usize>>>, OutOfSteps> {
         // The library's own scratch space would keep the memory of the worst match, for each expression and thread.
         let mut groups = self.0.capture_locations();
-        let found = self.0.captures_read(&mut groups, text).map_err(|_| OutOfSteps)?;
+        if self.0.captures_read(&mut groups, text).map_err(|_| OutOfSteps)?.is_none() {
+            return Ok(None);
+        }
 
         let positions = (0..groups.len()).map(move |index| groups.get(index).map_or(0..0, |(start, end)| start..end));
-        Ok(found.map(|_| positions))
+        Ok(Some(positions))
     }
 }

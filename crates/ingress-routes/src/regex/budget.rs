@@ -33,40 +33,70 @@ pub(crate) struct Usage {
     pub(crate) error: Option<String>,
 }
 
+/// An expression as it is compiled.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Expression {
+    text: String,
+    ignore_case: bool,
+}
+
+/// Compiles each distinct expression of one object, and adds up the cost.
+#[derive(Default)]
+struct Meter {
+    usage: Usage,
+    /// The bytes that count towards [`OBJECT_BYTES`].
+    charged: usize,
+    is_valid: HashMap<Expression, bool>,
+}
+
+impl Meter {
+    /// Returns whether the expression is valid.
+    fn charge(&mut self, expression: Expression) -> bool {
+        if let Some(is_valid) = self.is_valid.get(&expression) {
+            return *is_valid;
+        }
+
+        let compiled = Regex::new(&expression.text, expression.ignore_case);
+        match &compiled {
+            Ok(regex) => {
+                self.charged += regex.bytes();
+                self.usage.bytes += regex.bytes();
+            }
+            Err(why) => {
+                // A failure may have cost as much work as the largest success.
+                self.charged += COMPILED_BYTES;
+                let quoted: String = expression.text.chars().take(QUOTED).collect();
+                self.usage.error.get_or_insert_with(|| format!("the regular expression {quoted:?} is rejected: {why}"));
+            }
+        }
+
+        self.is_valid.insert(expression, compiled.is_ok());
+        compiled.is_ok()
+    }
+}
+
 /// Blocks the rules of one object whose expressions are invalid. Blocks every rule with an expression if together they exceed
 /// [`OBJECT_BYTES`].
 pub(crate) fn limit(mut rules: Vec<&mut Rule>) -> Usage {
-    let mut usage = Usage::default();
-    let mut charged = 0;
-    let mut valid: HashMap<(String, bool), bool> = HashMap::new();
+    let mut meter = Meter::default();
     for index in 0..rules.len() {
         let mut is_valid = true;
         for expression in expressions(rules[index]) {
-            is_valid &= *valid.entry(expression).or_insert_with_key(|(text, ignore_case)| {
-                let compiled = Regex::new(text, *ignore_case);
-                let bytes = compiled.as_ref().map(Regex::bytes);
-                // A failure may have cost as much work as the largest success.
-                charged += bytes.unwrap_or(COMPILED_BYTES);
-                usage.bytes += bytes.unwrap_or(0);
-                if let (Err(why), None) = (&compiled, &usage.error) {
-                    let quoted: String = text.chars().take(QUOTED).collect();
-                    usage.error = Some(format!("the regular expression {quoted:?} is rejected: {why}"));
-                }
-                compiled.is_ok()
-            });
-            if charged > OBJECT_BYTES {
+            is_valid &= meter.charge(expression);
+            if meter.charged > OBJECT_BYTES {
                 block_all(rules);
                 let error = format!("the regular expressions of one object are limited to {} MiB", OBJECT_BYTES >> 20);
                 return Usage { bytes: 0, error: Some(error) };
             }
         }
+
         if !is_valid {
             block(rules[index]);
         }
     }
 
-    usage.bytes += reserve_for_nginx(rules, OBJECT_BYTES - charged);
-    usage
+    meter.usage.bytes += reserve_for_nginx(rules, OBJECT_BYTES - meter.charged);
+    meter.usage
 }
 
 /// Reserves memory for the paths that become expressions if another Ingress of their host has `use-regex`. Marks those
@@ -74,41 +104,46 @@ pub(crate) fn limit(mut rules: Vec<&mut Rule>) -> Usage {
 fn reserve_for_nginx(rules: Vec<&mut Rule>, mut available: usize) -> usize {
     let mut reserved = 0;
     for rule in rules.into_iter().filter(|rule| !is_plain(&rule.path)) {
-        let expression = (nginx_location(&rule.path), true);
+        let expression = Expression { text: nginx_location(&rule.path), ignore_case: true };
         let is_charged = expressions(rule).contains(&expression);
-        let Some(declared) = rule.declared.as_mut().filter(|declared| !declared.uncompiled) else { continue };
-        if is_charged && declared.regex {
+        let Some(declared) = &mut rule.declared else { continue };
+        if declared.uncompiled || (is_charged && declared.regex) {
             continue;
         }
 
+        let compiled = if available > 0 { Regex::new(&expression.text, true).ok() } else { None };
         // A prefix becomes two expressions: with a trailing slash, and without.
-        let compiled = (available > 0).then(|| Regex::new(&expression.0, true).ok()).flatten();
-        let bytes = compiled.map(|regex| 2 * regex.bytes()).filter(|bytes| *bytes <= available);
-        declared.uncompiled = bytes.is_none();
-        reserved += bytes.unwrap_or_default();
-        available = available.saturating_sub(bytes.unwrap_or(COMPILED_BYTES));
+        match compiled.map(|regex| 2 * regex.bytes()) {
+            Some(bytes) if bytes <= available => {
+                reserved += bytes;
+                available -= bytes;
+            }
+            _ => {
+                declared.uncompiled = true;
+                available = available.saturating_sub(COMPILED_BYTES);
+            }
+        }
     }
     reserved
 }
 
-/// The expressions of a rule as they are compiled, each with whether it ignores case.
-fn expressions(rule: &Rule) -> Vec<(String, bool)> {
-    let mut all = Vec::new();
+fn expressions(rule: &Rule) -> Vec<Expression> {
+    let mut expressions = Vec::new();
     for conditions in &rule.matches {
         if let PathMatch::Regex(text, ignore_case) = &conditions.path {
-            all.push((text.clone(), *ignore_case));
+            expressions.push(Expression { text: text.clone(), ignore_case: *ignore_case });
         }
         let values = conditions.headers.iter().chain(&conditions.query).filter(|value| value.regex);
-        all.extend(values.map(|value| (whole(&value.value), false)));
+        expressions.extend(values.map(|value| Expression { text: whole(&value.value), ignore_case: false }));
     }
-    all
+    expressions
 }
 
 /// Blocks the rules that need a compiled expression.
 pub(crate) fn block_all<'a>(rules: impl IntoIterator<Item = &'a mut Rule>) {
     for rule in rules {
         mark_uncompiled(rule);
-        if expressions(rule).iter().any(|(text, _)| !literal_prefix(text).1) {
+        if expressions(rule).iter().any(|expression| !literal_prefix(&expression.text).is_whole) {
             block(rule);
         }
     }
@@ -127,7 +162,7 @@ pub(crate) fn block(rule: &mut Rule) {
 
     for conditions in &mut rule.matches {
         if let PathMatch::Regex(text, _) = &mut conditions.path {
-            *text = ::regex::escape(&literal_prefix(text).0);
+            *text = ::regex::escape(&literal_prefix(text).text);
         }
         let values = conditions.headers.iter_mut().chain(&mut conditions.query).filter(|value| value.regex);
         values.for_each(|value| value.value = ANY_VALUE.to_owned());
@@ -140,27 +175,38 @@ pub(crate) fn block(rule: &mut Rule) {
 /// an equal share is never affected by the others.
 pub(crate) fn over_budget<T: Ord + Copy>(objects: &[(T, &str, usize)]) -> BTreeSet<T> {
     let mut requested: BTreeMap<&str, usize> = BTreeMap::new();
-    objects.iter().for_each(|(_, namespace, bytes)| *requested.entry(namespace).or_default() += bytes);
-    let mut sizes: Vec<usize> = requested.values().map(|bytes| NAMESPACE_BYTES.min(*bytes)).collect();
-    sizes.sort_unstable();
-    let (mut share, mut left) = (NAMESPACE_BYTES, TOTAL_BYTES);
-    for (index, size) in sizes.iter().enumerate() {
-        let equal = left / (sizes.len() - index);
-        if *size > equal {
-            share = equal;
-            break;
-        }
-        left -= size;
+    for (_, namespace, bytes) in objects {
+        *requested.entry(namespace).or_default() += bytes;
     }
-    let (mut used, mut over) = (BTreeMap::<&str, usize>::new(), BTreeSet::new());
+    let share = namespace_share(requested.into_values());
+
+    let mut used: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut over = BTreeSet::new();
     for (id, namespace, bytes) in objects {
         let used = used.entry(namespace).or_default();
-        match *used + bytes <= share {
-            true => *used += bytes,
-            false => _ = over.insert(*id),
+        if *used + bytes <= share {
+            *used += bytes;
+        } else {
+            over.insert(*id);
         }
     }
     over
+}
+
+/// Returns the most bytes that a namespace gets, given how many each requests (max-min fairness).
+fn namespace_share(requested: impl Iterator<Item = usize>) -> usize {
+    let mut sizes: Vec<usize> = requested.map(|bytes| bytes.min(NAMESPACE_BYTES)).collect();
+    sizes.sort_unstable();
+
+    let mut remaining = TOTAL_BYTES;
+    for (index, size) in sizes.iter().enumerate() {
+        let equal_share = remaining / (sizes.len() - index);
+        if *size > equal_share {
+            return equal_share;
+        }
+        remaining -= size;
+    }
+    NAMESPACE_BYTES
 }
 
 /// Memory for the expressions of the table in use and of the next one, in bytes.
@@ -169,23 +215,23 @@ pub(crate) const CACHE_BYTES: usize = 2 * TOTAL_BYTES;
 /// Compiled expressions, shared by all rules.
 #[derive(Debug, Default)]
 pub(crate) struct RegexCache {
-    compiled: HashMap<(String, bool), Arc<Regex>>,
+    compiled: HashMap<Expression, Arc<Regex>>,
     bytes: usize,
 }
 
 impl RegexCache {
     /// `None` if the expression is invalid or there is no memory left for it.
     pub(crate) fn get(&mut self, text: &str, ignore_case: bool) -> Option<Arc<Regex>> {
-        let key = (text.to_owned(), ignore_case);
-        if let Some(known) = self.compiled.get(&key) {
-            return Some(known.clone());
+        let key = Expression { text: text.to_owned(), ignore_case };
+        if let Some(cached) = self.compiled.get(&key) {
+            return Some(cached.clone());
         }
 
         if self.bytes > CACHE_BYTES {
             self.release_unused();
         }
         // Voters keep the total within the limit, but those of the first release do not. Blocked rules must always compile.
-        if self.bytes > CACHE_BYTES && !literal_prefix(text).1 && text != whole(ANY_VALUE) {
+        if self.bytes > CACHE_BYTES && !literal_prefix(text).is_whole && text != whole(ANY_VALUE) {
             return None;
         }
 

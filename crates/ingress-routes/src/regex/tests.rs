@@ -63,7 +63,7 @@ fn the_literal_prefix_is_read_from_invalid_expressions_too() {
         ("/a[(]|/b", ""),
         ("/a[|]", "/a"),
     ] {
-        assert_eq!(literal_prefix(text), (prefix.to_owned(), false), "{text}");
+        assert_eq!(literal_prefix(text), LiteralPrefix { text: prefix.to_owned(), is_whole: false }, "{text}");
     }
 }
 
@@ -75,7 +75,7 @@ fn no_match_is_lost_to_the_literal_prefix() {
     for number in 0..(TOKENS.len() + 1).pow(4) {
         let digits = (0..4).map(|position| number / (TOKENS.len() + 1).pow(position) % (TOKENS.len() + 1));
         let text: String = digits.filter_map(|digit| TOKENS.get(digit).copied()).collect();
-        let (prefix, is_literal) = literal_prefix(&text);
+        let LiteralPrefix { text: prefix, is_whole: is_literal } = literal_prefix(&text);
         // An empty prefix excludes nothing.
         let Some(engine) = (!prefix.is_empty()).then(|| compile(&text, false).ok()).flatten() else { continue };
         for input in ["", "a", "b", "ab", "ba", "aa", "aB", "|", "]", "a]", "a|"] {

@@ -24,13 +24,21 @@ pub struct TableBuilder {
     /// The shared table, whose key is `None`, and the dedicated ones.
     tables: BTreeMap<Option<Name>, TableState>,
     /// The dedicated tables that ask for each address and port. The oldest object's gets it.
-    addresses: BTreeSet<((IpAddr, u16), ObjectId, Name)>,
+    addresses: BTreeSet<AddressRequest>,
     challenges: Arc<HashMap<String, Entry>>,
     claims: Ledger,
     claim_counts: OrdMap<Claim, usize>,
     services: OrdMap<Name, usize>,
     settings: BTreeMap<ObjectId, ProxySettings>,
     regexes: RegexCache,
+}
+
+/// An object's request to serve a dedicated table at an address and port.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct AddressRequest {
+    address: (IpAddr, u16),
+    object: ObjectId,
+    table: Name,
 }
 
 #[derive(Debug, Default)]
@@ -118,10 +126,11 @@ impl TableBuilder {
             // An IngressClass has no namespace.
             Some((name.clone(), self.table(state, !name.namespace.is_empty())))
         });
+
         Table {
             dedicated: dedicated.collect(),
             // The last item for a key stays.
-            addresses: self.addresses.iter().rev().map(|(address, _, table)| (*address, table.clone())).collect(),
+            addresses: self.addresses.iter().rev().map(|request| (request.address, request.table.clone())).collect(),
             services: self.services.clone(),
             settings: self.settings.values().next_back().cloned().unwrap_or_default(),
             ..shared.unwrap_or_default()
@@ -182,10 +191,15 @@ impl TableState {
     }
 }
 
-fn addresses(object: &Object) -> impl Iterator<Item = ((IpAddr, u16), ObjectId, Name)> {
-    object.parts.iter().flat_map(|(table, part)| {
-        part.addresses.iter().filter_map(|address| Some((*address, object.id.clone(), table.clone()?)))
-    })
+fn addresses(object: &Object) -> Vec<AddressRequest> {
+    let mut requests = Vec::new();
+    for (table, part) in &object.parts {
+        let Some(table) = table else { continue };
+        for &address in &part.addresses {
+            requests.push(AddressRequest { address, object: object.id.clone(), table: table.clone() });
+        }
+    }
+    requests
 }
 
 fn increment<K: Clone + Ord>(counts: &mut OrdMap<K, usize>, key: &K) {

@@ -76,8 +76,9 @@ impl PathTest {
             Self::Segments(prefix) => matches!(path.strip_prefix(&prefix[..]), Some([] | [b'/', ..])),
             Self::Start(start) => path.starts_with(start),
             Self::LooseStart(start) => {
-                let is_like =
-                    |(own, sent): (&u8, &u8)| own.eq_ignore_ascii_case(sent) || (*own == b'.' && *sent != b'\n');
+                let is_like = |(expected, sent): (&u8, &u8)| {
+                    expected.eq_ignore_ascii_case(sent) || (*expected == b'.' && *sent != b'\n')
+                };
                 path.len() >= start.len() && start.iter().zip(path).all(is_like)
             }
             Self::Regex(regex) => regex.is_match(path, steps)?,
@@ -152,7 +153,7 @@ impl Matcher {
         };
 
         let mut tests =
-            |all: &[ValueMatch]| all.iter().map(|value| ValueTest::new(value, cache)).collect::<Option<_>>();
+            |values: &[ValueMatch]| values.iter().map(|value| ValueTest::new(value, cache)).collect::<Option<_>>();
         Some(Self { path, method, headers: tests(&conditions.headers)?, query: tests(&conditions.query)?, rank })
     }
 

@@ -79,25 +79,25 @@ impl HostIndex {
         let has_paths = has_nginx(Purpose::Paths);
         let is_taken = has_paths || has_nginx(Purpose::WwwRedirect);
 
-        let mut own = Vec::new();
+        let mut direct = Vec::new();
         let mut primaries = BTreeMap::new();
         let mut nginx_primaries = Vec::new();
         for route in self.routes(pattern) {
             let id = &route.scope.id;
             match &route.purpose {
                 // An object that was denied the primary host must not publish the rules of its owner.
-                Purpose::AliasOf(primary) if !self.has_route(primary, id) => own.push(route),
+                Purpose::AliasOf(primary) if !self.has_route(primary, id) => direct.push(route),
                 Purpose::AliasOf(primary) if !is_nginx(route) => _ = primaries.entry(&**primary).or_insert(id),
                 Purpose::AliasOf(primary) if is_taken || !self.names_aliases(primary, id) => {}
                 Purpose::AliasOf(primary) => nginx_primaries.push((&**primary, id)),
                 Purpose::WwwRedirect if has_paths => {}
-                _ => own.push(route),
+                _ => direct.push(route),
             }
         }
         primaries.extend(nginx_primaries.into_iter().min_by_key(|(primary, _)| server_name(primary)));
         primaries.remove(pattern);
 
-        let mut members = self.link_canaries(pattern, own, None);
+        let mut members = self.link_canaries(pattern, direct, None);
         for (primary, id) in primaries {
             let routes = self.routes(primary).filter(|route| {
                 // Any namespace can add rules without a host. They must not receive the requests for another's alias.

@@ -39,14 +39,7 @@ struct Path<'a> {
 impl Server {
     /// Returns `None` if the host has no Ingress.
     pub(super) fn compile(members: &[Member<'_>], cache: &mut RegexCache) -> Option<Self> {
-        let ingresses = members.iter().filter(|member| member.route.routing.is_some());
-        let is_solver = |member: &Member<'_>| member.route.purpose == Purpose::Solver;
-
-        // Class `mesh` merges all hosts that share a name. nginx uses one of them.
-        let primaries = ingresses.clone().filter(|member| !is_solver(member)).map(|member| member.primary);
-        let primary = primaries.min_by_key(|primary| primary.map(server_name))?;
-        let mut members: Vec<_> = ingresses.filter(|member| member.primary == primary || is_solver(member)).collect();
-        members.sort_by_key(|member| nginx_order(&member.route.scope.id));
+        let (primary, members) = server_members(members)?;
 
         let entries = || members.iter().flat_map(|member| &member.entries);
         let of_kind = |kind| entries().filter(move |entry| entry.kind() == Some(kind));
@@ -59,8 +52,10 @@ impl Server {
         let mut fallback = None;
         if has_implicit_root {
             is_regex |= first.is_named && first.route.routing.is_some_and(|routing| routing.regex_root);
-            let default = first.entries.iter().find(|entry| entry.kind() == Some(RuleKind::DefaultBackend));
-            fallback = default.filter(|_| first.is_named).or_else(|| of_kind(RuleKind::WwwRedirect).next());
+            if first.is_named {
+                fallback = first.entries.iter().find(|entry| entry.kind() == Some(RuleKind::DefaultBackend));
+            }
+            fallback = fallback.or_else(|| of_kind(RuleKind::WwwRedirect).next());
         }
 
         // `app-root` is checked before any location. If there are several, that of the first location applies.
@@ -83,6 +78,20 @@ impl Server {
         let has_tls = members.iter().any(|member| member.route.routing.is_some_and(|routing| routing.has_tls));
         Some(Self { locations, has_tls, is_alias: primary.is_some() })
     }
+}
+
+/// Returns the host that the server is an alias of, if any, and its Ingresses in the order in which nginx reads them.
+fn server_members<'a>(members: &'a [Member<'a>]) -> Option<(Option<&'a str>, Vec<&'a Member<'a>>)> {
+    let ingresses = members.iter().filter(|member| member.route.routing.is_some());
+    let is_solver = |member: &Member<'_>| member.route.purpose == Purpose::Solver;
+
+    // Class `mesh` merges all hosts that share a name. nginx uses one of them.
+    let primaries = ingresses.clone().filter(|member| !is_solver(member)).map(|member| member.primary);
+    let primary = primaries.min_by_key(|primary| primary.map(server_name))?;
+
+    let mut members: Vec<_> = ingresses.filter(|member| member.primary == primary || is_solver(member)).collect();
+    members.sort_by_key(|member| nginx_order(&member.route.scope.id));
+    Some((primary, members))
 }
 
 impl Location {
@@ -143,17 +152,28 @@ fn literal_locations(mut paths: Vec<Path<'_>>) -> Vec<Location> {
     paths.sort_by_key(|path| Reverse(path.text.len()));
     let (exact, prefixes): (Vec<_>, Vec<_>) = paths.iter().partition(|path| path.is_exact);
 
+    let mut locations = Vec::new();
+    for path in &exact {
+        locations.push(Location::new(PathTest::Exact(path.text.clone().into()), path.entry));
+    }
+
     let mut taken: BTreeSet<&str> = exact.iter().map(|path| path.text.as_str()).collect();
-    let redirects = paths.iter().filter_map(|path| {
-        let bare = path.text.strip_suffix('/').filter(|bare| !bare.is_empty() && taken.insert(bare))?;
+    for path in &paths {
+        let Some(bare) = path.text.strip_suffix('/') else { continue };
+        if bare.is_empty() || !taken.insert(bare) {
+            continue;
+        }
+
         let to =
             Redirect { path: Some(PathChange::Full(path::encode(&path.text))), status: 301, ..Redirect::default() };
-        Some(Location { test: PathTest::Exact(bare.into()), entry: path.entry.responding(Filter::Redirect(to)) })
-    });
+        let entry = path.entry.responding(Filter::Redirect(to));
+        locations.push(Location { test: PathTest::Exact(bare.into()), entry });
+    }
 
-    let exact = exact.iter().map(|path| Location::new(PathTest::Exact(path.text.clone().into()), path.entry));
-    let prefixes = prefixes.iter().map(|path| Location::new(PathTest::Start(path.text.clone().into()), path.entry));
-    exact.chain(redirects).chain(prefixes).collect()
+    for path in prefixes {
+        locations.push(Location::new(PathTest::Start(path.text.clone().into()), path.entry));
+    }
+    locations
 }
 
 /// Reads a path of any type as a case-insensitive expression that is anchored only at its start.
@@ -168,6 +188,7 @@ fn regex_location(path: &Path<'_>, cache: &mut RegexCache) -> Option<Location> {
         return Some(Location::new(PathTest::Regex(compiled), path.entry));
     }
 
-    let test = PathTest::LooseStart(regex::literal_prefix(&expression).0.into());
+    // The rule may protect its paths, so it blocks all that it could have matched.
+    let test = PathTest::LooseStart(regex::literal_prefix(&expression).text.into());
     Some(Location { test, entry: path.entry.responding(Filter::Respond(503)) })
 }

@@ -158,19 +158,21 @@ impl<'a> Search<'a> {
         if self.dialect(host) == Dialect::Mesh {
             return Ok(None);
         }
-        let found = self.by_specification(host)?;
-        Ok(found.filter(|found| !found.entry.serves(self.request.port) || found.entry.rule.path.ends_with("/*")))
+        let candidate = self.by_specification(host)?;
+        Ok(candidate.filter(|candidate| {
+            !candidate.entry.serves(self.request.port) || candidate.entry.rule.path.ends_with("/*")
+        }))
     }
 
     fn by_mesh(&mut self, host: &'a VirtualHost) -> Outcome<'a> {
         let specified = self.by_specification(host)?;
-        if !host.has_custom_order || specified.is_some_and(|found| found.entry.kind().is_none()) {
+        if !host.has_custom_order || specified.is_some_and(|candidate| candidate.entry.kind().is_none()) {
             return Ok(specified);
         }
 
         let routed = self.by_traefik(self.traefik_path(), |other| std::ptr::eq(other, host))?;
-        let is_custom = routed.iter().chain(&specified).any(|found| found.entry.has_custom_order());
-        Ok(routed.filter(|_| is_custom).or(specified))
+        let is_custom = routed.iter().chain(&specified).any(|candidate| candidate.entry.has_custom_order());
+        Ok(if is_custom { routed.or(specified) } else { specified })
     }
 
     fn by_specification(&mut self, host: &'a VirtualHost) -> Outcome<'a> {
@@ -278,22 +280,25 @@ impl<'a> Search<'a> {
 
     fn finish(&mut self, selected: Candidate<'a>) -> RouteMatch {
         let Candidate { host, entry, test } = selected;
-        let mut found = self.route_match(host.pattern.clone(), entry, test);
+        let mut route = self.route_match(host.pattern.clone(), entry, test);
 
         let has_tls = host.server.as_ref().is_some_and(|server| server.has_tls);
-        if has_tls && found.to_https == ToHttps::WithCertificate && entry.routing().dialect == Dialect::Nginx {
-            found.to_https = ToHttps::Always;
+        if has_tls && route.to_https == ToHttps::WithCertificate && entry.routing().dialect == Dialect::Nginx {
+            route.to_https = ToHttps::Always;
         }
 
         // A CA that validates the host has no client certificate.
-        let of_host = self.whole_host_rule(Some(selected), |host| &host.client_cas);
-        let of_host = of_host.filter(|_| !entry.matcher.is_challenge()).map(|requirement| requirement.entry);
+        let of_host = if entry.matcher.is_challenge() {
+            None
+        } else {
+            self.whole_host_rule(Some(selected), |host| &host.client_cas).map(|requirement| requirement.entry)
+        };
 
         // An Ingress can name its own CA, but cannot make the certificate optional where its host requires one.
         let requirements = [entry].into_iter().chain(of_host).filter(|entry| entry.certificate_leniency().is_some());
         let strictest = requirements.min_by_key(|entry| entry.certificate_leniency());
-        found.client_ca = strictest.map(|entry| entry.rule.object.clone());
-        found
+        route.client_ca = strictest.map(|entry| entry.rule.object.clone());
+        route
     }
 
     fn route_match(&mut self, host: Arc<str>, entry: &Entry, test: &PathTest) -> RouteMatch {

@@ -45,7 +45,7 @@ pub(super) fn find(name: &str) -> Option<&'static Entry> {
         None => (TRAEFIK, name.strip_prefix(TRAEFIK_PREFIX)?),
     };
 
-    let matches = |known: &&str| known.strip_suffix('*').map_or(*known == name, |start| name.starts_with(start));
+    let matches = |pattern: &&str| pattern.strip_suffix('*').map_or(*pattern == name, |start| name.starts_with(start));
     entries.iter().find(|entry| entry.names.iter().any(matches))
 }
 

@@ -1,5 +1,6 @@
 //! Estimates the impact of annotations that are not in the catalog: misspelt ones, and those of other controllers.
 
+use super::Assessment;
 use super::catalog::{self, Impact, NGINX_PREFIX, OTHER_CONTROLLER, TRAEFIK_PREFIX};
 
 /// Prefixes of early releases of ingress-nginx and Traefik, which both now ignore. Many charts still set them.
@@ -79,7 +80,7 @@ const ROUTING: &[&str] = &[
 const MAX_TYPOS: usize = 2;
 
 /// Returns an annotation's impact and advice for its author, or `None` if it is not meant for an ingress controller.
-pub(super) fn assess(name: &str) -> Option<(Impact, String)> {
+pub(super) fn assess(name: &str) -> Option<Assessment> {
     let name = name.to_ascii_lowercase();
     let (domain, short) = name.split_once('/').or_else(|| name.split_once(".io.")).unwrap_or(("", &name));
 
@@ -98,16 +99,21 @@ pub(super) fn assess(name: &str) -> Option<(Impact, String)> {
     // Traefik drops an object that has an unknown option in one of its own sections.
     let is_traefik_option =
         has_prefix(&[TRAEFIK_PREFIX]) && (short.starts_with("router.") || short.starts_with("service."));
-    let impact = match &similar {
-        _ if mentions(HOST_ACCESS_CONTROL) => Impact::HostAccess,
-        Some((_, impact @ (Impact::Access | Impact::HostAccess))) => *impact,
-        _ if mentions(ACCESS_CONTROL) => Impact::Access,
-        _ if is_traefik_option || has_prefix(OTHERS) && mentions(ROUTING) => Impact::Routing,
-        _ => Impact::Harmless,
+    let impact = if mentions(HOST_ACCESS_CONTROL) {
+        Impact::HostAccess
+    } else if let Some((_, impact @ (Impact::Access | Impact::HostAccess))) = &similar {
+        *impact
+    } else if mentions(ACCESS_CONTROL) {
+        Impact::Access
+    } else if is_traefik_option || (has_prefix(OTHERS) && mentions(ROUTING)) {
+        Impact::Routing
+    } else {
+        Impact::Harmless
     };
 
-    let advice = similar.map_or_else(|| OTHER_CONTROLLER.to_owned(), |(known, _)| format!("did you mean {known}?"));
-    Some((impact, advice))
+    let advice =
+        similar.map_or_else(|| OTHER_CONTROLLER.to_owned(), |(intended, _)| format!("did you mean {intended}?"));
+    Some(Assessment { impact, advice })
 }
 
 /// Whether a name looks like a controller's annotation whose prefix is misspelt or missing.
@@ -139,7 +145,7 @@ mod tests {
     #[test]
     fn a_mistaken_prefix_does_not_hide_access_control() {
         for name in ["nginx.ingress.kubernetes.io.auth-type", "ngnix.ingres.kubernetes.io/auth-url", "auth-type"] {
-            assert!(matches!(assess(name), Some((Impact::Access, _))), "{name}");
+            assert!(matches!(assess(name), Some(Assessment { impact: Impact::Access, .. })), "{name}");
         }
 
         for name in ["author", "auth-types", "example.com/auth-type"] {

@@ -1,6 +1,6 @@
 //! Tests how far the servers that a tenant names may lead.
 
-use api_json::json;
+use api_json::{Value, json};
 use auth::exposure::RESTRICTED;
 
 use super::*;

@@ -110,7 +110,7 @@ pub(super) fn forward_auth(
 
     let url = values::url(&spec.address)?;
     let server = ExternalAuth {
-        backend: backends::of_url(environment, &url).map_err(|why| SpecError::Backend(why.to_string()))?,
+        backend: backends::of_url(environment, &url)?,
         url,
         sign_in: non_empty(&spec.auth_signin_url).map(values::location).transpose()?,
         response_headers: parse_each(&spec.auth_response_headers, header_name)?,

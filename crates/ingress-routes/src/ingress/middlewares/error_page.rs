@@ -79,9 +79,8 @@ fn backend(service: &ServiceSpec, environment: &Environment<'_>) -> Result<Backe
 
     let port_field = if service.port.is_string() { "name" } else { "number" };
     let reference = json!({ "service": { "name": service.name, "port": { port_field: service.port } } });
-    let own = Environment { namespace, ..*environment };
-    let backend = Services::new(&own).backend(&reference, &mut Behaviour::default());
-    let backend = backend.map_err(|why| SpecError::Backend(why.to_string()))?;
+    let environment = Environment { namespace, ..*environment };
+    let backend = Services::new(&environment).backend(&reference.into(), &mut Behaviour::default())?;
 
     let speaks = match service.scheme.as_str() {
         "http" => BackendProtocol::Http1,

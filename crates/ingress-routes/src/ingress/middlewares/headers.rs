@@ -69,7 +69,8 @@ pub(super) fn headers(spec: &Value, pipeline: &mut Pipeline, environment: &Envir
     let headers = Headers {
         request: request.map(|(name, value)| Ok((header_name(name)?, line(value.trim())?))).collect::<Parsed<_>>()?,
         response: spec.response()?,
-        strict_transport: spec.strict_transport().filter(|_| !spec.force_sts_header),
+        // A forced header is part of `response`, which also applies to plain HTTP.
+        strict_transport: if spec.force_sts_header { None } else { spec.strict_transport() },
         cors: spec.cors()?,
         origin_patterns: origin_patterns.collect::<Result<_, _>>()?,
         varies: spec.add_vary_header,

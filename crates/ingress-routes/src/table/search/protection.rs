@@ -27,8 +27,9 @@ impl<'a> Search<'a> {
             handler = if yields { narrower } else { self.enforce(handler, narrower) };
         }
 
-        for rival in self.nginx_protections(selected)?.into_iter().chain(self.traefik_protections(selected)?).flatten()
-        {
+        let in_nginx = self.nginx_protections(selected)?;
+        let in_traefik = self.traefik_protections(selected)?;
+        for rival in in_nginx.into_iter().chain(in_traefik).flatten() {
             // Neither controller would see a Gateway's route, which may be an exception to a wider protected path.
             let is_exception =
                 selected.entry.kind().is_none() && rival.test.specificity() <= selected.test.specificity();
@@ -117,6 +118,7 @@ impl<'a> Search<'a> {
             return Ok(true);
         }
 
+        // The matcher may be case-sensitive, so it gets the path in the rule's spelling.
         let mut path = Cow::Borrowed(self.path);
         if !path.starts_with(literal) {
             path.to_mut()[..literal.len()].copy_from_slice(literal);
@@ -127,14 +129,15 @@ impl<'a> Search<'a> {
     /// Returns the protected rules that ingress-nginx would select: on the request's own host, and on the host that
     /// it fell through to.
     fn nginx_protections(&mut self, selected: Candidate<'a>) -> Result<[Option<Candidate<'a>>; 2], Undecided> {
-        let own = self.hosts().find(|host| host.server.is_some() || std::ptr::eq(*host, selected.host));
-        let hosts = [own.filter(|host| !std::ptr::eq(*host, selected.host)), Some(selected.host)];
+        let nearest = self.hosts().find(|host| host.server.is_some() || std::ptr::eq(*host, selected.host));
+        let hosts = [nearest.filter(|host| !std::ptr::eq(*host, selected.host)), Some(selected.host)];
 
         let mut rivals = [None; 2];
         for (rival, host) in rivals.iter_mut().zip(hosts) {
             if let Some(host) = host.filter(|host| host.dialect == Dialect::Mesh && host.has_nginx_protection) {
-                *rival =
-                    self.by_nginx(host)?.filter(|found| found.entry.is_restricted && found.entry.routing().for_nginx);
+                *rival = self
+                    .by_nginx(host)?
+                    .filter(|candidate| candidate.entry.is_restricted && candidate.entry.routing().for_nginx);
             }
         }
         Ok(rivals)
@@ -150,8 +153,9 @@ impl<'a> Search<'a> {
 
         let paths = self.request.target.partly_decoded_path().into_iter().chain([self.path]);
         for (rival, path) in rivals.iter_mut().zip(paths) {
-            let found = self.by_traefik(path, |host| host.dialect != Dialect::Nginx)?;
-            *rival = found.filter(|found| found.entry.is_restricted && found.entry.routing().for_traefik);
+            let candidate = self.by_traefik(path, |host| host.dialect != Dialect::Nginx)?;
+            *rival =
+                candidate.filter(|candidate| candidate.entry.is_restricted && candidate.entry.routing().for_traefik);
         }
         Ok(rivals)
     }
