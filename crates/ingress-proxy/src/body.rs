@@ -155,7 +155,7 @@ const COPY_FRAMES: usize = 64;
 struct MirroredBody {
     frames: mpsc::Receiver<Bytes>,
     /// Set once the whole body has been queued.
-    whole: Arc<AtomicBool>,
+    is_complete: Arc<AtomicBool>,
 }
 
 impl HttpBody for MirroredBody {
@@ -165,18 +165,24 @@ impl HttpBody for MirroredBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         Poll::Ready(match ready!(self.frames.poll_recv(cx)) {
             Some(data) => Some(Ok(Frame::data(data))),
-            None if self.whole.load(Ordering::Acquire) => None,
+            None if self.is_complete.load(Ordering::Acquire) => None,
             None => Some(Err("the mirrored body was aborted".into())),
         })
     }
 }
 
+/// The sending side of a [`MirroredBody`].
+struct MirrorSender {
+    frames: mpsc::Sender<Bytes>,
+    is_complete: Arc<AtomicBool>,
+}
+
 /// A client's request body that is being forwarded.
 pub(crate) struct ForwardedBody {
     body: Incoming,
-    copies: Vec<(mpsc::Sender<Bytes>, Arc<AtomicBool>)>,
+    copies: Vec<MirrorSender>,
     /// The bytes that may still follow.
-    left: Option<u64>,
+    remaining: Option<u64>,
     idle: IdleTimer,
     progress: Option<Progress>,
 }
@@ -195,7 +201,7 @@ pub(crate) type Progress = Arc<Mutex<Upload>>;
 impl ForwardedBody {
     /// `limit` is the maximum size in bytes.
     pub(crate) fn new(body: Incoming, limit: Option<u64>) -> Self {
-        Self { body, copies: Vec::new(), left: limit, idle: IdleTimer::new(IDLE_TIMEOUT), progress: None }
+        Self { body, copies: Vec::new(), remaining: limit, idle: IdleTimer::new(IDLE_TIMEOUT), progress: None }
     }
 
     /// Returns `None` if the body is empty.
@@ -213,9 +219,9 @@ impl ForwardedBody {
         }
 
         let (sender, frames) = mpsc::channel(COPY_FRAMES);
-        let whole = Arc::new(AtomicBool::new(false));
-        self.copies.push((sender, whole.clone()));
-        MirroredBody { frames, whole }.boxed_unsync()
+        let is_complete = Arc::new(AtomicBool::new(false));
+        self.copies.push(MirrorSender { frames: sender, is_complete: is_complete.clone() });
+        MirroredBody { frames, is_complete }.boxed_unsync()
     }
 
     fn report(&self, stage: Upload) {
@@ -225,9 +231,10 @@ impl ForwardedBody {
     }
 
     fn feed_copies(&mut self, data: Option<&Bytes>, is_last: bool) {
-        self.copies.retain(|(copy, whole)| {
-            let is_intact = data.is_none_or(|data| copy.try_send(data.clone()).is_ok());
-            whole.store(is_intact && is_last, Ordering::Release);
+        // Dropping a sender ends its copy.
+        self.copies.retain(|copy| {
+            let is_intact = data.is_none_or(|data| copy.frames.try_send(data.clone()).is_ok());
+            copy.is_complete.store(is_intact && is_last, Ordering::Release);
             is_intact && !is_last
         });
     }
@@ -251,8 +258,8 @@ impl HttpBody for ForwardedBody {
         let now = Instant::now();
         self.report(if is_last { Upload::Finished(now) } else { Upload::WaitingForBackend(now) });
 
-        if let Some((left, data)) = self.left.zip(data) {
-            self.left = Some(left.checked_sub(data.len() as u64).ok_or(TooLarge)?);
+        if let Some((remaining, data)) = self.remaining.zip(data) {
+            self.remaining = Some(remaining.checked_sub(data.len() as u64).ok_or(TooLarge)?);
         }
 
         self.feed_copies(data, is_last);

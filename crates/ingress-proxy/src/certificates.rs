@@ -45,6 +45,7 @@ impl Certificates {
         if chain.is_empty() {
             return Err(CertificateError::Empty);
         }
+
         let certified = tls_compat::certified_key(chain, PrivateKeyDer::from_pem_slice(key)?)?;
         self.0.insert(secret, Arc::new(certified));
         Ok(())
@@ -88,16 +89,17 @@ impl ResolvesServerCert for Resolver {
 
 /// Generates a self-signed fallback certificate, as other ingress controllers do.
 fn self_signed() -> Option<Arc<CertifiedKey>> {
-    let made = rcgen::generate_simple_self_signed(["mesh.invalid".to_owned()]).ok()?;
-    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).ok()?;
-    CertifiedKey::from_der(vec![made.cert.der().clone()], key, &ring::default_provider()).ok().map(Arc::new)
+    let generated = rcgen::generate_simple_self_signed(["mesh.invalid".to_owned()]).ok()?;
+    let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der()).ok()?;
+    CertifiedKey::from_der(vec![generated.cert.der().clone()], key, &ring::default_provider()).ok().map(Arc::new)
 }
 
 /// The TLS configuration of one listener.
 pub(crate) struct Tls {
     state: Arc<State>,
-    /// Without and with a request for a client certificate. Each has its own session ticket key, which its clones share.
-    configs: [ServerConfig; 2],
+    /// Requests no client certificate. Each configuration has its own session ticket key, which its clones share.
+    without_client_auth: ServerConfig,
+    with_client_auth: ServerConfig,
 }
 
 impl Tls {
@@ -110,14 +112,20 @@ impl Tls {
             config.ticketer = ring::Ticketer::new()?;
             Ok::<_, rustls::Error>(config)
         };
-        Ok(Self { state, configs: [config(Arc::new(NoClientAuth))?, config(AnyCertificate::new())?] })
+
+        Ok(Self {
+            state,
+            without_client_auth: config(Arc::new(NoClientAuth))?,
+            with_client_auth: config(AnyCertificate::new())?,
+        })
     }
 
     /// Returns the configuration with the certificates for the address and port that the client connected to.
     pub(crate) fn config(&self, client: &Client, name: Option<&str>, wants_certificate: bool) -> Arc<ServerConfig> {
         let gateway = name.map_or(client.gateway, |name| client.table_address(&self.state.table.load(), name));
 
-        let mut config = self.configs[usize::from(wants_certificate)].clone();
+        let mut config =
+            if wants_certificate { self.with_client_auth.clone() } else { self.without_client_auth.clone() };
         config.cert_resolver = Arc::new(Resolver { state: self.state.clone(), gateway, port: client.port });
         Arc::new(config)
     }

@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use ingress_routes::options::ClientCa;
 use ingress_routes::path::escape;
@@ -16,6 +18,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use x509_parser::objects::{oid_registry, oid2abbrev};
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::X509Name;
 
@@ -93,7 +96,8 @@ impl Presented {
 
     fn verify(&self, leaf: &CertificateDer<'_>, ca: &ClientCa) -> Checked<()> {
         let now = clock::unix_seconds();
-        let is_recent = |(known, at): &(ClientCa, i64)| known == ca && (0..VERIFIED_SECONDS).contains(&(now - at));
+        let is_recent =
+            |(accepted_by, at): &(ClientCa, i64)| accepted_by == ca && (0..VERIFIED_SECONDS).contains(&(now - at));
         if self.accepted.lock().as_ref().is_some_and(is_recent) {
             return Ok(());
         }
@@ -157,23 +161,32 @@ pub(crate) fn check(presented: Option<&Presented>, ca: &ClientCa) -> Option<Head
 
 /// Formats a name as in RFC 4514. Escaping keeps one attribute from passing for two.
 fn distinguished(name: &X509Name<'_>) -> String {
-    let escaped = |byte: &u8| match byte {
-        b',' | b'+' | b'"' | b'\\' | b'<' | b'>' | b';' => format!("\\{}", char::from(*byte)),
-        b' '..=b'~' => char::from(*byte).to_string(),
+    let mut attributes = Vec::new();
+    for attribute in name.iter_attributes() {
+        let kind = match oid2abbrev(attribute.attr_type(), oid_registry()) {
+            Ok(abbreviation) => abbreviation.replace("Email", "emailAddress"),
+            Err(_) => attribute.attr_type().to_id_string(),
+        };
+        let value: String = attribute.as_slice().iter().copied().map(escape_in_name).collect();
+        attributes.push(format!("{kind}={value}"));
+    }
+
+    attributes.reverse();
+    attributes.join(",")
+}
+
+fn escape_in_name(byte: u8) -> String {
+    match byte {
+        b',' | b'+' | b'"' | b'\\' | b'<' | b'>' | b';' => format!("\\{}", char::from(byte)),
+        b' '..=b'~' => char::from(byte).to_string(),
         _ => format!("\\{byte:02X}"),
-    };
-    let attributes = name.iter_attributes().map(|attribute| {
-        let kind = x509_parser::objects::oid2abbrev(attribute.attr_type(), x509_parser::objects::oid_registry());
-        let kind =
-            kind.map_or_else(|_| attribute.attr_type().to_id_string(), |kind| kind.replace("Email", "emailAddress"));
-        format!("{kind}={}", attribute.as_slice().iter().map(escaped).collect::<String>())
-    });
-    attributes.collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join(",")
+    }
 }
 
 fn pem(certificate: &[u8]) -> String {
-    let lines = certificate
-        .chunks(48)
-        .map(|chunk| base64::Engine::encode(&base64::engine::general_purpose::STANDARD, chunk) + "\n");
+    /// These encode to a line of 64 characters.
+    const LINE_BYTES: usize = 48;
+
+    let lines = certificate.chunks(LINE_BYTES).map(|chunk| STANDARD.encode(chunk) + "\n");
     format!("-----BEGIN CERTIFICATE-----\n{}-----END CERTIFICATE-----\n", lines.collect::<String>())
 }

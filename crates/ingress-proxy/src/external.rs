@@ -83,6 +83,7 @@ impl ExternalHosts {
             return entry.clone();
         }
 
+        // A locked entry is in use.
         hosts.retain(|_, entry| entry.try_lock().map_or(true, |entry| entry.expires.elapsed() < UNUSED));
         let empty =
             Resolution { expires: Instant::now(), addresses: Vec::new(), network: Arc::default(), upstream: None };
@@ -95,7 +96,7 @@ impl Resolution {
     async fn look_up(&mut self, host: &str, port: u16) {
         let result = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, port))).await;
 
-        match result.unwrap_or_else(|late| Err(late.into())) {
+        match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(addresses) => {
                 self.addresses = addresses.collect();
                 self.expires = Instant::now() + TTL;

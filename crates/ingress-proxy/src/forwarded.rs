@@ -1,7 +1,7 @@
 //! Finds the original client of a request that arrives through trusted proxies.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use http::HeaderMap;
 use ingress_routes::settings::ProxySettings;
@@ -29,23 +29,20 @@ impl Origin {
         if !settings.trusts(client.address) {
             return direct;
         }
+
         // Each proxy appends, so only the last entries can be believed.
-        let last_first = |name| crate::headers::list(headers, name).rev();
-        let mut address = client.address;
-        for hop in last_first("x-forwarded-for") {
-            let hop = hop.parse().or_else(|_| hop.parse().map(|with_port: std::net::SocketAddr| with_port.ip()));
-            // The address of a proxy may be on an allowlist, so it must not stand in for an unreadable one.
-            address = hop.map_or(IpAddr::from([0, 0, 0, 0]), |hop| hop.to_canonical());
-            if !settings.trusts(address) {
-                break;
-            }
+        let last = |name| crate::headers::list(headers, name).next_back();
+        let address = first_untrusted_hop(client.address, headers, settings);
+        let mut origin = Self { address, is_forwarded: true, ..direct };
+
+        if let Some(scheme) = last("x-forwarded-proto") {
+            origin.secure = scheme.eq_ignore_ascii_case("https") || scheme.eq_ignore_ascii_case("wss");
+            origin.port = default_port(origin.scheme());
         }
-        let secure = last_first("x-forwarded-proto")
-            .next()
-            .map(|scheme| ["https", "wss"].contains(&&*scheme.to_ascii_lowercase()));
-        let port = last_first("x-forwarded-port").next().and_then(|port| port.parse().ok());
-        let port = port.or(secure.map(|secure| if secure { 443 } else { 80 }));
-        Self { address, secure: secure.unwrap_or(direct.secure), port: port.unwrap_or(direct.port), is_forwarded: true }
+        if let Some(Ok(port)) = last("x-forwarded-port").map(str::parse) {
+            origin.port = port;
+        }
+        origin
     }
 
     pub(crate) fn scheme(self) -> &'static str {
@@ -53,28 +50,53 @@ impl Origin {
     }
 }
 
+/// Returns the port of a URL that names none.
+pub(crate) fn default_port(scheme: &str) -> u16 {
+    if scheme == "https" { 443 } else { 80 }
+}
+
+/// Follows `X-Forwarded-For` back from a trusted proxy. If all hops are trusted, returns the earliest.
+fn first_untrusted_hop(proxy: IpAddr, headers: &HeaderMap, settings: &ProxySettings) -> IpAddr {
+    let mut address = proxy;
+    for hop in crate::headers::list(headers, "x-forwarded-for").rev() {
+        let hop = hop.parse().or_else(|_| hop.parse().map(|with_port: SocketAddr| with_port.ip()));
+        // The address of a proxy may be on an allowlist, so it must not stand in for an unreadable one.
+        address = hop.map_or(Ipv4Addr::UNSPECIFIED.into(), |hop| hop.to_canonical());
+        if !settings.trusts(address) {
+            break;
+        }
+    }
+    address
+}
+
 /// Reads a PROXY protocol header and nothing after it. Returns the client's address, or `None` for the proxy's own
 /// connection, such as a health check. See <https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt>.
 pub(crate) async fn read_proxy_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<IpAddr>> {
     let mut header = vec![0; v2::PROTOCOL_PREFIX.len()];
     stream.read_exact(&mut header).await?;
+
     if header == v2::PROTOCOL_PREFIX {
-        let (command, length) = (stream.read_u16().await?, stream.read_u16().await?);
-        header.extend([command, length].into_iter().flat_map(u16::to_be_bytes));
+        let command = stream.read_u16().await?;
+        let length = stream.read_u16().await?;
+        header.extend(command.to_be_bytes());
+        header.extend(length.to_be_bytes());
         stream.take(length.into()).read_to_end(&mut header).await?;
+
         let header = v2::Header::try_from(&header[..]).map_err(io::Error::other)?;
         return Ok(match (header.command, header.addresses) {
-            (v2::Command::Proxy, v2::Addresses::IPv4(ends)) => Some(ends.source_address.into()),
-            (v2::Command::Proxy, v2::Addresses::IPv6(ends)) => Some(ends.source_address.to_canonical()),
+            (v2::Command::Proxy, v2::Addresses::IPv4(addresses)) => Some(addresses.source_address.into()),
+            (v2::Command::Proxy, v2::Addresses::IPv6(addresses)) => Some(addresses.source_address.to_canonical()),
             _ => None,
         });
     }
+
+    // A version 1 header has no length, so it is read byte by byte.
     while header.starts_with(b"PROXY ") && !header.ends_with(b"\n") && header.len() < V1_BYTES {
         header.push(stream.read_u8().await?);
     }
     Ok(match v1::Header::try_from(&header[..]).map_err(io::Error::other)?.addresses {
-        v1::Addresses::Tcp4(ends) => Some(ends.source_address.into()),
-        v1::Addresses::Tcp6(ends) => Some(ends.source_address.to_canonical()),
+        v1::Addresses::Tcp4(addresses) => Some(addresses.source_address.into()),
+        v1::Addresses::Tcp6(addresses) => Some(addresses.source_address.to_canonical()),
         v1::Addresses::Unknown => None,
     })
 }

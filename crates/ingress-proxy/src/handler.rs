@@ -78,11 +78,13 @@ pub(crate) async fn handle_request(
     if let Ok(id) = HeaderValue::try_from(format!("{:032x}", rand::random::<u128>())) {
         request.headers_mut().entry("x-request-id").or_insert(id);
     }
+
     let table = state.table.load_full();
     let origin = Origin::of(client, request.headers(), &table.settings);
     client.attribute_to(origin, request.version());
     let mut observation = state.observer.begin(&request, origin, table.settings.access_log);
     drop(table);
+
     let response = try_handle(state, client, origin, request, &mut observation).await;
     observation.finish(response.unwrap_or_else(Response::from))
 }
@@ -95,14 +97,15 @@ async fn try_handle(
     observation: &mut Observation,
 ) -> Result<Response<Body>, ErrorResponse> {
     let target = route::normalize(&mut request)?;
-    let found = route::find(&state.table.load(), client, origin, &target, &request)?;
-    observation.routed(&found);
-    let rule = &found.rule;
+    let matched = route::find(&state.table.load(), client, origin, &target, &request)?;
+    observation.routed(&matched);
+
+    let rule = &matched.rule;
     let cx = BackendRequest {
         state,
         client,
         origin,
-        found: &found,
+        matched: &matched,
         options: &rule.object.options,
         authority: target.authority().clone(),
         host: target.host(),
@@ -116,14 +119,14 @@ fn local_response(
     origin: Origin,
     host: &str,
     uri: &Uri,
-    found: &RouteMatch,
+    matched: &RouteMatch,
 ) -> Option<Response<Body>> {
     filters.iter().find_map(|filter| match filter {
-        Filter::Redirect(to) => Some(redirect::from_filter(to, origin, host, uri, found)),
-        Filter::Rewrite(rewrite) => redirect::from_rewrite(rewrite, uri, found),
+        Filter::Redirect(to) => Some(redirect::from_filter(to, origin, host, uri, matched)),
+        Filter::Rewrite(rewrite) => redirect::from_rewrite(rewrite, uri, matched),
         // The regular expression matches only valid tokens.
         Filter::Challenge(thumbprint) => {
-            let token = found.captures.get(1).map(|token| String::from_utf8_lossy(token)).unwrap_or_default();
+            let token = matched.captures.get(1).map(|token| String::from_utf8_lossy(token)).unwrap_or_default();
             Some(Response::new(text(format!("{token}.{thumbprint}"))))
         }
         Filter::Respond(400) => Some(ErrorResponse::from(ingress_routes::InvalidTarget::Path).into()),
@@ -143,7 +146,7 @@ struct BackendRequest<'a> {
     state: &'a Arc<State>,
     client: &'a Client,
     origin: Origin,
-    found: &'a RouteMatch,
+    matched: &'a RouteMatch,
     options: &'a Options,
     /// The host in normal form, and the port if the client sent one.
     authority: HeaderValue,

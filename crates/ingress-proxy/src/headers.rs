@@ -69,7 +69,7 @@ pub(crate) fn remove_matching(headers: &mut HeaderMap, matches: impl Fn(&str) ->
 
 /// Returns a copy of the named headers.
 pub(crate) fn select(headers: &HeaderMap, names: &[impl AsRef<str>]) -> HeaderMap {
-    let is_named = |name: &HeaderName| names.iter().any(|own| name == own.as_ref());
+    let is_named = |name: &HeaderName| names.iter().any(|selected| name == selected.as_ref());
     headers.iter().filter(|(name, _)| is_named(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
@@ -83,13 +83,16 @@ pub(crate) fn select_for_subrequest(headers: &HeaderMap, names: &[String]) -> He
 /// Sets the forwarding headers as ingress-nginx does, and removes any that the client sent.
 pub(crate) fn set_forwarded(headers: &mut HeaderMap, origin: Origin, host: &HeaderValue) {
     let received: Vec<HeaderValue> = headers.get_all("x-forwarded-for").iter().cloned().collect();
-    let host = headers.get("x-forwarded-host").filter(|_| origin.is_forwarded).unwrap_or(host).clone();
+    let host = match headers.get("x-forwarded-host") {
+        Some(forwarded) if origin.is_forwarded => forwarded.clone(),
+        _ => host.clone(),
+    };
 
     remove_matching(headers, |name| {
         // CGI applications would read `Proxy` as the HTTP_PROXY variable (CVE-2016-5385).
         name == "proxy"
             || FORWARDING_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-            || !origin.is_forwarded && name.starts_with(client_certificates::HEADER_PREFIX)
+            || (!origin.is_forwarded && name.starts_with(client_certificates::HEADER_PREFIX))
     });
 
     for hops in received {
@@ -118,7 +121,7 @@ pub(crate) fn replace(headers: &mut HeaderMap, new: &HeaderMap) {
         return;
     }
 
-    remove_matching(headers, |name| new.keys().any(|own| folded(own.as_str()) == name));
+    remove_matching(headers, |name| new.keys().any(|replaced| folded(replaced.as_str()) == name));
     for (name, value) in new.iter().filter(|(_, value)| !value.is_empty()) {
         headers.append(name, value.clone());
     }
@@ -126,8 +129,9 @@ pub(crate) fn replace(headers: &mut HeaderMap, new: &HeaderMap) {
 
 /// Returns the value of a cookie.
 pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    let all = headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
-    all.filter_map(|pair| std::str::from_utf8(pair).ok())
+    let pairs = headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+    pairs
+        .filter_map(|pair| std::str::from_utf8(pair).ok())
         .find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
@@ -148,8 +152,8 @@ pub(crate) fn change(headers: &mut HeaderMap, change: &HeaderChange) {
 
 /// Like [`change`], and removes the client's other spellings of each header that is set or removed.
 pub(crate) fn change_request(headers: &mut HeaderMap, modifier: &HeaderChange) {
-    let owned = || modifier.set.iter().map(|(name, _)| name).chain(&modifier.remove);
-    remove_matching(headers, |name| owned().any(|own| folded(own).eq_ignore_ascii_case(name)));
+    let replaced_names = || modifier.set.iter().map(|(name, _)| name).chain(&modifier.remove);
+    remove_matching(headers, |name| replaced_names().any(|replaced| folded(replaced).eq_ignore_ascii_case(name)));
 
     change(headers, modifier);
 }

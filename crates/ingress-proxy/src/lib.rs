@@ -109,9 +109,17 @@ impl Proxy {
     /// Switches to a new table and listens on its ports, except those in `others`. Returns the ports that could not be
     /// bound, with the errors. The next call retries them.
     pub async fn set_table(&self, table: Table, others: &BTreeSet<u16>) -> BTreeMap<u16, io::Error> {
-        let own = table.ports().map(|(port, _)| (port, if table.is_secure(port) { Mode::Tls } else { Mode::Plain }));
-        let translated = self.translated.filter(|_| table.has_addresses()).map(|port| (port, Mode::Translated));
-        let ports = own.chain(translated).filter(|(port, _)| !others.contains(port)).collect();
+        let mut ports = BTreeMap::new();
+        for (port, _) in table.ports() {
+            ports.insert(port, if table.is_secure(port) { Mode::Tls } else { Mode::Plain });
+        }
+        if table.has_addresses()
+            && let Some(port) = self.translated
+        {
+            ports.insert(port, Mode::Translated);
+        }
+        ports.retain(|port, _| !others.contains(port));
+
         self.state.table.store(Arc::new(table));
         self.listeners.serve(ports).await
     }

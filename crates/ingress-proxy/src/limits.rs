@@ -29,35 +29,50 @@ pub(crate) struct Active(Option<(Arc<Limiter>, Client)>);
 impl Limiter {
     /// Returns `None` if the request exceeds a limit.
     pub(crate) fn admit(self: &Arc<Self>, ingress: &Name, address: IpAddr, limits: &Limits) -> Option<Active> {
-        if limits.rates.is_empty() && limits.concurrent.is_none()
-            || limits.exempt.iter().any(|range| range.contains(&address))
-        {
+        let is_unlimited = limits.rates.is_empty() && limits.concurrent.is_none();
+        if is_unlimited || limits.exempt.iter().any(|range| range.contains(&address)) {
             return Some(Active(None));
         }
+
         let client = (ingress.clone(), address);
         if !limits.rates.is_empty() && !self.take_tokens(&client, &limits.rates) {
             return None;
         }
+
         let Some(most) = limits.concurrent else { return Some(Active(None)) };
         let mut active = self.active.lock();
-        let count = Some(active.entry(client.clone()).or_default()).filter(|count| **count < most)?;
+        let count = active.entry(client.clone()).or_default();
+        if *count >= most {
+            return None;
+        }
+
         *count += 1;
         Some(Active(Some((self.clone(), client))))
     }
 
+    /// Takes a token from each of the client's buckets, or from none if one of them is empty.
     fn take_tokens(&self, client: &Client, rates: &[Rate]) -> bool {
-        let ([young, old], now) = (&mut *self.buckets.lock(), Instant::now());
+        let [young, old] = &mut *self.buckets.lock();
+        let now = Instant::now();
         if young.len() >= GENERATION {
             *old = std::mem::take(young);
         }
+
         let buckets = young.entry(client.clone()).or_insert_with(|| old.remove(client).unwrap_or_default());
         buckets.resize(rates.len(), now);
-        let after = |(full, rate): (&Instant, &Rate)| {
+
+        let mut updated = Vec::with_capacity(rates.len());
+        for (&full_at, rate) in buckets.iter().zip(rates) {
             let interval = Duration::from_micros(rate.interval);
-            let full = (*full).max(now).checked_add(interval)?;
-            (full - now <= interval.saturating_mul(rate.burst)).then_some(full)
-        };
-        buckets.iter().zip(rates).map(after).collect::<Option<_>>().map(|next| *buckets = next).is_some()
+            let Some(full_at) = full_at.max(now).checked_add(interval) else { return false };
+            if full_at - now > interval.saturating_mul(rate.burst) {
+                return false;
+            }
+            updated.push(full_at);
+        }
+
+        *buckets = updated;
+        true
     }
 }
 

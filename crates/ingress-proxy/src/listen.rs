@@ -51,6 +51,7 @@ impl Listeners {
             }
             stays
         });
+
         let mut failed = BTreeMap::new();
         for (port, mode) in desired {
             if self.ports.lock().contains_key(&port) {
@@ -68,6 +69,7 @@ impl Listeners {
         let listener = bind_shared((Ipv6Addr::UNSPECIFIED, port).into(), self.mark)?;
         let tls = certificates::Tls::new(self.state.clone()).map_err(io::Error::other)?;
         info!(port, ?mode, "listening for ingress traffic");
+
         let graceful = Arc::new(Mutex::new(Some(GracefulShutdown::new())));
         let server = Arc::new(Server { state: self.state.clone(), port, mode, tls, graceful: graceful.clone() });
         let mut accepting = JoinSet::new();
@@ -85,6 +87,7 @@ impl Listeners {
                 ending.spawn(graceful.shutdown());
             }
         }
+
         // Requests that take longer are cut off.
         let _ = timeout(limit, async { while ending.join_next().await.is_some() {} }).await;
     }
@@ -114,11 +117,15 @@ pub fn bind_shared(address: SocketAddr, mark: Option<u32>) -> io::Result<TcpList
         socket.set_reuse_address(true)?;
         socket.set_reuse_port(true)?;
         socket.set_nonblocking(true)?;
-        mark.map_or(Ok(()), |mark| socket.set_mark(mark))?;
+        if let Some(mark) = mark {
+            socket.set_mark(mark)?;
+        }
+
         socket.bind(&address.into())?;
         socket.listen(BACKLOG)?;
         TcpListener::from_std(socket.into())
     };
+
     match open(address) {
         // Any error other than "address in use" may mean that the kernel has no IPv6.
         Err(error) if error.kind() != io::ErrorKind::AddrInUse && address.ip() == Ipv6Addr::UNSPECIFIED => {

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderValue, Method, Request, Response, header};
+use http::{HeaderValue, Request, Response, header};
 use ingress_routes::{Name, RouteMatch};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -44,7 +44,20 @@ const CLIENT_CLOSED: u16 = 499;
 pub type Sample = (BTreeMap<String, String>, f64);
 
 /// An object, and the host pattern and path of one of its rules.
-type Route = (Name, String, String);
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Route {
+    object: Name,
+    host: String,
+    path: String,
+}
+
+/// The labels by which a route's requests are counted.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Outcome {
+    service: String,
+    method: &'static str,
+    status: u16,
+}
 
 /// Collects a record of each request.
 #[derive(Debug, Default)]
@@ -59,11 +72,48 @@ pub struct Observer {
 #[derive(Debug)]
 struct RouteMetrics {
     last: Instant,
-    /// By Service, method and status.
-    requests: HashMap<(String, &'static str, u16), u64>,
+    requests: HashMap<Outcome, u64>,
     buckets: [u64; BUCKETS.len()],
     seconds: f64,
     bytes: u64,
+}
+
+impl Route {
+    /// Returns a sample with the route's labels and these. Empty labels are left out.
+    fn sample(&self, name: &str, extra_labels: &[(&str, &str)], value: f64) -> Sample {
+        let name = format!("nginx_ingress_controller_{name}");
+        let route_labels = [
+            ("__name__", name.as_str()),
+            ("namespace", &self.object.namespace),
+            ("ingress", &self.object.name),
+            ("host", &self.host),
+            ("path", &self.path),
+        ];
+
+        let labels = route_labels.iter().chain(extra_labels).filter(|(_, text)| !text.is_empty());
+        (labels.map(|&(label, text)| (label.to_owned(), text.to_owned())).collect(), value)
+    }
+}
+
+impl RouteMetrics {
+    fn add_samples(&self, route: &Route, samples: &mut Vec<Sample>) {
+        for (outcome, count) in &self.requests {
+            let status = outcome.status.to_string();
+            let labels = [("service", outcome.service.as_str()), ("method", outcome.method), ("status", &status)];
+            samples.push(route.sample("requests", &labels, *count as f64));
+        }
+
+        for (bound, count) in BUCKETS.iter().zip(self.buckets) {
+            let bound = bound.to_string().replace("inf", "+Inf");
+            samples.push(route.sample("request_duration_seconds_bucket", &[("le", &bound)], count as f64));
+        }
+
+        // The buckets are cumulative, and the last one is unbounded.
+        let [.., total] = self.buckets;
+        samples.push(route.sample("request_duration_seconds_count", &[], total as f64));
+        samples.push(route.sample("request_duration_seconds_sum", &[], self.seconds));
+        samples.push(route.sample("response_size_sum", &[], self.bytes as f64));
+    }
 }
 
 /// The backend that responded. It is an extension of the response.
@@ -109,60 +159,23 @@ impl Observer {
 
     /// Returns the current metrics.
     pub fn samples(&self) -> Vec<Sample> {
-        let (mut routes, mut samples) = (self.routes.lock(), Vec::new());
+        let mut routes = self.routes.lock();
         routes.retain(|_, metrics| metrics.last.elapsed() < ROUTE_TTL);
-        for ((object, host, path), metrics) in routes.iter() {
-            let mut add = |name: &str, labels: &[(&str, &str)], value: f64| {
-                let name = format!("nginx_ingress_controller_{name}");
-                let route = [
-                    ("__name__", &name),
-                    ("namespace", &object.namespace),
-                    ("ingress", &object.name),
-                    ("host", host),
-                    ("path", path),
-                ];
-                let all = route.iter().map(|(label, value)| (*label, value.as_str())).chain(labels.iter().copied());
-                let all = all.filter(|(_, value)| !value.is_empty());
-                samples.push((all.map(|(label, value)| (label.to_owned(), value.to_owned())).collect(), value));
-            };
-            for ((service, method, status), count) in &metrics.requests {
-                add(
-                    "requests",
-                    &[("service", service), ("method", method), ("status", &status.to_string())],
-                    *count as f64,
-                );
-            }
-            for (bound, count) in BUCKETS.iter().zip(metrics.buckets) {
-                add(
-                    "request_duration_seconds_bucket",
-                    &[("le", &bound.to_string().replace("inf", "+Inf"))],
-                    count as f64,
-                );
-            }
-            add("request_duration_seconds_count", &[], metrics.buckets[BUCKETS.len() - 1] as f64);
-            add("request_duration_seconds_sum", &[], metrics.seconds);
-            add("response_size_sum", &[], metrics.bytes as f64);
+
+        let mut samples = Vec::new();
+        for (route, metrics) in routes.iter() {
+            metrics.add_samples(route, &mut samples);
         }
         samples
     }
 
     pub(crate) fn begin<B>(self: &Arc<Self>, request: &Request<B>, origin: Origin, is_logged: bool) -> Observation {
-        let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(FIELD_BYTES)]).into_owned();
-        let field = |name: &str| text(request.headers().get(name).map(HeaderValue::as_bytes).unwrap_or_default());
-        let entry = is_logged.then(|| {
-            let (uri, method) = (request.uri(), request.method());
-            json!({
-                "remote_addr": origin.address, "scheme": origin.scheme(), "method": text(Method::as_str(method).as_bytes()),
-                "host": uri.authority().map_or_else(|| field(header::HOST.as_str()), |host| text(host.as_str().as_bytes())),
-                "uri": text(uri.path_and_query().map_or("", |uri| uri.as_str()).as_bytes()),
-                "referer": field("referer"), "user_agent": field("user-agent"), "request_id": field("x-request-id"),
-            })
-        });
-        let method = METHODS.into_iter().find(|known| request.method() == *known).unwrap_or("OTHER");
-        let (observer, started) = (self.clone(), Instant::now());
+        let entry = is_logged.then(|| log_entry(request, origin));
+        let method = METHODS.into_iter().find(|method| request.method() == *method).unwrap_or("OTHER");
+
         Observation {
-            observer,
-            started,
+            observer: self.clone(),
+            started: Instant::now(),
             method,
             route: None,
             service: String::new(),
@@ -173,10 +186,35 @@ impl Observer {
     }
 }
 
+/// Returns the fields of the access log that are known when a request arrives.
+fn log_entry<B>(request: &Request<B>, origin: Origin) -> Value {
+    let truncated = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(FIELD_BYTES)]).into_owned();
+    let field = |name: &str| truncated(request.headers().get(name).map(HeaderValue::as_bytes).unwrap_or_default());
+
+    let target = request.uri().path_and_query().map_or("", |target| target.as_str());
+    let host = match request.uri().authority() {
+        Some(authority) => truncated(authority.as_str().as_bytes()),
+        None => field(header::HOST.as_str()),
+    };
+
+    json!({
+        "remote_addr": origin.address,
+        "scheme": origin.scheme(),
+        "method": truncated(request.method().as_str().as_bytes()),
+        "host": host,
+        "uri": truncated(target.as_bytes()),
+        "referer": field("referer"),
+        "user_agent": field("user-agent"),
+        "request_id": field("x-request-id"),
+    })
+}
+
 impl Observation {
-    pub(crate) fn routed(&mut self, found: &RouteMatch) {
-        self.route = Some((found.rule.object.name.clone(), found.host.to_string(), found.rule.path.clone()));
-        self.service = found.rule.backends.first().map(|backend| backend.service.name.clone()).unwrap_or_default();
+    pub(crate) fn routed(&mut self, matched: &RouteMatch) {
+        let rule = &matched.rule;
+        self.route =
+            Some(Route { object: rule.object.name.clone(), host: matched.host.to_string(), path: rule.path.clone() });
+        self.service = rule.backends.first().map(|backend| backend.service.name.clone()).unwrap_or_default();
     }
 
     /// Records the request when the response's body has been sent.
@@ -184,29 +222,32 @@ impl Observation {
         self.status = response.status().as_u16();
         if let Some(served) = response.extensions_mut().remove::<Served>() {
             self.service = served.service;
-            self.entry.iter_mut().for_each(|entry| entry["upstream_addr"] = served.address.to_string().into());
+            if let Some(entry) = &mut self.entry {
+                entry["upstream_addr"] = served.address.to_string().into();
+            }
         }
+
         response.map(|body| body::counted(body, self, |observation, bytes| observation.bytes += bytes as u64))
     }
 
     fn log(&self, mut entry: Value, elapsed: Duration) {
-        let object = self.route.as_ref().map(|route| route.0.clone()).unwrap_or_default();
-        for (name, value) in [
-            ("status", json!(self.status)),
-            ("bytes_sent", json!(self.bytes)),
-            ("request_time", json!(elapsed.as_millis() as f64 / 1000.0)),
-            ("ingress_namespace", json!(object.namespace)),
-            ("ingress", json!(object.name)),
-            ("service", json!(self.service)),
-        ] {
-            entry[name] = value;
+        let object = self.route.as_ref().map(|route| route.object.clone()).unwrap_or_default();
+        entry["status"] = json!(self.status);
+        entry["bytes_sent"] = json!(self.bytes);
+        entry["request_time"] = json!(elapsed.as_millis() as f64 / 1000.0);
+        entry["ingress_namespace"] = json!(object.namespace);
+        entry["ingress"] = json!(object.name);
+        entry["service"] = json!(self.service);
+        let entry = entry.to_string();
+
+        let (lines, dropped) = &mut *self.observer.log.lock();
+        if lines.len() >= LOG_BYTES {
+            *dropped += 1;
+            return;
         }
-        let (entry, (lines, dropped)) = (entry.to_string(), &mut *self.observer.log.lock());
+
         // The time is taken under the lock, because searches expect a file to be in order.
-        match lines.len() < LOG_BYTES {
-            true => lines.extend(format!("{:.9} stdout F {entry}\n", clock::now()).into_bytes()),
-            false => *dropped += 1,
-        }
+        lines.extend(format!("{:.9} stdout F {entry}\n", clock::now()).into_bytes());
     }
 
     fn count(&mut self, route: Route, elapsed: Duration) {
@@ -214,19 +255,26 @@ impl Observation {
         if routes.len() >= ROUTES_MAX && !routes.contains_key(&route) {
             return;
         }
-        let new = || RouteMetrics {
+
+        let metrics = routes.entry(route).or_insert_with(|| RouteMetrics {
             last: self.started,
             requests: HashMap::new(),
             buckets: Default::default(),
             seconds: 0.0,
             bytes: 0,
-        };
-        let (metrics, seconds) = (routes.entry(route).or_insert_with(new), elapsed.as_secs_f64());
-        let outcome = (std::mem::take(&mut self.service), self.method, self.status);
+        });
+
+        let outcome = Outcome { service: std::mem::take(&mut self.service), method: self.method, status: self.status };
         if metrics.requests.len() < OUTCOMES_MAX || metrics.requests.contains_key(&outcome) {
             *metrics.requests.entry(outcome).or_default() += 1;
         }
-        metrics.buckets.iter_mut().zip(BUCKETS).for_each(|(count, bound)| *count += u64::from(seconds <= bound));
+
+        let seconds = elapsed.as_secs_f64();
+        for (count, bound) in metrics.buckets.iter_mut().zip(BUCKETS) {
+            if seconds <= bound {
+                *count += 1;
+            }
+        }
         metrics.last = self.started + elapsed;
         metrics.seconds += seconds;
         metrics.bytes += self.bytes;
@@ -239,10 +287,12 @@ impl Drop for Observation {
         if let Some(entry) = self.entry.take() {
             self.log(entry, elapsed);
         }
+
         if let Some(route) = self.route.take() {
             self.observer.failures.lock().record(&route, self.status, elapsed, self.started + elapsed);
             self.count(route, elapsed);
         }
+
         self.observer.recorded.notify_one();
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::State;
-use crate::upstreams::Preference;
+use crate::upstreams::{Choice, Preference};
 
 /// Maximum bytes read to find the SNI name: one TLS record.
 const HELLO_BYTES: usize = 17 << 10;
@@ -35,21 +35,25 @@ pub(crate) struct Replayed {
 
 /// Reads the ClientHello and returns the SNI name, which is empty if there is none.
 pub(crate) async fn read_client_hello(mut stream: TcpStream) -> io::Result<(Replayed, String)> {
-    let (mut acceptor, mut read) = (Acceptor::default(), BytesMut::new());
+    let mut acceptor = Acceptor::default();
+    let mut received = BytesMut::new();
+
     loop {
-        let before = read.len();
-        if before >= HELLO_BYTES || stream.read_buf(&mut read).await? == 0 {
+        let before = received.len();
+        if before >= HELLO_BYTES || stream.read_buf(&mut received).await? == 0 {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        let mut new = &read[before..];
+
+        let mut new = &received[before..];
         while !new.is_empty() {
             acceptor.read_tls(&mut new)?;
         }
+
         match acceptor.accept() {
             Ok(None) => {}
             Ok(Some(accepted)) => {
                 let name = host::of_authority(accepted.client_hello().server_name().unwrap_or_default());
-                return Ok((Replayed { first: read.freeze(), stream }, name));
+                return Ok((Replayed { first: received.freeze(), stream }, name));
             }
             Err((error, _)) => return Err(io::Error::other(error)),
         }
@@ -59,16 +63,19 @@ pub(crate) async fn read_client_hello(mut stream: TcpStream) -> io::Result<(Repl
 /// Relays bytes between the client and one of the rule's backends.
 pub(crate) async fn pass(state: &Arc<State>, rule: &Rule, mut client: Replayed) {
     let Some(backend) = rule.choose(|total| rand::random_range(0..total)) else { return };
+
     let mut tried = Vec::new();
     while tried.len() < TRIES {
-        let next = state.upstream(backend).await.and_then(|known| known.choose(&tried, Preference::RoundRobin));
-        let Some((endpoint, _)) = next else { return };
+        let next = state.upstream(backend).await.and_then(|upstream| upstream.choose(&tried, Preference::RoundRobin));
+        let Some(Choice { endpoint, .. }) = next else { return };
+
         if let Ok(Ok(mut stream)) = timeout(CONNECT_TIMEOUT, endpoint.connect()).await {
             if let Err(error) = copy_bidirectional(&mut client, &mut stream).await {
                 debug!(%error, "TLS passthrough connection failed");
             }
             return;
         }
+
         endpoint.mark_failed();
         tried.push(endpoint.address);
     }

@@ -69,31 +69,60 @@ fn matches(hash: &str, password: &[u8]) -> bool {
         [_] => format!("{{SHA}}{}", STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password))),
         _ => return bcrypt::verify(password, hash).unwrap_or(false),
     };
+
     // Comparing digests keeps the time independent of how much of the hash is right.
     digest(&SHA256, computed.as_bytes()).as_ref() == digest(&SHA256, hash.as_bytes()).as_ref()
 }
 
 /// MD5-crypt, which is the default of `htpasswd`.
 fn md5_crypt(prefix: &str, salt: &str, password: &[u8]) -> String {
-    const ALPHABET: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    const ORDER: [&[usize]; 6] = [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
-    let seasoning = &salt.as_bytes()[..salt.len().min(8)];
-    let mut input = [password, prefix.as_bytes(), seasoning].concat();
-    input.extend(Md5::digest([password, seasoning, password].concat()).iter().cycle().take(password.len()));
-    let bits = std::iter::successors(Some(password.len()), |length| Some(length >> 1)).take_while(|length| *length > 0);
-    input.extend(bits.map(|length| if length & 1 == 1 { 0 } else { password[0] }));
-    let mut sum = Md5::digest(input);
-    for round in 0..1000 {
-        let (first, last) = if round % 2 == 1 { (password, &sum[..]) } else { (&sum[..], password) };
-        let middle =
-            [(3, seasoning), (7, password)].map(|(period, part)| if round % period == 0 { &[][..] } else { part });
-        sum = Md5::digest([first, middle[0], middle[1], last].concat());
+    const SALT_BYTES: usize = 8;
+    const ROUNDS: usize = 1000;
+
+    let salt_bytes = &salt.as_bytes()[..salt.len().min(SALT_BYTES)];
+    let alternate = Md5::digest([password, salt_bytes, password].concat());
+    let mut input = [password, prefix.as_bytes(), salt_bytes].concat();
+    input.extend(alternate.iter().cycle().take(password.len()));
+
+    // The algorithm adds one byte for each bit of the password's length.
+    let mut length = password.len();
+    while length > 0 {
+        input.push(if length & 1 == 1 { 0 } else { password[0] });
+        length >>= 1;
     }
-    let text = ORDER.iter().flat_map(|group| {
-        let bits = group.iter().fold(0, |bits, at| bits << 8 | usize::from(sum[*at]));
-        (0..=group.len()).map(move |digit| char::from(ALPHABET[bits >> (6 * digit) & 63]))
-    });
-    format!("{prefix}{salt}${}", text.collect::<String>())
+
+    let mut sum = Md5::digest(input);
+    for round in 0..ROUNDS {
+        let is_odd = round % 2 == 1;
+        let mut next = Md5::new();
+        next.update(if is_odd { password } else { &sum[..] });
+        if round % 3 != 0 {
+            next.update(salt_bytes);
+        }
+        if round % 7 != 0 {
+            next.update(password);
+        }
+        next.update(if is_odd { &sum[..] } else { password });
+        sum = next.finalize();
+    }
+
+    format!("{prefix}{salt}${}", crypt_base64(&sum))
+}
+
+/// Encodes an MD5 sum as crypt(3) does: in shuffled groups of bytes, each with its lowest six bits first.
+fn crypt_base64(sum: &[u8]) -> String {
+    const ALPHABET: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    const GROUPS: [&[usize]; 6] = [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
+
+    let mut text = String::new();
+    for group in GROUPS {
+        let mut bits = group.iter().fold(0, |bits, index| (bits << 8) | usize::from(sum[*index]));
+        for _ in 0..=group.len() {
+            text.push(char::from(ALPHABET[bits % ALPHABET.len()]));
+            bits /= ALPHABET.len();
+        }
+    }
+    text
 }
 
 #[cfg(test)]

@@ -130,18 +130,18 @@ impl Endpoint {
         }
     }
 
-    fn now(&self) -> u64 {
+    fn age_millis(&self) -> u64 {
         u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Returns whether the endpoint failed recently.
     pub(crate) fn failed_recently(&self) -> bool {
-        self.avoid_until.load(Ordering::Relaxed) > self.now()
+        self.avoid_until.load(Ordering::Relaxed) > self.age_millis()
     }
 
     /// Records a failure.
     pub(crate) fn mark_failed(&self) {
-        let until = self.now() + u64::try_from(FAILURE_PENALTY.as_millis()).unwrap_or_default();
+        let until = self.age_millis() + u64::try_from(FAILURE_PENALTY.as_millis()).unwrap_or_default();
         self.avoid_until.store(until, Ordering::Relaxed);
     }
 
@@ -211,7 +211,7 @@ impl Endpoint {
 
     fn take_idle(&self, security: &Security) -> Option<http1::SendRequest<Body>> {
         let mut idle = self.idle.lock();
-        idle.retain(Idle::is_good);
+        idle.retain(Idle::is_reusable);
 
         let newest = idle.iter().rposition(|connection| connection.security == *security)?;
         Some(idle.remove(newest).sender)
@@ -229,6 +229,7 @@ impl Endpoint {
         if idle.len() >= IDLE_MAX || self.lost.is_cancelled() {
             return;
         }
+
         idle.push(connection);
         if !self.closing.swap(true, Ordering::Relaxed) {
             drop(idle);
@@ -240,8 +241,9 @@ impl Endpoint {
     async fn close_idle(self: Arc<Self>) {
         loop {
             sleep(IDLE_TIMEOUT).await;
+
             let mut idle = self.idle.lock();
-            idle.retain(Idle::is_good);
+            idle.retain(Idle::is_reusable);
             if idle.is_empty() {
                 // Do this under the lock, so that the next insertion starts a new task.
                 self.closing.store(false, Ordering::Relaxed);
@@ -258,6 +260,7 @@ impl Endpoint {
             // The address is missing while the overlay starts. The kernel then chooses one.
             let _ = socket.bind((source, 0).into());
         }
+
         let stream = socket.connect(self.address).await?;
         stream.set_nodelay(true)?;
         Ok(WatchedStream::new(stream)?)
@@ -276,9 +279,10 @@ impl Endpoint {
 
     async fn open_http2(&self, secure: bool) -> Result<http2::SendRequest<Body>, Error> {
         let stream = self.connect().await?;
-        match secure {
-            true => handshake_http2(tls::connect_http2(self.server_name.clone(), stream).await?).await,
-            false => handshake_http2(stream).await,
+        if secure {
+            handshake_http2(tls::connect_http2(self.server_name.clone(), stream).await?).await
+        } else {
+            handshake_http2(stream).await
         }
     }
 }
@@ -292,13 +296,14 @@ async fn handshake_http2(
         .initial_stream_window_size(buffers::BACKEND_STREAM_WINDOW)
         .initial_connection_window_size(buffers::BACKEND_CONNECTION_WINDOW);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
+
     // Senders observe any connection error.
     tokio::spawn(async move { drop(connection.await) });
     Ok(sender)
 }
 
 impl Idle {
-    fn is_good(&self) -> bool {
+    fn is_reusable(&self) -> bool {
         self.since.elapsed() < IDLE_TIMEOUT && !self.sender.is_closed()
     }
 }
@@ -308,6 +313,7 @@ async fn handshake(
 ) -> Result<http1::SendRequest<Body>, Error> {
     let (sender, connection) =
         http1::Builder::new().max_buf_size(buffers::BACKEND_BUFFER).handshake(TokioIo::new(ShortReads(stream))).await?;
+
     // Senders observe any connection error.
     tokio::spawn(async move { drop(connection.with_upgrades().await) });
     Ok(sender)

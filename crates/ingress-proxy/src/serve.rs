@@ -1,6 +1,7 @@
 //! Accepts and serves client connections.
 
 use std::convert::Infallible;
+use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -21,7 +22,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
-use tracing::debug;
+use tokio_rustls::server::TlsStream;
+use tracing::{Instrument, Span, debug, debug_span};
 
 use crate::buffers::{
     BACKEND_STREAM_WINDOW, CONNECTION_WINDOW, HEAD_BYTES, HEADERS_MAX, PROFILE, SEND_BUFFER, STREAM_WINDOW,
@@ -112,6 +114,7 @@ impl Server {
             client.shared_address = stream.local_addr().ok().map(|local| local.ip().to_canonical());
         }
         drop(table);
+
         if has_header {
             match timeout(CLIENT_TIMEOUT, forwarded::read_proxy_header(&mut stream)).await {
                 Ok(Ok(address)) => client.address = address.unwrap_or(client.address),
@@ -124,37 +127,39 @@ impl Server {
         let limit = if client.secure { CLIENT_TIMEOUT } else { IDLE };
         let Ok(Ok(1)) = timeout(limit, stream.peek(&mut [0])).await else { return };
 
-        match (client.secure, client.shared_address.is_some() || self.check_port(&client, Table::has_passthrough)) {
-            (false, _) => Box::pin(self.serve(stream, client)).await,
-            (true, true) => Box::pin(self.pass_or_terminate(stream, client)).await,
-            (true, false) => Box::pin(self.terminate(stream, client)).await,
+        if !client.secure {
+            Box::pin(self.serve(stream, client)).await;
+        } else if client.shared_address.is_some() || self.check_port(&client, Table::has_passthrough) {
+            Box::pin(self.pass_or_terminate(stream, client)).await;
+        } else {
+            Box::pin(self.terminate(stream, client)).await;
         }
     }
 
     /// Returns `None` if the original destination belongs to no Gateway.
     fn client(&self, stream: &TcpStream, from: SocketAddr, permit: Permit) -> Option<Client> {
-        let (gateway, port, secure) = match self.mode {
-            Mode::Translated => {
-                let to = original_destination(stream)?;
-                let gateway = Some(to.ip().to_canonical());
-                (gateway, to.port(), self.state.table.load().at(gateway, to.port())?.is_secure(to.port()))
-            }
-            mode => (None, self.port, mode == Mode::Tls),
-        };
-        Some(Client {
+        let mut client = Client {
             address: from.ip().to_canonical(),
-            gateway,
+            gateway: None,
             shared_address: None,
-            port,
-            secure,
+            port: self.port,
+            secure: self.mode == Mode::Tls,
             server_name: None,
             certificates: None,
             permit,
-        })
+        };
+
+        if self.mode == Mode::Translated {
+            let destination = original_destination(stream)?;
+            client.gateway = Some(destination.ip().to_canonical());
+            client.port = destination.port();
+            client.secure = self.state.table.load().at(client.gateway, client.port)?.is_secure(client.port);
+        }
+        Some(client)
     }
 
     /// Applies `test` to the table and port that a client connected to.
-    fn check_port(&self, client: &Client, test: fn(&Table, u16) -> bool) -> bool {
+    fn check_port(&self, client: &Client, test: impl FnOnce(&Table, u16) -> bool) -> bool {
         self.state.table.load().at(client.gateway, client.port).is_some_and(|table| test(table, client.port))
     }
 
@@ -166,8 +171,9 @@ impl Server {
         };
         drop(hello);
 
-        let rule =
-            client.table_for_server_name(&self.state.table.load(), &host).and_then(|at| at.stream(client.port, &host));
+        let rule = client
+            .table_for_server_name(&self.state.table.load(), &host)
+            .and_then(|table| table.stream(client.port, &host));
         match rule {
             Some(rule) => {
                 // The requests are encrypted, so the connection never counts as idle.
@@ -179,32 +185,37 @@ impl Server {
     }
 
     /// Terminates TLS. On a passthrough-only port, closes the connection instead.
-    async fn terminate(&self, stream: impl Stream, client: Client) {
+    async fn terminate(&self, stream: impl Stream, mut client: Client) {
         if !self.check_port(&client, Table::terminates) {
             return;
         }
-        let handshake = async {
-            let _buffers = client.permit.charge(Cost::TLS_HANDSHAKE);
-            let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
-            let name = start.client_hello().server_name().map(host::of_authority);
-            let wants =
-                |table: &Table| table.wants_client_certificate(client.port, name.as_deref().unwrap_or_default());
-            let wants = self.state.table.load().at(client.gateway, client.port).is_some_and(wants);
-            let mut stream = start.into_stream(self.tls.config(&client, name.as_deref(), wants)).await?;
-            stream.get_mut().1.set_buffer_limit(Some(TLS_SEND_BUFFER));
-            Ok::<_, std::io::Error>((Box::new(stream), name, wants))
-        };
-        match timeout(CLIENT_TIMEOUT, Box::pin(handshake)).await {
-            Ok(Ok((stream, name, wants))) => {
-                let chain = stream.get_ref().1.peer_certificates();
-                client.permit.charge_until_closed(Cost::tls_session(chain.unwrap_or_default()));
 
-                let certificates = wants.then(|| Presented::new(chain));
-                self.serve(stream, Client { server_name: name.map(Arc::from), certificates, ..client }).await;
-            }
+        match timeout(CLIENT_TIMEOUT, Box::pin(self.handshake(stream, &mut client))).await {
+            Ok(Ok(stream)) => self.serve(stream, client).await,
             Ok(Err(error)) => debug!(%error, "TLS handshake failed"),
             Err(_) => debug!("TLS handshake timed out"),
         }
+    }
+
+    /// Performs the TLS handshake, and records the SNI name and the certificates in `client`.
+    async fn handshake<S: Stream>(&self, stream: S, client: &mut Client) -> io::Result<Box<TlsStream<S>>> {
+        let buffers = client.permit.charge(Cost::TLS_HANDSHAKE);
+        let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+
+        let name = start.client_hello().server_name().map(host::of_authority);
+        let host = name.as_deref().unwrap_or_default();
+        let wants_certificate = self.check_port(client, |table, port| table.wants_client_certificate(port, host));
+        let mut stream = start.into_stream(self.tls.config(client, name.as_deref(), wants_certificate)).await?;
+        drop(buffers);
+
+        let (_, session) = stream.get_mut();
+        session.set_buffer_limit(Some(TLS_SEND_BUFFER));
+        let chain = session.peer_certificates();
+        client.permit.charge_until_closed(Cost::tls_session(chain.unwrap_or_default()));
+
+        client.server_name = name.map(Arc::from);
+        client.certificates = wants_certificate.then(|| Presented::new(chain));
+        Ok(Box::new(stream))
     }
 
     async fn serve(&self, stream: impl Stream, client: Client) {
@@ -214,12 +225,12 @@ impl Server {
         let Some(mut connection) = self.start_http(stream, session) else { return };
 
         loop {
-            let left = IDLE.saturating_sub(permit.idle_time().unwrap_or_default());
-            if left.is_zero() {
+            let remaining = IDLE.saturating_sub(permit.idle_time().unwrap_or_default());
+            if remaining.is_zero() {
                 return;
             }
-            if let Ok(ended) = timeout(left, meter.drive(Pin::new(&mut connection))).await {
-                return ended.unwrap_or_else(|error| debug!(%error, "client connection failed"));
+            if let Ok(result) = timeout(remaining, meter.drive(Pin::new(&mut connection))).await {
+                return result.unwrap_or_else(|error| debug!(%error, "client connection failed"));
             }
         }
     }
@@ -229,15 +240,18 @@ impl Server {
         let service = service_fn(move |request: Request<Incoming>| {
             let mut busy = session.meter.begin(&request);
             let session = session.clone();
+            let span = request_span(&session.client, &request);
+
             // Unboxed, the handler's memory would stay allocated while an HTTP/1 connection is idle.
-            Box::pin(async move {
+            let handling = Box::pin(async move {
                 let response = handle_request(&session.state, &session.client, request).await;
                 if response.version() == Version::HTTP_2 {
                     busy.add_bytes(BACKEND_STREAM_WINDOW as usize);
                 }
 
                 Ok::<_, Infallible>(session.meter.respond(busy, response))
-            })
+            });
+            handling.instrument(span)
         });
 
         let builder = builder();
@@ -247,11 +261,24 @@ impl Server {
     }
 }
 
+/// The fields are evaluated only if debug logging is on. The query is left out, because it can hold credentials.
+fn request_span(client: &Client, request: &Request<Incoming>) -> Span {
+    debug_span!(
+        "ingress_request",
+        client = %client.address,
+        method = request.method().as_str(),
+        host = request.uri().host().or_else(|| request.headers().get(hyper::header::HOST)?.to_str().ok()),
+        path = request.uri().path(),
+    )
+}
+
 /// Returns the destination before DNAT (`SO_ORIGINAL_DST`).
 fn original_destination(stream: &TcpStream) -> Option<SocketAddr> {
-    let (socket, local) = (SockRef::from(stream), stream.local_addr().ok()?);
+    let socket = SockRef::from(stream);
+    let local = stream.local_addr().ok()?;
     let original =
         if local.ip().to_canonical().is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() };
+
     // A connection without a conntrack entry was not translated.
     original.map_or(Some(local), |original| original.as_socket())
 }
@@ -264,6 +291,7 @@ fn builder() -> Builder<TokioExecutor> {
         .header_read_timeout(IDLE)
         .max_buf_size(HEAD_BYTES)
         .max_headers(HEADERS_MAX);
+
     let mut http2 = builder.http2();
     http2.timer(TokioTimer::new()).max_header_list_size(u32::try_from(HEAD_BYTES).unwrap_or(u32::MAX));
     http2.max_concurrent_streams(STREAMS_MAX).max_send_buf_size(SEND_BUFFER);

@@ -37,8 +37,10 @@ pub struct Network {
 
 impl Network {
     fn source(&self, to: IpAddr) -> Option<IpAddr> {
-        let source = self.sources.iter().copied().find(|source| source.is_ipv4() == to.is_ipv4());
-        source.filter(|_| self.pods.iter().any(|range| range.contains(&to)))
+        if !self.pods.iter().any(|range| range.contains(&to)) {
+            return None;
+        }
+        self.sources.iter().copied().find(|source| source.is_ipv4() == to.is_ipv4())
     }
 }
 
@@ -69,34 +71,45 @@ pub(crate) struct Upstream {
     next: AtomicUsize,
 }
 
+/// The endpoint for one attempt.
+pub(crate) struct Choice {
+    pub(crate) endpoint: Arc<Endpoint>,
+    /// Whether other untried endpoints remain.
+    pub(crate) has_others: bool,
+}
+
 impl Upstreams {
     /// Builds the next version. Unchanged endpoints keep their connections.
     pub(crate) fn next(&self, targets: BTreeMap<(Name, Port), Vec<UpstreamEndpoint>>, network: &Network) -> Self {
-        let mut endpoints: HashMap<SocketAddr, Arc<Endpoint>> = HashMap::new();
-        let mut endpoint = |target: &UpstreamEndpoint| {
-            let known = || self.endpoints.get(&target.address).cloned();
-            let made = || {
-                known().unwrap_or_else(|| {
-                    Arc::new(Endpoint::new(target.address, network.source(target.address.ip()), None))
-                })
-            };
-            endpoints.entry(target.address).or_insert_with(made).clone()
-        };
-        let mut upstream = |targets: Vec<UpstreamEndpoint>| {
-            Upstream::new(
-                targets.iter().map(&mut endpoint).collect(),
-                targets.first().and_then(|target| target.protocol),
-            )
-        };
-        let services = targets.into_iter().map(|(port, targets)| (port, upstream(targets))).collect();
-        Self { services, endpoints }
+        let mut next = Self::default();
+        for (port, targets) in targets {
+            let mut endpoints = Vec::with_capacity(targets.len());
+            for &UpstreamEndpoint { address, .. } in &targets {
+                let endpoint = next.endpoints.entry(address).or_insert_with(|| self.reuse_or_create(address, network));
+                endpoints.push(endpoint.clone());
+            }
+
+            let protocol = targets.first().and_then(|target| target.protocol);
+            next.services.insert(port, Upstream::new(endpoints, protocol));
+        }
+        next
+    }
+
+    fn reuse_or_create(&self, address: SocketAddr, network: &Network) -> Arc<Endpoint> {
+        match self.endpoints.get(&address) {
+            Some(endpoint) => endpoint.clone(),
+            None => Arc::new(Endpoint::new(address, network.source(address.ip()), None)),
+        }
     }
 
     /// Aborts the requests that are waiting for removed endpoints on dead nodes.
     pub(crate) fn cancel_dead(&self, next: &Self, dead: &[IpNet]) {
-        let gone = self.endpoints.iter().filter(|(address, _)| !next.endpoints.contains_key(address));
-        let is_dead = |address: &SocketAddr| dead.iter().any(|range| range.contains(&address.ip()));
-        gone.filter(|(address, _)| is_dead(address)).for_each(|(_, endpoint)| endpoint.lost.cancel());
+        for (address, endpoint) in &self.endpoints {
+            let is_removed = !next.endpoints.contains_key(address);
+            if is_removed && dead.iter().any(|range| range.contains(&address.ip())) {
+                endpoint.lost.cancel();
+            }
+        }
     }
 
     /// Returns the endpoints of a Service port, or `None` if it does not exist.
@@ -114,20 +127,23 @@ impl Upstream {
         &self.endpoints
     }
 
-    /// Selects an untried endpoint, preferring one that has not failed recently. Also returns whether others remain.
-    pub(crate) fn choose(&self, tried: &[SocketAddr], preference: Preference) -> Option<(Arc<Endpoint>, bool)> {
-        let (count, first) = (self.endpoints.len(), self.next.fetch_add(1, Ordering::Relaxed));
-        let turn = || (0..count).map(|at| &self.endpoints[first.wrapping_add(at) % count]);
-        let mut left = turn().filter(|one| !tried.contains(&one.address));
-        let any = left.next()?;
-        let others = left.next().is_some();
-        let good = || turn().filter(|one| !tried.contains(&one.address) && !one.failed_recently());
+    /// Selects an untried endpoint, preferring one that has not failed recently.
+    pub(crate) fn choose(&self, tried: &[SocketAddr], preference: Preference) -> Option<Choice> {
+        let count = self.endpoints.len();
+        let first = self.next.fetch_add(1, Ordering::Relaxed);
+        let round_robin = (0..count).map(|offset| &self.endpoints[first.wrapping_add(offset) % count]);
+        let mut untried = round_robin.filter(|endpoint| !tried.contains(&endpoint.address));
+        let mut healthy = untried.clone().filter(|endpoint| !endpoint.failed_recently());
+
+        let fallback = untried.next()?;
         let preferred = match preference {
             Preference::RoundRobin => None,
-            Preference::Endpoint(id) => good().find(|one| one.id == id),
-            Preference::Hash(key) => good().max_by_key(|one| mix(one.id ^ key)),
+            Preference::Endpoint(id) => healthy.clone().find(|endpoint| endpoint.id == id),
+            Preference::Hash(key) => healthy.clone().max_by_key(|endpoint| mix(endpoint.id ^ key)),
         };
-        Some((preferred.or_else(|| good().next()).unwrap_or(any).clone(), others))
+
+        let endpoint = preferred.or_else(|| healthy.next()).unwrap_or(fallback);
+        Some(Choice { endpoint: endpoint.clone(), has_others: untried.next().is_some() })
     }
 }
 

@@ -56,7 +56,7 @@ impl Grant {
 
 impl BackendRequest<'_> {
     pub(super) fn check_certificate(&self, head: &Head, grant: &mut Grant) -> Result<(), EarlyResponse> {
-        let Some(ca) = self.found.client_ca() else { return Ok(()) };
+        let Some(ca) = self.matched.client_ca() else { return Ok(()) };
         if !self.origin.secure && !ca.optional {
             return Err(redirect::to_https(self.host, head.uri()).into());
         }
@@ -83,7 +83,7 @@ impl BackendRequest<'_> {
             return Ok(false);
         }
 
-        let rule = &self.found.rule;
+        let rule = &self.matched.rule;
         let access = &self.options.access;
         let is_within = |ranges: &[ipnet::IpNet]| ranges.iter().any(|range| range.contains(&self.origin.address));
         let has_alternative = access.any && (access.basic.is_some() || access.external.is_some());
@@ -105,7 +105,7 @@ impl BackendRequest<'_> {
     pub(super) async fn check_access(&self, head: &Head, grant: &mut Grant) -> Result<(), EarlyResponse> {
         let is_allowlisted = self.check_address()?;
         let access = &self.options.access;
-        if self.options.summary.is_some() || access.basic.is_none() && access.external.is_none() {
+        if self.options.summary.is_some() || (access.basic.is_none() && access.external.is_none()) {
             return Ok(());
         }
 
@@ -135,21 +135,24 @@ impl BackendRequest<'_> {
 
     async fn authenticate(&self, head: &Head, grant: &mut Grant) -> Result<(), EarlyResponse> {
         let access = &self.options.access;
-        let by_password = match &access.basic {
-            Some(basic) => Some(self.check_password(basic, head, grant).await),
-            None => None,
-        };
-        let Some(external) = &access.external else { return by_password.unwrap_or(Ok(())) };
+        let mut password_denial = None;
+        if let Some(basic) = &access.basic {
+            match self.check_password(basic, head, grant).await {
+                Ok(()) if access.any => return Ok(()),
+                Ok(()) => {}
+                Err(denial) if access.any && access.external.is_some() => password_denial = Some(denial),
+                Err(denial) => return Err(denial),
+            }
+        }
 
-        let prompt = match by_password {
-            Some(Ok(())) if access.any => return Ok(()),
-            Some(Err(denial)) if !access.any => return Err(denial),
-            by_password => by_password.and_then(Result::err),
-        };
+        let Some(external) = &access.external else { return Ok(()) };
+        let Err(denial) = self.check_with_server(external, head, grant).await else { return Ok(()) };
 
         // If both deny the request, the client can still try a password.
-        let by_server = self.check_with_server(external, head, grant).await;
-        by_server.map_err(|denial| prompt.filter(|_| denial.status().is_client_error()).unwrap_or(denial))
+        match password_denial {
+            Some(prompt) if denial.status().is_client_error() => Err(prompt),
+            _ => Err(denial),
+        }
     }
 
     pub(super) async fn check_password(
@@ -161,9 +164,10 @@ impl BackendRequest<'_> {
         let credentials = self.credentials(head).unwrap_or_default();
         let mut parts = credentials.splitn(2, |byte| *byte == b':');
         let user = parts.next().and_then(|user| basic.users.get_key_value(std::str::from_utf8(user).ok()?));
-        let Some(((user, hash), password)) = user.zip(parts.next()) else { return Err(password_prompt(basic)) };
+        let Some((user, hash)) = user else { return Err(password_prompt(basic)) };
+        let Some(password) = parts.next() else { return Err(password_prompt(basic)) };
 
-        match self.state.passwords.verify(&self.found.rule.object.name, self.origin.address, hash, password).await {
+        match self.state.passwords.verify(&self.matched.rule.object.name, self.origin.address, hash, password).await {
             Some(true) => {}
             Some(false) => return Err(password_prompt(basic)),
             None => {
@@ -183,10 +187,13 @@ impl BackendRequest<'_> {
     /// Returns the decoded `user:password`.
     fn credentials(&self, head: &Head) -> Option<Vec<u8>> {
         let (scheme, encoded) = head.headers().get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+        if !scheme.eq_ignore_ascii_case("basic") {
+            return None;
+        }
+
         // Traefik accepts only one space.
         let encoded = if self.options.steps.is_empty() { encoded.trim_start_matches(' ') } else { encoded };
-
-        STANDARD.decode(encoded).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))
+        STANDARD.decode(encoded).ok()
     }
 }
 

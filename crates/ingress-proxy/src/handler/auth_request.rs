@@ -19,6 +19,18 @@ use crate::{body, headers};
 pub(super) const FAILED: ErrorResponse =
     ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, "the authentication server failed or is unreachable");
 
+/// Every header that `describe_request` can set. The client's values are removed.
+const DESCRIBING_HEADERS: [&str; 8] = [
+    "x-original-url",
+    "x-original-uri",
+    "x-original-method",
+    "x-sent-from",
+    "x-auth-request-redirect",
+    "x-forwarded-uri",
+    "x-forwarded-method",
+    "x-forwarded-host",
+];
+
 impl BackendRequest<'_> {
     /// Implements `auth-url`.
     pub(super) async fn check_with_server(
@@ -58,50 +70,60 @@ impl BackendRequest<'_> {
     }
 
     fn auth_url_headers(&self, auth: &ExternalAuth, head: &Head, grant: &Grant) -> HeaderMap {
-        let mut all = head.headers().clone();
-        headers::strip_request(&mut all);
-        all.remove(header::HOST);
-        headers::set_forwarded(&mut all, self.origin, &self.authority);
-        grant.describe_certificate(&mut all);
-        self.describe_request(head, Dialect::Nginx, &mut all);
+        let mut outgoing = head.headers().clone();
+        headers::strip_request(&mut outgoing);
+        outgoing.remove(header::HOST);
+        headers::set_forwarded(&mut outgoing, self.origin, &self.authority);
+        grant.describe_certificate(&mut outgoing);
+        self.describe_request(head, Dialect::Nginx, &mut outgoing);
 
         // nginx sends these only when the URL leads back through the controller, which adds them as to any request.
         if self.dialect() == Dialect::Nginx && auth.backend.is_some() {
-            headers::remove_matching(&mut all, |name| name.starts_with("x-forwarded-") && name != "x-forwarded-for");
+            headers::remove_matching(&mut outgoing, |name| {
+                name.starts_with("x-forwarded-") && name != "x-forwarded-for"
+            });
         }
 
-        headers::replace(&mut all, &self.expand_headers(&auth.request_headers, head));
-        all
+        headers::replace(&mut outgoing, &self.expand_headers(&auth.request_headers, head));
+        outgoing
     }
 
     /// Sets the headers with which `controller` describes a request to an authentication server.
     ///
     /// Servers understand the headers of both controllers, and some decide differently by each. The other controller's
     /// are therefore removed, except in Mesh's own class, which sends both. The client can forge neither.
-    pub(super) fn describe_request(&self, head: &Head, controller: Dialect, all: &mut HeaderMap) {
+    pub(super) fn describe_request(&self, head: &Head, controller: Dialect, outgoing: &mut HeaderMap) {
         let authority = self.authority.to_str().unwrap_or_default();
         let target = target(head);
         let url = self.url(head);
+        let method = head.method().as_str();
+
+        headers::remove_matching(outgoing, |name| DESCRIBING_HEADERS.contains(&name));
+        let mut set = |name: &'static str, value: &str| {
+            if let Ok(value) = HeaderValue::from_str(value) {
+                outgoing.append(HeaderName::from_static(name), value);
+            }
+        };
 
         let sends_both = self.dialect() != controller;
         let as_nginx = controller == Dialect::Nginx;
-        let fields = [
-            ("x-original-url", url.as_str(), as_nginx || sends_both),
-            ("x-original-uri", target, as_nginx || sends_both),
-            ("x-original-method", head.method().as_str(), as_nginx || sends_both),
-            ("x-sent-from", "nginx-ingress-controller", as_nginx),
-            // oauth2-proxy prefers this to the full URL, and would return to its own host after a sign-in.
-            ("x-auth-request-redirect", target, as_nginx),
-            ("x-forwarded-uri", target, !as_nginx || sends_both),
-            ("x-forwarded-method", head.method().as_str(), !as_nginx || sends_both),
-            // The server must authorize the host that was routed, whatever an earlier proxy reports.
-            ("x-forwarded-host", authority, true),
-        ];
-
-        headers::remove_matching(all, |name| fields.iter().any(|(own, ..)| *own == name));
-        for (name, value, _) in fields.into_iter().filter(|(.., is_sent)| *is_sent) {
-            all.extend(HeaderValue::from_str(value).map(|value| (HeaderName::from_static(name), value)));
+        if as_nginx || sends_both {
+            set("x-original-url", &url);
+            set("x-original-uri", target);
+            set("x-original-method", method);
         }
+        if as_nginx {
+            set("x-sent-from", "nginx-ingress-controller");
+            // oauth2-proxy prefers this to the full URL, and would return to its own host after a sign-in.
+            set("x-auth-request-redirect", target);
+        }
+        if !as_nginx || sends_both {
+            set("x-forwarded-uri", target);
+            set("x-forwarded-method", method);
+        }
+
+        // The server must authorize the host that was routed, whatever an earlier proxy reports.
+        set("x-forwarded-host", authority);
     }
 
     /// Returns the request's absolute URL.
@@ -135,10 +157,10 @@ impl BackendRequest<'_> {
         let target = Target::new(self.authority.to_str().ok()?, head.uri.path_and_query()?.as_str()).ok()?;
         let request =
             RouteRequest { port: self.client.port, target: &target, method: &head.method, headers: &head.headers };
-        let found = self.client.table_for_host(&self.state.table.load(), self.host)?.find(&request)?;
+        let matched = self.client.table_for_host(&self.state.table.load(), self.host)?.find(&request)?;
 
         // If the server's own Ingress is missing, the path leads to the protected application, which would respond with 200.
-        let options = &found.rule.object.options;
+        let options = &matched.rule.object.options;
         let is_diverted = options.redirect.is_some()
             || options
                 .steps
@@ -147,22 +169,22 @@ impl BackendRequest<'_> {
         if is_diverted
             || options.access.external.is_some()
             || options.access.basic.is_some()
-            || found.host != self.found.host
+            || matched.host != self.matched.host
         {
             return None;
         }
 
         // Without its rewrite, the server would get another path, for which it may respond with 200.
-        for filter in &found.rule.filters {
+        for filter in &matched.rule.filters {
             match filter {
                 Filter::Rewrite(Rewrite { path: Some(change), .. }) => {
-                    head.uri = redirect::changed(change, &head.uri, &found)?
+                    head.uri = redirect::changed(change, &head.uri, &matched)?
                 }
                 Filter::Redirect(_) | Filter::Respond(_) => return None,
                 _ => {}
             }
         }
-        found.rule.choose(|total| rand::random_range(0..total)).cloned()
+        matched.rule.choose(|total| rand::random_range(0..total)).cloned()
     }
 }
 

@@ -9,6 +9,7 @@ use ingress_routes::host;
 use ingress_routes::source::{Cors, Dialect, Filter};
 
 use crate::body::{Body, empty};
+use crate::forwarded::default_port;
 
 /// The CORS decision for one request.
 pub(super) struct CorsDecision {
@@ -58,7 +59,10 @@ impl CorsDecision {
 
     /// Returns the response to a preflight, to which [`Self::apply`] adds the headers.
     pub(super) fn preflight(&self) -> Option<Response<Body>> {
-        self.is_preflight.then(|| Response::builder().status(StatusCode::NO_CONTENT).body(empty()).ok())?
+        if !self.is_preflight {
+            return None;
+        }
+        Response::builder().status(StatusCode::NO_CONTENT).body(empty()).ok()
     }
 
     /// Replaces the backend's CORS headers with those from the filter.
@@ -88,7 +92,7 @@ fn has_wildcard(list: &[String]) -> bool {
 
 /// Returns a policy's headers as written. `is_complete` adds those that only a preflight needs.
 pub(super) fn literal_headers(cors: &Cors, origin: Option<HeaderValue>, is_complete: bool) -> HeaderMap {
-    let joined = |list: &[String]| HeaderValue::try_from(list.join(", ")).ok().filter(|all| !all.is_empty());
+    let joined = |list: &[String]| HeaderValue::try_from(list.join(", ")).ok().filter(|value| !value.is_empty());
     // With credentials, a browser would treat the wildcard as a literal header name.
     let exposed: Vec<String> = cors.exposed.iter().filter(|name| !cors.credentials || *name != "*").cloned().collect();
 
@@ -138,16 +142,31 @@ fn origin_matches(pattern: &str, origin: &str) -> bool {
     let pattern = pattern.to_ascii_lowercase();
     let origin = origin.to_ascii_lowercase();
 
-    let Some(((scheme, hosts, port), origin)) = parts(&pattern).zip(parts(&origin)) else { return pattern == "*" };
-    (scheme, port) == (origin.0, origin.2) && host::matches_pattern(&hosts.replacen('*', "**", 1), origin.1)
+    let Some(allowed) = WebOrigin::parse(&pattern) else { return pattern == "*" };
+    let Some(actual) = WebOrigin::parse(&origin) else { return false };
+
+    allowed.scheme == actual.scheme
+        && allowed.port == actual.port
+        && host::matches_pattern(&allowed.host.replacen('*', "**", 1), actual.host)
 }
 
-/// Splits an origin into scheme, host and port.
-fn parts(origin: &str) -> Option<(&str, &str, u16)> {
-    let (scheme, rest) = origin.split_once("://")?;
-    let named = rest.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) = named.unwrap_or((rest, if scheme == "https" { 443 } else { 80 }));
-    Some((scheme, host, port))
+/// The parts of `scheme://host[:port]`.
+struct WebOrigin<'a> {
+    scheme: &'a str,
+    host: &'a str,
+    port: u16,
+}
+
+impl<'a> WebOrigin<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        let (scheme, authority) = text.split_once("://")?;
+        if let Some((host, port)) = authority.rsplit_once(':')
+            && let Ok(port) = port.parse()
+        {
+            return Some(Self { scheme, host, port });
+        }
+        Some(Self { scheme, host: authority, port: default_port(scheme) })
+    }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use crate::State;
 use crate::body::{self, Body, ClientTimedOut, Error, Progress, TooLarge};
 use crate::observe::Served;
 use crate::pool::{Endpoint, Failure};
-use crate::upstreams::Preference;
+use crate::upstreams::{Choice, Preference};
 
 /// Maximum endpoints tried per request.
 const TRIES: usize = 4;
@@ -154,11 +154,7 @@ impl BackendRequest<'_> {
             count_hop(&mut head.headers)?;
         }
 
-        // A Service's `appProtocol` must not turn off TLS that is configured in detail.
-        if transport.tls.is_none() || transport.protocol != BackendProtocol::Https {
-            let upstream = self.state.upstreams.load().get(&backend.service, &backend.port);
-            transport.protocol = upstream.and_then(|upstream| upstream.protocol).unwrap_or(transport.protocol);
-        }
+        transport.protocol = self.protocol(&transport);
         prepare_head(&mut head, &host, transport.protocol, trailers).ok_or(BAD_HOST)?;
         if let Some(protocol) = upgrade {
             head.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
@@ -173,7 +169,7 @@ impl BackendRequest<'_> {
         while tried.len() < TRIES {
             // Reload for each attempt, because the endpoints may have changed.
             let chosen = self.state.upstream(backend).await.and_then(|upstream| upstream.choose(&tried, preference));
-            let Some((endpoint, has_others)) = chosen else { break };
+            let Some(Choice { endpoint, has_others }) = chosen else { break };
             if transport.hides_host {
                 request = transport.address_to(&endpoint, request).ok_or(BAD_HOST)?;
             }
@@ -210,6 +206,17 @@ impl BackendRequest<'_> {
             };
         }
         Err(last_error)
+    }
+
+    /// Returns the protocol that the backend's Service specifies, or else that of the transport.
+    fn protocol(&self, transport: &Transport<'_>) -> BackendProtocol {
+        // A Service's `appProtocol` must not turn off TLS that is configured in detail.
+        if transport.tls.is_some() && transport.protocol == BackendProtocol::Https {
+            return BackendProtocol::Https;
+        }
+
+        let upstream = self.state.upstreams.load().get(&transport.backend.service, &transport.backend.port);
+        upstream.and_then(|upstream| upstream.protocol).unwrap_or(transport.protocol)
     }
 }
 
@@ -265,7 +272,7 @@ fn count_hop(headers: &mut HeaderMap) -> Result<(), ErrorResponse> {
 pub(super) fn mirror(state: &Arc<State>, backend: &Backend, mut head: Parts, body: Body, host: &HeaderValue) {
     let Ok(permit) = state.mirror_permits.clone().try_acquire_owned() else { return };
     let Some(upstream) = state.upstreams.load().get(&backend.service, &backend.port) else { return };
-    let Some((endpoint, _)) = upstream.choose(&[], Preference::RoundRobin) else { return };
+    let Some(Choice { endpoint, .. }) = upstream.choose(&[], Preference::RoundRobin) else { return };
 
     let backend = Backend { speaks: upstream.protocol.unwrap_or(backend.speaks), ..Backend::default() };
     if prepare_head(&mut head, host, backend.speaks, false).is_none() {

@@ -64,9 +64,9 @@ impl BackendRequest<'_> {
         let cors = CorsDecision::of(&backend.filters, &head, self.dialect());
         let preflight = cors.as_ref().and_then(CorsDecision::preflight);
         let local =
-            preflight.or_else(|| local_response(&backend.filters, self.origin, self.host, head.uri(), self.found));
+            preflight.or_else(|| local_response(&backend.filters, self.origin, self.host, head.uri(), self.matched));
 
-        let result = match (local, timeouts::duration(self.found.rule.request_timeout)) {
+        let result = match (local, timeouts::duration(self.matched.rule.request_timeout)) {
             (Some(response), _) => Ok(response),
             (None, None) => self.forward(backend, head, delivery).await,
             (None, Some(limit)) => {
@@ -87,7 +87,7 @@ impl BackendRequest<'_> {
         mut head: Head,
         delivery: Delivery<'_>,
     ) -> Result<Response<Body>, ErrorResponse> {
-        let rule = &self.found.rule;
+        let rule = &self.matched.rule;
         delivery.check_size(rule.body_limit)?;
 
         steps::apply_unordered_prefixes(self.options, &mut head)?;
@@ -127,9 +127,11 @@ impl BackendRequest<'_> {
             match filter {
                 Filter::RequestHeaders(change) => headers::change_request(&mut head.headers, change),
                 Filter::Rewrite(rewrite) => {
-                    host = rewrite.host.as_ref().and_then(|host| HeaderValue::from_str(host).ok()).unwrap_or(host);
+                    if let Some(Ok(rewritten)) = rewrite.host.as_deref().map(HeaderValue::from_str) {
+                        host = rewritten;
+                    }
                     if let Some(change) = &rewrite.path {
-                        head.uri = redirect::changed(change, &head.uri, self.found).ok_or(BAD_PATH)?;
+                        head.uri = redirect::changed(change, &head.uri, self.matched).ok_or(BAD_PATH)?;
                     }
                 }
                 _ => {}
@@ -147,15 +149,15 @@ impl BackendRequest<'_> {
             protocol: if needs_tls { BackendProtocol::Https } else { backend.speaks },
             tls: service.and_then(|service| service.tls.as_ref()),
             hides_host: service.is_some_and(|service| service.hides_host),
-            timeouts: Timeouts::of(self.dialect(), &self.found.rule, service),
+            timeouts: Timeouts::of(self.dialect(), &self.matched.rule, service),
         }
     }
 
     fn relay(&self, backend: &Backend, mut response: Response<Incoming>, upgrade: Option<Upgrade>) -> Response<Body> {
-        let rule = &self.found.rule;
-        let read_timeout = timeouts::duration(rule.backend_timeout).filter(|_| rule.object.is_ingress);
+        let rule = &self.matched.rule;
+        let read_timeout = if rule.object.is_ingress { timeouts::duration(rule.backend_timeout) } else { None };
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let idle_timeout = read_timeout.filter(|_| self.dialect() == Dialect::Nginx);
+            let idle_timeout = if self.dialect() == Dialect::Nginx { read_timeout } else { None };
             return upgrade::relay(response, upgrade, self.client.clone(), idle_timeout);
         }
 

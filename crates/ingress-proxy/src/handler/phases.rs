@@ -44,7 +44,7 @@ impl BackendRequest<'_> {
         let mut response = self.run_phases(head, delivery, cors.as_ref()).await.unwrap_or_else(|early| *early);
 
         // Unlike the filters of a route, a snippet also applies to the proxy's own responses.
-        if self.found.rule.object.is_ingress {
+        if self.matched.rule.object.is_ingress {
             headers::change_response(&mut response, self.filters());
         }
         match cors {
@@ -54,12 +54,12 @@ impl BackendRequest<'_> {
     }
 
     pub(super) fn dialect(&self) -> Dialect {
-        self.found.rule.object.routing.map(|routing| routing.dialect).unwrap_or_default()
+        self.matched.rule.object.routing.map(|routing| routing.dialect).unwrap_or_default()
     }
 
     /// Returns the rule's filters, except those that only restate its steps.
     pub(super) fn filters(&self) -> impl Iterator<Item = &Filter> {
-        self.found.rule.filters.iter().filter(|filter| self.options.summary.is_none() || !Summary::includes(filter))
+        self.matched.rule.filters.iter().filter(|filter| self.options.summary.is_none() || !Summary::includes(filter))
     }
 
     async fn run_phases(
@@ -73,7 +73,7 @@ impl BackendRequest<'_> {
 
         let preflight = cors.and_then(CorsDecision::preflight);
         if self.dialect() == Dialect::Nginx {
-            delivery.check_size(self.found.rule.body_limit)?;
+            delivery.check_size(self.matched.rule.body_limit)?;
             respond_if(preflight.or_else(|| self.own_response(&head)).or_else(|| self.https_redirect(&head)))?;
         } else {
             self.check_address()?;
@@ -82,7 +82,7 @@ impl BackendRequest<'_> {
 
         let active = self.check_limits()?;
         // The rare phases are boxed, so that they do not enlarge the future of every request.
-        if !self.found.guards.is_empty() {
+        if !self.matched.guards.is_empty() {
             Box::pin(self.check_guards(&head)).await?;
         }
         self.check_access(&head, &mut grant).await?;
@@ -105,8 +105,9 @@ impl BackendRequest<'_> {
     pub(super) fn own_response(&self, head: &Head) -> Option<Response<Body>> {
         match &self.options.redirect {
             Some((status, location)) => Some(redirect::to(*status, &self.expand(location, head))),
-            None => redirect::to_app_root(self.found, self.origin, &self.authority)
-                .or_else(|| local_response(&self.found.rule.filters, self.origin, self.host, head.uri(), self.found)),
+            None => redirect::to_app_root(self.matched, self.origin, &self.authority).or_else(|| {
+                local_response(&self.matched.rule.filters, self.origin, self.host, head.uri(), self.matched)
+            }),
         }
     }
 
@@ -114,9 +115,12 @@ impl BackendRequest<'_> {
         // Only Traefik asks for a password over plain HTTP if its steps are in that order. A guard must not.
         let is_left_to_step = self.dialect() == Dialect::Traefik
             && self.options.summary.is_some_and(|summary| summary.redirects)
-            && self.found.guards.is_empty();
-        let redirects = match self.found.to_https {
-            _ if self.origin.secure || is_left_to_step => false,
+            && self.matched.guards.is_empty();
+        if self.origin.secure || is_left_to_step {
+            return None;
+        }
+
+        let redirects = match self.matched.to_https {
             ToHttps::Never => false,
             ToHttps::Always => true,
             ToHttps::WithCertificate => self.state.certificate(self.client.gateway, HTTPS, self.host).is_some(),
@@ -132,17 +136,17 @@ impl BackendRequest<'_> {
         }
 
         let limits = &self.options.limits;
-        let active = self.state.limiter.admit(&self.found.rule.object.name, self.origin.address, limits);
+        let active = self.state.limiter.admit(&self.matched.rule.object.name, self.origin.address, limits);
         let active = active.ok_or_else(|| over_limit(limits))?;
-        Ok(limits.concurrent.map(|_| active))
+        Ok(limits.concurrent.is_some().then_some(active))
     }
 
     /// Runs the access checks of the other rules that protect the path.
     async fn check_guards(&self, head: &Head) -> Result<(), EarlyResponse> {
-        for rule in &self.found.guards {
-            let found = self.found.with_rule(rule);
+        for rule in &self.matched.guards {
+            let matched = self.matched.with_rule(rule);
             let guard = BackendRequest {
-                found: &found,
+                matched: &matched,
                 options: &rule.object.options,
                 authority: self.authority.clone(),
                 ..*self
@@ -166,11 +170,11 @@ impl BackendRequest<'_> {
         };
 
         // This comes first, so that `Connection` cannot remove a header that the proxy sets.
-        let all = head.headers_mut();
-        headers::strip_request(all);
-        all.insert(header::HOST, self.authority.clone());
-        headers::set_forwarded(all, self.origin, &self.authority);
-        headers::replace(all, &configured);
-        grant.apply(all);
+        let outgoing = head.headers_mut();
+        headers::strip_request(outgoing);
+        outgoing.insert(header::HOST, self.authority.clone());
+        headers::set_forwarded(outgoing, self.origin, &self.authority);
+        headers::replace(outgoing, &configured);
+        grant.apply(outgoing);
     }
 }

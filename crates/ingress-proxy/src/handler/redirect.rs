@@ -10,25 +10,31 @@ use ingress_routes::{InvalidTarget, RouteMatch};
 
 use super::ErrorResponse;
 use crate::body::{Body, empty};
-use crate::forwarded::Origin;
+use crate::forwarded::{Origin, default_port};
 
 /// Redirects to the same URL over HTTPS. Status 308 preserves the method.
 pub(super) fn to_https(host: &str, uri: &Uri) -> Response<Body> {
     let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
-    redirect_to(StatusCode::PERMANENT_REDIRECT, &format!("https://{}{path}", written(host)))
+    redirect_to(StatusCode::PERMANENT_REDIRECT, &format!("https://{}{path}", bracketed(host)))
 }
 
 /// Builds the redirect that a filter specifies.
-pub(super) fn from_filter(to: &Redirect, origin: Origin, host: &str, uri: &Uri, found: &RouteMatch) -> Response<Body> {
+pub(super) fn from_filter(
+    to: &Redirect,
+    origin: Origin,
+    host: &str,
+    uri: &Uri,
+    matched: &RouteMatch,
+) -> Response<Body> {
     let scheme = to.scheme.as_deref().unwrap_or(origin.scheme());
-    let usual = if scheme == "https" { 443 } else { 80 };
+    let usual = default_port(scheme);
     // Without an explicit port, a new scheme uses its default port. Otherwise the client's port is kept.
     let port = to.port.unwrap_or(if to.scheme.is_some() { usual } else { origin.port });
     let port = if port == usual { String::new() } else { format!(":{port}") };
 
     let path = match &to.path {
         None => uri.path_and_query().map_or("/", PathAndQuery::as_str).to_owned(),
-        Some(change) => match changed(change, uri, found) {
+        Some(change) => match changed(change, uri, matched) {
             Some(uri) => uri.to_string(),
             None => return ErrorResponse::from(InvalidTarget::DotSegment).into(),
         },
@@ -36,13 +42,16 @@ pub(super) fn from_filter(to: &Redirect, origin: Origin, host: &str, uri: &Uri, 
 
     let host = to.host.as_deref().unwrap_or(host);
     let status = StatusCode::from_u16(to.status).unwrap_or(StatusCode::FOUND);
-    redirect_to(status, &format!("{scheme}://{}{port}{path}", written(host)))
+    redirect_to(status, &format!("{scheme}://{}{port}{path}", bracketed(host)))
 }
 
 /// Builds the redirect of `app-root`, if that is the rule. Its path is used as written, because it often has a fragment.
-pub(super) fn to_app_root(found: &RouteMatch, origin: Origin, authority: &HeaderValue) -> Option<Response<Body>> {
-    found.rule.declared.filter(|declared| declared.kind == RuleKind::AppRoot)?;
-    let [Filter::Redirect(Redirect { path: Some(PathChange::Full(root)), status, .. })] = &found.rule.filters[..]
+pub(super) fn to_app_root(matched: &RouteMatch, origin: Origin, authority: &HeaderValue) -> Option<Response<Body>> {
+    if matched.rule.declared?.kind != RuleKind::AppRoot {
+        return None;
+    }
+
+    let [Filter::Redirect(Redirect { path: Some(PathChange::Full(root)), status, .. })] = &matched.rule.filters[..]
     else {
         return None;
     };
@@ -50,14 +59,14 @@ pub(super) fn to_app_root(found: &RouteMatch, origin: Origin, authority: &Header
 }
 
 /// Builds the redirect that nginx sends if the target of a rewrite is a URL.
-pub(super) fn from_rewrite(rewrite: &Rewrite, uri: &Uri, found: &RouteMatch) -> Option<Response<Body>> {
+pub(super) fn from_rewrite(rewrite: &Rewrite, uri: &Uri, matched: &RouteMatch) -> Option<Response<Body>> {
     let Some(PathChange::Captures(target)) = &rewrite.path else { return None };
     if !target.starts_with("http://") && !target.starts_with("https://") {
         return None;
     }
 
-    let (url, query) = split_target(target, uri, &found.captures);
-    let mut location = expand(url, &found.captures, str::to_owned, encode);
+    let (url, query) = split_target(target, uri, &matched.captures);
+    let mut location = expand(url, &matched.captures, str::to_owned, encode);
     location.extend(query.map(|query| format!("?{query}")));
     Some(redirect_to(StatusCode::FOUND, &location))
 }
@@ -68,7 +77,7 @@ pub(super) fn to(status: u16, location: &str) -> Response<Body> {
 }
 
 /// Adds brackets to an IPv6 address.
-fn written(host: &str) -> String {
+fn bracketed(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
@@ -82,18 +91,18 @@ fn redirect_to(status: StatusCode, location: &str) -> Response<Body> {
 }
 
 /// Applies a path change to a URI. Returns `None` if the result is invalid or has a dot segment.
-pub(super) fn changed(change: &PathChange, uri: &Uri, found: &RouteMatch) -> Option<Uri> {
+pub(super) fn changed(change: &PathChange, uri: &Uri, matched: &RouteMatch) -> Option<Uri> {
     let result = match change {
         PathChange::Full(target) => {
             let (path, query) = split_target(target, uri, &[]);
             rewritten(path, query.as_deref())
         }
         PathChange::Prefix(prefix) => {
-            rewritten(&format!("{}{}", prefix.trim_end_matches('/'), encode(&found.rest)), uri.query())
+            rewritten(&format!("{}{}", prefix.trim_end_matches('/'), encode(&matched.rest)), uri.query())
         }
         PathChange::Captures(target) => {
-            let (path, query) = split_target(target, uri, &found.captures);
-            rewritten(&expand(path, &found.captures, encode, encode), query.as_deref())
+            let (path, query) = split_target(target, uri, &matched.captures);
+            rewritten(&expand(path, &matched.captures, encode, encode), query.as_deref())
         }
     };
     result.ok()
@@ -104,7 +113,7 @@ pub(super) fn changed(change: &PathChange, uri: &Uri, found: &RouteMatch) -> Opt
 /// The target is split before captures are filled in. A captured `%3F` would otherwise cut the path short.
 fn split_target<'a>(target: &'a str, uri: &Uri, captures: &[Vec<u8>]) -> (&'a str, Option<String>) {
     // In nginx, a final question mark drops the client's query.
-    let sent = uri.query().filter(|_| !target.ends_with('?')).unwrap_or_default();
+    let sent = if target.ends_with('?') { "" } else { uri.query().unwrap_or_default() };
     let target = target.strip_suffix('?').unwrap_or(target);
     let (path, added) = target.split_once('?').unwrap_or((target, ""));
 

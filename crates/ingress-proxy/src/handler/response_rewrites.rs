@@ -35,7 +35,7 @@ impl BackendRequest<'_> {
 }
 
 fn edit(headers: &mut HeaderMap, name: &HeaderName, replace: impl Fn(&str) -> Option<String>) {
-    for (_, value) in headers.iter_mut().filter(|(own, _)| *own == name) {
+    for (_, value) in headers.iter_mut().filter(|(key, _)| *key == name) {
         if let Some(replaced) = value.to_str().ok().and_then(&replace).and_then(|text| text.try_into().ok()) {
             *value = replaced;
         }
@@ -45,7 +45,7 @@ fn edit(headers: &mut HeaderMap, name: &HeaderName, replace: impl Fn(&str) -> Op
 /// Replaces an attribute's value in text of the form `first; name=value; ...`.
 fn edit_attribute(text: &str, name: &str, replace: impl Fn(&str) -> Option<String>) -> Option<String> {
     let mut attributes = text.split(';').skip(1).filter_map(|attribute| attribute.split_once('='));
-    let (written, value) = attributes.find(|(own, _)| own.trim().eq_ignore_ascii_case(name))?;
+    let (written, value) = attributes.find(|(key, _)| key.trim().eq_ignore_ascii_case(name))?;
 
     Some(text.replacen(&format!(";{written}={value}"), &format!(";{written}={}", replace(value.trim())?), 1))
 }

@@ -24,18 +24,19 @@ type BackendResult = Result<Response<Incoming>, ErrorResponse>;
 
 impl BackendRequest<'_> {
     /// Returns the first response that needs no retry, or the last one.
-    pub(super) async fn send_with_retries(&self, transport: Transport<'_>, sent: OutboundRequest) -> BackendResult {
-        let is_small = sent.body.size_hint().exact().is_some_and(|length| length <= MAX_BUFFERED_BODY);
-        let Some(retry) = self.found.rule.retry.as_ref().filter(|_| is_small) else {
-            return self.exchange(transport, sent).await;
+    pub(super) async fn send_with_retries(&self, transport: Transport<'_>, request: OutboundRequest) -> BackendResult {
+        let is_small = request.body.size_hint().exact().is_some_and(|length| length <= MAX_BUFFERED_BODY);
+        let retry = match &self.matched.rule.retry {
+            Some(retry) if is_small => retry,
+            _ => return self.exchange(transport, request).await,
         };
 
-        let OutboundRequest { head, body, host, trailers, upgrade, preference, .. } = sent;
+        let OutboundRequest { head, body, host, trailers, upgrade, preference, .. } = request;
         let buffered = body.collect().await.map_err(|error| to_error_response(&error))?.to_bytes();
 
-        let mut left = retry.attempts.min(ATTEMPTS_MAX);
+        let mut retries_left = retry.attempts.min(ATTEMPTS_MAX);
         loop {
-            let sent = OutboundRequest {
+            let request = OutboundRequest {
                 head: head.clone(),
                 body: text(buffered.clone()),
                 host: host.clone(),
@@ -44,9 +45,9 @@ impl BackendRequest<'_> {
                 preference,
                 progress: None,
             };
-            match self.exchange(transport, sent).await {
-                result if left == 0 || !is_retried(retry, &head.method, &result) => return result,
-                _ => left -= 1,
+            match self.exchange(transport, request).await {
+                result if retries_left == 0 || !is_retried(retry, &head.method, &result) => return result,
+                _ => retries_left -= 1,
             }
             sleep(Duration::from_millis(retry.backoff)).await;
         }

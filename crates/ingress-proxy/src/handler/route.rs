@@ -49,31 +49,31 @@ pub(super) fn find<B>(
 
     let find_on =
         |port| table.find(&RouteRequest { port, target, method: request.method(), headers: request.headers() });
-    let mut found = find_on(client.port).ok_or(NOT_FOUND)?;
+    let mut matched = find_on(client.port).ok_or(NOT_FOUND)?;
 
     // A trusted proxy that ends TLS sends HTTPS requests to port 80. The Ingress there would skip its redirect, and
     // serve what its counterpart on port 443 protects.
     if origin.secure
-        && found.rule.object.routing.is_some_and(|routing| routing.entry_points == EntryPoints::Http)
-        && !found.rule.is_blocked()
+        && matched.rule.object.routing.is_some_and(|routing| routing.entry_points == EntryPoints::Http)
+        && !matched.rule.is_blocked()
         && let Some(mut counterpart) = find_on(HTTPS).filter(|counterpart| counterpart.rule.is_restricted())
     {
-        counterpart.guards.extend(found.guards.into_iter().chain([found.rule]).filter(|rule| rule.is_restricted()));
-        found = counterpart;
+        counterpart.guards.extend(matched.guards.into_iter().chain([matched.rule]).filter(|rule| rule.is_restricted()));
+        matched = counterpart;
     }
 
     // The client chose its certificate for the name in the handshake.
-    if other_name.is_some() && found.client_ca().is_some() {
+    if other_name.is_some() && matched.client_ca().is_some() {
         return Err(MISDIRECTED);
     }
 
-    match found.rule.object.routing.map(|routing| routing.dialect) {
+    match matched.rule.object.routing.map(|routing| routing.dialect) {
         // RFC 9113 allows this, and the two hosts are equal, so only nginx's own class follows nginx here.
         Some(Dialect::Nginx) if target.repeats_host() => return Err(InvalidTarget::HostCount.into()),
         Some(Dialect::Nginx | Dialect::Mesh) => check_as_nginx(request)?,
         Some(Dialect::Traefik) | None => {}
     }
-    Ok(found)
+    Ok(matched)
 }
 
 /// Rejects the requests that an application behind nginx never has to expect.

@@ -83,7 +83,8 @@ impl<'a> BackendRequest<'a> {
                 Step::Allowlist(list) => self.check_allowlist(list, &passage.head)?,
                 Step::AllowedHosts(hosts) => self.check_host(hosts)?,
                 Step::DeniedEscapes(escapes) => urls::check_escapes(escapes, &passage.head)?,
-                Step::BodyLimit(bytes) => respond_if((passage.body_size > *bytes).then(|| TOO_LARGE.into()))?,
+                Step::BodyLimit(bytes) if passage.body_size > *bytes => return Err(TOO_LARGE.into()),
+                Step::BodyLimit(_) => {}
                 Step::Redirect(redirect) => respond_if(self.url_redirect(redirect, passage)?)?,
                 Step::Path(edit) => passage.edit_path(edit)?,
                 Step::Headers(step) => respond_if(passage.edit_headers(step)?)?,
@@ -92,12 +93,14 @@ impl<'a> BackendRequest<'a> {
                 }
                 Step::Limit(key, limits) => {
                     // Each step counts separately.
-                    let Name { namespace, name } = &self.found.rule.object.name;
+                    let Name { namespace, name } = &self.matched.rule.object.name;
                     let owner = Name { namespace: namespace.clone(), name: format!("{name}/{position}") };
 
                     let active = self.state.limiter.admit(&owner, self.limit_key(key, &passage.head), limits);
                     let active = active.ok_or_else(|| over_limit(limits))?;
-                    passage.on_response.extend(limits.concurrent.map(|_| ResponseAction::HoldUntilSent(active)));
+                    if limits.concurrent.is_some() {
+                        passage.on_response.push(ResponseAction::HoldUntilSent(active));
+                    }
                 }
             }
         }
@@ -124,8 +127,13 @@ impl<'a> BackendRequest<'a> {
     }
 
     fn select_address(&self, strategy: &AddressStrategy, head: &Head) -> Option<IpAddr> {
+        // Only a trusted proxy's list of hops can be believed.
+        if !self.origin.is_forwarded {
+            return strategy.select(self.origin.address, std::iter::empty());
+        }
+
         let hops = crate::headers::list(head.headers(), crate::headers::ORIGINAL_FORWARDED_FOR).rev();
-        strategy.select(self.origin.address, hops.filter(|_| self.origin.is_forwarded))
+        strategy.select(self.origin.address, hops)
     }
 
     fn check_allowlist(&self, list: &Allowlist, head: &Head) -> Result<(), ErrorResponse> {

@@ -30,7 +30,11 @@ pub(super) struct Upgrade {
 
 /// Returns `None` if the request is to be forwarded as an ordinary one.
 pub(super) fn requested(request: &mut Request<Incoming>) -> Option<Upgrade> {
-    let protocol = request.headers().get(header::UPGRADE).filter(|_| request.version() == Version::HTTP_11)?.clone();
+    if request.version() != Version::HTTP_11 {
+        return None;
+    }
+
+    let protocol = request.headers().get(header::UPGRADE)?.clone();
     let is_requested =
         headers::list(request.headers(), "connection").any(|token| token.eq_ignore_ascii_case("upgrade"));
 
@@ -48,8 +52,9 @@ pub(super) fn relay(
     idle_timeout: Option<Duration>,
 ) -> Response<Body> {
     // A backend that only passes on another server's status still speaks HTTP, and names no protocol.
-    let Some(upgrade) = upgrade.filter(|_| response.headers().contains_key(header::UPGRADE)) else {
-        return ErrorResponse(StatusCode::BAD_GATEWAY, "the backend switched protocols unexpectedly").into();
+    let upgrade = match upgrade {
+        Some(upgrade) if response.headers().contains_key(header::UPGRADE) => upgrade,
+        _ => return ErrorResponse(StatusCode::BAD_GATEWAY, "the backend switched protocols unexpectedly").into(),
     };
 
     let backend = hyper::upgrade::on(&mut response);

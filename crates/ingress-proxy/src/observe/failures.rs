@@ -45,7 +45,8 @@ struct Outage {
 
 impl Outage {
     fn is_over(&self, now: Instant) -> bool {
-        now - self.last_failure >= if self.has_succeeded_since { RECOVERY_TIME } else { IDLE_TIME }
+        let quiet_time = if self.has_succeeded_since { RECOVERY_TIME } else { IDLE_TIME };
+        now - self.last_failure >= quiet_time
     }
 
     fn is_lasting(&self) -> bool {
@@ -69,7 +70,7 @@ impl Failures {
     /// Returns the objects that have a failing route.
     pub(super) fn failing(&mut self, now: Instant) -> BTreeSet<&Name> {
         self.outages.retain(|_, outage| !outage.is_over(now));
-        self.outages.iter().filter(|(_, outage)| outage.is_lasting()).map(|((object, ..), _)| object).collect()
+        self.outages.iter().filter(|(_, outage)| outage.is_lasting()).map(|(route, _)| &route.object).collect()
     }
 
     fn on_failure(&mut self, route: &Route, weight: u64, now: Instant) {
@@ -122,7 +123,7 @@ mod tests {
             ("tttttt", true),
             ("ttottottott", false),
         ] {
-            let route = (Name::new("shop", "web"), String::new(), "/".to_owned());
+            let route = Route { object: Name::new("shop", "web"), host: String::new(), path: "/".to_owned() };
             let step = Duration::from_secs(2);
             let mut failures = Failures::default();
             let mut now = Instant::now();

@@ -70,7 +70,7 @@ impl WatchedStream {
             };
 
             let is_suspect = queue.is_probing && queue.unanswered >= MAX_UNANSWERED_PROBES;
-            if queue.unanswered >= MAX_UNANSWERED || is_suspect && self.is_suspect {
+            if queue.unanswered >= MAX_UNANSWERED || (is_suspect && self.is_suspect) {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "the backend's machine is unreachable"));
             }
 
@@ -166,6 +166,7 @@ impl SendQueue {
         socket::recv(netlink.as_raw_fd(), &mut reply, MsgFlags::MSG_DONTWAIT)?;
 
         let (header, message) = reply.split_at(HEADER_BYTES);
+        // This is `nlmsg_type`, which differs if the reply is an error.
         if header[4..6] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
             return Err(io::ErrorKind::NotFound.into());
         }

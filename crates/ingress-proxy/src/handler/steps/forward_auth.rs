@@ -44,13 +44,13 @@ impl BackendRequest<'_> {
     }
 
     fn forward_auth_headers(&self, auth: &ForwardAuth, head: &Head) -> HeaderMap {
-        let mut all = match &auth.request_headers[..] {
+        let mut outgoing = match &auth.request_headers[..] {
             [] => head.headers().clone(),
             names => headers::select_for_subrequest(head.headers(), names),
         };
-        all.remove(header::HOST);
-        headers::describe_origin(&mut all, self.origin, self.authority.clone());
-        self.describe_request(head, Dialect::Traefik, &mut all);
+        outgoing.remove(header::HOST);
+        headers::describe_origin(&mut outgoing, self.origin, self.authority.clone());
+        self.describe_request(head, Dialect::Traefik, &mut outgoing);
 
         // The client's own forwarding headers are already gone, so these come from the proxy or from earlier steps.
         match auth.trusts_forwarded {
@@ -62,19 +62,21 @@ impl BackendRequest<'_> {
                     "x-forwarded-uri",
                     "x-forwarded-method",
                 ];
-                all.extend(headers::select(head.headers(), &names));
+                outgoing.extend(headers::select(head.headers(), &names));
             }
-            Some(false) => _ = all.remove("x-forwarded-prefix"),
+            Some(false) => _ = outgoing.remove("x-forwarded-prefix"),
             None => {}
         }
-        all
+        outgoing
     }
 
     fn denial(&self, auth: &ForwardAuth, head: &Head, mut response: Response<Incoming>) -> Response<Body> {
         if response.status().is_informational() {
             return FAILED.into();
         }
-        if let Some(sign_in) = auth.server.sign_in.as_ref().filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+        if response.status() == StatusCode::UNAUTHORIZED
+            && let Some(sign_in) = &auth.server.sign_in
+        {
             return redirect::to(302, &self.expand(sign_in, head));
         }
 
@@ -93,7 +95,8 @@ impl BackendRequest<'_> {
 }
 
 fn resolve(base: &str, location: &HeaderValue) -> Option<HeaderValue> {
-    Url::parse(base).ok()?.join(location.to_str().ok()?).ok()?.as_str().try_into().ok()
+    let absolute = Url::parse(base).ok()?.join(location.to_str().ok()?).ok()?;
+    absolute.as_str().try_into().ok()
 }
 
 /// Reads an approval to its end. Traefik denies the request if that fails.
@@ -128,7 +131,7 @@ impl<'a> Passage<'a> {
 
     fn take_headers(&mut self, names: &[String], approval: &HeaderMap) {
         let request = self.head.headers_mut();
-        headers::remove_matching(request, |name| names.iter().any(|own| headers::folded(own) == name));
+        headers::remove_matching(request, |name| names.iter().any(|selected| headers::folded(selected) == name));
         request.extend(headers::select(approval, names));
     }
 
@@ -140,7 +143,7 @@ impl<'a> Passage<'a> {
             }
 
             let mut matches =
-                |name: &str| pattern.find(&capitalized(name), &mut self.work).map(|found| found.is_some());
+                |name: &str| pattern.find(&capitalized(name), &mut self.work).map(|matched| matched.is_some());
             if matches(name.as_str())? || matches(&headers::folded(name.as_str()))? {
                 names.push(name.to_string());
             }
@@ -157,8 +160,8 @@ fn capitalized(name: &str) -> Vec<u8> {
 }
 
 fn is_named(cookie: &HeaderValue, names: &[String]) -> bool {
-    let own = cookie.as_bytes().split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii();
-    names.iter().any(|name| name.as_bytes() == own)
+    let cookie_name = cookie.as_bytes().split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii();
+    names.iter().any(|name| name.as_bytes() == cookie_name)
 }
 
 /// Replaces the backend's cookies that have one of the names.

@@ -8,9 +8,13 @@ use percent_encoding::percent_decode_str;
 
 use super::Passage;
 use crate::body::Body;
+use crate::forwarded::default_port;
 use crate::handler::auth_request::target;
 use crate::handler::phases::Head;
 use crate::handler::{BackendRequest, ErrorResponse, redirect};
+
+/// The length of an escape such as `%2F`.
+const ESCAPE_BYTES: usize = 3;
 
 impl BackendRequest<'_> {
     pub(super) fn url_redirect(
@@ -38,13 +42,14 @@ impl BackendRequest<'_> {
     /// Returns `None` if the request already has the scheme and the port.
     fn with_scheme(&self, scheme: &str, port: Option<u16>, head: &Head) -> Option<String> {
         let authority = self.authority.to_str().unwrap_or_default();
-        let split = authority.rsplit_once(':').filter(|_| !authority.ends_with(']'));
-        let (host, written_port) = split.unwrap_or((authority, ""));
+        let (host, written_port) = match authority.rsplit_once(':') {
+            Some(parts) if !authority.ends_with(']') => parts,
+            _ => (authority, ""),
+        };
+        let current_port = written_port.parse().ok().filter(|port| *port != default_port(self.origin.scheme()));
 
         // Unlike Traefik, Mesh's own class serves HTTPS on whichever port a router forwards to it.
-        let default_port = if self.origin.secure { 443 } else { 80 };
-        let has_port = written_port.parse().ok().filter(|port| *port != default_port) == port
-            || port.is_none() && self.dialect() != Dialect::Traefik;
+        let has_port = current_port == port || (port.is_none() && self.dialect() != Dialect::Traefik);
         if scheme == self.origin.scheme() && has_port {
             return None;
         }
@@ -56,7 +61,7 @@ impl BackendRequest<'_> {
 
 pub(super) fn check_escapes(denied: &[String], head: &Head) -> Result<(), ErrorResponse> {
     let is_denied = |bytes: &[u8]| denied.iter().any(|escape| escape.as_bytes().eq_ignore_ascii_case(bytes));
-    if head.uri().path().as_bytes().windows(3).any(is_denied) {
+    if head.uri().path().as_bytes().windows(ESCAPE_BYTES).any(is_denied) {
         return Err(ErrorResponse(StatusCode::BAD_REQUEST, "the path has an escape that is not allowed"));
     }
     Ok(())
@@ -64,7 +69,7 @@ pub(super) fn check_escapes(denied: &[String], head: &Head) -> Result<(), ErrorR
 
 /// Applies the prefixes of an Ingress that a voter of release 0.2.0 translated, which has no steps.
 pub(in crate::handler) fn apply_unordered_prefixes(options: &Options, head: &mut Head) -> Result<(), ErrorResponse> {
-    if !options.steps.is_empty() || options.strip_prefixes.is_empty() && options.add_prefix.is_empty() {
+    if !options.steps.is_empty() || (options.strip_prefixes.is_empty() && options.add_prefix.is_empty()) {
         return Ok(());
     }
 
@@ -91,8 +96,8 @@ impl Passage<'_> {
             }
             PathEdit::StripMatch(patterns) => {
                 for pattern in patterns {
-                    let found = pattern.find(&decoded, &mut self.work)?;
-                    if let Some(prefix) = found.filter(|found| !found.is_empty() && decoded.starts_with(found)) {
+                    let Some(prefix) = pattern.find(&decoded, &mut self.work)? else { continue };
+                    if !prefix.is_empty() && decoded.starts_with(prefix) {
                         return self.strip_prefix(encoded, prefix);
                     }
                 }
@@ -112,13 +117,14 @@ impl Passage<'_> {
     }
 
     fn strip_prefix(&mut self, encoded: &str, decoded_prefix: &[u8]) -> Result<(), ErrorResponse> {
-        let mut length = 0;
+        let mut encoded_length = 0;
         for _ in decoded_prefix {
-            length += if encoded.as_bytes().get(length) == Some(&b'%') { 3 } else { 1 };
+            encoded_length += if encoded.as_bytes().get(encoded_length) == Some(&b'%') { ESCAPE_BYTES } else { 1 };
         }
 
         self.add_header("x-forwarded-prefix", decoded_prefix);
-        self.set_path(check_clean(encoded.get(length..).ok_or(UNCLEAN)?)?)
+        let rest = encoded.get(encoded_length..).ok_or(UNCLEAN)?;
+        self.set_path(check_clean(rest)?)
     }
 
     fn replace_path(&mut self, old: &str, new: &str) -> Result<(), ErrorResponse> {
