@@ -15,16 +15,17 @@ use futures::future::BoxFuture;
 use membership::{Member, Role, member, trust};
 use net_cluster::ca::San;
 use net_cluster::pipe::{AcceptStream, PipeStream};
-use net_cluster::{KeyFingerprint, NodeId};
+use net_cluster::{Endpoint, KeyFingerprint, NodeId};
 use parking_lot::Mutex;
 use store::View;
-use supervisor::{Error, Next, Rules, Work};
+use supervisor::{Error, Mailbox, Next, Rules, Work};
+use tokio::sync::watch;
 use tracing::info;
 
-use crate::context::{Context, Serving};
+use crate::handles::{ClusterKey, LocalApi, LocalNode, Members, Serving, Store};
 use crate::images::push::PushedImages;
 use crate::kubelet::streams::NodeStreams;
-use crate::monitoring::history::HistoryClient;
+use crate::monitoring::history::{self, HistoryClient};
 use crate::monitoring::metrics;
 use crate::monitoring::shed_connections::ShedConnections;
 use crate::pki::cluster_key;
@@ -38,15 +39,56 @@ pub fn rules() -> Rules<()> {
     Rules { name: "api", deadline: Duration::from_secs(30), resync: Some((PERIOD, vec![()])) }
 }
 
-/// The actor that starts, reconfigures and stops the API server.
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) cluster_key: ClusterKey,
+    pub(crate) key_keeper: Mailbox<cluster_key::Keeper>,
+    pub(crate) backends: Backends,
+    pub(crate) api_sender: watch::Sender<Option<Serving>>,
+}
+
+/// The parts of the node that the API server calls.
+#[derive(Clone)]
+pub(crate) struct Backends {
+    pub(crate) node_streams: NodeStreams,
+    pub(crate) history: history::Handles,
+    pub(crate) images: crate::images::Handles,
+    pub(crate) metrics: metrics::Handles,
+}
+
+impl Backends {
+    fn install(self, server: &ApiServer) {
+        server.set_linter(crate::lint::lint);
+        server.set_ingress_mutator(crate::lint::ingress_classes::retain_protected);
+        server.set_kubelets(Arc::new(self.node_streams));
+        server.set_monitoring_backend(Arc::new(HistoryClient::new(self.history)));
+        server.set_image_backend(Arc::new(PushedImages { handles: self.images }));
+
+        let collector = metrics::collector(self.metrics);
+        server.metrics().register(|registry| registry.register_collector(collector));
+        server.metrics().register(|registry| registry.register_collector(Box::new(ShedConnections)));
+    }
+}
+
+/// The actor that starts, reconfigures and stops the API server. The server keeps running while the actor restarts.
 pub struct Api {
-    context: Arc<Context>,
+    handles: Handles,
     /// The TLS and authentication settings of the running server.
     serving_settings: Mutex<ServingSettings>,
     /// When the serving certificate was issued.
     issued: Mutex<SystemTime>,
-    /// The Raft term and the CA bundle of the last bootstrap.
-    bootstrapped: Mutex<Option<(u64, String)>>,
+    last_bootstrap: Mutex<Option<Bootstrap>>,
+}
+
+/// The inputs whose change requires creating the cluster's default objects again.
+#[derive(PartialEq)]
+struct Bootstrap {
+    term: u64,
+    ca_bundle: String,
 }
 
 /// Settings whose change requires reconfiguring the API server.
@@ -63,26 +105,32 @@ struct ServingSettings {
 }
 
 impl Api {
-    /// Creates the actor.
-    pub fn new(context: Arc<Context>) -> Self {
+    pub(crate) fn new(handles: Handles) -> Self {
         Self {
-            context,
+            handles,
             serving_settings: Mutex::default(),
             issued: SystemTime::UNIX_EPOCH.into(),
-            bootstrapped: Mutex::default(),
+            last_bootstrap: Mutex::default(),
         }
     }
 
+    fn serving(&self) -> Option<Serving> {
+        self.handles.api_sender.borrow().clone()
+    }
+
     async fn refresh(&self) -> Result<Next, Error> {
-        let view = self.context.view().await?;
-        let voter = member::member(&view, self.context.id()).is_some_and(|member| member.role == Role::Voter);
-        let key = self.context.cluster_key.borrow().clone();
-        let (true, Some(key)) = (voter, key) else {
+        let Handles { store, members, endpoint, key_keeper, .. } = &self.handles;
+        let view = store.view().await?;
+        let is_voter = member::member(&view, store.id()).is_some_and(|member| member.role == Role::Voter);
+        let key = if is_voter { self.handles.cluster_key.get() } else { None };
+        let Some(key) = key else {
             self.stop();
             return Ok(Next::Done);
         };
-        let key = cluster_key::sync(&self.context, &view, key).await?;
+
+        let key = cluster_key::sync(key_keeper, members, endpoint, &view, key).await?;
         let secrets = Secrets::open(&view, &key)?;
+
         self.start(&view, &secrets)?;
         self.audit_spooled().await;
         self.bootstrap(&secrets).await?;
@@ -91,15 +139,16 @@ impl Api {
 
     /// Records the actions from the time when the server was not running.
     async fn audit_spooled(&self) {
-        let serving = self.context.api.borrow().clone().filter(|serving| !serving.is_draining());
-        if let Some(serving) = serving {
+        if let Some(serving) = self.serving()
+            && !serving.is_draining()
+        {
             // The file is small and rarely exists, so an idle node does not start a thread for it.
-            serving.server.audit_encoded(&crate::audit::spool::take(&self.context.config.data_dir)).await;
+            serving.server.audit_encoded(&crate::audit::spool::take(&self.handles.node.config.data_dir)).await;
         }
     }
 
     fn stop(&self) {
-        if let Some(server) = self.context.api.send_replace(None) {
+        if let Some(server) = self.handles.api_sender.send_replace(None) {
             info!("stopping the API server: this node is no longer a voter");
             tokio::spawn(async move { server.drain().await });
         }
@@ -108,48 +157,50 @@ impl Api {
 
     /// Starts the server, or reconfigures it if its settings changed or its certificate is due for renewal.
     fn start(&self, view: &View, secrets: &Secrets) -> Result<(), Error> {
-        let (mut names, now) = (names(view, &self.context.members(view)), clock::system());
-        let settings = settings(view, &self.context);
+        let Handles { node, store, members, backends, api_sender, .. } = &self.handles;
+        let now = clock::system();
+        let settings = settings(view, node);
+        let mut names = names(view, &members.in_view(view));
         names.insert(settings.advertised_host().to_owned());
+
         let revoked = Revoked { users: trust::revoked_users(view), certificates: trust::revoked_certificates(view) };
         let authorities = secrets.dated_authorities().map(|(_, ca)| ca.certificate().to_vec()).into();
         let desired = ServingSettings { names, fingerprints: secrets.fingerprints(now), authorities, revoked };
         if *self.serving_settings.lock() == desired && is_fresh(*self.issued.lock(), now) {
             return Ok(());
         }
+
         let sans = desired.names.iter().map(|name| san(name)).collect();
-        let secrets = secrets.for_api_server(&self.context.name, sans, desired.revoked.clone(), now)?;
-        let running = self.context.api.borrow().clone();
-        match running {
+        let secrets = secrets.for_api_server(&node.name, sans, desired.revoked.clone(), now)?;
+        match self.serving() {
             Some(running) => running.server.set_serving(&secrets)?,
             None => {
-                let server = ApiServer::new(self.context.raft.clone(), settings, &secrets)?;
-                server.set_linter(crate::lint::lint);
-                server.set_ingress_mutator(crate::lint::ingress_classes::retain_protected);
-                server.set_kubelets(Arc::new(NodeStreams::new(self.context.clone())));
-                server.set_monitoring_backend(Arc::new(HistoryClient::new(self.context.clone())));
-                server.set_image_backend(Arc::new(PushedImages(self.context.clone())));
-                let collector = metrics::collector(self.context.clone());
-                server.metrics().register(|registry| registry.register_collector(collector));
-                server.metrics().register(|registry| registry.register_collector(Box::new(ShedConnections)));
-                self.context.api.send_replace(Some(Serving::start(server)));
-                info!(listen = %self.context.config.api_listen, "API server started");
+                let server = ApiServer::new(store.raft.clone(), settings, &secrets)?;
+                backends.clone().install(&server);
+                api_sender.send_replace(Some(Serving::start(server)));
+                info!(listen = %node.config.api_listen, "API server started");
             }
         }
-        (*self.serving_settings.lock(), *self.issued.lock()) = (desired, now);
+
+        *self.serving_settings.lock() = desired;
+        *self.issued.lock() = now;
         Ok(())
     }
 
     /// Creates the objects that every cluster must have. Runs on the leader once per term, and again when the CAs
     /// change.
     async fn bootstrap(&self, secrets: &Secrets) -> Result<(), Error> {
-        let Some(term) = self.context.leading() else { return Ok(()) };
-        let (server, desired) = (self.context.api.borrow().clone(), Some((term, secrets.api_authority_pem())));
-        if let Some(server) = server.filter(|_| *self.bootstrapped.lock() != desired) {
-            server.server.bootstrap(&secrets.api_authority_pem()).await?;
-            server.bootstrapped.cancel();
-            *self.bootstrapped.lock() = desired;
+        let Some(term) = self.handles.store.leading() else { return Ok(()) };
+        let Some(serving) = self.serving() else { return Ok(()) };
+
+        let desired = Bootstrap { term, ca_bundle: secrets.api_authority_pem() };
+        if self.last_bootstrap.lock().as_ref() == Some(&desired) {
+            return Ok(());
         }
+
+        serving.server.bootstrap(&desired.ca_bundle).await?;
+        serving.bootstrapped.cancel();
+        *self.last_bootstrap.lock() = Some(desired);
         Ok(())
     }
 }
@@ -169,16 +220,18 @@ fn is_fresh(issued: SystemTime, now: SystemTime) -> bool {
 }
 
 /// Returns the operator's settings, completed with the cluster's Service ranges and this node's advertised address.
-fn settings(view: &View, context: &Context) -> apiserver::Config {
+fn settings(view: &View, node: &LocalNode) -> apiserver::Config {
     let ranges = member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
-    let mut settings = context.config.api.clone();
-    settings.audit_log.directory = Some(context.config.audit_dir());
+    let mut settings = node.config.api.clone();
+    settings.audit_log.directory = Some(node.config.audit_dir());
+
     if !ranges.is_empty() {
         settings.service_ranges = ranges.iter().map(ToString::to_string).collect();
     }
+
     if settings.advertise_address.is_empty() {
-        let own = member::member(view, context.id());
-        let address = own.and_then(|member| member.api_addresses.first().map(ToString::to_string));
+        let local = member::member(view, node.id());
+        let address = local.and_then(|member| member.api_addresses.first().map(ToString::to_string));
         settings.advertise_address = address.unwrap_or_default();
     }
     settings
@@ -190,8 +243,11 @@ fn names(view: &View, members: &[Arc<Member>]) -> BTreeSet<String> {
     let fixed = ["localhost", "127.0.0.1", "::1", "kubernetes", "kubernetes.default", "kubernetes.default.svc"];
     let mut names: BTreeSet<String> = fixed.map(str::to_owned).into();
     names.insert(format!("kubernetes.default.svc.{domain}"));
+
+    // The `kubernetes` Service has the first address of each range.
     let services = member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
     names.extend(services.iter().map(|range| nth(range.network(), 1).to_string()));
+
     for Member { name, addresses, api_addresses, reachability, .. } in members.iter().map(Arc::as_ref) {
         names.insert(name.clone());
         let all = addresses.iter().chain(api_addresses).chain(&reachability.public);
@@ -206,18 +262,22 @@ fn san(name: &str) -> San {
 
 /// Serves API connections that other nodes relay to this voter.
 #[derive(Debug)]
-pub struct PipeAcceptor(pub Arc<Context>);
+pub(crate) struct PipeAcceptor {
+    pub(crate) api: LocalApi,
+    pub(crate) members: Members,
+}
 
 impl AcceptStream for PipeAcceptor {
     fn is_open(&self) -> bool {
-        self.0.api.borrow().as_ref().is_some_and(|serving| !serving.is_draining())
+        self.api.borrow().as_ref().is_some_and(|serving| !serving.is_draining())
     }
 
     fn accept(&self, from: NodeId, stream: PipeStream) -> BoxFuture<'static, ()> {
-        let server = self.0.api.borrow().clone();
+        let server = self.api.get();
         // As behind a TCP load balancer, the audit log shows the node that forwarded the connection.
-        let peers = self.0.peers.load();
+        let peers = self.members.peers.load();
         let address = peers.iter().find(|peer| peer.id == from).and_then(|peer| peer.addresses.first().copied());
+
         Box::pin(async move {
             if let Some(server) = server {
                 server.server.serve_stream(Box::new(stream), address.map_or(Remote::Unknown, Remote::Client)).await;

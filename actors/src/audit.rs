@@ -6,45 +6,59 @@ use apiserver::AuditAction;
 use auth::User;
 use nix::unistd::Uid;
 
-use crate::context::Context;
+use crate::handles::{ClusterKey, LocalApi, LocalNode};
 
 /// The value of `/proc/PID/loginuid` for a process outside a login session.
 const NO_LOGIN: u32 = u32::MAX;
 
-/// Records an action if auditing is on. It never fails the action.
-pub async fn record(context: &Context, action: AuditAction) {
-    let action = action.with("node", &context.name);
-
-    let serving = context.api.borrow().clone().filter(|serving| !serving.is_draining());
-    if let Some(serving) = serving {
-        return serving.server.audit(action).await;
-    }
-
-    // A voter acts even while its API server starts or stops. Other nodes have no audit log, and they need a voter for
-    // everything that concerns the cluster.
-    let has_cluster_key = context.cluster_key.borrow().is_some();
-    if has_cluster_key && !action.is_anonymous() {
-        let data_dir = context.config.data_dir.clone();
-        let _ = tokio::task::spawn_blocking(move || spool::append(&data_dir, action)).await;
-    }
+/// The handle for recording actions in the audit log.
+#[derive(Clone, Debug)]
+pub struct Auditor {
+    pub(crate) node: LocalNode,
+    pub(crate) api: LocalApi,
+    pub(crate) cluster_key: ClusterKey,
 }
 
-/// Records something that this node did of its own accord.
-pub(crate) async fn record_own(context: &Context, action: AuditAction) {
-    record(context, action.by(User::node(&context.name))).await;
+impl Auditor {
+    /// Records an action if auditing is on. It never fails the action.
+    pub async fn record(&self, action: AuditAction) {
+        let action = action.with("node", &self.node.name);
+
+        let serving = self.api.get().filter(|serving| !serving.is_draining());
+        if let Some(serving) = serving {
+            return serving.server.audit(action).await;
+        }
+
+        // A voter acts even while its API server starts or stops. Other nodes have no audit log, and they need a voter
+        // for everything that concerns the cluster.
+        let has_cluster_key = self.cluster_key.borrow().is_some();
+        if has_cluster_key && !action.is_anonymous() {
+            let data_dir = self.node.config.data_dir.clone();
+            let _ = tokio::task::spawn_blocking(move || spool::append(&data_dir, action)).await;
+        }
+    }
+
+    /// Records something that this node did of its own accord.
+    pub(crate) async fn record_own(&self, action: AuditAction) {
+        self.record(action.by(User::node(&self.node.name))).await;
+    }
 }
 
 /// Returns the user for a process on this machine. It is named after the account that logged in, which sudo and su do
 /// not change. Blocks.
 #[must_use]
 pub fn local_user(uid: u32, pid: Option<i32>) -> User {
-    let login = pid.and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/loginuid")).ok()?.trim().parse().ok());
-    let account = login.filter(|login| *login != NO_LOGIN).unwrap_or(uid);
+    let account = pid.and_then(login_uid).unwrap_or(uid);
 
     let entry = nix::unistd::User::from_uid(Uid::from_raw(account)).ok().flatten();
     let name = entry.map_or_else(|| account.to_string(), |entry| entry.name);
 
     User { name: format!("mesh:local:{name}"), uid: uid.to_string(), ..User::default() }
+}
+
+fn login_uid(pid: i32) -> Option<u32> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/loginuid")).ok()?;
+    text.trim().parse().ok().filter(|uid| *uid != NO_LOGIN)
 }
 
 /// Returns the user who started this process. Blocks.

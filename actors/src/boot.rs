@@ -1,43 +1,39 @@
 //! Starts Raft from a data directory by bootstrapping a cluster, joining one or resuming. All checks run before
 //! anything is changed.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
+use container_runtime::ContainerRuntime;
 use kubelet::pull_records::{self, PullRecords};
-use membership::features;
 use membership::token::TokenRecord;
-use net_cluster::router::Audience;
+use membership::{Role, features};
+use net_cluster::router::{Audience, Topology};
 use net_cluster::seal::SealKey;
 use net_cluster::token::CaHash;
 use net_cluster::{Endpoint, EndpointConfig, Identity, PeerTable, Token};
+use supervisor::{ActorSystem, Mailbox};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
-use wal::{Disk, FileDisk, KeyRing};
 
-use crate::boot::chaos::SlowDisk;
 use crate::boot::rollback::OUTDATED;
 use crate::config::Config;
-use crate::context::Context;
-use crate::context::feed::Feed;
-use crate::context::network::JoinedNetwork;
-use crate::context::pod_streams::LocalStreams;
 use crate::data_dir::marker::NodeMarker;
-use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, MEMBERSHIP, Membership, learned};
+use crate::data_dir::{DISK_KEY, DataDir, DataDirError, FEED, MEMBERSHIP, Membership};
+use crate::handles::feed::Feed;
+use crate::handles::network::JoinedNetwork;
+use crate::handles::{LocalNode, NodeInfo, Store};
 use crate::membership::duplicate;
 use crate::pki::cluster_key;
+use crate::store_lifecycle::{self, Lifecycle, Open, SetRole, raft_dir};
 
 mod bootstrap;
-pub(crate) mod chaos;
 mod containers;
-mod damaged_log;
 pub(crate) mod empty_dir;
 mod error;
 pub(crate) mod former_node;
 pub mod ip_family;
 mod join;
-pub(crate) mod raft_dir;
 pub mod ranges;
 pub mod rollback;
 
@@ -74,10 +70,27 @@ pub enum Origin {
     AlreadyMember,
 }
 
-/// A node whose Raft instance is running, before its actors start.
+/// A node whose transport and store are running, with the state that it has loaded from its disk.
 pub(crate) struct Booted {
-    pub(crate) context: Context,
-    pub(crate) origin: Origin,
+    pub(crate) node: LocalNode,
+    pub(crate) cluster_id: String,
+    pub(crate) store: Store,
+    pub(crate) store_lifecycle: Mailbox<Lifecycle>,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) peers: Arc<PeerTable>,
+    pub(crate) feed: Option<Arc<Feed>>,
+    pub(crate) cluster_key: Option<SealKey>,
+    pub(crate) runtime: Option<Arc<dyn ContainerRuntime>>,
+    pub(crate) pulled: Arc<PullRecords>,
+}
+
+/// The resources that a node has acquired before it is a member.
+struct Resources<'a> {
+    store_branch: &'a ActorSystem,
+    config: Config,
+    data_dir: DataDir,
+    identity: Arc<Identity>,
+    socket: UdpSocket,
 }
 
 /// Binds the API port.
@@ -85,10 +98,15 @@ pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
     crate::secure_serving::bind(address).map_err(|source| StartError::Listen { address, source })
 }
 
-/// Runs all startup steps up to and including starting Raft.
-pub(crate) async fn boot(config: Config, mode: StartMode) -> Result<Booted, StartError> {
+/// Runs all startup steps up to and including opening the store, whose actors start in `store_branch`.
+pub(crate) async fn boot(
+    store_branch: &ActorSystem,
+    config: Config,
+    mode: StartMode,
+) -> Result<(Booted, Origin), StartError> {
     raft_dir::check(config.log_dir.as_deref())?;
     let socket = net_cluster::bind(config.listen, "--listen")?;
+
     if matches!(mode, StartMode::Join { replace: true, .. }) {
         former_node::archive(&config.data_dir)
             .map_err(|source| DataDirError::Io { path: config.data_dir.clone(), source })?;
@@ -96,38 +114,46 @@ pub(crate) async fn boot(config: Config, mode: StartMode) -> Result<Booted, Star
     if !config.data_dir.join(MEMBERSHIP).exists() {
         empty_dir::check(&config.data_dir, matches!(mode, StartMode::Up))?;
     }
+
     let data_dir = DataDir::open(&config.data_dir)?;
     let identity = Arc::new(Identity::load_or_create(&data_dir.path("identity"), &mut rand::rng())?);
-    match (data_dir.membership()?, mode) {
-        (Some(known), StartMode::Up) => resume(config, data_dir, identity, socket, known, Origin::Resumed).await,
-        (Some(known), StartMode::Join { addresses, token, .. }) => {
-            check_same_cluster(&config, &known, &token)?;
-            let known = join::rejoin(&config, &data_dir, &identity, &addresses, &token, known).await?;
-            data_dir.save_membership(&known)?;
-            resume(config, data_dir, identity, socket, known, Origin::AlreadyMember).await
-        }
-        (None, StartMode::Up) => bootstrap::bootstrap(config, data_dir, identity, socket).await,
+    let resources = Resources { store_branch, config, data_dir, identity, socket };
+    let Resources { config, data_dir, identity, .. } = &resources;
+
+    let (membership, origin) = match (data_dir.membership()?, mode) {
+        (None, StartMode::Up) => return bootstrap::bootstrap(resources).await,
+        (Some(saved), StartMode::Up) => (saved, Origin::Resumed),
         (None, StartMode::Join { addresses, token, replace }) => {
-            empty_dir::begin(&data_dir)?;
-            let known = join::join(&config, &data_dir, &identity, &addresses, &token, replace).await?;
-            data_dir.save_membership(&known)?;
-            resume(config, data_dir, identity, socket, known, Origin::Joined).await
+            empty_dir::begin(data_dir)?;
+            let membership = join::join(config, data_dir, identity, &addresses, &token, replace).await?;
+            data_dir.save_membership(&membership)?;
+            (membership, Origin::Joined)
         }
-    }
+        (Some(saved), StartMode::Join { addresses, token, .. }) => {
+            check_same_cluster(config, &saved, &token)?;
+            let membership = join::rejoin(config, data_dir, identity, &addresses, &token, saved).await?;
+            data_dir.save_membership(&membership)?;
+            (membership, Origin::AlreadyMember)
+        }
+    };
+
+    let booted = resume(resources, &membership).await?;
+    Ok((booted, origin))
 }
 
-fn check_same_cluster(config: &Config, known: &Membership, token: &Token) -> Result<(), StartError> {
-    let ours = net_cluster::key::of_certificate(&known.authority).map(|key| CaHash::of(&key));
-    if ours == Some(token.ca) {
+fn check_same_cluster(config: &Config, membership: &Membership, token: &Token) -> Result<(), StartError> {
+    let saved_ca = net_cluster::key::of_certificate(&membership.authority).map(|key| CaHash::of(&key));
+    if saved_ca == Some(token.ca) {
         return Ok(());
     }
-    Err(StartError::OtherCluster { path: config.data_dir.display().to_string(), cluster: known.cluster.clone() })
+    Err(StartError::OtherCluster { path: config.data_dir.display().to_string(), cluster: membership.cluster.clone() })
 }
 
 pub(crate) fn node_name(config: &Config) -> Result<String, StartError> {
     if !config.name.is_empty() {
         return Ok(config.name.clone());
     }
+
     let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().to_lowercase();
     let usable = api::names::dns1123_subdomain(&host).is_empty();
     if usable { Ok(host) } else { Err(StartError::Name(host)) }
@@ -139,145 +165,131 @@ fn check_feature_level(level: u32) -> Result<(), StartError> {
     if level > ours { Err(StartError::FeatureLevel { level, ours }) } else { Ok(()) }
 }
 
-async fn resume(
-    config: Config,
-    data_dir: DataDir,
-    identity: Arc<Identity>,
-    socket: std::net::UdpSocket,
-    known: Membership,
-    origin: Origin,
-) -> Result<Booted, StartError> {
+async fn resume(resources: Resources<'_>, membership: &Membership) -> Result<Booted, StartError> {
+    let Resources { config, data_dir, .. } = &resources;
     if data_dir.path(OUTDATED).exists() {
         return Err(StartError::RolledBack(data_dir.path(OUTDATED)));
     }
-    if let Some(rejection) = duplicate::earlier_rejection(&data_dir, &known.name)? {
+    if let Some(rejection) = duplicate::earlier_rejection(data_dir, &membership.name)? {
         return Err(rejection.into());
     }
 
-    empty_dir::end(&data_dir)?;
-    NodeMarker::write(&config.data_dir, &known);
-    let cluster_key = cluster_key::load(&data_dir)?;
-    let peers = PeerTable::new();
-    peers.replace(known.members.clone(), &known.removed);
-    let context = assemble(config, data_dir, identity, socket, peers, &known, cluster_key).await?;
-    Ok(Booted { context, origin })
+    empty_dir::end(data_dir)?;
+    NodeMarker::write(&config.data_dir, membership);
+
+    let cluster_key = cluster_key::load(data_dir)?;
+    start_member(resources, membership, cluster_key).await
 }
 
-async fn assemble(
-    config: Config,
-    data_dir: DataDir,
-    identity: Arc<Identity>,
-    socket: std::net::UdpSocket,
-    peers: Arc<PeerTable>,
-    known: &Membership,
+/// Starts the transport and opens the store.
+async fn start_member(
+    resources: Resources<'_>,
+    membership: &Membership,
     cluster_key: Option<SealKey>,
-) -> Result<Context, StartError> {
+) -> Result<Booted, StartError> {
+    let Resources { store_branch, config, data_dir, identity, socket } = resources;
     let runtime = containers::open(&config)?;
-    let logs = config.data_dir.join("logs/pods");
-    // The feed is fetched again soon, so a corrupted file is treated as missing.
-    let feed: Option<Arc<Feed>> =
-        data_dir.read(FEED)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()).map(Arc::new);
-    check_feature_level(feed.as_ref().map_or(0, |feed| feed.feature_level))?;
-    let (certificate, authority) = (known.certificate.clone(), known.authority.clone());
-    let endpoint = EndpointConfig { identity: identity.clone(), certificate, authority, peers: peers.clone() };
-    let endpoint = in_transport_runtime(&config, || Endpoint::start(endpoint, socket))?;
-    let joined_network = JoinedNetwork::load(&data_dir);
-    let topology = match &feed {
-        Some(feed) => joined_network.control(feed, identity.id(), &config.relay),
-        None if joined_network.barriers.is_empty() => Default::default(),
-        None => joined_network.topology(&peers.load(), &config.relay),
-    };
-
-    // This precedes the topology and Raft, which both make the node contact other members. The disk key is created
-    // below, so a node without one has only just become a member.
-    if data_dir.path(DISK_KEY).exists()
-        && let Some(found) = duplicate::find_at_start(&endpoint, config.listen, known, &topology).await
-    {
-        return Err(duplicate::reject(&data_dir, &known.name, &found).into());
-    }
-
-    endpoint.router().set_topology(topology);
-    if config.relay.enabled {
-        endpoint.router().listen(Audience::Joiners);
-    }
-    let disk_key = disk_key(&data_dir)?;
-    let pulled = PullRecords::open(config.data_dir.join(pull_records::NAME), SealKey::from_bytes(disk_key));
-    let keys = KeyRing::new(DISK_KEY_ID, wal::Key::new(disk_key));
-    let start = async || -> Result<consensus::Node, StartError> {
-        let notes: Option<Arc<dyn consensus::PositionStore>> = Some(Arc::new(data_dir.clone()));
-        let media = consensus::Media {
-            position_store: notes,
-            ..consensus::Media::new(disk(&config, &data_dir)?, keys.clone())
-        };
-        Ok(consensus::Node::start(identity.id(), config.consensus.clone(), media, Arc::new(endpoint.clone())).await?)
-    };
-    let raft = match start().await {
-        Err(StartError::Raft(consensus::StartError::Damaged(damage))) => {
-            damaged_log::quarantine(&data_dir, known, identity.id(), damage)?;
-            start().await?
-        }
-        started => started?,
-    };
-    if let Some(feed) = &feed {
-        crate::membership::peers::report_role(&raft, feed);
-    }
-
-    let feed = watch::Sender::new(feed);
-    crate::context::cluster_hosts::exempt_from_proxy(feed.subscribe());
-
-    let saved_records: Vec<String> = learned::load(&data_dir, learned::GOSSIP);
-    let gossip = net_cluster::Gossip::new(identity.clone(), peers.clone(), &saved_records);
-
-    Ok(Context {
+    let feed = load_feed(&data_dir)?;
+    let mut node = NodeInfo {
+        joined_network: JoinedNetwork::load(&data_dir),
+        name: membership.name.clone(),
         config,
         data_dir,
         identity,
-        name: known.name.clone(),
-        peers,
-        gossip,
+        started_at: Instant::now(),
+    };
+
+    let peers = PeerTable::new();
+    peers.replace(membership.members.clone(), &membership.removed);
+    let topology = initial_topology(&node, feed.as_deref(), &peers);
+    let endpoint = start_endpoint(&node, membership, peers.clone(), topology, socket).await?;
+
+    let disk_key = disk_key(&node.data_dir)?;
+    let pulled = PullRecords::open(node.config.data_dir.join(pull_records::NAME), SealKey::from_bytes(disk_key));
+
+    let store_lifecycle = store_lifecycle::start(store_branch, &node, endpoint.clone());
+    let has_other_voter = membership.members.iter().any(|member| member.id != node.id() && member.role == Role::Voter);
+    let store = store_lifecycle.request(Open { disk_key, has_other_voter }).await??;
+    if let Some(feed) = &feed {
+        store_lifecycle.request(SetRole::of(feed, node.id())).await?;
+    }
+
+    // Grace periods count from here, because replaying a long log could use them up.
+    node.started_at = Instant::now();
+
+    Ok(Booted {
+        node: Arc::new(node),
+        cluster_id: membership.cluster.clone(),
+        store,
+        store_lifecycle,
         endpoint,
-        joined_network,
-        raft: Arc::new(raft),
-        cluster_key: watch::Sender::new(cluster_key),
-        liveness: Default::default(),
-        problems: Default::default(),
-        counts: Default::default(),
-        started_at: std::time::Instant::now(),
-        clock_correction: Default::default(),
-        leaving: AtomicBool::new(false),
-        duplicate: watch::Sender::new(None),
-        api: watch::Sender::new(None),
+        peers,
         feed,
-        paths: watch::Sender::new(None),
-        dataplane: Default::default(),
-        routes: watch::Sender::new(None),
-        route_problems: Default::default(),
-        gateway_evaluator: Default::default(),
-        requested_certificates: Default::default(),
-        pulled: Arc::new(pulled),
-        metric_history: Default::default(),
-        volumes: Default::default(),
-        streams: Arc::new(LocalStreams::new(runtime.clone(), logs)),
+        cluster_key,
         runtime,
+        pulled: Arc::new(pulled),
     })
+}
+
+fn load_feed(data_dir: &DataDir) -> Result<Option<Arc<Feed>>, StartError> {
+    let Some(bytes) = data_dir.read(FEED)? else { return Ok(None) };
+    // The feed is fetched again soon, so a corrupted file is treated as missing.
+    let Ok(feed) = serde_json::from_slice::<Feed>(&bytes) else { return Ok(None) };
+
+    check_feature_level(feed.feature_level)?;
+    Ok(Some(Arc::new(feed)))
+}
+
+fn initial_topology(node: &NodeInfo, feed: Option<&Feed>, peers: &PeerTable) -> Topology {
+    match feed {
+        Some(feed) => node.joined_network.control(feed, node.id(), &node.config.relay),
+        None if node.joined_network.barriers.is_empty() => Topology::default(),
+        None => node.joined_network.topology(&peers.load(), &node.config.relay),
+    }
+}
+
+/// Starts the control endpoint, unless another machine already runs with this node's identity.
+async fn start_endpoint(
+    node: &NodeInfo,
+    membership: &Membership,
+    peers: Arc<PeerTable>,
+    topology: Topology,
+    socket: UdpSocket,
+) -> Result<Endpoint, StartError> {
+    let settings = EndpointConfig {
+        identity: node.identity.clone(),
+        certificate: membership.certificate.clone(),
+        authority: membership.authority.clone(),
+        peers,
+    };
+    let endpoint = in_transport_runtime(&node.config, || Endpoint::start(settings, socket))?;
+
+    // This precedes the topology and Raft, which both make the node contact other members. The disk key is created
+    // afterwards, so a node without one has only just become a member.
+    if node.data_dir.path(DISK_KEY).exists()
+        && let Some(other_machine) =
+            duplicate::find_at_start(&endpoint, node.config.listen, membership, &topology).await
+    {
+        return Err(duplicate::reject(&node.data_dir, &node.name, &other_machine).into());
+    }
+
+    endpoint.router().set_topology(topology);
+    if node.config.relay.enabled {
+        endpoint.router().listen(Audience::Joiners);
+    }
+    Ok(endpoint)
 }
 
 /// Calls `start` in the runtime that should drive the node's connections. Hundreds of simulated nodes share the main
 /// one, and behind all their work, connections would time out.
 fn in_transport_runtime<T>(config: &Config, start: impl FnOnce() -> T) -> T {
-    let runtime = config.machine.as_ref().map(|_| crate::context::threads::urgent());
-    let _guard = runtime.as_ref().map(tokio::runtime::Handle::enter);
-    start()
-}
+    if config.machine.is_none() {
+        return start();
+    }
 
-/// Opens the disk that holds this node's Raft log.
-fn disk(config: &Config, data_dir: &DataDir) -> Result<Arc<dyn Disk>, StartError> {
-    raft_dir::ensure(data_dir, config.log_dir.as_deref())?;
-    let disk = FileDisk::open(&data_dir.path("raft"))?;
-    Ok(match &config.chaos_hooks {
-        None => Arc::new(disk),
-        Some(hooks) => Arc::new(SlowDisk::new(disk, hooks.clone())),
-    })
+    let runtime = crate::handles::threads::urgent();
+    let _guard = runtime.enter();
+    start()
 }
 
 /// Returns the key that encrypts this node's Raft log, creating it on first use.
@@ -285,6 +297,7 @@ fn disk_key(data_dir: &DataDir) -> Result<[u8; 32], StartError> {
     if let Some(key) = data_dir.key(DISK_KEY)? {
         return Ok(key);
     }
+
     let key = SealKey::random(&mut rand::rng()).to_bytes();
     data_dir.save_key(DISK_KEY, &key)?;
     Ok(key)

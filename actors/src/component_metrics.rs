@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::service::SERVICE;
+use api_client::Api;
 use apiserver::http::body::ReplyBody;
 use apiserver::http::connection::{Handler, Peer};
 use apiserver::object;
@@ -28,9 +29,11 @@ use store::Scope;
 use supervisor::{Error, Next, QueueMetrics, Rules, Work};
 use tokio::task::JoinSet;
 
-use crate::context::Context;
 use crate::controllers::Queues;
+use crate::handles::counters::Counts;
+use crate::handles::{LocalNode, Store};
 use crate::monitoring::process;
+use crate::pki::certificate::Certificates;
 use crate::secure_serving::auth::{Attributes, DelegatingAuthorizer};
 use crate::secure_serving::{self, metrics_page, text};
 
@@ -47,50 +50,74 @@ pub(crate) fn scope() -> Scope {
     Scope { prefix: object::prefix(&SERVICE, NAMESPACE), index: None }
 }
 
+/// A metrics port that could not be opened.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot bind port {port} for {service} metrics: {error}")]
+struct BindError {
+    port: u16,
+    service: &'static str,
+    error: std::io::Error,
+}
+
+/// The handles of [`MetricsPorts`].
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) store: Store,
+    pub(crate) certificates: Certificates,
+    /// The client with this node's identity.
+    pub(crate) client: Api,
+    pub(crate) counts: Arc<Counts>,
+    pub(crate) queues: Queues,
+}
+
 /// The actor that opens and closes the ports.
 pub(crate) struct MetricsPorts {
-    context: Arc<Context>,
-    queues: Queues,
+    handles: Handles,
     /// The server of each open port.
     servers: Mutex<BTreeMap<u16, JoinSet<()>>>,
 }
 
 impl MetricsPorts {
-    pub(crate) fn new(context: Arc<Context>, queues: Queues) -> Self {
-        Self { context, queues, servers: Mutex::default() }
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, servers: Mutex::default() }
     }
 
     async fn reconcile(&self) -> Result<Next, Error> {
-        let view = self.context.view().await?;
-        let is_voter = member::member(&view, self.context.id()).is_some_and(|member| member.role == Role::Voter);
+        let view = self.handles.store.view().await?;
+        let is_voter = member::member(&view, self.handles.node.id()).is_some_and(|member| member.role == Role::Voter);
+
         let mut result = Ok(Next::Done);
         for component in [&SCHEDULER, &CONTROLLER_MANAGER] {
             let service = view.get(&object::key(&SERVICE, NAMESPACE, component.service));
-            if !is_voter || !service.is_some_and(|record| metrics_services::is_for_component(&object::decode(record))) {
+            let is_wanted =
+                is_voter && service.is_some_and(|record| metrics_services::is_for_component(&object::decode(record)));
+
+            if !is_wanted {
                 self.servers.lock().remove(&component.port);
             } else if let Err(error) = self.open(component) {
-                result =
-                    Err(format!("cannot bind port {} for {} metrics: {error}", component.port, component.service)
-                        .into());
+                result = Err(BindError { port: component.port, service: component.service, error }.into());
             }
         }
         result
     }
 
     fn open(&self, component: &'static Component) -> std::io::Result<()> {
-        let (context, mut servers) = (&self.context, self.servers.lock());
+        let Handles { node, certificates, client, .. } = &self.handles;
+        let mut servers = self.servers.lock();
         if servers.contains_key(&component.port) {
             return Ok(());
         }
-        let listener = secure_serving::bind(SocketAddr::new(context.config.api_listen.ip(), component.port))?;
+
+        let listener = secure_serving::bind(SocketAddr::new(node.config.api_listen.ip(), component.port))?;
         let server = Arc::new(MetricsServer {
             component,
-            context: context.clone(),
-            queues: self.queues.clone(),
-            authorizer: DelegatingAuthorizer::new(crate::kubelet::api(context), context.clone()),
+            handles: self.handles.clone(),
+            authorizer: DelegatingAuthorizer::new(client.clone(), node.clone(), certificates.clone()),
             health: Health::default(),
         });
-        let serve = secure_serving::serve("metrics port", context.clone(), server, listener, SHARE);
+
+        let serve = secure_serving::serve("metrics port", certificates.clone(), server, listener, SHARE);
         servers.entry(component.port).or_default().spawn(serve);
         Ok(())
     }
@@ -107,8 +134,7 @@ impl Work for MetricsPorts {
 /// Serves one component's port.
 struct MetricsServer {
     component: &'static Component,
-    context: Arc<Context>,
-    queues: Queues,
+    handles: Handles,
     authorizer: DelegatingAuthorizer,
     health: Health,
 }
@@ -133,17 +159,17 @@ impl MetricsServer {
     }
 
     async fn metrics(&self) -> String {
-        let queues = match self.component.port == CONTROLLER_MANAGER.port {
-            true => Some(self.queues.metrics().await),
-            false => None,
-        };
+        let is_controller_manager = self.component.port == CONTROLLER_MANAGER.port;
+        let queues = if is_controller_manager { Some(self.handles.queues.metrics().await) } else { None };
+
         process::render(|registry| {
             let election = registry.sub_registry_with_label(("name".into(), self.component.service.into()));
-            let is_leader = ConstGauge::new(i64::from(self.context.leading().is_some()));
+            let is_leader = ConstGauge::new(i64::from(self.handles.store.leading().is_some()));
             election.register("leader_election_master_status", "Whether this instance is the active one", is_leader);
+
             match queues {
                 Some(queues) => registry.register_collector(Box::new(WorkQueues(queues))),
-                None => self.context.counts.scheduler.register(registry),
+                None => self.handles.counts.scheduler.register(registry),
             }
         })
     }
@@ -173,25 +199,43 @@ impl WorkQueues {
     fn encode_family<M: EncodeMetric>(
         &self,
         encoder: &mut DescriptorEncoder<'_>,
-        (name, help, kind): (&str, &str, MetricType),
+        name: &str,
+        help: &str,
+        kind: MetricType,
         metric: fn(&QueueMetrics) -> M,
     ) -> std::fmt::Result {
         let mut family = encoder.encode_descriptor(name, help, None, kind)?;
-        self.0.iter().try_for_each(|(queue, one)| metric(one).encode(family.encode_family(&[("name", *queue)])?))
+        for (name, queue) in &self.0 {
+            metric(queue).encode(family.encode_family(&[("name", *name)])?)?;
+        }
+        Ok(())
     }
 }
 
 impl Collector for WorkQueues {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
-        let depth = ("workqueue_depth", "Keys that are ready to run", MetricType::Gauge);
-        self.encode_family(&mut encoder, depth, |one| ConstGauge::new(i64::try_from(one.depth).unwrap_or(i64::MAX)))?;
-        let adds = ("workqueue_adds", "Keys that became ready to run", MetricType::Counter);
-        self.encode_family(&mut encoder, adds, |one| ConstCounter::new(one.adds))?;
-        let retries = ("workqueue_retries", "Keys that were queued again after a failure", MetricType::Counter);
-        self.encode_family(&mut encoder, retries, |one| ConstCounter::new(one.retries))?;
-        let waits = ("workqueue_queue_duration_seconds", "Time that a key waited to run", MetricType::Histogram);
-        self.encode_family(&mut encoder, waits, |one| one.queue_duration.clone())?;
-        let runs = ("workqueue_work_duration_seconds", "Time to reconcile a key", MetricType::Histogram);
-        self.encode_family(&mut encoder, runs, |one| one.work_duration.clone())
+        use MetricType::{Counter, Gauge, Histogram};
+        let encoder = &mut encoder;
+
+        let help = "Keys that are ready to run";
+        self.encode_family(encoder, "workqueue_depth", help, Gauge, |queue| {
+            ConstGauge::new(i64::try_from(queue.depth).unwrap_or(i64::MAX))
+        })?;
+
+        let help = "Keys that became ready to run";
+        self.encode_family(encoder, "workqueue_adds", help, Counter, |queue| ConstCounter::new(queue.adds))?;
+
+        let help = "Keys that were queued again after a failure";
+        self.encode_family(encoder, "workqueue_retries", help, Counter, |queue| ConstCounter::new(queue.retries))?;
+
+        let help = "Time that a key waited to run";
+        self.encode_family(encoder, "workqueue_queue_duration_seconds", help, Histogram, |queue| {
+            queue.queue_duration.clone()
+        })?;
+
+        let help = "Time to reconcile a key";
+        self.encode_family(encoder, "workqueue_work_duration_seconds", help, Histogram, |queue| {
+            queue.work_duration.clone()
+        })
     }
 }

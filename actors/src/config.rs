@@ -17,6 +17,9 @@ use crate::config::machine::Machine;
 /// Allowed prefix lengths of a node's IPv4 pod range: 2 to 32,766 pods.
 const NODE_PREFIXES: std::ops::RangeInclusive<u8> = 17..=30;
 
+/// Prefix length of a node's IPv6 pod range.
+const NODE_PREFIX_IPV6: u8 = 64;
+
 /// Allowed values of [`Config::voter_dead_seconds`].
 const VOTER_DEAD_SECONDS: std::ops::RangeInclusive<u64> = 2..=86_400;
 
@@ -226,107 +229,125 @@ impl Config {
     /// # Errors
     /// Returns the first invalid setting.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let errors: [(bool, &'static str, String, &'static str); 9] = [
-            (
-                self.relay.max_megabits_per_member == 0,
-                "relay.maxMegabitsPerMember",
-                "0".into(),
-                "use at least 1, or set relay.enabled to false",
-            ),
-            (
-                !self.name.is_empty() && !api::names::dns1123_subdomain(&self.name).is_empty(),
-                "name",
-                format!("{:?}", self.name),
-                "use lower case letters, digits, '-' and '.', as in host names",
-            ),
-            (
-                ![1, 3, 5].contains(&self.max_voters),
-                "maxVoters",
-                self.max_voters.to_string(),
-                "use 1, 3 or 5: an even number of voters tolerates no more failures than the odd number below it",
-            ),
-            (
-                !VOTER_DEAD_SECONDS.contains(&self.voter_dead_seconds),
-                "voterFailureTimeout",
-                format!("{}s", self.voter_dead_seconds),
-                "use 2s to 24h: detecting a failure takes at least two seconds",
-            ),
-            (
-                self.voter == Some(VoterPreference::Barred),
-                "voter",
-                "barred".into(),
-                "use auto, prefer or never: only a join token can bar a node from voting",
-            ),
-            (
-                !["", "external"].contains(&self.cloud_provider.as_str()),
-                "cloudProvider",
-                format!("{:?}", self.cloud_provider),
-                "use external, or leave it unset: there are no built-in cloud providers",
-            ),
-            (!NODE_PREFIXES.contains(&self.node_prefix), "nodePrefix", self.node_prefix.to_string(), "give 17 to 30"),
-            (
-                self.pod_ranges.iter().any(|range| !self.fits(range)),
-                "podRanges",
-                format!("{:?}", self.pod_ranges),
-                "specify one range per IP family, larger than a node's share of it (nodePrefix, or /64 for IPv6)",
-            ),
-            (
-                self.listen.port() == 0 || self.api_listen.port() == 0,
-                "listen",
-                format!("{} and {}", self.listen, self.api_listen),
-                "specify fixed ports: other nodes and kubeconfigs store them",
-            ),
-        ];
-        match errors.into_iter().find(|(wrong, ..)| *wrong) {
-            Some((_, field, value, remedy)) => Err(ConfigError { field, value, remedy }),
-            None => Ok(()),
-        }
+        self.check_node()?;
+        self.check_voting()?;
+        self.check_cloud_provider()?;
+        self.check_network()
     }
 
-    fn fits(&self, range: &IpNet) -> bool {
-        range.prefix_len() <= if range.addr().is_ipv4() { self.node_prefix } else { 64 }
+    fn check_node(&self) -> Result<(), ConfigError> {
+        if self.relay.max_megabits_per_member == 0 {
+            let remedy = "use at least 1, or set relay.enabled to false";
+            return Err(ConfigError { field: "relay.maxMegabitsPerMember", value: "0".into(), remedy });
+        }
+
+        if !self.name.is_empty() && !api::names::dns1123_subdomain(&self.name).is_empty() {
+            let remedy = "use lower case letters, digits, '-' and '.', as in host names";
+            return Err(ConfigError { field: "name", value: format!("{:?}", self.name), remedy });
+        }
+        Ok(())
+    }
+
+    fn check_voting(&self) -> Result<(), ConfigError> {
+        if ![1, 3, 5].contains(&self.max_voters) {
+            let remedy =
+                "use 1, 3 or 5: an even number of voters tolerates no more failures than the odd number below it";
+            return Err(ConfigError { field: "maxVoters", value: self.max_voters.to_string(), remedy });
+        }
+
+        if !VOTER_DEAD_SECONDS.contains(&self.voter_dead_seconds) {
+            let value = format!("{}s", self.voter_dead_seconds);
+            let remedy = "use 2s to 24h: detecting a failure takes at least two seconds";
+            return Err(ConfigError { field: "voterFailureTimeout", value, remedy });
+        }
+
+        if self.voter == Some(VoterPreference::Barred) {
+            let remedy = "use auto, prefer or never: only a join token can bar a node from voting";
+            return Err(ConfigError { field: "voter", value: "barred".into(), remedy });
+        }
+        Ok(())
+    }
+
+    fn check_cloud_provider(&self) -> Result<(), ConfigError> {
+        if self.cloud_provider.is_empty() || self.cloud_provider == "external" {
+            return Ok(());
+        }
+
+        let remedy = "use external, or leave it unset: there are no built-in cloud providers";
+        Err(ConfigError { field: "cloudProvider", value: format!("{:?}", self.cloud_provider), remedy })
+    }
+
+    fn check_network(&self) -> Result<(), ConfigError> {
+        if !NODE_PREFIXES.contains(&self.node_prefix) {
+            let remedy = "give 17 to 30";
+            return Err(ConfigError { field: "nodePrefix", value: self.node_prefix.to_string(), remedy });
+        }
+
+        if !self.pod_ranges.iter().all(|range| self.can_hold_node_range(range)) {
+            let remedy =
+                "specify one range per IP family, larger than a node's share of it (nodePrefix, or /64 for IPv6)";
+            return Err(ConfigError { field: "podRanges", value: format!("{:?}", self.pod_ranges), remedy });
+        }
+
+        if self.listen.port() == 0 || self.api_listen.port() == 0 {
+            let value = format!("{} and {}", self.listen, self.api_listen);
+            let remedy = "specify fixed ports: other nodes and kubeconfigs store them";
+            return Err(ConfigError { field: "listen", value, remedy });
+        }
+        Ok(())
+    }
+
+    fn can_hold_node_range(&self, range: &IpNet) -> bool {
+        let node_prefix = if range.addr().is_ipv4() { self.node_prefix } else { NODE_PREFIX_IPV6 };
+        range.prefix_len() <= node_prefix
     }
 
     /// Returns the advertised addresses of the control endpoint.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.reachable(self.listen)
+        self.advertised(self.listen)
     }
 
     /// Returns the advertised addresses of the API endpoint.
     pub fn api_addresses(&self) -> Vec<SocketAddr> {
-        self.reachable(self.api_listen)
+        self.advertised(self.api_listen)
     }
 
     /// Returns the advertised addresses of the overlay endpoint.
     pub fn pod_addresses(&self) -> Vec<SocketAddr> {
-        self.reachable(self.pods_listen)
+        self.advertised(self.pods_listen)
     }
 
-    fn reachable(&self, listen: SocketAddr) -> Vec<SocketAddr> {
+    fn advertised(&self, listen: SocketAddr) -> Vec<SocketAddr> {
         if !self.advertise.is_empty() {
             // An IPv4 socket does not accept IPv6 traffic. A socket on `[::]` accepts both families.
-            let is_served = |ip: &&IpAddr| listen.is_ipv6() || ip.is_ipv4();
-            let any = self.advertise.iter().any(|ip| is_served(&ip));
-            let all = self.advertise.iter().filter(|ip| !any || is_served(ip));
-            return all.map(|ip| SocketAddr::new(*ip, listen.port())).collect();
+            let is_served = |ip: &IpAddr| listen.is_ipv6() || ip.is_ipv4();
+            let mut ips = self.advertise.clone();
+            if ips.iter().any(is_served) {
+                ips.retain(is_served);
+            }
+            return ips.into_iter().map(|ip| SocketAddr::new(ip, listen.port())).collect();
         }
 
-        let route = || self.default_ipv6.or_else(|| default_route_address(true)).unwrap_or(Ipv4Addr::LOCALHOST.into());
-        let ip = if listen.ip().is_unspecified() { route() } else { listen.ip() };
+        let ip = if listen.ip().is_unspecified() {
+            self.default_ipv6.or_else(|| default_route_address(true)).unwrap_or(Ipv4Addr::LOCALHOST.into())
+        } else {
+            listen.ip()
+        };
         vec![SocketAddr::new(ip, listen.port())]
     }
 
-    /// Returns the addresses for the Node object: `known` plus the `advertise` setting. If `advertise` is empty, adds
+    /// Returns the addresses for the Node object: `ips` plus the `advertise` setting. If `advertise` is empty, adds
     /// the default route's address for each pod IP family that is still missing.
-    pub fn node_addresses(&self, mut known: Vec<IpAddr>, pod_ranges: &[IpNet]) -> Vec<IpAddr> {
-        let set: Vec<IpAddr> = self.advertise.iter().filter(|ip| !known.contains(ip)).copied().collect();
-        known.extend(set);
+    pub fn node_addresses(&self, mut ips: Vec<IpAddr>, pod_ranges: &[IpNet]) -> Vec<IpAddr> {
+        let advertised: Vec<IpAddr> = self.advertise.iter().filter(|ip| !ips.contains(ip)).copied().collect();
+        ips.extend(advertised);
+
         for is_ipv4 in pod_ranges.iter().map(|range| range.addr().is_ipv4()) {
-            if self.advertise.is_empty() && known.iter().all(|ip| ip.is_ipv4() != is_ipv4) {
-                known.extend(default_route_address(is_ipv4));
+            if self.advertise.is_empty() && ips.iter().all(|ip| ip.is_ipv4() != is_ipv4) {
+                ips.extend(default_route_address(is_ipv4));
             }
         }
-        known
+        ips
     }
 
     /// Validates the settings that matter at bootstrap: pods reach the API through an address in the family of the
@@ -335,10 +356,11 @@ impl Config {
     /// # Errors
     /// Fails if the API has no address of that family.
     pub fn check_bootstrap(&self) -> Result<(), ConfigError> {
-        let first = self.service_ranges.first().map(|range| range.addr().is_ipv4());
-        if self.api_addresses().iter().any(|address| first.is_none_or(|is_ipv4| address.is_ipv4() == is_ipv4)) {
+        let first_is_ipv4 = self.service_ranges.first().map(|range| range.addr().is_ipv4());
+        if self.api_addresses().iter().any(|address| first_is_ipv4.is_none_or(|is_ipv4| address.is_ipv4() == is_ipv4)) {
             return Ok(());
         }
+
         let remedy = "list first a range of the IP family that the API listens on, or give the API an address of this \
          family with advertise and apiListen";
         Err(ConfigError { field: "serviceRanges", value: format!("{:?}", self.service_ranges), remedy })
@@ -349,11 +371,13 @@ impl Config {
 /// connecting a UDP socket only looks up the route. 192.0.2.1 and 2001:db8::1 are documentation addresses (RFC 5737,
 /// RFC 3849).
 pub(crate) fn default_route_address(is_ipv4: bool) -> Option<IpAddr> {
-    let (own, outside): (IpAddr, IpAddr) = match is_ipv4 {
-        true => (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into()),
-        false => (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()),
+    let (unspecified, outside): (IpAddr, IpAddr) = if is_ipv4 {
+        (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into())
+    } else {
+        (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into())
     };
-    let socket = std::net::UdpSocket::bind((own, 0)).ok()?;
+
+    let socket = std::net::UdpSocket::bind((unspecified, 0)).ok()?;
     socket.connect((outside, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }

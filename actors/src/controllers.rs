@@ -1,8 +1,8 @@
 //! Runs the controllers on the leader. The `controllers` crate computes plans; this module provides their work queues
 //! and executes the plans.
 //!
-//! Every node hosts each controller, and drops its keys while the node is not the leader. On the leader a [`Feed`]
-//! enqueues the keys of changed cache, and all other keys at a lower priority. Becoming the leader and starting are
+//! Every node hosts each controller, and drops its keys while the node is not the leader. On the leader a `Feed`
+//! enqueues the keys of changed objects, and all other keys at a lower priority. Becoming the leader and starting are
 //! therefore the same code path. A deposed leader's writes are rejected because they carry its term.
 
 use std::sync::Arc;
@@ -11,26 +11,30 @@ use std::time::Duration;
 use controllers::{CONTROLLERS, Controller, Key};
 use supervisor::{ActorSystem, Handle, QueueMetrics, Rules};
 
-use crate::context::Context;
+use crate::handles::{LocalApi, Store};
 
 pub(crate) mod acme;
 pub(crate) mod autoscaler;
 mod cluster_state;
 pub(crate) mod csr_signer;
-pub mod event_ttl;
+pub(crate) mod event_ttl;
 mod execute;
-mod feed;
+pub(crate) mod feed;
 mod field_index;
-pub mod local_volumes;
+pub(crate) mod local_volumes;
 mod resync;
 mod run;
 mod selector_index;
 pub(crate) mod snapshot;
 mod status_pacer;
+pub(crate) mod term_task;
 
-pub use feed::{Feed, feed_rules};
+pub(crate) use cluster_state::ClusterReader;
+pub(crate) use feed::{Feed, feed_rules};
+use local_volumes::VolumeRemover;
 use run::Runner;
 use snapshot::SnapshotCache;
+pub(crate) use snapshot::SnapshotSources;
 
 /// Deadline for reconciling one key. A plan is bounded, and each of its writes waits for one commit.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -38,6 +42,15 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// Returns the names that [`crate::Config::disabled_controllers`] can hold.
 pub fn names() -> impl Iterator<Item = &'static str> {
     CONTROLLERS.iter().map(|controller| controller.name).chain(["scheduler"])
+}
+
+/// What each controller's actor is built from.
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) store: Store,
+    pub(crate) api: LocalApi,
+    pub(crate) snapshot_sources: SnapshotSources,
+    pub(crate) volume_remover: VolumeRemover,
 }
 
 /// The controllers' work queues.
@@ -48,18 +61,20 @@ pub struct Queues {
 }
 
 impl Queues {
-    /// Starts an actor for each controller.
-    pub fn start(system: &ActorSystem, context: &Arc<Context>) -> Self {
+    /// Starts an actor for each controller that is not disabled.
+    pub(crate) fn start(system: &ActorSystem, handles: &Handles, disabled: &[&str]) -> Self {
         let cache = Arc::new(SnapshotCache::default());
-        let host = |controller: &'static Controller| {
+
+        let mut controllers = Vec::new();
+        for controller in CONTROLLERS.iter().filter(|controller| !disabled.contains(&controller.name)) {
             let rules = Rules { name: controller.name, deadline: DEADLINE, resync: None };
-            let (context, cache) = (context.clone(), cache.clone());
-            let handle = system.host(rules, move || Runner::new(controller, context.clone(), cache.clone()));
-            (controller, handle)
-        };
-        let enabled =
-            CONTROLLERS.iter().filter(|controller| !context.config.disabled_controllers.contains(&controller.name));
-        Self { controllers: enabled.map(host).collect(), cache }
+            let handles = handles.clone();
+            let cache = cache.clone();
+            let handle = system.host(rules, move || Runner::new(controller, handles.clone(), cache.clone()));
+            controllers.push((controller, handle));
+        }
+
+        Self { controllers, cache }
     }
 
     /// Enqueues one key for a controller.
@@ -71,8 +86,9 @@ impl Queues {
 
     /// Returns each controller's name and the metrics of its queue.
     pub(crate) async fn metrics(&self) -> Vec<(&'static str, QueueMetrics)> {
-        let all = futures::future::join_all(self.hosts().map(Handle::metrics)).await;
-        self.controllers.iter().zip(all).filter_map(|((controller, _), one)| Some((controller.name, one?))).collect()
+        let responses = futures::future::join_all(self.hosts().map(Handle::metrics)).await;
+        let names = self.controllers.iter().map(|(controller, _)| controller.name);
+        names.zip(responses).filter_map(|(name, metrics)| Some((name, metrics?))).collect()
     }
 
     /// Returns the handles of the controllers' actors.

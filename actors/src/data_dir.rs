@@ -137,8 +137,8 @@ impl DataDir {
     /// # Errors
     /// Fails if it cannot be created.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-        made.map_err(|source| DataDirError::Io { path: path.into(), source })?;
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        created.map_err(|source| DataDirError::Io { path: path.into(), source })?;
         Ok(Self(path.into()))
     }
 
@@ -156,11 +156,13 @@ impl DataDir {
         let Some(bytes) = self.read(MEMBERSHIP)? else { return Ok(None) };
         let damaged =
             |error: serde_json::Error| DataDirError::Damaged { path: path.clone(), reason: error.to_string() };
+
         // Check the version first, because a later format may have other fields.
         let Format { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
         if version > MEMBERSHIP_VERSION {
             return Err(DataDirError::Newer { path, version, ours: MEMBERSHIP_VERSION });
         }
+
         serde_json::from_slice(&bytes).map(Some).map_err(damaged)
     }
 
@@ -179,6 +181,7 @@ impl DataDir {
     /// Fails if the file is unreadable or has the wrong length.
     pub fn key(&self, name: &str) -> Result<Option<KeyBytes>, DataDirError> {
         let Some(bytes) = self.read(name)? else { return Ok(None) };
+
         let reason = format!("{} bytes instead of 32", bytes.len());
         let damaged = |_| DataDirError::Damaged { path: self.path(name), reason };
         bytes.try_into().map(Some).map_err(damaged)
@@ -216,19 +219,9 @@ impl DataDir {
                 continue;
             }
 
-            // The log may be on another disk. Do not follow any other symlink.
-            if path.is_symlink()
-                && path.file_stem().is_some_and(|name| name == LOG)
-                && let Ok(target) = std::fs::canonicalize(&path)
-            {
-                std::fs::remove_dir_all(&target).map_err(|source| io(&target, source))?;
-            }
-            let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
-            match removed {
-                Err(source) if source.kind() != io::ErrorKind::NotFound => return Err(io(&path, source)),
-                _ => {}
-            }
+            remove_entry(&path)?;
         }
+
         marker::NodeMarker::remove(&self.0);
 
         let items = vacate(&Disk(self.0.clone()), disposal).map_err(|source| io(&self.0, source))?;
@@ -249,7 +242,9 @@ impl DataDir {
 
     /// Writes a file atomically: writes a temporary file, syncs it, renames it and syncs the directory.
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), DataDirError> {
-        let (path, temporary) = (self.path(name), self.path(&format!("{name}.new")));
+        let path = self.path(name);
+        let temporary = self.path(&format!("{name}.new"));
+
         let write = || {
             let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
             file.write_all(bytes)?;
@@ -258,6 +253,23 @@ impl DataDir {
             File::open(&self.0)?.sync_all()
         };
         write().map_err(|source| DataDirError::Io { path: path.clone(), source })
+    }
+}
+
+/// Deletes one file or directory of a data directory.
+fn remove_entry(path: &Path) -> Result<(), DataDirError> {
+    // The log may be on another disk. Do not follow any other symlink.
+    if path.is_symlink()
+        && path.file_stem().is_some_and(|name| name == LOG)
+        && let Ok(target) = std::fs::canonicalize(path)
+    {
+        std::fs::remove_dir_all(&target).map_err(|source| DataDirError::Io { path: target, source })?;
+    }
+
+    let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
+    match removed {
+        Err(source) if source.kind() != io::ErrorKind::NotFound => Err(DataDirError::Io { path: path.into(), source }),
+        _ => Ok(()),
     }
 }
 

@@ -3,15 +3,16 @@
 //! The data plane handles the pod overlay, Services, cluster DNS and ingress, and relays API connections while the
 //! control process is down. It receives its state from the control process over a socket, persists it, and keeps
 //! working without a control process; see [`process`]. The control process starts it if needed ([`launch`]) and sends
-//! it updates ([`feeder`]).
+//! it updates (`feeder`).
 
 mod actors;
 pub(crate) mod address_survey;
 mod aliases;
 mod api_socket;
-pub mod feeder;
+pub(crate) mod feeder;
 mod host_ports;
 pub mod inspect;
+mod kubelet_handles;
 pub mod launch;
 mod local_pods;
 pub mod persist;
@@ -26,7 +27,8 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 
-pub use feeder::Feeder;
+pub(crate) use feeder::Feeder;
+pub(crate) use kubelet_handles::KubeletHandles;
 pub use process::Process;
 pub use settings::Settings;
 

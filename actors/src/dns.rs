@@ -57,10 +57,12 @@ impl Dns {
 
     /// Starts the server once the state is synced, and applies changes to the zone.
     pub(crate) async fn reconcile(&self) -> Result<Next, Error> {
+        let Some(node) = self.state.node() else { return Ok(Next::Done) };
+
         // Before the state is synced, the server could wrongly return NXDOMAIN. Clients retry if there is no response.
-        let Some(node) = self.state.node().filter(|_| *self.state.synced.borrow()) else {
+        if !*self.state.synced.borrow() {
             return Ok(Next::Done);
-        };
+        }
         if self.state.is_suspended() {
             Self::remove(&node).await;
             return Ok(Next::Done);
@@ -76,23 +78,38 @@ impl Dns {
         let addresses = node.dns.clone();
         tokio::task::spawn_blocking(move || host_routes::add_local_addresses(&addresses)).await??;
         let upstream = upstream(&node.dns).await;
+
         let mut serving = self.serving.lock().await;
-        let fits = |serving: &Serving| serving.addresses == node.dns && serving.domain == node.domain;
-        if let Some(serving) = serving.as_mut().filter(|serving| fits(serving)) {
+        if let Some(serving) = serving.as_mut()
+            && serving.addresses == node.dns
+            && serving.domain == node.domain
+        {
             serving.metrics_port.sync(&self.state, &serving.server);
             serving.server.set_upstream(&upstream);
             self.update_zone(&serving.server.zone());
             return Ok(());
         }
+
         let zone = SharedZone::new(Zone::new(&node.domain));
         self.state.mark_all_changed(Follower::Dns);
         self.update_zone(&zone);
+
+        let server = self.start_server(node, zone, &upstream).await?;
+        let mut metrics_port = MetricsPort::default();
+        metrics_port.sync(&self.state, &server);
+        *serving = Some(Serving { addresses: node.dns.clone(), domain: node.domain.clone(), server, metrics_port });
+        Ok(())
+    }
+
+    /// Starts a server on the standard port, or on the fallback port if the standard port is taken.
+    async fn start_server(&self, node: &DataplaneNode, zone: SharedZone, upstream: &Upstream) -> Result<Server, Error> {
         let config = |port| ServerConfig {
             listen: node.dns.iter().map(|address| SocketAddr::new(*address, port)).collect(),
             domain: node.domain.clone(),
             upstream: upstream.clone(),
         };
-        let server = match Server::start_on(config(PORT), zone.clone()).await {
+
+        match Server::start_on(config(PORT), zone.clone()).await {
             Err(error) if error.is_taken() => {
                 info!(
                     "port {PORT} is in use on all addresses of this machine; serving cluster DNS through port \
@@ -100,17 +117,13 @@ impl Dns {
                 );
                 let server = Server::start_on(config(FALLBACK_PORT), zone).await?;
                 self.state.dns_port.send_replace(Some(FALLBACK_PORT));
-                server
+                Ok(server)
             }
             started => {
                 self.state.dns_port.send_replace(None);
-                started?
+                Ok(started?)
             }
-        };
-        let mut metrics_port = MetricsPort::default();
-        metrics_port.sync(&self.state, &server);
-        *serving = Some(Serving { addresses: node.dns.clone(), domain: node.domain.clone(), server, metrics_port });
-        Ok(())
+        }
     }
 
     /// Returns the upstream servers that clients' queries fail on.
@@ -130,6 +143,7 @@ impl Dns {
                 }
                 _ => continue,
             };
+
             match json.map(|json| serde_json::from_slice::<Value>(&json)).transpose() {
                 Ok(value) => zone.apply(Change {
                     kind,
@@ -164,9 +178,9 @@ fn set_custom(zone: &SharedZone, json: Option<&[u8]>) {
     }
 }
 
-async fn upstream(own: &[IpAddr]) -> Upstream {
+async fn upstream(cluster_dns: &[IpAddr]) -> Upstream {
     match tokio::fs::read_to_string(RESOLV_CONF).await {
-        Ok(text) => Upstream::from_resolv_conf(&text, own),
+        Ok(text) => Upstream::from_resolv_conf(&text, cluster_dns),
         // Without the file, the host has no upstream servers either.
         Err(_) => Upstream::default(),
     }

@@ -22,9 +22,12 @@ pub(crate) mod webhook;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net_cluster::Gossip;
+
+pub use self::cluster::Scanner;
 use self::list::MemberHealth;
-use crate::context::Context;
-use crate::context::problems::Problem;
+use crate::handles::problems::{Problem, Problems};
+use crate::handles::{LocalNode, Members, PodPaths};
 
 /// The interval between a node's checks of itself. None of them sends a packet to another machine.
 pub const PERIOD: Duration = Duration::from_secs(5);
@@ -32,24 +35,34 @@ pub const PERIOD: Duration = Duration::from_secs(5);
 /// How long a local service may take to respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The handle for publishing this node's problems and reading those of all members.
+#[derive(Clone)]
+pub struct HealthList {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) gossip: Arc<Gossip>,
+    pub(crate) problems: Arc<Problems>,
+}
+
 /// Returns the cluster's problems, including those that this node has found since its last round of checks.
-pub async fn problems(context: &Arc<Context>) -> Arc<Vec<Problem>> {
-    cluster::scan(context).await;
-    summary::publish_own(context, |_| {});
-    update_list(context)
+pub async fn problems(scanner: &Scanner) -> Arc<Vec<Problem>> {
+    scanner.scan().await;
+    summary::publish_own(&scanner.health, |_| {});
+    update_list(&scanner.health)
 }
 
 /// Returns whether a pod path is dead at this moment, even if that has not lasted long enough to be listed.
-pub fn has_dead_path(context: &Context) -> bool {
-    let paths = context.paths.borrow().clone().unwrap_or_default();
-    let (_, problem) = paths::PathChecker::default().check(context.id(), &MemberHealth::of_all(context), &paths);
+pub fn has_dead_path(health: &HealthList, paths: &PodPaths) -> bool {
+    let paths = paths.get().unwrap_or_default();
+    let (_, problem) =
+        paths::PathChecker::default().check(health.members.local_id, &MemberHealth::of_all(health), &paths);
     problem.is_some()
 }
 
 /// Computes the list, and stores it for the dashboard and the metric.
-fn update_list(context: &Context) -> Arc<Vec<Problem>> {
-    let problems = Arc::new(list::combine(&MemberHealth::of_all(context)));
-    context.problems.listed.send_replace(problems.clone());
+fn update_list(health: &HealthList) -> Arc<Vec<Problem>> {
+    let problems = Arc::new(list::combine(&MemberHealth::of_all(health)));
+    health.problems.listed.send_replace(problems.clone());
     problems
 }
 

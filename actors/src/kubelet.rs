@@ -1,39 +1,40 @@
-//! Connects the kubelet to the rest of the node. [`check`] runs before anything is changed, and [`start`] starts the
+//! Connects the kubelet to the rest of the node. [`check`] runs before anything is changed, and `start` starts the
 //! kubelet.
 //!
 //! The submodules fetch images from voters, serve the kubelet API, and carry logs, exec and port forwarding between
 //! nodes.
 
-pub mod images;
+pub(crate) mod images;
 pub(crate) mod server;
-pub mod streams;
+pub(crate) mod streams;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api_client::{Api, ClusterBackend};
+use container_runtime::ContainerRuntime;
 pub use kubelet::host_checks::{HostChecks, check_host};
 /// Path of the logind override that sets the maximum shutdown delay.
 pub use kubelet::node_shutdown::OVERRIDE as LOGIND;
 use kubelet::node_status::{CloudSettings, Registration};
+use kubelet::pull_records::PullRecords;
 pub use kubelet::volumes::cleanup::remove_all_pods;
 pub use kubelet::volumes::mounts::unshare;
 use kubelet::{Membership, Running, Setup};
+use net_cluster::Endpoint;
 use net_pod::pod::{is_family_supported, overlay_address};
 use supervisor::ActorSystem;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::info;
 
 use crate::boot::{self, StartError};
 use crate::config::Config;
-use crate::context::Context;
-use crate::context::feed::{Feed, dns_addresses};
 use crate::data_dir::DISK_KEY;
+use crate::handles::feed::{Feed, dns_addresses};
+use crate::handles::{LocalApi, LocalNode, Members};
 use crate::kubelet::images::PeerImages;
-use crate::membership::api_access::{self, Monitored};
-use crate::monitoring::history;
+use crate::membership::api_access::Monitored;
 
 /// Timeout for containerd to respond at startup.
 const RUNTIME_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,12 +50,13 @@ pub async fn check(config: &Config) -> Result<(), StartError> {
     if !nix::unistd::geteuid().is_root() {
         return Err(StartError::Runtime("it is not running as root".to_owned()));
     }
+
     // A restarted member serves the API while it waits for containerd. A new node fails instead, to tell the operator.
     if config.data_dir.join("member.json").exists() {
         return Ok(());
     }
-    let runtime = boot::runtime(config)?;
-    let Some(runtime) = runtime else { return Ok(()) };
+
+    let Some(runtime) = boot::runtime(config)? else { return Ok(()) };
     let result = tokio::time::timeout(RUNTIME_TIMEOUT, runtime.version()).await;
     let unreachable = |why: String| StartError::Containerd { socket: config.containerd.socket.clone(), why };
     match result {
@@ -73,87 +75,117 @@ fn cause(error: &dyn std::error::Error) -> String {
 }
 
 /// Returns an API client with this node's identity, which uses the local API server or a voter's.
-pub fn api(context: &Arc<Context>) -> Api {
-    let (serving, peers) = (context.clone(), context.clone());
-    let local = move || serving.api.borrow().as_ref().map(|serving| serving.server.client());
-    let voters = move || peers.nearest_voters();
-    let dial = Arc::new(context.endpoint.clone());
-    let backend = ClusterBackend::new(context.name.clone(), Arc::new(local), dial, Arc::new(voters));
-    Api::new(Arc::new(Monitored { context: context.clone(), backend }))
+pub(crate) fn api(node: &LocalNode, local_api: LocalApi, members: Members, endpoint: Endpoint) -> Api {
+    let dial = Arc::new(endpoint.clone());
+    let local = move || local_api.client();
+    let voters = {
+        let members = members.clone();
+        move || members.nearest_voters(&endpoint)
+    };
+
+    let backend = ClusterBackend::new(node.name.clone(), Arc::new(local), dial, Arc::new(voters));
+    Api::new(Arc::new(Monitored { members, backend }))
 }
 
-/// Starts the kubelet if this node runs pods. It runs until `tasks` and the actor system stop.
-pub fn start(system: &ActorSystem, context: &Arc<Context>, tasks: &mut JoinSet<()>) -> Option<Running> {
-    let runtime = context.runtime.clone()?;
-    let listener = server::bind(context.config.kubelet_listen);
-    let (published, membership) = watch::channel(None);
-    tasks.spawn(publish_membership(context.clone(), published));
-    tasks.spawn(api_access::monitor(context.clone(), api(context)));
+/// What the kubelet is built from.
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) client: Api,
+    pub(crate) runtime: Arc<dyn ContainerRuntime>,
+    pub(crate) pulled: Arc<PullRecords>,
+    pub(crate) images: crate::images::Handles,
+    /// The port of the kubelet API, if it could be bound.
+    pub(crate) port: Option<u16>,
+}
+
+/// Starts the kubelet. Its actors stop with `system`.
+pub(crate) fn start(system: &ActorSystem, handles: Handles) -> Running {
+    let Handles { node, members, client, runtime, pulled, images, port } = handles;
+
+    let (membership_sender, membership) = watch::channel(None);
+    let publisher = MembershipPublisher { node: node.clone(), members, membership_sender };
+    system.service("kubelet-membership", publisher, MembershipPublisher::run);
+
+    let config = &node.config;
     let setup = Setup {
-        name: context.name.clone(),
-        addresses: context.config.addresses().iter().map(|address| address.ip()).collect(),
-        data_dir: absolute(&context.config.data_dir),
-        state_dir: absolute(&context.config.state_dir),
-        logs: absolute(&context.config.pod_logs),
-        providers: absolute(&context.config.containerd.credential_providers),
-        cni: context.config.cni.clone(),
-        static_pods: absolute(&context.config.static_pods),
-        device_plugins: absolute(&context.config.device_plugins),
-        port: listener.as_ref().and_then(|listener| Some(listener.local_addr().ok()?.port())),
+        name: node.name.clone(),
+        addresses: config.addresses().iter().map(|address| address.ip()).collect(),
+        data_dir: absolute(&config.data_dir),
+        state_dir: absolute(&config.state_dir),
+        logs: absolute(&config.pod_logs),
+        providers: absolute(&config.containerd.credential_providers),
+        cni: config.cni.clone(),
+        static_pods: absolute(&config.static_pods),
+        device_plugins: absolute(&config.device_plugins),
+        port,
         // The key was created earlier during startup.
-        disk_key: context.data_dir.key(DISK_KEY).ok().flatten().unwrap_or_default(),
-        api: api(context),
-        runtime,
-        network: context.config.machine.as_ref().map(|machine| machine.network.clone()),
-        pulled: context.pulled.clone(),
-        peer_images: Arc::new(PeerImages::new(context.clone())),
+        disk_key: node.data_dir.key(DISK_KEY).ok().flatten().unwrap_or_default(),
+        api: client,
+        runtime: runtime.clone(),
+        network: config.machine.as_ref().map(|machine| machine.network.clone()),
+        pulled,
+        peer_images: Arc::new(PeerImages::new(images, runtime)),
         membership,
     };
-    let running = kubelet::start(system, setup, tasks);
-    server::start(context, &running, listener, tasks);
-    tasks.spawn(history::record_metrics(context.clone(), running.context.clone()));
-    Some(running)
+    kubelet::start(system, setup)
 }
 
 fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-async fn publish_membership(context: Arc<Context>, published: watch::Sender<Option<Arc<Membership>>>) {
-    let mut feed = context.feed.subscribe();
-    loop {
-        let known = feed.borrow_and_update().clone();
-        if let Some(known) = known.as_deref().and_then(|feed| membership(&context, feed)) {
-            published.send_if_modified(|published| {
-                // A change of the node count alone does not notify; it is read on demand.
-                let changed = published
-                    .as_deref()
-                    .is_none_or(|published| *published != Membership { nodes: published.nodes, ..known.clone() });
-                *published = Some(Arc::new(known));
-                changed
-            });
+/// The actor that passes changes of the membership feed on to the kubelet.
+#[derive(Clone)]
+struct MembershipPublisher {
+    node: LocalNode,
+    members: Members,
+    membership_sender: watch::Sender<Option<Arc<Membership>>>,
+}
+
+impl MembershipPublisher {
+    async fn run(self) {
+        let mut feeds = self.members.feed.subscribe();
+        loop {
+            let feed = feeds.borrow_and_update().clone();
+            if let Some(membership) = feed.and_then(|feed| membership(&self.node, &feed)) {
+                self.publish(membership);
+            }
+
+            if feeds.changed().await.is_err() {
+                return;
+            }
         }
-        if feed.changed().await.is_err() {
-            return;
-        }
+    }
+
+    fn publish(&self, new: Membership) {
+        self.membership_sender.send_if_modified(|published| {
+            // A change of the node count alone does not notify; it is read on demand.
+            let changed = published.as_deref().is_none_or(|old| *old != Membership { nodes: old.nodes, ..new.clone() });
+            *published = Some(Arc::new(new));
+            changed
+        });
     }
 }
 
 /// Extracts this node's kubelet settings from the membership feed.
-fn membership(context: &Context, feed: &Feed) -> Option<Membership> {
-    let member = feed.member(context.id())?;
+fn membership(node: &LocalNode, feed: &Feed) -> Option<Membership> {
+    let member = feed.member(node.id())?;
     let cluster = feed.cluster.as_ref()?;
+
     // Use the current addresses, not the recorded ones. Otherwise a pod that starts before the record is updated would
     // keep the old `status.hostIP`.
-    let known =
-        crate::membership::addresses::current(context, feed)?.control.iter().map(|address| address.ip()).collect();
+    let host_addresses =
+        crate::membership::addresses::current(node, feed)?.control.iter().map(|address| address.ip()).collect();
     let pod_ranges: Vec<_> =
         member.pod_ranges.iter().filter(|range| is_family_supported(range.addr())).copied().collect();
     let is_private = feed.layout().hides(member);
-    let addresses = match is_private {
-        true => pod_ranges.iter().filter_map(|range| overlay_address(*range)).collect(),
-        false => context.config.node_addresses(known, &cluster.pod_ranges),
+    let addresses = if is_private {
+        pod_ranges.iter().filter_map(|range| overlay_address(*range)).collect()
+    } else {
+        node.config.node_addresses(host_addresses, &cluster.pod_ranges)
     };
+
     let registration = Registration {
         id: member.id.to_string(),
         labels: member.labels.clone(),
@@ -164,11 +196,12 @@ fn membership(context: &Context, feed: &Feed) -> Option<Membership> {
         is_private,
         external_addresses: member.reachability.public.iter().map(|address| address.ip()).collect(),
         cloud: CloudSettings {
-            is_external: !context.config.cloud_provider.is_empty(),
-            provider_id: context.config.provider_id.clone(),
-            node_ips: context.config.advertise.clone(),
+            is_external: !node.config.cloud_provider.is_empty(),
+            provider_id: node.config.provider_id.clone(),
+            node_ips: node.config.advertise.clone(),
         },
     };
+
     Some(Membership {
         registration,
         nodes: feed.members.len(),

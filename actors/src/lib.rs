@@ -1,21 +1,22 @@
 //! The actors that every node runs, and the code that starts them.
 //!
 //! The six parts of the design are [`store`], [`scheduler`], [`controllers`], [`kubelet`], [`proxy`] and `dns`. They run
-//! in two processes: the control process ([`node`]) and the data plane ([`dataplane`]). Each process lists its actors in
-//! a table in its `actors` module. Actors of the control process share a [`context::Context`].
+//! in two processes: the control process ([`node`]) and the data plane ([`dataplane`]). Their supervision trees are in
+//! `node/tree.rs` and `dataplane/actors.rs`. Each actor is built from only the [`handles`] that it needs.
 
 pub mod api;
 pub mod audit;
 pub mod boot;
 mod build_id;
+mod chaos;
 mod component_metrics;
 pub mod config;
-pub mod context;
 pub mod controllers;
 pub mod data_dir;
 pub mod dataplane;
 mod dns;
 mod errors;
+pub mod handles;
 pub mod health;
 mod host_networks;
 mod images;
@@ -30,8 +31,9 @@ pub mod proxy;
 pub mod scheduler;
 mod secure_serving;
 pub mod store;
+mod store_lifecycle;
+pub mod volumes;
 
 pub use config::Config;
 pub use consensus::{MembershipError, Status as RaftStatus};
 pub use node::{Node, Origin, StartError, StartMode};
-pub mod volumes;

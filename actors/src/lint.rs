@@ -13,7 +13,7 @@ use api::kinds::secret::SECRET;
 use api::kinds::storage_class::STORAGE_CLASS;
 use api::meta;
 use api_json::Value;
-use api_views::{Ingress, IngressClass};
+use api_views::{ConfigMap, Ingress, IngressClass, PersistentVolumeClaim, Secret, StorageClass};
 use apiserver::object;
 use ingress_routes::ingress;
 use ingress_routes::settings::Settings;
@@ -25,37 +25,54 @@ use crate::proxy::routes::ingresses;
 /// The [`apiserver::state::Linter`]. An invalid value that was already stored gets only a warning, so that the object
 /// can still be updated.
 pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: &mut Errors) -> Vec<String> {
-    if std::ptr::eq(kind, &INGRESS) {
-        return lint_ingress(view, new, old, errors);
+    let is = |other: &Kind| std::ptr::eq(kind, other);
+
+    if is(&INGRESS) {
+        return lint_ingress(view, Ingress::of(new), old.map(Ingress::of), errors);
     }
-    if std::ptr::eq(kind, &INGRESS_CLASS) {
-        ingress_classes::check_class(IngressClass::of(new), old, errors);
+    if is(&STORAGE_CLASS) {
+        return volumes::check_class(StorageClass::of(new), old.map(StorageClass::of), errors);
     }
-    if let Some(warning) = ingress_classes::route_warning(view, kind) {
-        return vec![warning];
+    if is(&CONFIG_MAP) {
+        return lint_config_map(ConfigMap::of(new), old.map(ConfigMap::of), errors);
     }
-    if std::ptr::eq(kind, &STORAGE_CLASS) || std::ptr::eq(kind, &PERSISTENT_VOLUME_CLAIM) {
-        return volumes::policy(std::ptr::eq(kind, &STORAGE_CLASS), new, old, errors);
+
+    if is(&INGRESS_CLASS) {
+        ingress_classes::check_class(IngressClass::of(new), old.map(IngressClass::of), errors);
+    } else if is(&PERSISTENT_VOLUME_CLAIM) {
+        volumes::check_claim(PersistentVolumeClaim::of(new), old.map(PersistentVolumeClaim::of), errors);
+    } else if is(&SECRET) {
+        volumes::check_secret(Secret::of(new), old.map(Secret::of), errors);
     }
-    if std::ptr::eq(kind, &SECRET) {
-        return volumes::settings(new, old, errors);
-    }
-    if !std::ptr::eq(kind, &CONFIG_MAP) || old.is_some_and(|old| old["data"] == new["data"]) {
+
+    Vec::from_iter(ingress_classes::route_warning(view, kind))
+}
+
+fn lint_config_map(new: &ConfigMap, old: Option<&ConfigMap>, errors: &mut Errors) -> Vec<String> {
+    if old.is_some_and(|old| old.data() == new.data()) {
         return Vec::new();
     }
-    let key = object::key(kind, meta::namespace(new), meta::name(new));
+
+    let key = object::key(&CONFIG_MAP, new.metadata().namespace(), new.metadata().name());
     let mut reject =
         |key: &str, why: String| errors.push(api::field::Kind::Invalid, &Path::new("data").key(key), None, why);
+
     if key == ingresses::settings_key() {
-        let (settings, invalid) = Settings::read(new);
-        invalid.into_iter().for_each(|(key, why)| reject(&key, why));
+        let (settings, invalid) = Settings::read(new.as_value());
+        for (key, why) in invalid {
+            reject(&key, why.to_string());
+        }
         return Vec::from_iter(ingress_classes::adoption_warning(&settings));
-    } else if key == custom_dns::key() {
+    }
+
+    if key == custom_dns::key() {
         match dns::Custom::parse(&CustomDns::of(new).corefiles) {
             Ok((_, warnings)) => return warnings,
             Err((key, why)) => reject(&key, why),
         }
-    } else if key == object::key(kind, "kube-system", "coredns") {
+    }
+
+    if key == object::key(&CONFIG_MAP, "kube-system", "coredns") {
         return vec![
             "Mesh's DNS server does not read this ConfigMap; put your changes in kube-system/coredns-custom".into(),
         ];
@@ -63,22 +80,28 @@ pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: 
     Vec::new()
 }
 
-fn lint_ingress(view: &View, new: &Value, old: Option<&Value>, errors: &mut Errors) -> Vec<String> {
+fn lint_ingress(view: &View, new: &Ingress, old: Option<&Ingress>, errors: &mut Errors) -> Vec<String> {
     let (settings, _) = ingresses::read_settings(view);
-    if !settings.classes.serves(ingress::class(new)) {
-        return Vec::from_iter(settings.classes.missing_controller(Ingress::of(new)));
+    if !settings.classes.serves(ingress::class(new.as_value())) {
+        return Vec::from_iter(settings.classes.missing_controller(new));
     }
 
-    let mut report = ingress::read_in(new, &settings, &|key| ingresses::lookup(view, key)).report;
-    report.problems.retain(|problem| {
-        let value = meta::annotation(new, &problem.annotation);
-        let is_rejected =
-            problem.is_invalid && old.is_none_or(|old| meta::annotation(old, &problem.annotation) != value);
-        if is_rejected {
-            let (metadata, value) = (Path::new("metadata"), value.unwrap_or_default());
-            errors.invalid(&metadata.child("annotations").key(&problem.annotation), value, &problem.why);
+    let mut report = ingress::read_in(new.as_value(), &settings, &|key| ingresses::lookup(view, key)).report;
+    for problem in std::mem::take(&mut report.problems) {
+        let value = meta::annotation(new.as_value(), &problem.annotation);
+        let is_new = old.is_none_or(|old| meta::annotation(old.as_value(), &problem.annotation) != value);
+
+        if problem.is_invalid && is_new {
+            let metadata = Path::new("metadata");
+            errors.invalid(
+                &metadata.child("annotations").key(&problem.annotation),
+                value.unwrap_or_default(),
+                &problem.why,
+            );
+        } else {
+            report.problems.push(problem);
         }
-        !is_rejected
-    });
+    }
+
     report.messages().into_iter().map(|(_, message)| message).collect()
 }

@@ -7,7 +7,6 @@ pub mod files;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
@@ -22,7 +21,7 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::{debug, info, warn};
 
-use crate::context::Context;
+use crate::handles::{LocalApi, LocalNode};
 
 /// Interval between scans, as in k3s. A file that failed is also retried then.
 const PERIOD: Duration = Duration::from_secs(15);
@@ -34,15 +33,31 @@ pub(crate) fn rules() -> Rules<()> {
     Rules { name: "manifests", deadline: Duration::from_secs(600), resync: Some((PERIOD, vec![()])) }
 }
 
-/// A file's modification time and size.
-type Version = (SystemTime, u64);
+/// Changes when a file is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Version {
+    modified: SystemTime,
+    size: u64,
+}
 
-/// The version of a file when it was last applied, and the errors.
-type Attempt = (Option<Version>, Vec<String>);
+impl Version {
+    fn of(path: &Path) -> io::Result<Self> {
+        let file = fs::metadata(path)?;
+        Ok(Self { modified: file.modified()?, size: file.len() })
+    }
+}
+
+/// The last attempt to apply a file.
+#[derive(PartialEq, Eq)]
+struct Attempt {
+    version: Version,
+    errors: Vec<String>,
+}
 
 /// The actor that applies the directory.
 pub(crate) struct Manifests {
-    context: Arc<Context>,
+    node: LocalNode,
+    api: LocalApi,
     attempts: Mutex<BTreeMap<PathBuf, Attempt>>,
 }
 
@@ -57,51 +72,70 @@ pub fn client(server: &ApiServer) -> Client {
 pub fn locate<'a>(server: &ApiServer, object: &'a Value) -> Option<(&'static Kind, &'a str)> {
     let (group, version) = meta::api_version(object).split_once('/').unwrap_or(("", meta::api_version(object)));
     let kind = server.catalog().borrow().by_kind(group, version, meta::kind(object))?;
-    let namespace = Some(meta::namespace(object)).filter(|namespace| !namespace.is_empty()).unwrap_or("default");
-    Some((kind, if kind.namespaced { namespace } else { "" }))
+
+    if !kind.namespaced {
+        return Some((kind, ""));
+    }
+    match meta::namespace(object) {
+        "" => Some((kind, "default")),
+        namespace => Some((kind, namespace)),
+    }
 }
 
-fn scan(directory: &Path) -> io::Result<Vec<(PathBuf, Version)>> {
-    let versioned = |path: PathBuf| {
-        fs::metadata(&path).and_then(|file| Ok((file.modified()?, file.len()))).ok().map(|version| (path, version))
+fn scan(directory: &Path) -> io::Result<BTreeMap<PathBuf, Version>> {
+    let paths = match files::list(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        listed => listed?,
     };
-    match files::list(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        listed => Ok(listed?.into_iter().filter_map(versioned).collect()),
+
+    let mut versions = BTreeMap::new();
+    for path in paths {
+        // The file may have been removed since it was listed.
+        if let Ok(version) = Version::of(&path) {
+            versions.insert(path, version);
+        }
     }
+    Ok(versions)
 }
 
 impl Manifests {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context, attempts: Mutex::default() }
+    pub(crate) fn new(node: LocalNode, api: LocalApi) -> Self {
+        Self { node, api, attempts: Mutex::default() }
     }
 
     async fn sync(&self) -> Result<Next, Error> {
-        let directory = self.context.config.manifests.clone();
-        let found = tokio::task::spawn_blocking(move || scan(&directory)).await?;
-        let found = found.map_err(|error| format!("{}: {error}", self.context.config.manifests.display()))?;
-        let (mut attempts, mut next) = (self.attempts.lock().await, Next::Done);
-        attempts.retain(|known, _| found.binary_search_by(|(path, _)| path.cmp(known)).is_ok());
-        for (path, version) in found {
-            let (known, before) = attempts.entry(path.clone()).or_default();
-            let is_changed = *known != Some(version);
-            if clock::machine().duration_since(version.0).is_ok_and(|age| age < SETTLE) {
+        let directory = self.node.config.manifests.clone();
+        let versions = tokio::task::spawn_blocking(move || scan(&directory)).await?;
+        let versions = versions.map_err(|error| format!("{}: {error}", self.node.config.manifests.display()))?;
+
+        let mut attempts = self.attempts.lock().await;
+        attempts.retain(|path, _| versions.contains_key(path));
+
+        let mut next = Next::Done;
+        for (path, version) in versions {
+            if clock::machine().duration_since(version.modified).is_ok_and(|age| age < SETTLE) {
                 next = Next::After(SETTLE);
-            } else if is_changed || !before.is_empty() {
-                let server = self.context.api.borrow().as_ref().map(|serving| serving.server.clone());
-                let errors = match &server {
-                    Some(server) => apply(server, &path).await,
-                    // A voter's API server starts shortly after the node.
-                    None if self.context.started_at.elapsed() < PERIOD => {
-                        return Ok(Next::After(SETTLE));
-                    }
-                    None => vec!["only a voter applies manifests, and this node is not one".to_owned()],
-                };
-                if is_changed || errors != *before {
-                    self.report(server.as_ref(), &path, &errors).await;
-                }
-                (*known, *before) = (Some(version), errors);
+                continue;
             }
+
+            let previous = attempts.get(&path);
+            if previous.is_some_and(|previous| previous.version == version && previous.errors.is_empty()) {
+                continue;
+            }
+
+            let server = self.api.get().map(|serving| serving.server);
+            let errors = match &server {
+                Some(server) => apply(server, &path).await,
+                // A voter's API server starts shortly after the node.
+                None if self.node.started_at.elapsed() < PERIOD => return Ok(Next::After(SETTLE)),
+                None => vec!["only a voter applies manifests, and this node is not one".to_owned()],
+            };
+
+            let attempt = Attempt { version, errors };
+            if previous != Some(&attempt) {
+                self.report(server.as_ref(), &path, &attempt.errors).await;
+            }
+            attempts.insert(path, attempt);
         }
         Ok(next)
     }
@@ -116,13 +150,22 @@ impl Manifests {
         } else {
             warn!(errors = errors.len(), "{message}")
         }
-        let (name, now) = (&self.context.name, meta::time(clock::now()));
+
+        let Some(server) = server else { return };
+        let name = &self.node.name;
+        let now = meta::time(clock::now());
         let event = json!({
             "metadata": { "generateName": format!("{name}-manifest-") },
-            "involvedObject": { "kind": "Node", "name": name, "uid": name }, "source": { "component": "manifests", "host": name },
-            "type": severity, "reason": reason, "message": message, "count": 1, "firstTimestamp": now, "lastTimestamp": now,
+            "involvedObject": { "kind": "Node", "name": name, "uid": name },
+            "source": { "component": "manifests", "host": name },
+            "type": severity,
+            "reason": reason,
+            "message": message,
+            "count": 1,
+            "firstTimestamp": now,
+            "lastTimestamp": now,
         });
-        let Some(server) = server else { return };
+
         if let Err(error) = client(server).create(&CORE_EVENT, "default", &event).await {
             debug!(%error, "failed to record an event");
         }
@@ -133,24 +176,26 @@ impl Manifests {
 /// errors.
 async fn apply(server: &ApiServer, path: &Path) -> Vec<String> {
     let owned = path.to_owned();
-    let objects = match tokio::task::spawn_blocking(move || files::read(&owned))
-        .await
-        .map_err(|error| error.to_string())
-        .flatten()
-    {
-        Ok(objects) => objects,
-        Err(error) => return vec![error],
+    let objects = match tokio::task::spawn_blocking(move || files::read(&owned)).await {
+        Ok(Ok(objects)) => objects,
+        Ok(Err(error)) => return vec![error.to_string()],
+        Err(panic) => return vec![panic.to_string()],
     };
-    let (client, mut errors) = (client(server), Vec::new());
+
+    let client = client(server);
+    let mut errors = Vec::new();
     for object in &objects {
         let name = format!("{} {}", meta::kind(object), meta::name(object));
         let Some((kind, namespace)) = locate(server, object) else {
             errors.push(format!("{name}: the kind is not served in {}; install its CRD", meta::api_version(object)));
             continue;
         };
+
         match client.apply(kind, namespace, object, false).await {
             Ok(warnings) => {
-                warnings.iter().for_each(|warning| warn!(file = %path.display(), object = name, "{warning}"))
+                for warning in warnings {
+                    warn!(file = %path.display(), object = name, "{warning}");
+                }
             }
             Err(error) => errors.push(format!("{name}: {error}")),
         }

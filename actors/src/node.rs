@@ -1,49 +1,98 @@
 //! The lifecycle of one node: bootstraps, joins or resumes, and then starts the actors.
 
-mod actors;
-pub mod rpc;
+mod rpc;
+mod tree;
 mod wake;
+mod wiring;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
+use ::kubelet::pull_records::PullRecords;
+use container_runtime::ContainerRuntime;
 use futures::future::BoxFuture;
-use net_cluster::Protocol;
-use net_cluster::legacy_gossip::LegacyGossip;
-use net_cluster::pipe::{PipeListener, PipeServer};
-use parking_lot::Mutex;
-use supervisor::{ActorSystem, Handle, Observation};
+use net_cluster::Endpoint;
+use net_cluster::duplicate::Duplicate;
+use supervisor::{ActorKind, ActorSystem, Mailbox, Observation};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use self::actors::Trigger;
-use self::wake::{refresh_on, refresh_on_state};
+use self::wiring::{Wiring, wire};
 use crate::api::listener::ApiPort;
-use crate::boot::{self, Booted, chaos};
+use crate::audit::Auditor;
 pub use crate::boot::{Origin, StartError, StartMode};
 use crate::config::Config;
-use crate::context::Context;
-use crate::context::threads::urgent;
-use crate::membership::join::Admission;
-use crate::membership::{drain, failure_detector};
-use crate::monitoring::{history, metrics};
-use crate::node::rpc::Rpc;
-use crate::{api, controllers, kubelet};
+use crate::handles::problems::Problems;
+use crate::handles::{
+    ClusterKey, LocalApi, LocalNode, Members, PodPaths, PublishedRoutes, Reader, RouteProblems, Serving, Store,
+    cluster_hosts,
+};
+use crate::membership::drain;
+use crate::pki::recovery_key::RecoveryKeys;
+use crate::pki::rotation;
+use crate::store_lifecycle::{Close, Lifecycle};
+use crate::volumes::{Evacuator, InventoryReader, SurveyClient};
+use crate::{boot, health, kubelet};
 
-/// A running node. Dropping it aborts its tasks; [`Node::stop`] shuts it down gracefully.
+/// A running node. Dropping it aborts its services; [`Node::stop`] shuts it down gracefully.
+///
+/// The public fields are the handles that admin commands use. No actor receives a `Node`.
 pub struct Node {
-    context: Arc<Context>,
+    /// This node's identity, settings and data directory.
+    pub local: LocalNode,
+    /// The replicated store.
+    pub store: Store,
+    /// The cluster's members.
+    pub members: Members,
+    /// The control endpoint, for calls to other members.
+    pub endpoint: Endpoint,
+    /// The API server, while this node runs one.
+    pub api: LocalApi,
+    /// The key that encrypts the cluster's secrets. Only voters have it.
+    pub cluster_key: ClusterKey,
+    /// The actor that owns the keys of backups.
+    pub recovery_keys: Mailbox<RecoveryKeys>,
+    /// Writes to the audit log.
+    pub auditor: Auditor,
+    /// Whether the data plane reaches each member's pods.
+    pub paths: PodPaths,
+    /// The routing configuration of the ingress proxies.
+    pub routes: PublishedRoutes,
+    /// The problems that this node has found.
+    pub problems: Arc<Problems>,
+    /// The routes that do not work. Only voters know them.
+    pub route_problems: Reader<RouteProblems>,
+    /// The health that the members have published.
+    pub health: health::HealthList,
+    /// Lists the problems of the whole cluster.
+    pub scanner: health::Scanner,
+    /// The container runtime, or `None` if this node runs no pods. It may not be reachable yet.
+    pub runtime: Option<Arc<dyn ContainerRuntime>>,
+    /// Records of how this node's images were pulled.
+    pub pulled: Arc<PullRecords>,
+    /// Reads the state of local volumes from the store.
+    pub inventory: InventoryReader,
+    /// Queries members for the volume data on their disks.
+    pub surveys: SurveyClient,
+    /// Moves this node's volumes away before it leaves.
+    pub evacuator: Evacuator,
+    /// Set if another machine runs with this node's identity, so that this one must stop.
+    pub duplicate: Reader<Option<Duplicate>>,
+    /// Set if this node was told to leave, so that its removal is expected.
+    pub leaving: AtomicBool,
+
     origin: Origin,
-    actors: Vec<Handle<()>>,
-    controllers: controllers::Queues,
+    tree: Arc<ActorSystem>,
     kubelet: Option<::kubelet::Running>,
     port: Arc<ApiPort>,
-    tasks: Mutex<JoinSet<()>>,
+    store_lifecycle: Mailbox<Lifecycle>,
+    /// Used only after the `api` actor, which owns the value, has stopped.
+    api_sender: watch::Sender<Option<Serving>>,
 }
 
 impl std::fmt::Debug for Node {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Node").field("context", &self.context).finish_non_exhaustive()
+        f.debug_struct("Node").field("local", &self.local).finish_non_exhaustive()
     }
 }
 
@@ -61,26 +110,65 @@ impl Node {
 
             crate::membership::clocks::resume(&config);
             kubelet::check(&config).await?;
-            let port = Arc::new(ApiPort::open(&config).await?);
-            let Booted { context, origin } = boot::boot(config, mode).await?;
-            let context = Arc::new(context);
-            let controllers = controllers::Queues::start(system, &context);
-            let (actors, tasks) = (Vec::new(), Mutex::default());
-            let mut node = Self { context, origin, actors, controllers, kubelet: None, port, tasks };
-            node.tasks.get_mut().spawn(failure_detector::follow(node.context.clone()));
-            node.tasks.get_mut().spawn(crate::membership::addresses::run(node.context.clone()));
-            node.tasks.get_mut().spawn(crate::membership::reachability::run(node.context.clone()));
-            start_gossip(&node.context, node.tasks.get_mut())?;
-            node.tasks.get_mut().spawn(crate::membership::range_conflicts::run(node.context.clone()));
-            node.start_actors(system);
-            node.serve();
-            Ok(node)
+            let port = ApiPort::open(&config).await?;
+
+            let tree = Arc::new(system.new_tree());
+            let (booted, origin) = boot::boot(&tree.branch(tree::STORE), config, mode).await?;
+            Ok(Self::start_actors(tree, Wiring::new(booted, port), origin))
         })
+    }
+
+    fn start_actors(tree: Arc<ActorSystem>, wiring: Wiring, origin: Origin) -> Self {
+        cluster_hosts::exempt_from_proxy(wiring.members.feed.subscribe());
+
+        let started = tree::start(&tree, &wiring);
+        let evacuator = Evacuator::new(wiring.inventory(), wiring.endpoint.clone(), wiring.cluster_key.clone());
+        rpc::serve(&wiring, &started, &evacuator);
+
+        Self {
+            auditor: wiring.auditor(),
+            route_problems: Reader::of(&wiring.route_problems_sender),
+            health: wiring.health(),
+            scanner: wiring.health_scanner(),
+            inventory: wiring.inventory(),
+            surveys: wiring.surveys(),
+            local: wiring.node,
+            store: wiring.store,
+            members: wiring.members,
+            endpoint: wiring.endpoint,
+            api: wiring.api,
+            cluster_key: wiring.cluster_key,
+            recovery_keys: started.keys.recovery_keys,
+            paths: wiring.paths,
+            routes: wiring.routes,
+            problems: wiring.problems,
+            runtime: wiring.runtime,
+            pulled: wiring.pulled,
+            evacuator,
+            duplicate: Reader::of(&wiring.duplicate_sender),
+            leaving: AtomicBool::new(false),
+            origin,
+            tree,
+            kubelet: started.kubelet,
+            port: wiring.port,
+            store_lifecycle: wiring.store_lifecycle,
+            api_sender: wiring.api_sender,
+        }
+    }
+
+    /// Returns an API client with this node's identity.
+    pub fn client(&self) -> api_client::Api {
+        kubelet::api(&self.local, self.api.clone(), self.members.clone(), self.endpoint.clone())
+    }
+
+    /// Returns the handles for rotating the cluster's CAs and keys.
+    pub fn rotation(&self) -> rotation::Handles {
+        wire!(self, rotation::Handles { store, members, endpoint, api, cluster_key })
     }
 
     /// Returns the checks of whether this host can run a pod, or `None` if the node runs no pods.
     pub fn host_checks(&self) -> Option<&kubelet::HostChecks> {
-        self.kubelet.as_ref().map(|kubelet| &kubelet.context.host_checks)
+        Some(&self.kubelet.as_ref()?.context.host_checks)
     }
 
     /// Waits until this node's Node object has a status. Returns at once if the node runs no pods.
@@ -88,7 +176,7 @@ impl Node {
         let Some(kubelet) = &self.kubelet else { return };
         let has_status = |node: &api_json::Value| !api_views::Node::of(node).status().conditions().is_empty();
 
-        // The context owns the sender, so this cannot fail.
+        // The kubelet owns the sender, so this cannot fail.
         let _ = kubelet.context.node.subscribe().wait_for(|node| node.as_deref().is_some_and(has_status)).await;
     }
 
@@ -96,12 +184,15 @@ impl Node {
     pub async fn services(&self) -> Option<Vec<Arc<api_json::Value>>> {
         if let Some(kubelet) = &self.kubelet {
             let services = kubelet.context.references.services();
-            return services.synced().then(|| services.list());
+            return if services.synced() { Some(services.list()) } else { None };
         }
 
         // Without a kubelet, only a node that serves the API has current objects.
-        self.context.api.borrow().as_ref()?;
-        let view = self.context.view().await.ok()?;
+        if self.api.borrow().is_none() {
+            return None;
+        }
+
+        let view = self.store.view().await.ok()?;
         let prefix = apiserver::object::prefix(&::api::kinds::service::SERVICE, "");
         Some(view.range(&prefix, None).map(|record| Arc::new(apiserver::object::decode(record))).collect())
     }
@@ -111,77 +202,13 @@ impl Node {
         self.kubelet.as_ref().map(|kubelet| kubelet.context.pods.bound().list()).unwrap_or_default()
     }
 
-    fn start_actors(&mut self, system: &ActorSystem) {
-        let (context, tasks) = (&self.context, self.tasks.get_mut());
-        let parts = actors::Parts { system, context, queues: &self.controllers };
-        let started: Vec<_> = actors::ACTORS.iter().map(|actor| ((actor.start)(&parts), actor.wakes_on)).collect();
-        self.actors = started.iter().map(|(handle, _)| handle.clone()).collect();
-        context.endpoint.admit(Arc::new(Admission { context: context.clone(), lock: Default::default() }));
-        self.kubelet = kubelet::start(system, context, tasks);
-        if let Some(kubelet) = &self.kubelet {
-            crate::volumes::node::start(context, &kubelet.context);
-            self.actors.push(actors::start_feeder(&parts, kubelet));
-        }
-        for scope in crate::context::feed::feed_scopes() {
-            tasks.spawn(refresh_on_state(context.clone(), scope, self.actors.clone()));
-        }
-        tasks.spawn(crate::membership::clocks::run(context.clone()));
-        tasks.spawn(refresh_on(clock::steps(), self.actors.clone()));
-        tasks.spawn(refresh_on(context.raft.leadership(), self.actors.clone()));
-        tasks.spawn(refresh_on(context.cluster_key.subscribe(), self.actors.clone()));
-        for (handle, triggers) in started {
-            for trigger in triggers {
-                let actors = vec![handle.clone()];
-                match trigger {
-                    Trigger::Store(scope) => tasks.spawn(refresh_on_state(context.clone(), scope(), actors)),
-                    Trigger::AcmeRequests => {
-                        tasks.spawn(refresh_on(context.requested_certificates.subscribe(), actors))
-                    }
-                    Trigger::Routes => tasks.spawn(refresh_on(context.routes.subscribe(), actors)),
-                    Trigger::VolumeTask => tasks.spawn(refresh_on(context.volumes.task_ended.subscribe(), actors)),
-                    Trigger::Liveness => tasks.spawn(refresh_on(context.liveness.live(), actors)),
-                };
-            }
-        }
-        self.actors.extend(actors::start_health(&parts, self.kubelet.as_ref()));
-        tasks.spawn(crate::health::monitor::expect_members(context.clone()));
-        tasks.spawn(history::record_events(context.clone()));
-        tasks.spawn(metrics::count(context.clone(), context.liveness.live()));
-        if let Some(hooks) = self.context.config.chaos_hooks.clone() {
-            tasks.spawn(chaos::follow_clock(hooks));
-        }
-    }
-
-    fn serve(&self) {
-        let Context { endpoint, raft, peers, .. } = &*self.context;
-        let (serving, members) = (self.context.clone(), peers.clone());
-        let local = move || serving.api.borrow().as_ref().map(|serving| serving.server.client());
-        let name_of = move |id| members.load().get(id).map(|peer| peer.name.clone());
-        let api_server = api_client::Server::new(Arc::new(local), Arc::new(name_of));
-        let context = self.context.clone();
-        let membership_feed = crate::membership::feed_server::MembershipFeed::default();
-        self.tasks.lock().spawn(membership_feed.clone().follow(context.clone()));
-        let rpc = Rpc { context, membership_feed, api: api_server, raft: raft.rpc_service() };
-        endpoint.serve(Protocol::Raft, raft.raft_service());
-        endpoint.serve(Protocol::Rpc, Arc::new(rpc));
-        endpoint.serve(Protocol::Pipe, PipeServer::new(Arc::new(api::PipeAcceptor(self.context.clone()))));
-
-        let forwarding = self.context.clone();
-        let pipe = PipeListener::new(Arc::new(endpoint.clone()), move || forwarding.nearest_voters());
-        self.port.serve(&self.context, pipe);
-    }
-
-    /// Returns the node's shared state.
-    pub fn context(&self) -> &Arc<Context> {
-        &self.context
-    }
-
     /// Waits until this node, as the leader, has created the cluster's default objects and can serve the API.
     pub async fn bootstrapped_api(&self) -> apiserver::ApiServer {
-        let serving =
-            self.context.api.subscribe().wait_for(Option::is_some).await.ok().and_then(|serving| serving.clone());
-        // The context keeps the sender alive.
+        let mut api = self.api.subscribe();
+        let serving = api.wait_for(Option::is_some).await.ok().and_then(|serving| serving.clone());
+        // This node keeps the sender alive.
         let Some(serving) = serving else { return std::future::pending().await };
+
         serving.bootstrapped.cancelled().await;
         serving.server.ready().await;
         serving.server
@@ -194,20 +221,17 @@ impl Node {
 
     /// Subscribes to the set of reachable members.
     pub fn live(&self) -> watch::Receiver<std::collections::BTreeSet<net_cluster::NodeId>> {
-        self.context.liveness.live()
+        self.members.liveness.live()
     }
 
-    /// Returns the status of every actor.
+    /// Returns the status of every actor of the control process.
     pub async fn observe(&self) -> Vec<Observation> {
-        let actors = futures::future::join_all(self.actors.iter().map(Handle::observe));
-        let controllers = futures::future::join_all(self.controllers.hosts().map(Handle::observe));
-        let (actors, controllers) = tokio::join!(actors, controllers);
-        actors.into_iter().chain(controllers).flatten().collect()
+        self.tree.observe().await
     }
 
     /// Waits until Raft stops unexpectedly on this node.
     pub async fn broken(&self) -> consensus::FatalError {
-        self.context.raft.broken().await
+        self.store.raft.broken().await
     }
 
     /// Runs one [`drain::pass`]. Repeat it until no pods are left.
@@ -216,7 +240,7 @@ impl Node {
     /// See [`drain::DrainError`].
     pub async fn drain(&self, options: drain::Options) -> Result<drain::Pass, drain::DrainError> {
         match &self.kubelet {
-            Some(kubelet) => drain::pass(&kubelet.context.api, &self.context.name, options).await,
+            Some(kubelet) => drain::pass(&kubelet.context.api, &self.local.name, options).await,
             None => Ok(drain::Pass::default()),
         }
     }
@@ -227,7 +251,7 @@ impl Node {
     /// See [`drain::DrainError`].
     pub async fn cordon(&self, options: drain::Options) -> Result<(), drain::DrainError> {
         match &self.kubelet {
-            Some(kubelet) => drain::prepare(&kubelet.context.api, &self.context.name, options).await.map(drop),
+            Some(kubelet) => drain::prepare(&kubelet.context.api, &self.local.name, options).await.map(drop),
             None => Ok(()),
         }
     }
@@ -247,37 +271,26 @@ impl Node {
     }
 
     /// Shuts down gracefully. First the data plane takes over new clients, another voter takes over leadership, and
-    /// in-flight requests finish. Then the remaining parts stop in reverse order, and peer connections are closed.
+    /// in-flight requests finish. Then the actors and the store stop, and peer connections are closed.
     pub async fn stop(&self) {
-        self.port.leave().await;
-        self.context.raft.hand_over().await;
-        let serving = self.context.api.borrow().clone();
-        if let Some(serving) = serving {
+        self.tree.stop_branch(tree::API_PORT).await;
+        self.port.leave();
+        self.store.raft.hand_over().await;
+        if let Some(serving) = self.api.get() {
             serving.drain().await;
         }
+
         if let Some(kubelet) = &self.kubelet {
             kubelet.stop().await;
         }
-        for actor in &self.actors {
-            actor.stop().await;
+        self.tree.stop_all(ActorKind::Reconciler).await;
+        self.tree.stop_all(ActorKind::Service).await;
+        self.api_sender.send_replace(None);
+
+        if let Err(error) = self.store_lifecycle.request(Close).await {
+            warn!(%error, "failed to close the store");
         }
-        for controller in self.controllers.hosts() {
-            controller.stop().await;
-        }
-        let mut tasks = std::mem::take(&mut *self.tasks.lock());
-        tasks.shutdown().await;
-        self.context.api.send_replace(None);
-        self.context.raft.shutdown().await;
-        self.context.endpoint.close().await;
+        self.tree.stop_all(ActorKind::Responder).await;
+        self.endpoint.close().await;
     }
-}
-
-fn start_gossip(context: &Arc<Context>, tasks: &mut JoinSet<()>) -> Result<(), StartError> {
-    tasks.spawn(crate::membership::gossip::run(context.clone()));
-
-    let known = context.data_dir.membership()?.ok_or(StartError::NoCluster)?;
-    let (handler, responder) = LegacyGossip::new(&known.cluster, context.endpoint.clone(), context.peers.clone());
-    context.endpoint.serve(Protocol::Gossip, Arc::new(handler));
-    tasks.spawn_on(responder, &urgent());
-    Ok(())
 }

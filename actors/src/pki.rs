@@ -9,3 +9,14 @@ pub mod revocation;
 pub mod rotation;
 pub mod secrets;
 pub(crate) mod token_secrets;
+
+/// What this node lacks for acting as a voter. A member that gets this error can try another one.
+#[derive(Debug, thiserror::Error)]
+enum Unavailable {
+    #[error("this node does not hold the cluster key")]
+    ClusterKey,
+    #[error("this node has no cluster record")]
+    ClusterRecord,
+    #[error("the API server is not running yet")]
+    ApiServer,
+}

@@ -12,10 +12,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
-use tokio::task::JoinSet;
 use tracing::{debug, info};
 
-use crate::context::Context;
+use crate::controllers::term_task::TermTask;
+use crate::handles::counters::Counts;
+use crate::handles::{LocalApi, LocalNode, Store};
 
 mod claims;
 mod client;
@@ -38,43 +39,45 @@ const PERIOD: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Returns the supervision settings for [`Scheduler`].
-pub fn rules() -> Rules<()> {
+pub(crate) fn rules() -> Rules<()> {
     Rules { name: "scheduler", deadline: Duration::from_secs(10), resync: Some((PERIOD, vec![()])) }
 }
 
-/// The actor that runs the scheduling loop while this node is the leader.
-pub struct Scheduler {
-    context: Arc<Context>,
-    /// The current Raft term and its scheduling task.
-    running: Mutex<Option<(u64, JoinSet<()>)>>,
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) store: Store,
+    pub(crate) api: LocalApi,
+    pub(crate) counts: Arc<Counts>,
 }
 
-impl std::fmt::Debug for Scheduler {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Scheduler")
-    }
+/// The actor that runs the scheduling loop while this node is the leader.
+pub(crate) struct Scheduler {
+    handles: Handles,
+    task: Mutex<Option<TermTask>>,
 }
 
 impl Scheduler {
-    /// Creates the actor.
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context, running: Mutex::default() }
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, task: Mutex::default() }
     }
 
     fn refresh(&self) {
-        let mut running = self.running.lock();
-        let is_enabled = !self.context.config.disabled_controllers.contains(&"scheduler");
-        let Some(term) = self.context.leading().filter(|_| is_enabled) else {
-            *running = None;
+        if self.handles.node.config.disabled_controllers.contains(&"scheduler") {
+            return;
+        }
+
+        let mut task = self.task.lock();
+        let Some(term) = self.handles.store.leading() else {
+            *task = None;
             return;
         };
-        let runs = running.as_mut().is_some_and(|(of, task)| *of == term && task.try_join_next().is_none());
-        if !runs {
-            info!(term, "starting the scheduler on this node");
-            let mut task = JoinSet::new();
-            task.spawn_on(schedule(self.context.clone(), term), &crate::context::threads::bulk());
-            *running = Some((term, task));
+        if task.as_mut().is_some_and(|task| task.is_running_in(term)) {
+            return;
         }
+
+        info!(term, "starting the scheduler on this node");
+        *task = Some(TermTask::spawn(term, schedule(self.handles.clone(), term)));
     }
 }
 
@@ -88,11 +91,13 @@ impl Work for Scheduler {
 }
 
 /// Runs the scheduling loop, restarting it from a full list after each failure.
-async fn schedule(context: Arc<Context>, term: u64) {
+async fn schedule(handles: Handles, term: u64) {
+    let Handles { node, store, api, counts } = handles;
+    let client = SchedulerClient::new(store.clone(), api, &node.name, term);
+
     let mut last_error = String::new();
-    let client = SchedulerClient::new(context, term);
     loop {
-        let Err(error) = Round::run(client.clone()).await;
+        let Err(error) = Round::run(&store, client.clone(), counts.clone()).await;
         if last_error != error.to_string() {
             last_error = error.to_string();
             debug!(%error, "scheduling failed; retrying in {PAUSE:?}");

@@ -20,9 +20,8 @@ use supervisor::Error;
 use tokio::net::TcpListener;
 use tracing::{debug, info};
 
-use crate::context::Context;
-use crate::context::feed::Feed;
-use crate::pki::certificate;
+use crate::handles::feed::Feed;
+use crate::pki::certificate::Certificates;
 
 /// Delay before requesting a certificate from a voter again.
 const CERTIFICATE_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -44,20 +43,24 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 /// Serves connections within `share` and renews the certificate, until the future is dropped.
 pub(crate) async fn serve<H: Handler>(
     name: &str,
-    context: Arc<Context>,
+    certificates: Certificates,
     handler: Arc<H>,
     listener: TcpListener,
     share: Share,
 ) {
+    let members = &certificates.members;
+
     // The certificate is signed by the current CA and names the addresses in the member's record.
     let inputs = |feed: &Option<Arc<Feed>>| {
         let feed = feed.as_ref()?;
-        Some((feed.authorities, feed.member(context.id())?.addresses.clone()))
+        Some((feed.authorities, feed.member(members.local_id)?.addresses.clone()))
     };
-    let mut feed = context.feed.subscribe();
+    let mut feed = members.feed.subscribe();
     let mut signed_for = inputs(&feed.borrow());
-    let first = wait_for_tls_config(&context).await;
+
+    let first = wait_for_tls_config(&certificates).await;
     info!(listen = listener.local_addr().ok().map(tracing::field::display), "the {name} is listening");
+
     let mut validity = first.validity;
     let acceptor = Acceptor::new(handler, first.config, TIMEOUTS, share);
     let renewing = async {
@@ -68,11 +71,12 @@ pub(crate) async fn serve<H: Handler>(
             }
 
             signed_for = inputs(&feed.borrow());
-            let renewed = wait_for_tls_config(&context).await;
+            let renewed = wait_for_tls_config(&certificates).await;
             validity = renewed.validity;
             acceptor.set_tls(renewed.config);
         }
     };
+
     tokio::select! {
         () = acceptor.accept(listener) => {}
         () = renewing => {}
@@ -97,9 +101,9 @@ async fn wait_until_due(validity: Range<i64>) {
 }
 
 /// Retries until a voter signs a certificate. Without a quorum no client could be authorized anyway.
-async fn wait_for_tls_config(context: &Context) -> ServingTls {
+async fn wait_for_tls_config(certificates: &Certificates) -> ServingTls {
     loop {
-        match tls_config(context).await {
+        match tls_config(certificates).await {
             Ok(config) => return config,
             Err(error) => debug!(%error, "no serving certificate yet"),
         }
@@ -107,8 +111,8 @@ async fn wait_for_tls_config(context: &Context) -> ServingTls {
     }
 }
 
-async fn tls_config(context: &Context) -> Result<ServingTls, Error> {
-    let (chain, key) = certificate::kubelet(context).await?;
+async fn tls_config(certificates: &Certificates) -> Result<ServingTls, Error> {
+    let (chain, key) = certificates.kubelet().await?;
     let validity = chain.first().and_then(|leaf| net_cluster::key::certificate_validity(leaf));
     let validity = validity.ok_or("the voter sent a malformed certificate")?;
 

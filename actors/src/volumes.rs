@@ -12,32 +12,35 @@ pub mod recovery;
 pub mod requests;
 mod s3;
 mod snapshots;
+mod span;
 mod survey;
 mod wire;
-
-use std::sync::Arc;
 
 use net_cluster::calls::{BACKUP_STORE, EVACUATE, GRANT, RECEIVE_VOLUME, VOLUME_TASK};
 use net_cluster::{Channel, Method, NodeId};
 use supervisor::Error;
 
-use crate::context::Context;
+pub use self::inventory::InventoryReader;
+pub(crate) use self::node::TaskRunner;
+pub use self::requests::evacuation::Evacuator;
+pub use self::survey::SurveyClient;
 
 /// The methods that [`serve`] handles.
 pub(crate) const METHODS: [Method; 5] = [BACKUP_STORE, RECEIVE_VOLUME, EVACUATE, VOLUME_TASK, GRANT];
 
 /// Handles a member's call.
 pub(crate) async fn serve(
-    context: Arc<Context>,
+    runner: &TaskRunner,
+    evacuator: &Evacuator,
     caller: NodeId,
     method: Method,
     channel: Channel,
 ) -> Result<(), Error> {
     match method {
-        BACKUP_STORE => node::peer_store::serve(&context, caller, channel).await,
-        RECEIVE_VOLUME => node::transfer::serve(context, caller, channel).await,
-        EVACUATE => requests::evacuation::serve(&context, caller, channel).await,
-        VOLUME_TASK => node::serve_task(context, channel).await,
-        _ => node::serve_grant(&context, channel).await,
+        BACKUP_STORE => node::peer_store::serve(&runner.node, &runner.volumes, caller, channel).await,
+        RECEIVE_VOLUME => node::transfer::serve(runner, caller, channel).await,
+        EVACUATE => evacuator.serve(caller, channel).await,
+        VOLUME_TASK => runner.serve_task(channel).await,
+        _ => runner.serve_grant(channel).await,
     }
 }

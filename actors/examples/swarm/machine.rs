@@ -11,7 +11,7 @@ use actors::dataplane::build;
 use anyhow::Result;
 use container_runtime::{ImageConfig, MemoryRuntime};
 use futures::future::BoxFuture;
-use kubelet::network::Network;
+use kubelet::network::{Network, NetworkError};
 use net_pod::Attachment;
 use net_pod::dataplane::socket::{DataplaneListener, Server};
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ const IMAGE: &str = "swarm:1";
 pub(crate) fn simulated(number: usize) -> Machine {
     let runtime = MemoryRuntime::default();
     runtime.add_image(IMAGE, ImageConfig { command: vec!["run".into()], ..ImageConfig::default() });
-    let network = Addresses { node: number as u32, changed: watch::Sender::default(), given: Mutex::default() };
+    let network = Addresses { node: number as u32, changed: watch::Sender::default(), assigned: Mutex::default() };
     Machine { runtime: Arc::new(runtime), network: Arc::new(network) }
 }
 
@@ -32,33 +32,42 @@ pub(crate) fn simulated(number: usize) -> Machine {
 struct Addresses {
     node: u32,
     changed: watch::Sender<u64>,
-    given: Mutex<(u8, BTreeMap<String, Attachment>)>,
+    assigned: Mutex<Assigned>,
+}
+
+#[derive(Default)]
+struct Assigned {
+    /// The last byte of the newest address.
+    last_host: u8,
+    by_pod: BTreeMap<String, Attachment>,
 }
 
 impl Network for Addresses {
-    fn attach<'a>(&'a self, uid: &'a str, _: Option<&'a Path>) -> BoxFuture<'a, Result<Attachment, String>> {
-        let mut given = self.given.lock();
-        let (last, attached) = &mut *given;
-        let attachment = attached.entry(uid.to_owned()).or_insert_with(|| {
-            *last = last.wrapping_add(1);
+    fn attach<'a>(&'a self, uid: &'a str, _: Option<&'a Path>) -> BoxFuture<'a, Result<Attachment, NetworkError>> {
+        let mut assigned = self.assigned.lock();
+        let Assigned { last_host, by_pod } = &mut *assigned;
+        let attachment = by_pod.entry(uid.to_owned()).or_insert_with(|| {
+            *last_host = last_host.wrapping_add(1);
             // 10.64.0.0/10: a /24 for each of 16,384 nodes.
-            let address = Ipv4Addr::from((10 << 24 | 64 << 16) + (self.node << 8) + u32::from(*last));
+            let node_range = Ipv4Addr::new(10, 64, 0, 0).to_bits() + (self.node << 8);
+            let address = Ipv4Addr::from(node_range + u32::from(*last_host));
             Attachment { netns: format!("/run/netns/{uid}").into(), addresses: vec![address.into()] }
         });
         let attachment = attachment.clone();
-        drop(given);
+        drop(assigned);
+
         self.changed.send_modify(|count| *count += 1);
         Box::pin(async move { Ok(attachment) })
     }
 
-    fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {
-        self.given.lock().1.remove(uid);
+    fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), NetworkError>> {
+        self.assigned.lock().by_pod.remove(uid);
         self.changed.send_modify(|count| *count += 1);
         Box::pin(async { Ok(()) })
     }
 
     fn attached(&self) -> Vec<(String, Attachment)> {
-        self.given.lock().1.iter().map(|(uid, attachment)| (uid.clone(), attachment.clone())).collect()
+        self.assigned.lock().by_pod.iter().map(|(uid, attachment)| (uid.clone(), attachment.clone())).collect()
     }
 
     fn changes(&self) -> watch::Receiver<u64> {
@@ -79,6 +88,6 @@ pub(crate) fn data_plane(state_dir: &Path) -> Result<()> {
 
 async fn listen(server: Server) {
     // Keep the sending half, because dropping it would close the connection.
-    let Ok((mut orders, _reports)) = server.handshake(build()).await else { return };
-    while let Ok(Some(_)) = orders.next().await {}
+    let Ok((mut commands, _reports)) = server.handshake(build()).await else { return };
+    while let Ok(Some(_)) = commands.next().await {}
 }

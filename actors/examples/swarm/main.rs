@@ -54,9 +54,11 @@ fn main() -> Result<()> {
         .with_env_filter(std::env::var("SWARM_LOG").unwrap_or_else(|_| "error".into()))
         .with_writer(std::io::stderr)
         .init();
+
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [address, token, dir, first] = &arguments[..] else { bail!("usage: swarm ADDRESS TOKEN FOLDER FIRST") };
     let first: usize = first.parse().context("FIRST is not a number")?;
+
     // An already installed provider can only be the same one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = Arc::new(Runtime::new()?);
@@ -66,13 +68,15 @@ fn main() -> Result<()> {
         token: token.clone(),
         dir: dir.into(),
     });
+
     let mut nodes = Vec::new();
     for line in std::io::stdin().lock().lines() {
         let target: usize = line?.trim().parse().context("expected a number of nodes")?;
         let began = Instant::now();
         while nodes.len() < target {
-            let next = first + nodes.len()..first + target.min(nodes.len() + JOIN_BATCH);
-            nodes.extend(runtime.block_on(swarm.join(next))?);
+            let batch_end = target.min(nodes.len() + JOIN_BATCH);
+            let numbers = first + nodes.len()..first + batch_end;
+            nodes.extend(runtime.block_on(swarm.join(numbers))?);
         }
         println!("{}", report(&nodes, began));
     }
@@ -94,16 +98,17 @@ impl Swarm {
         let config = config(&self.dir, number);
         std::fs::create_dir_all(&config.state_dir)?;
         machine::data_plane(&config.state_dir)?;
+
         for _ in 1..STARTS {
-            match self.enter(config.clone()).await {
+            match self.try_start(config.clone()).await {
                 Ok(node) => return Ok(node),
                 Err(error) => eprintln!("node {number} starts again: {error}"),
             }
         }
-        self.enter(config).await
+        self.try_start(config).await
     }
 
-    async fn enter(&self, config: Config) -> Result<Node> {
+    async fn try_start(&self, config: Config) -> Result<Node> {
         let token: Token = self.token.parse()?;
         let mode = StartMode::Join { addresses: vec![self.address], token, replace: false };
         Ok(Node::start(&self.system, config, mode).await?)
@@ -116,6 +121,7 @@ fn config(dir: &Path, number: usize) -> Config {
     let ip = Ipv4Addr::new(127, 66, high, low);
     let node_dir = dir.join(number.to_string());
     let at = |port: u16| SocketAddr::from((ip, port));
+
     Config {
         name: format!("w{number}"),
         data_dir: node_dir.join("data"),
@@ -136,17 +142,19 @@ fn config(dir: &Path, number: usize) -> Config {
 /// Reports how long the nodes took to join and their traffic since they started.
 fn report(nodes: &[Node], began: Instant) -> api_json::Value {
     let mut bytes: BTreeMap<String, u64> = BTreeMap::new();
-    for (protocol, count) in nodes.iter().flat_map(|node| node.context().endpoint.traffic()) {
+    for (protocol, count) in nodes.iter().flat_map(|node| node.endpoint.traffic()) {
         *bytes.entry(format!("{protocol:?}").to_lowercase()).or_default() += count;
     }
+
     let reachable: Vec<usize> = nodes.iter().map(|node| node.live().borrow().len()).collect();
-    let known: Vec<usize> = nodes.iter().map(|node| node.context().peers.load().iter().count()).collect();
+    let peer_counts: Vec<usize> = nodes.iter().map(|node| node.members.peers.load().iter().count()).collect();
+
     api_json::json!({
         "nodes": nodes.len(),
         "seconds": began.elapsed().as_secs_f64(),
         "bytes": bytes,
         // The minimum over all nodes.
         "heard": reachable.iter().min(),
-        "known": known.iter().min(),
+        "known": peer_counts.iter().min(),
     })
 }

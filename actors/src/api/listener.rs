@@ -16,22 +16,21 @@ use std::time::Duration;
 use apiserver::ApiServer;
 use apiserver::http::handshake::Remote;
 use connection_budget::{Budget, Cost, Permit, Share, Source};
-use membership::reachability::Layout;
-use net_cluster::NodeId;
 use net_cluster::pipe::PipeListener;
 use net_cluster::socket::tcp::limit_segment_size;
+use net_cluster::{Endpoint, NodeId};
 use net_pod::dataplane::{Handover, HandoverMessage};
 use net_pod::pod::overlay_address;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use crate::boot::{StartError, listen};
 use crate::config::Config;
-use crate::context::Context;
+use crate::handles::network::api_addresses;
+use crate::handles::{LocalApi, LocalNode, Members};
 
 /// Delay after a failed `accept`, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -66,31 +65,17 @@ pub(crate) struct ApiPort {
     handover: watch::Sender<Option<Arc<Handover>>>,
     /// Whether this node's API server is ready.
     ready: watch::Sender<bool>,
-    tasks: Mutex<JoinSet<()>>,
 }
 
 impl ApiPort {
     /// Takes the socket back from the data plane that holds it, or binds the configured address.
     pub(crate) async fn open(config: &Config) -> Result<Self, StartError> {
-        let found = match config.pods {
-            true => Handover::connect(&config.state_dir).await.unwrap_or_else(|error| {
-                warn!(%error, "failed to query the data plane for the API socket");
-                None
-            }),
-            false => None,
-        };
-        let (handover, inherited) =
-            found.map_or((None, None), |(handover, inherited)| (Some(Arc::new(handover)), inherited));
-        let socket = match (inherited.and_then(|inherited| reopen(inherited, config.api_listen)), &handover) {
-            (Some(socket), _) => socket,
-            (None, Some(handover)) => {
-                // The old socket may use the same port on another address.
-                if let Err(error) = handover.close().await {
-                    warn!(%error, "the data plane failed to close the previous API socket");
-                }
-                listen(config.api_listen)?
+        let (socket, handover) = match connect_to_dataplane(config).await {
+            Some((handover, inherited)) => {
+                let socket = take_back(&handover, inherited, config.api_listen).await?;
+                (socket, Some(Arc::new(handover)))
             }
-            (None, None) => listen(config.api_listen)?,
+            None => (listen(config.api_listen)?, None),
         };
 
         // On a LAN, pods and relays reach this port directly, without the overlay's path MTU discovery.
@@ -100,25 +85,15 @@ impl ApiPort {
             warn!(%error, "failed to limit the API port's TCP segment size");
         }
 
-        let (socket, handover) = (Mutex::new(Some(Arc::new(socket))), watch::Sender::new(handover));
-        Ok(Self { socket, handover, ready: watch::Sender::default(), tasks: Mutex::default() })
+        Ok(Self {
+            socket: Mutex::new(Some(Arc::new(socket))),
+            handover: watch::Sender::new(handover),
+            ready: watch::Sender::default(),
+        })
     }
 
-    /// Serves clients until [`ApiPort::leave`].
-    pub(crate) fn serve(self: &Arc<Self>, context: &Arc<Context>, pipe: Arc<PipeListener>) {
-        let Some(socket) = self.socket.lock().clone() else { return };
-        let mut tasks = self.tasks.lock();
-        tasks.spawn(self.clone().track_readiness(context.clone()));
-        if context.config.pods {
-            tasks.spawn(self.clone().share(context.clone(), socket.clone()));
-        }
-        tasks.spawn(self.clone().accept(context.clone(), socket, pipe));
-    }
-
-    /// Stops accepting connections. The data plane takes over if it holds the socket.
-    pub(crate) async fn leave(&self) {
-        let mut tasks = std::mem::take(&mut *self.tasks.lock());
-        tasks.shutdown().await;
+    /// Drops this process's copy of the socket. The data plane takes over if it has one. Stop the port's actors first.
+    pub(crate) fn leave(&self) {
         self.socket.lock().take();
         self.handover.send_replace(None);
     }
@@ -132,44 +107,99 @@ impl ApiPort {
             debug!(%error, "the data plane has already exited");
         }
     }
+}
 
-    /// Tracks whether this node's API server is ready.
-    async fn track_readiness(self: Arc<Self>, context: Arc<Context>) {
-        let mut api = context.api.subscribe();
+/// Returns the connection to a running data plane, with the API socket if it holds one.
+async fn connect_to_dataplane(config: &Config) -> Option<(Handover, Option<OwnedFd>)> {
+    if !config.pods {
+        return None;
+    }
+
+    Handover::connect(&config.state_dir).await.unwrap_or_else(|error| {
+        warn!(%error, "failed to query the data plane for the API socket");
+        None
+    })
+}
+
+/// Returns the inherited socket if it listens on `address`, and binds a new one otherwise.
+async fn take_back(
+    handover: &Handover,
+    inherited: Option<OwnedFd>,
+    address: SocketAddr,
+) -> Result<TcpListener, StartError> {
+    if let Some(socket) = inherited.and_then(|inherited| reopen(inherited, address)) {
+        return Ok(socket);
+    }
+
+    // The old socket may use the same port on another address.
+    if let Err(error) = handover.close().await {
+        warn!(%error, "the data plane failed to close the previous API socket");
+    }
+    listen(address)
+}
+
+/// The actor that tracks whether this node's API server is ready.
+#[derive(Clone)]
+pub(crate) struct Readiness {
+    pub(crate) port: Arc<ApiPort>,
+    pub(crate) api: LocalApi,
+}
+
+impl Readiness {
+    pub(crate) async fn run(self) {
+        let mut api = self.api.subscribe();
         loop {
             let server = api.borrow_and_update().as_ref().map(|serving| serving.server.clone());
             if let Some(server) = &server {
                 let _ = timeout(READY_TIMEOUT, ApiServer::ready(server)).await; // After the timeout it serves what it can.
             }
-            self.ready.send_replace(server.is_some());
+            self.port.ready.send_replace(server.is_some());
+
             if api.changed().await.is_err() {
                 return;
             }
         }
     }
+}
 
-    /// Shares the socket with the current data plane and with each successor.
-    async fn share(self: Arc<Self>, context: Arc<Context>, socket: Arc<TcpListener>) {
-        // Connections relayed by one data plane, to be passed to the next.
-        let mut held = Vec::new();
+/// The actor that shares the socket with the current data plane and with each successor.
+#[derive(Clone)]
+pub(crate) struct Sharer {
+    pub(crate) port: Arc<ApiPort>,
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) dataplane_started: Arc<Notify>,
+}
+
+/// The sockets of each connection that one data plane has relayed, to be passed to the next.
+type HeldConnections = Vec<Vec<OwnedFd>>;
+
+/// Tells the data plane whether to relay clients, and where to.
+#[derive(PartialEq)]
+struct RelaySettings {
+    voters: Vec<SocketAddr>,
+    is_local_server_ready: bool,
+}
+
+impl Sharer {
+    pub(crate) async fn run(self) {
+        let Some(socket) = self.port.socket.lock().clone() else { return };
+        let mut held = HeldConnections::new();
+
         loop {
-            let handover = self.handover.borrow().clone();
+            let handover = self.port.handover.borrow().clone();
             if let Some(handover) = handover {
-                if let Err(error) = self.sync_dataplane(&context, &handover, &socket, &mut held).await {
+                if let Err(error) = self.sync_dataplane(&handover, &socket, &mut held).await {
                     debug!(%error, "the data plane no longer holds the API socket");
-                    // Read the connections that it handed over before it exited. Dropping them would disconnect their
-                    // clients.
-                    while let Ok(Ok(Some((note, sockets)))) = timeout(DRAIN_TIMEOUT, handover.next()).await {
-                        if note == HandoverMessage::Relay && held.len() < HELD_LIMIT {
-                            held.push(sockets);
-                        }
-                    }
+                    receive_remaining(&handover, &mut held).await;
                 }
-                self.handover.send_replace(None);
+                self.port.handover.send_replace(None);
             }
-            let _ = timeout(PERIOD, context.dataplane.notified()).await;
-            match Handover::connect(&context.config.state_dir).await {
-                Ok(Some((handover, _))) => drop(self.handover.send_replace(Some(Arc::new(handover)))),
+
+            let _ = timeout(PERIOD, self.dataplane_started.notified()).await;
+            match Handover::connect(&self.node.config.state_dir).await {
+                Ok(Some((handover, _))) => drop(self.port.handover.send_replace(Some(Arc::new(handover)))),
                 Ok(None) => {}
                 Err(error) => debug!(%error, "failed to connect to the data plane to share the API socket"),
             }
@@ -179,34 +209,34 @@ impl ApiPort {
     /// Sends voter addresses and readiness to one data plane until it disconnects.
     async fn sync_dataplane(
         &self,
-        context: &Context,
         handover: &Handover,
         socket: &TcpListener,
-        held: &mut Vec<Vec<OwnedFd>>,
+        held: &mut HeldConnections,
     ) -> io::Result<()> {
-        let (mut ready, mut feed, mut live) =
-            (self.ready.subscribe(), context.feed.subscribe(), context.liveness.live());
+        let mut ready = self.port.ready.subscribe();
+        let mut feed = self.members.feed.subscribe();
+        let mut live = self.members.liveness.live();
         let mut last_sent = None;
+
         loop {
             // Ordering the voters reads the liveness again. Holding the borrow would deadlock with an update.
             let reachable = live.borrow_and_update().clone();
-            let voters = voters(context, &reachable);
+            let voters = voter_addresses(&self.members, &self.endpoint, &reachable);
             feed.mark_unchanged();
-            let now = (voters, *ready.borrow_and_update());
-            if last_sent.as_ref() != Some(&now) {
-                handover.send(HandoverMessage::Voters(now.0.clone()), &[]).await?;
-                handover.send(HandoverMessage::Accepts(now.1), &[]).await?;
+
+            let settings = RelaySettings { voters, is_local_server_ready: *ready.borrow_and_update() };
+            if last_sent.as_ref() != Some(&settings) {
+                handover.send(HandoverMessage::Voters(settings.voters.clone()), &[]).await?;
+                handover.send(HandoverMessage::Accepts(settings.is_local_server_ready), &[]).await?;
             }
+
             // Send the socket only after the data plane knows what to do with it.
-            if last_sent.replace(now).is_none() {
+            if last_sent.is_none() {
                 handover.send(HandoverMessage::Keep, &[socket]).await?;
-                // A connection that this data plane does not take is held for the next one.
-                while let Some(sockets) = held.last() {
-                    let sockets: Vec<_> = sockets.iter().map(|socket| socket as _).collect();
-                    handover.send(HandoverMessage::Relay, &sockets).await?;
-                    held.pop();
-                }
+                send_held(handover, held).await?;
             }
+            last_sent = Some(settings);
+
             tokio::select! {
                 received = handover.next() => match received? {
                     Some((HandoverMessage::Relay, sockets)) if held.len() < HELD_LIMIT => held.push(sockets),
@@ -219,19 +249,61 @@ impl ApiPort {
             }
         }
     }
+}
 
-    /// Passes each client connection to the local API server, or relays it to a voter.
-    async fn accept(self: Arc<Self>, context: Arc<Context>, socket: Arc<TcpListener>, pipe: Arc<PipeListener>) {
+/// Passes connections to a data plane. Those that it does not take stay held for the next one.
+async fn send_held(handover: &Handover, held: &mut HeldConnections) -> io::Result<()> {
+    while let Some(sockets) = held.last() {
+        let sockets: Vec<_> = sockets.iter().map(|socket| socket as _).collect();
+        handover.send(HandoverMessage::Relay, &sockets).await?;
+        held.pop();
+    }
+    Ok(())
+}
+
+/// Reads the connections that a data plane handed over before it exited. Dropping them would disconnect their clients.
+async fn receive_remaining(handover: &Handover, held: &mut HeldConnections) {
+    while let Ok(Ok(Some((message, sockets)))) = timeout(DRAIN_TIMEOUT, handover.next()).await {
+        if message == HandoverMessage::Relay && held.len() < HELD_LIMIT {
+            held.push(sockets);
+        }
+    }
+}
+
+/// The actor that passes each client connection to the local API server, or relays it to a voter.
+#[derive(Clone)]
+pub(crate) struct Acceptor {
+    pub(crate) port: Arc<ApiPort>,
+    pub(crate) api: LocalApi,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+}
+
+impl Acceptor {
+    fn pipe_to_voters(&self) -> Arc<PipeListener> {
+        let Self { members, endpoint, .. } = self.clone();
+        PipeListener::new(Arc::new(endpoint.clone()), move || members.nearest_voters(&endpoint))
+    }
+
+    fn has_other_voter(&self) -> bool {
+        !voter_addresses(&self.members, &self.endpoint, &BTreeSet::new()).is_empty()
+    }
+
+    pub(crate) async fn run(self) {
+        let Some(socket) = self.port.socket.lock().clone() else { return };
+        let pipe = self.pipe_to_voters();
         let pipes = Budget::new(PIPE_SHARE);
-        let mut ready = self.ready.subscribe();
-        let mut handover = self.handover.subscribe();
+        let mut ready = self.port.ready.subscribe();
+        let mut handover = self.port.handover.subscribe();
+
         loop {
-            let here = *ready.borrow_and_update();
+            let is_ready = *ready.borrow_and_update();
+            let has_dataplane = handover.borrow_and_update().is_some();
             // With no data plane and no voter to relay to, clients wait until the local server is ready.
-            let here =
-                here || (handover.borrow_and_update().is_none() && !voters(&context, &BTreeSet::new()).is_empty());
+            let should_accept = is_ready || (!has_dataplane && self.has_other_voter());
+
             let accepted = tokio::select! {
-                accepted = socket.accept(), if here => accepted,
+                accepted = socket.accept(), if should_accept => accepted,
                 _ = ready.changed() => continue,
                 _ = handover.changed() => continue,
             };
@@ -247,9 +319,8 @@ impl ApiPort {
             // Responses are small and latency-sensitive, so disable Nagle's algorithm.
             let _ = stream.set_nodelay(true);
 
-            let server = context.api.borrow().clone();
-            if let Some(running) = server {
-                let remote = classify(&context, client);
+            if let Some(running) = self.api.get() {
+                let remote = classify(&self.members, client);
                 tokio::spawn(async move { running.server.serve_stream(Box::new(stream), remote).await });
             } else {
                 tokio::spawn(relay(pipe.clone(), stream, pipes.admit(Source::of(client.ip()))));
@@ -259,8 +330,8 @@ impl ApiPort {
 }
 
 /// Returns whether a connection comes from an address that a member's data plane relays from.
-fn classify(context: &Context, client: SocketAddr) -> Remote {
-    let feed = context.feed.borrow().clone();
+fn classify(members: &Members, client: SocketAddr) -> Remote {
+    let feed = members.feed.get();
     let is_member = feed.iter().flat_map(|feed| &feed.members).any(|member| {
         let direct = member.addresses.iter().chain(&member.api_addresses).map(SocketAddr::ip);
         let overlay = member.pod_ranges.iter().filter_map(|range| overlay_address(*range));
@@ -283,17 +354,21 @@ async fn relay(pipe: Arc<PipeListener>, stream: TcpStream, permit: Permit) {
 /// Returns the inherited socket if it listens on the configured address.
 fn reopen(inherited: OwnedFd, expected: SocketAddr) -> Option<TcpListener> {
     let socket = std::net::TcpListener::from(inherited);
-    let fits = socket.local_addr().is_ok_and(|address| address == expected);
-    fits.then(|| TcpListener::from_std(socket).ok()).flatten()
+    if socket.local_addr().ok()? != expected {
+        return None;
+    }
+    TcpListener::from_std(socket).ok()
 }
 
 /// Returns the API addresses of the other reachable voters, or of all other voters if none is reachable. The
 /// nearest comes first.
-fn voters(context: &Context, live: &BTreeSet<NodeId>) -> Vec<SocketAddr> {
-    let feed = context.feed.borrow().clone();
-    let voters = context.nearest_voters().into_iter().filter_map(|id| feed.as_ref()?.member(id));
+fn voter_addresses(members: &Members, endpoint: &Endpoint, live: &BTreeSet<NodeId>) -> Vec<SocketAddr> {
+    let Some(feed) = members.feed.get() else { return Vec::new() };
+
+    let voters = members.nearest_voters(endpoint).into_iter().filter_map(|id| feed.member(id));
     let (reachable, unreachable): (Vec<_>, Vec<_>) = voters.partition(|voter| live.contains(&voter.id));
     let voters = if reachable.is_empty() { unreachable } else { reachable };
-    let layout = feed.as_ref().map_or(Layout::Flat, |feed| feed.layout());
-    voters.into_iter().flat_map(|voter| crate::context::network::api_addresses(voter, layout)).collect()
+
+    let layout = feed.layout();
+    voters.into_iter().flat_map(|voter| api_addresses(voter, layout)).collect()
 }

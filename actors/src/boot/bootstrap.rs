@@ -1,22 +1,21 @@
 //! Bootstraps a single-node cluster.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use membership::token::DEFAULT_TTL_SECONDS;
 use membership::{Cluster, Member, Role, features, keys, member};
 use net_cluster::ca::Profile;
 use net_cluster::seal::SealKey;
-use net_cluster::{Identity, PeerTable, Token};
+use net_cluster::{Identity, Token};
 use tokio::time::timeout;
 use tracing::info;
 
 use super::ranges::{self, Ranges};
-use super::{Booted, Origin, StartError, assemble, empty_dir, node_name, token_record};
+use super::{Booted, Origin, Resources, StartError, empty_dir, node_name, start_member, token_record};
 use crate::config::Config;
-use crate::context::{Context, request_id, unix_now};
 use crate::data_dir::marker::NodeMarker;
-use crate::data_dir::{CLUSTER_KEY, DataDir, MEMBERSHIP_VERSION, Membership};
+use crate::data_dir::{CLUSTER_KEY, MEMBERSHIP_VERSION, Membership};
+use crate::handles::{Store, request_id, unix_now};
 use crate::membership::join::peer;
 use crate::pki::secrets::Secrets;
 
@@ -25,27 +24,24 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bootstraps a cluster. `member.json` is written last, so after an interruption the next start bootstraps again over
 /// the leftovers.
-pub(super) async fn bootstrap(
-    config: Config,
-    data_dir: DataDir,
-    identity: Arc<Identity>,
-    socket: std::net::UdpSocket,
-) -> Result<Booted, StartError> {
-    let name = node_name(&config)?;
+pub(super) async fn bootstrap(resources: Resources<'_>) -> Result<(Booted, Origin), StartError> {
+    let Resources { config, data_dir, identity, .. } = &resources;
+    let name = node_name(config)?;
     config.check_bootstrap()?;
-    let ranges = ranges::for_new_cluster(&config)?;
+    let ranges = ranges::for_new_cluster(config)?;
     info!(pods = ?ranges.pods, services = ?ranges.services, "creating a cluster with these ranges");
 
-    empty_dir::begin(&data_dir)?;
-    let cluster = cluster(&config, ranges);
+    empty_dir::begin(data_dir)?;
+    let cluster = cluster(config, ranges);
     let secrets = Secrets::create(&cluster.id, clock::system())?;
     let key = SealKey::random(&mut rand::rng());
     data_dir.save_key(CLUSTER_KEY, &key.to_bytes())?;
-    let first = first_member(&config, &identity, &cluster, &name);
+
+    let first = first_member(config, identity, &cluster, &name);
     let profile = Profile::Node { cluster: cluster.id.clone(), id: identity.id(), name: name.clone() };
     let certificate =
         secrets.node.issue_for(&profile, identity.key(), clock::system(), net_cluster::ca::CA_VALIDITY)?;
-    let known = Membership {
+    let membership = Membership {
         version: MEMBERSHIP_VERSION,
         cluster: cluster.id.clone(),
         incarnation: cluster.incarnation,
@@ -55,18 +51,20 @@ pub(super) async fn bootstrap(
         members: vec![peer(&first)],
         removed: Vec::new(),
     };
-    let peers = PeerTable::new();
-    peers.replace(known.members.clone(), &[]);
-    let context = assemble(config, data_dir, identity, socket, peers, &known, Some(key.clone())).await?;
+    let booted = start_member(resources, &membership, Some(key.clone())).await?;
+
     let token = Token::create(&secrets.node.fingerprint(), &mut rand::rng());
     let sealed = secrets.seal(&key);
-    let committed = commit_initial_state(&context, &cluster, &first, &sealed, &token);
-    let committed = timeout(BOOTSTRAP_TIMEOUT, committed).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    committed.map_err(StartError::Bootstrap)?;
-    context.data_dir.save_membership(&known)?;
-    empty_dir::end(&context.data_dir)?;
-    NodeMarker::write(&context.config.data_dir, &known);
-    Ok(Booted { context, origin: Origin::Bootstrapped(token) })
+    let commit = commit_initial_state(&booted.store, &cluster, &first, &sealed, &token);
+    match timeout(BOOTSTRAP_TIMEOUT, commit).await {
+        Ok(committed) => committed.map_err(StartError::Bootstrap)?,
+        Err(elapsed) => return Err(StartError::Bootstrap(elapsed.into())),
+    }
+
+    booted.node.data_dir.save_membership(&membership)?;
+    empty_dir::end(&booted.node.data_dir)?;
+    NodeMarker::write(&booted.node.config.data_dir, &membership);
+    Ok((booted, Origin::Bootstrapped(token)))
 }
 
 fn cluster(config: &Config, ranges: Ranges) -> Cluster {
@@ -99,16 +97,18 @@ pub(crate) fn first_member(config: &Config, identity: &Identity, cluster: &Clust
 }
 
 async fn commit_initial_state(
-    context: &Context,
+    store: &Store,
     cluster: &Cluster,
     first: &Member,
     sealed: &[(&str, Vec<u8>)],
     token: &Token,
 ) -> Result<(), supervisor::Error> {
-    context.raft.initialize().await?;
+    store.raft.initialize().await?;
+
     let mut command = membership::bootstrap(cluster, first, sealed, request_id());
     command.ops.extend([features::set_level(features::AUTOMATIC), features::report(first.id, features::NEWEST)]);
     let record = token_record(token, unix_now(), DEFAULT_TTL_SECONDS, false);
     command.ops.push(member::put(keys::token(&record.id), &record));
-    context.propose(command).await
+
+    store.propose(command).await
 }

@@ -1,12 +1,12 @@
 //! Opens the configured container runtime.
 
-use std::error::Error;
 use std::sync::Arc;
 
 use container_runtime::{ContainerRuntime, Containerd, ContainerdConfig};
 
 use super::StartError;
 use crate::config::Config;
+use crate::errors::error_chain;
 
 /// The runtime's subdirectory of the state directory.
 const STATE: &str = "containers";
@@ -20,9 +20,9 @@ pub(crate) fn open(config: &Config) -> Result<Option<Arc<dyn ContainerRuntime>>,
     if let Some(machine) = &config.machine {
         return Ok(Some(machine.runtime.clone()));
     }
-    let runtime_error = |error: &dyn Error| StartError::Runtime(chain(error));
+
     // The same binary provides the container helpers `mesh logger` and `mesh pause`.
-    let helper = std::env::current_exe().map_err(|error| runtime_error(&error))?;
+    let helper = std::env::current_exe().map_err(|error| StartError::Runtime(error_chain(&error)))?;
     let containerd = ContainerdConfig {
         socket: config.containerd.socket.clone(),
         namespace: config.containerd.namespace.clone(),
@@ -32,14 +32,7 @@ pub(crate) fn open(config: &Config) -> Result<Option<Arc<dyn ContainerRuntime>>,
         state: config.state_dir.join(STATE),
         helper,
     };
-    let containerd = Containerd::open(containerd).map_err(|error| runtime_error(&error))?;
-    Ok(Some(Arc::new(containerd)))
-}
 
-/// Formats an error with its chain of causes.
-fn chain(error: &dyn Error) -> String {
-    match error.source() {
-        Some(cause) => format!("{error}: {}", chain(cause)),
-        None => error.to_string(),
-    }
+    let containerd = Containerd::open(containerd).map_err(|error| StartError::Runtime(error_chain(&error)))?;
+    Ok(Some(Arc::new(containerd)))
 }

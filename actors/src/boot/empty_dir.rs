@@ -30,20 +30,27 @@ pub(super) fn check(data_dir: &Path, is_bootstrap: bool) -> Result<(), StartErro
     if data_dir.join(UNFINISHED).exists() {
         return Err(StartError::UnfinishedRestore(data_dir.into()));
     }
+
     // A node that joins may take over the volumes of the one that ran here before.
     let is_allowed = |name: &str| IGNORED.contains(&name) || (!is_bootstrap && is_inherited(name));
-    let found =
+    let unexpected =
         first_entry(data_dir, is_allowed).map_err(|source| DataDirError::Io { path: data_dir.into(), source })?;
-    if let Some(found) = found.filter(|_| !data_dir.join(STARTED_MARKER).exists()) {
-        return Err(StartError::NoMember { path: data_dir.into(), found });
+    if let Some(entry) = unexpected
+        && !data_dir.join(STARTED_MARKER).exists()
+    {
+        return Err(StartError::NoMember { path: data_dir.into(), found: entry });
     }
+
     // This also applies if `STARTED_MARKER` exists: a failed join says nothing about the previous node.
-    match NodeMarker::find(data_dir).filter(|_| is_bootstrap) {
-        Some((note, of)) => {
-            Err(StartError::DataMissing { path: data_dir.into(), node: of.node, cluster: of.cluster, note })
-        }
-        None => Ok(()),
+    if is_bootstrap && let Some((marker_path, marker)) = NodeMarker::find(data_dir) {
+        return Err(StartError::DataMissing {
+            path: data_dir.into(),
+            node: marker.node,
+            cluster: marker.cluster,
+            note: marker_path,
+        });
     }
+    Ok(())
 }
 
 /// Returns the alphabetically first entry of a directory that is not ignored.
@@ -52,6 +59,7 @@ pub(crate) fn first_entry(data_dir: &Path, is_ignored: impl Fn(&str) -> bool) ->
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         entries => entries?,
     };
+
     let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let names: Vec<String> = names.collect::<io::Result<_>>()?;
     Ok(names.into_iter().filter(|name| !is_ignored(name)).min())
@@ -63,11 +71,12 @@ pub(super) fn begin(data_dir: &DataDir) -> Result<(), DataDirError> {
     let marker = data_dir.path(STARTED_MARKER);
     let marked = File::create(&marker).and_then(|file| file.sync_all()).and_then(|()| sync(data_dir));
     marked.map_err(|source| DataDirError::Io { path: marker, source })?;
+
     for name in WRITTEN {
         let path = data_dir.path(name);
         // Do not follow a symlink: its target may belong to another node.
-        let dir = path.symlink_metadata().is_ok_and(|found| found.is_dir());
-        let removed = if dir { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+        let is_dir = path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
+        let removed = if is_dir { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
         match removed {
             Err(source) if source.kind() != ErrorKind::NotFound => return Err(DataDirError::Io { path, source }),
             _ => {}

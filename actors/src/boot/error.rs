@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::raft_dir::RaftDirError;
 use crate::config::ConfigError;
 use crate::data_dir::DataDirError;
 use crate::membership::duplicate::DuplicateError;
 use crate::pki::secrets::SecretsError;
+use crate::store_lifecycle::OpenError;
+use crate::store_lifecycle::raft_dir::RaftDirError;
 
 /// The reason why a node failed to start.
 #[derive(Debug, thiserror::Error)]
@@ -82,13 +83,6 @@ pub enum StartError {
          not rolled back, delete {}", .0.display()
     )]
     RolledBack(PathBuf),
-    /// The Raft log is damaged, and no other voter has a copy.
-    #[error(
-        "{0}. No other voter has a copy of the Raft log, and nothing was changed. If the cluster has a standby, run `mesh \
-         recover` there. Otherwise delete member.json in the data directory and run `mesh restore` with a backup, which keeps \
-         the volumes"
-    )]
-    OnlyLogDamaged(String),
     /// This release is too old for the cluster.
     #[error(
         "the cluster is at feature level {level} and this release supports up to {ours}: install the release \
@@ -123,12 +117,12 @@ pub enum StartError {
     /// A certificate could not be issued.
     #[error(transparent)]
     Certificate(#[from] net_cluster::ca::CaError),
-    /// Raft failed to start.
+    /// The store could not be opened.
     #[error(transparent)]
-    Raft(#[from] consensus::StartError),
-    /// The Raft log's disk failed.
+    Store(#[from] OpenError),
+    /// The store's actor panicked.
     #[error(transparent)]
-    Disk(#[from] wal::DiskError),
+    StoreActor(#[from] supervisor::MailboxError),
     /// The new cluster's initial state was not committed.
     #[error("failed to create the new cluster: {0}")]
     Bootstrap(supervisor::Error),
@@ -146,9 +140,6 @@ pub enum StartError {
         /// The connection error.
         why: String,
     },
-    /// The node has no membership record.
-    #[error("this node is not part of a cluster")]
-    NoCluster,
 }
 
 fn listen_hint(error: &std::io::Error) -> &'static str {

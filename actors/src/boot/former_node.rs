@@ -43,7 +43,13 @@ pub(crate) fn is_inherited(name: &str) -> bool {
 /// Whether the directory holds the remains of a node or of an interrupted restore.
 pub(crate) fn is_present(data_dir: &Path) -> bool {
     let has = |name: &str| data_dir.join(name).exists();
-    !has(MEMBERSHIP) && (has(UNFINISHED) || has(DISK_KEY) && !has(STARTED_MARKER))
+    if has(MEMBERSHIP) {
+        return false;
+    }
+
+    // With the marker, the key is left from a join or bootstrap that never completed.
+    let was_member = has(DISK_KEY) && !has(STARTED_MARKER);
+    was_member || has(UNFINISHED)
 }
 
 /// Moves a former node's identity, keys and Raft log into `former/N`. Does nothing in any other directory.
@@ -51,10 +57,12 @@ pub(crate) fn archive(data_dir: &Path) -> io::Result<()> {
     if !is_present(data_dir) {
         return Ok(());
     }
+
     let archive = data_dir.join(ARCHIVE);
     let mut numbered = (1_u32..).map(|number| archive.join(number.to_string()));
     let target = numbered.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
     fs::create_dir_all(&target)?;
+
     let mut names = fs::read_dir(data_dir)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
     names.retain(|name| !is_inherited(&name.to_string_lossy()));
     // The entries that `is_present` looks for go last, so that an interrupted run is continued.
@@ -62,6 +70,7 @@ pub(crate) fn archive(data_dir: &Path) -> io::Result<()> {
     for name in names {
         fs::rename(data_dir.join(&name), target.join(&name))?;
     }
+
     info!(to = %target.display(), "moved the former node's identity, keys and Raft log; volumes stay in place");
     File::open(data_dir)?.sync_all()
 }

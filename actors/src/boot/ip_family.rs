@@ -31,19 +31,27 @@ impl Evidence {
             addresses.retain(is_dialable);
         }
 
-        let deciding =
-            [self.configured, self.recorded].into_iter().chain(detected).find(|addresses| !addresses.is_empty())?;
-        deciding.iter().all(IpAddr::is_ipv6).then(|| deciding[0])
+        let mut by_precedence = [self.configured, self.recorded].into_iter().chain(detected);
+        let deciding = by_precedence.find(|addresses| !addresses.is_empty())?;
+        if deciding.iter().any(IpAddr::is_ipv4) {
+            return None;
+        }
+        deciding.first().copied()
     }
 }
 
 /// Switches the default addresses in `config` to IPv6 if the node needs that. `members` are the addresses to join
 /// through, if any.
 pub fn adapt(config: &mut Config, members: &[SocketAddr]) {
-    let configured = config.advertise.iter().copied().chain(Some(config.listen.ip()).filter(IpAddr::is_ipv4));
+    let mut configured = config.advertise.clone();
+    if config.listen.is_ipv4() {
+        configured.push(config.listen.ip());
+    }
+    configured.retain(|ip| !ip.is_unspecified());
+
     let lans = net_pod::host_networks::lans().unwrap_or_default();
     let mut evidence = Evidence {
-        configured: configured.filter(|ip| !ip.is_unspecified()).collect(),
+        configured,
         recorded: recorded(config).unwrap_or_default(),
         towards_members: members.iter().filter_map(|member| source_towards(member.ip())).collect(),
         routed: [true, false].into_iter().filter_map(default_route_address).collect(),
@@ -71,10 +79,10 @@ pub fn adapt(config: &mut Config, members: &[SocketAddr]) {
 /// An unreadable file is reported later, when the data directory is opened.
 fn recorded(config: &Config) -> Option<Vec<IpAddr>> {
     let bytes = std::fs::read(config.data_dir.join(MEMBERSHIP)).ok()?;
-    let known: Membership = serde_json::from_slice(&bytes).ok()?;
+    let membership: Membership = serde_json::from_slice(&bytes).ok()?;
 
-    let own = known.members.iter().find(|member| member.name == known.name)?;
-    Some(own.addresses.iter().map(SocketAddr::ip).collect())
+    let local = membership.members.iter().find(|member| member.name == membership.name)?;
+    Some(local.addresses.iter().map(SocketAddr::ip).collect())
 }
 
 /// Machines on IPv6-only networks often have a link-local IPv4 address, or one in 192.0.0.0/29 for 464XLAT (RFC 7335).

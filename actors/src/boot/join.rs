@@ -11,8 +11,8 @@ use tracing::info;
 use super::ranges::RangesError;
 use super::{StartError, check_feature_level, node_name};
 use crate::config::Config;
-use crate::context::network::JoinedNetwork;
 use crate::data_dir::{DataDir, MEMBERSHIP_VERSION, Membership};
+use crate::handles::network::JoinedNetwork;
 
 /// How long a joining node retries while the cluster is busy.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,6 +39,7 @@ pub(super) async fn join(
         net_cluster::join(identity, token, addresses, request, &networks, clock::system(), JOIN_TIMEOUT).await?;
     let response = save_network(data_dir, joined)?;
     check_feature_level(response.feature_level)?;
+
     info!(cluster = %response.cluster, already = response.already, "joined");
     Ok(membership(response, name))
 }
@@ -50,23 +51,23 @@ pub(super) async fn rejoin(
     identity: &Identity,
     addresses: &[SocketAddr],
     token: &Token,
-    known: Membership,
+    saved: Membership,
 ) -> Result<Membership, StartError> {
     // None of the given names could be resolved.
     if addresses.is_empty() {
-        return Ok(known);
+        return Ok(saved);
     }
 
-    let cluster = Some(known.cluster.clone());
-    let request = JoinRequest { cluster, ..request(config, token, &known.name) };
+    let cluster = Some(saved.cluster.clone());
+    let request = JoinRequest { cluster, ..request(config, token, &saved.name) };
     match net_cluster::join(identity, token, addresses, request, &[], clock::system(), REJOIN_TIMEOUT).await {
-        Ok(joined) => Ok(membership(save_network(data_dir, joined)?, known.name)),
+        Ok(joined) => Ok(membership(save_network(data_dir, joined)?, saved.name)),
         Err(rejection @ JoinError::Refused(JoinRejection::Removed(_) | JoinRejection::OtherCluster { .. })) => {
             Err(rejection.into())
         }
         Err(error) => {
             info!(%error, "could not confirm membership; continuing with the stored one");
-            Ok(known)
+            Ok(saved)
         }
     }
 }
@@ -74,13 +75,21 @@ pub(super) async fn rejoin(
 /// Saves what this node needs to reach a voter across NATs, and returns the rest.
 fn save_network(data_dir: &DataDir, joined: Joined) -> Result<JoinResponse, StartError> {
     let Joined { response, barriers, entry, dialed } = joined;
-    if !barriers.is_empty() {
-        let entry = response.members.iter().find(|member| Some(member.key) == entry);
-        let is_mapped = |member: &&Peer| member.addresses.iter().all(|own| is_private(own.ip()) && *own != dialed);
-        let entry = entry.filter(|_| !dialed.ip().is_loopback()).filter(is_mapped).map(|member| (member.id, dialed));
-        JoinedNetwork { barriers, entry }.save(data_dir)?;
+    if barriers.is_empty() {
+        return Ok(response);
     }
+
+    let entry = match response.members.iter().find(|member| Some(member.key) == entry) {
+        Some(member) if is_port_forward(dialed, member) => Some((member.id, dialed)),
+        _ => None,
+    };
+    JoinedNetwork { barriers, entry }.save(data_dir)?;
     Ok(response)
+}
+
+/// Returns whether `dialed` reached a member whose record has only other, private addresses.
+fn is_port_forward(dialed: SocketAddr, member: &Peer) -> bool {
+    !dialed.ip().is_loopback() && member.addresses.iter().all(|address| is_private(address.ip()) && *address != dialed)
 }
 
 fn request(config: &Config, token: &Token, name: &str) -> JoinRequest {

@@ -4,26 +4,31 @@
 //! could correct it. It finds out when those members connect with certificates from the cluster's CA.
 
 use membership::former;
+use net_cluster::Endpoint;
 
-use crate::context::Context;
-use crate::data_dir::DataDirError;
+use crate::data_dir::{DataDir, DataDirError};
+use crate::handles::Store;
 
 /// Marker file in the data directory that keeps the node from starting and leading again.
 pub(crate) const OUTDATED: &str = "outdated";
 
 /// Returns once this node is the sole voter and an unknown member has connected.
-pub async fn wait_for_rollback(context: &Context) {
-    let mut certified = context.endpoint.certified_non_members();
+pub async fn wait_for_rollback(store: &Store, endpoint: &Endpoint) {
+    let mut certified = endpoint.certified_non_members();
     loop {
         let unknown_key = *certified.borrow_and_update();
-        let status = context.raft.status();
+        let status = store.raft.status();
+
         // With other voters, the unknown member may just have been admitted by one of them.
-        let alone = status.leader == Some(context.id()) && status.voters.len() == 1;
-        if let (Some(key), true, Ok(view)) = (unknown_key, alone, context.view().await)
+        let is_sole_voter = status.leader == Some(store.id()) && status.voters.len() == 1;
+        if is_sole_voter
+            && let Some(key) = unknown_key
+            && let Ok(view) = store.view().await
             && !former::knows_key(&view, key)
         {
             return;
         }
+
         if certified.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -34,7 +39,7 @@ pub async fn wait_for_rollback(context: &Context) {
 ///
 /// # Errors
 /// Fails if the marker cannot be written.
-pub fn retire(context: &Context) -> Result<String, DataDirError> {
-    context.data_dir.write(OUTDATED, b"")?;
-    Ok(super::StartError::RolledBack(context.data_dir.path(OUTDATED)).to_string())
+pub fn retire(data_dir: &DataDir) -> Result<String, DataDirError> {
+    data_dir.write(OUTDATED, b"")?;
+    Ok(super::StartError::RolledBack(data_dir.path(OUTDATED)).to_string())
 }

@@ -22,6 +22,7 @@ use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::secret::SECRET;
 use api_client::events::{self, Recorder};
 use api_json::{Value, json};
+use api_views::Secret;
 use apiserver::{Client, object};
 use auth::User;
 use backoff::Failure;
@@ -30,6 +31,7 @@ use futures::{StreamExt, stream};
 use ingress_routes::Name;
 use ingress_routes::acme::settings::{NAME, Settings};
 use ingress_routes::acme::{self, DesiredCertificate, Due};
+use ingress_routes::gateway::GatewayEvaluator;
 use instant_acme::Account;
 use parking_lot::Mutex;
 use store::{Scope, View};
@@ -37,8 +39,8 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::context::Context;
-use crate::context::events::LeaderSink;
+use crate::handles::events::LeaderSink;
+use crate::handles::{LocalApi, LocalNode, Reader, RequestedCertificates, Store};
 
 /// Namespace of the ACME settings and the account Secret.
 pub(crate) const NAMESPACE: &str = "kube-system";
@@ -82,10 +84,19 @@ impl IssueError {
     }
 }
 
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) store: Store,
+    pub(crate) api: LocalApi,
+    pub(crate) requested_certificates: Reader<Arc<RequestedCertificates>>,
+    pub(crate) gateway_evaluator: Reader<GatewayEvaluator>,
+}
+
 /// The ACME certificate controller.
 pub(crate) struct Acme {
-    context: Arc<Context>,
-    tries: Mutex<RetryState>,
+    handles: Handles,
+    retries: Mutex<RetryState>,
     /// Created on first use.
     events: OnceLock<Recorder>,
 }
@@ -96,6 +107,29 @@ struct RetryState {
     settings: Settings,
     clock_steps: u64,
     failed: BTreeMap<Name, FailedOrder>,
+}
+
+impl RetryState {
+    /// Forgets the failures whose cause may be gone.
+    fn forget_outdated(&mut self, settings: &Settings, requested: &RequestedCertificates) {
+        if self.settings != *settings {
+            *self = Self { settings: settings.clone(), ..Self::default() };
+        }
+
+        // While the clock was wrong, the CA's own certificate looked invalid.
+        let clock_steps = clock::timeline().step_count();
+        if self.clock_steps != clock_steps {
+            self.clock_steps = clock_steps;
+            self.failed.retain(|_, failed| matches!(failed.failure, Failure::Busy | Failure::RateLimited));
+        }
+
+        self.failed
+            .retain(|secret, failed| requested.get(secret).is_some_and(|(request, _)| *request == failed.request));
+    }
+
+    fn remaining_backoff(&self, secret: &Name) -> Duration {
+        self.failed.get(secret).map_or(Duration::ZERO, |failed| failed.next.saturating_duration_since(Instant::now()))
+    }
 }
 
 struct FailedOrder {
@@ -111,119 +145,123 @@ struct Order {
     secret: Name,
     request: DesiredCertificate,
     /// The current Secret, if it exists.
-    existing: Option<Value>,
+    existing: Option<Secret>,
+}
+
+/// When the requested certificates need attention.
+#[derive(Default)]
+struct Schedule {
+    due: Vec<Order>,
+    /// The time until each of the other certificates is due.
+    waits: Vec<Duration>,
 }
 
 impl Acme {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context, tries: Mutex::default(), events: OnceLock::new() }
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, retries: Mutex::default(), events: OnceLock::new() }
     }
 
     async fn reconcile(&self) -> Result<Next, Error> {
-        let Some(term) = self.context.leading() else {
-            *self.tries.lock() = RetryState::default();
+        let Some(term) = self.handles.store.leading() else {
+            *self.retries.lock() = RetryState::default();
             return Ok(Next::Done);
         };
-        let Some(serving) = self.context.api.borrow().clone() else { return Ok(Next::Done) };
-        let view = self.context.view().await?;
-        let config = view.get(&scope().prefix).map(|record| object::decode(record));
-        let settings = Settings::read(config.as_ref());
-        for (config, message) in
-            config.iter().flat_map(|config| settings.errors.iter().map(move |message| (config, message)))
-        {
-            self.record_event(config, "Warning", "InvalidSetting", message.clone());
-        }
+        let Some(client) = self.handles.api.client() else { return Ok(Next::Done) };
+
+        let view = self.handles.store.view().await?;
+        let settings = self.read_settings(&view);
         if !settings.enabled {
             return Ok(Next::Done);
         }
-        let (orders, mut next) = self.due(&view, &settings);
-        if orders.is_empty() {
-            return Ok(next.map_or(Next::Done, Next::After));
+
+        let Schedule { due, mut waits } = self.schedule(&view, &settings);
+        if !due.is_empty() {
+            let client = client.as_user(user(), MANAGER).fenced(term);
+            waits.extend(self.obtain_all(&client, &view, &settings, due).await);
         }
-        let client = serving.server.client().as_user(self.user(), MANAGER).fenced(term);
-        match account::load_or_register(&client, &view, &settings).await {
-            Ok(account) => {
-                let issued = orders.into_iter().map(|order| self.obtain(&client, &view, &settings, &account, order));
-                let waits: Vec<Duration> = stream::iter(issued).buffer_unordered(CONCURRENCY).collect().await;
-                next = waits.into_iter().chain(next).min();
-            }
-            Err(error) => {
-                for order in orders {
-                    next = next.into_iter().chain([self.record_failure(order.secret, order.request, &error)]).min();
-                }
-            }
-        }
-        Ok(next.map_or(Next::Done, Next::After))
+        Ok(waits.into_iter().min().map_or(Next::Done, Next::After))
     }
 
-    /// Returns the orders that are due now, and the time until the next one is due.
-    fn due(&self, view: &View, settings: &Settings) -> (Vec<Order>, Option<Duration>) {
-        let requested = self.context.requested_certificates.borrow().clone();
-        let mut tries = self.tries.lock();
-        if tries.settings != *settings {
-            *tries = RetryState { settings: settings.clone(), ..RetryState::default() };
-        }
+    /// Reads the settings, and records an Event for each invalid one.
+    fn read_settings(&self, view: &View) -> Settings {
+        let config_map = view.get(&scope().prefix).map(|record| object::decode(record));
+        let settings = Settings::read(config_map.as_ref());
 
-        // While the clock was wrong, the CA's own certificate looked invalid.
-        let clock_steps = clock::timeline().step_count();
-        if std::mem::replace(&mut tries.clock_steps, clock_steps) != clock_steps {
-            tries.failed.retain(|_, failed| matches!(failed.failure, Failure::Busy | Failure::RateLimited));
+        if let Some(config_map) = &config_map {
+            for message in &settings.errors {
+                self.record_event(config_map, "Warning", "InvalidSetting", message.clone());
+            }
         }
+        settings
+    }
 
-        tries
-            .failed
-            .retain(|secret, failed| requested.get(secret).is_some_and(|(request, _)| *request == failed.request));
-        let (now, mut orders, mut next) = (clock::now(), Vec::new(), None::<Duration>);
+    fn schedule(&self, view: &View, settings: &Settings) -> Schedule {
+        let requested = self.handles.requested_certificates.get();
+        let mut retries = self.retries.lock();
+        retries.forget_outdated(settings, &requested);
+
+        let now = clock::now();
+        let mut schedule = Schedule::default();
         for (secret, (request, _)) in &*requested {
-            let record = view.get(&object::key(&SECRET, &secret.namespace, &secret.name));
-            let known = record.map(|record| object::decode(record));
-            let due =
-                known.as_ref().map_or(Due::Now, |known| acme::due(known, &request.hosts, &settings.directory, now));
-            let failed = tries.failed.get(secret).map(|failed| failed.next.saturating_duration_since(Instant::now()));
+            let existing = read_secret(view, secret);
+            let due = match &existing {
+                Some(existing) => acme::due(existing.as_value(), &request.hosts, &settings.directory, now),
+                None => Due::Now,
+            };
             let wait = match due {
                 Due::Foreign => continue,
                 Due::At(at) => Duration::try_from(at.duration_since(now)).unwrap_or_default(),
-                Due::Now => failed.unwrap_or_default(),
+                Due::Now => retries.remaining_backoff(secret),
             };
-            match wait.is_zero() && orders.len() < PER_RUN {
-                true => orders.push(Order { secret: secret.clone(), request: request.clone(), existing: known }),
-                false => next = next.into_iter().chain([wait]).min(),
+
+            if wait.is_zero() && schedule.due.len() < PER_RUN {
+                schedule.due.push(Order { secret: secret.clone(), request: request.clone(), existing });
+            } else {
+                schedule.waits.push(wait);
             }
         }
-        (orders, next)
+        schedule
     }
 
-    /// Obtains and stores one certificate. Returns the delay until it should be checked again.
+    /// Returns the delay until each of the certificates should be checked again.
+    async fn obtain_all(&self, client: &Client, view: &View, settings: &Settings, orders: Vec<Order>) -> Vec<Duration> {
+        let account = &match account::load_or_register(client, view, settings).await {
+            Ok(account) => account,
+            Err(error) => return orders.into_iter().map(|order| self.record_failure(order, &error)).collect(),
+        };
+
+        let attempts = orders.into_iter().map(|order| async move {
+            match self.obtain(client, view, settings, account, &order).await {
+                Ok(()) => {
+                    self.record_success(&order);
+                    PERIOD
+                }
+                Err(error) => self.record_failure(order, &error),
+            }
+        });
+        stream::iter(attempts).buffer_unordered(CONCURRENCY).collect().await
+    }
+
+    /// Obtains and stores one certificate.
     async fn obtain(
         &self,
         client: &Client,
         view: &View,
         settings: &Settings,
         account: &Account,
-        order: Order,
-    ) -> Duration {
-        let Order { secret, request, existing: known } = order;
-        let issued = async {
-            request.problem().map_or(Ok(()), |fault| Err(IssueError::new(fault)))?;
-            let excluded = self.context.gateway_evaluator.borrow().findings.excluded_nodes.clone();
-            self_check::wait_for_nodes(view, &excluded, &request, account.key_thumbprint()).await?;
-            let issued = order::order(account, &request.hosts).await?;
-            write(client, settings, &secret, known, &issued).await?;
-            self.check_not_due(settings, &secret, &request).await
-        };
-        match issued.await {
-            Err(error) => self.record_failure(secret, request, &error),
-            Ok(()) => {
-                info!(namespace = secret.namespace, secret = secret.name, "ACME certificate issued");
-                self.tries.lock().failed.remove(&secret);
-                let message = format!("Secret {} has a certificate for {}", secret.name, format_hosts(&request));
-                request
-                    .requesters
-                    .iter()
-                    .for_each(|about| self.record_event(about, "Normal", "CertificateIssued", message.clone()));
-                PERIOD
-            }
+        order: &Order,
+    ) -> Result<(), IssueError> {
+        let Order { secret, request, existing } = order;
+        if let Some(problem) = request.problem() {
+            return Err(IssueError::new(problem));
         }
+
+        let excluded = self.handles.gateway_evaluator.borrow().findings.excluded_nodes.clone();
+        self_check::wait_for_nodes(view, &excluded, request, account.key_thumbprint()).await?;
+
+        let issued = order::order(account, &request.hosts).await?;
+        write(client, settings, secret, existing.clone(), &issued).await?;
+        self.check_not_due(settings, secret, request).await
     }
 
     /// Fails if a new certificate is already due. Without a backoff, a wrong clock would use up the CA's rate limit.
@@ -233,19 +271,31 @@ impl Acme {
         secret: &Name,
         request: &DesiredCertificate,
     ) -> Result<(), IssueError> {
-        let view = self.context.view().await.map_err(|error| IssueError::new(error.to_string()))?;
-        let Some(record) = view.get(&object::key(&SECRET, &secret.namespace, &secret.name)) else { return Ok(()) };
+        let view = self.handles.store.view().await.map_err(|error| IssueError::new(error.to_string()))?;
+        let Some(stored) = read_secret(&view, secret) else { return Ok(()) };
 
-        if matches!(acme::due(&object::decode(record), &request.hosts, &settings.directory, clock::now()), Due::Now) {
-            let node = &self.context.name;
+        if matches!(acme::due(stored.as_value(), &request.hosts, &settings.directory, clock::now()), Due::Now) {
+            let node = &self.handles.node.name;
             return Err(IssueError::new(format!("the new one is already due for renewal; check the clock of {node}")));
         }
         Ok(())
     }
 
+    fn record_success(&self, order: &Order) {
+        let Order { secret, request, .. } = order;
+        info!(namespace = secret.namespace, secret = secret.name, "ACME certificate issued");
+        self.retries.lock().failed.remove(secret);
+
+        let message = format!("Secret {} has a certificate for {}", secret.name, format_hosts(request));
+        for requester in &request.requesters {
+            self.record_event(requester, "Normal", "CertificateIssued", message.clone());
+        }
+    }
+
     /// Records a warning Event on the requesting objects and returns the exponential backoff.
-    fn record_failure(&self, secret: Name, request: DesiredCertificate, error: &IssueError) -> Duration {
-        let previous = self.tries.lock().failed.remove(&secret);
+    fn record_failure(&self, order: Order, error: &IssueError) -> Duration {
+        let Order { secret, request, .. } = order;
+        let previous = self.retries.lock().failed.remove(&secret);
         let times = previous.filter(|failed| failed.failure == error.failure).map_or(0, |failed| failed.times);
         let wait = error.failure.delay(times, error.retry_after);
         warn!(error = %error, namespace = secret.namespace, secret = secret.name, "failed to obtain a certificate; retrying in {wait:?}");
@@ -260,34 +310,39 @@ impl Acme {
             format_hosts(&request),
             acme::ANNOTATION
         );
-        request
-            .requesters
-            .iter()
-            .for_each(|about| self.record_event(about, "Warning", "CertificateFailed", message.clone()));
+        for requester in &request.requesters {
+            self.record_event(requester, "Warning", "CertificateFailed", message.clone());
+        }
 
         let failed = FailedOrder { request, failure: error.failure, times: times + 1, next: Instant::now() + wait };
-        self.tries.lock().failed.insert(secret, failed);
+        self.retries.lock().failed.insert(secret, failed);
         wait
     }
 
-    fn user(&self) -> User {
-        User::service_account(NAMESPACE, USER, "")
-    }
-
     fn record_event(&self, about: &Value, kind: &'static str, reason: &str, message: String) {
-        let sink = || LeaderSink { context: self.context.clone(), user: self.user(), manager: MANAGER };
-        let recorder = self.events.get_or_init(|| Recorder::counted(sink(), ""));
-        let (involved, reason, at) = (events::involved(about), reason.to_owned(), clock::now());
+        let recorder = self.events.get_or_init(|| {
+            let Handles { store, api, .. } = self.handles.clone();
+            Recorder::counted(LeaderSink { store, api, user: user(), manager: MANAGER }, "")
+        });
+
         recorder.record(events::Event {
-            involved,
+            involved: events::involved(about),
             component: "acme-controller",
             kind,
-            reason,
+            reason: reason.to_owned(),
             action: "",
             message,
-            at,
+            at: clock::now(),
         });
     }
+}
+
+fn user() -> User {
+    User::service_account(NAMESPACE, USER, "")
+}
+
+fn read_secret(view: &View, name: &Name) -> Option<Secret> {
+    view.get(&object::key(&SECRET, &name.namespace, &name.name)).map(|record| object::decode(record).into())
 }
 
 /// Formats the requested hosts for a message.
@@ -300,22 +355,23 @@ async fn write(
     client: &Client,
     settings: &Settings,
     secret: &Name,
-    known: Option<Value>,
+    existing: Option<Secret>,
     issued: &order::IssuedCertificate,
 ) -> Result<(), IssueError> {
     let data = json!({ "tls.crt": issued.certificate, "tls.key": issued.key });
-    let written = match known {
-        Some(mut known) => {
-            known["metadata"]["annotations"][acme::DIRECTORY] = settings.directory.as_str().into();
-            known["stringData"] = data;
-            client.update(&SECRET, "", &known).await
+    let written = match existing {
+        Some(mut existing) => {
+            existing.metadata_mut().as_value_mut()["annotations"][acme::DIRECTORY] = settings.directory.as_str().into();
+            existing.set_string_data(data);
+            client.update(&SECRET, "", existing.as_value()).await
         }
         None => {
             let metadata = json!({ "name": secret.name, "annotations": { acme::DIRECTORY: settings.directory } });
-            let made = json!({ "metadata": metadata, "type": "kubernetes.io/tls", "stringData": data });
-            client.create(&SECRET, &secret.namespace, &made).await
+            let new = json!({ "metadata": metadata, "type": "kubernetes.io/tls", "stringData": data });
+            client.create(&SECRET, &secret.namespace, &new).await
         }
     };
+
     written.map(drop).map_err(|error| IssueError::new(format!("failed to write Secret {}: {error}", secret.name)))
 }
 

@@ -12,31 +12,32 @@ use api::catalog::Catalog;
 use api::kinds::Kind;
 use api::kinds::horizontal_pod_autoscaler::HORIZONTAL_POD_AUTOSCALER;
 use api::kinds::pod::POD;
-use api::kinds::read::items;
 use api::kinds::workload::scale;
 use api::meta;
 use api::selector::Labels;
-use api_client::events::{self, Recorder};
+use api_client::events::Recorder;
 use api_json::Value;
 use api_views::{HorizontalPodAutoscaler, Pod, Scale};
 use apiserver::{ApiError, Client, object};
 use auth::User;
 use controllers::horizontal_pod_autoscaler::{
-    self as decider, MetricScope, Outcome, Rescale, ScalingHistory, ScalingInput,
+    self as hpa, MetricScope, Outcome, Rescale, ScalingHistory, ScalingInput,
 };
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, StreamExt, stream};
+use http::StatusCode;
 use parking_lot::Mutex;
 use store::{Key, Record, Revision, Scope, View};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::time::Instant;
 use tracing::{debug, error, info};
 
-use crate::context::Context;
-use crate::context::events::LeaderSink;
+use super::execute::record_event;
+use crate::handles::events::LeaderSink;
+use crate::handles::{LocalApi, Store};
 
 /// The service account of the upstream controller, whose permissions apply.
-const ACCOUNT: (&str, &str) = ("kube-system", "horizontal-pod-autoscaler");
+const ACCOUNT: &str = "horizontal-pod-autoscaler";
 
 /// Field manager, the same as for the other controllers.
 const MANAGER: &str = "kube-controller-manager";
@@ -66,7 +67,8 @@ pub(crate) fn scope() -> Scope {
 
 /// The HorizontalPodAutoscaler actor.
 pub(crate) struct Autoscaler {
-    context: Arc<Context>,
+    store: Store,
+    api: LocalApi,
     state: Mutex<TermState>,
     /// Created on first use.
     events: OnceLock<Recorder>,
@@ -76,7 +78,7 @@ pub(crate) struct Autoscaler {
 #[derive(Default)]
 struct TermState {
     term: u64,
-    all: HashMap<Key, AutoscalerState>,
+    autoscalers: HashMap<Key, AutoscalerState>,
 }
 
 /// State of one autoscaler.
@@ -84,9 +86,23 @@ struct AutoscalerState {
     /// Distinguishes it from earlier objects of the same name.
     created: Revision,
     due: Instant,
-    memory: ScalingHistory,
+    history: ScalingHistory,
     /// The target's pod selector at the last reconciliation.
     selector: Labels,
+}
+
+impl AutoscalerState {
+    fn new(created: Revision, due: Instant) -> Self {
+        Self { created, due, history: ScalingHistory::default(), selector: Labels::nothing() }
+    }
+}
+
+/// The result of listing the autoscalers.
+#[derive(Default)]
+struct Scan {
+    due: Vec<Arc<Record>>,
+    /// Whether any autoscaler is new. It becomes due one period later.
+    has_new: bool,
 }
 
 /// Inputs of one reconciliation.
@@ -97,75 +113,73 @@ struct Run {
 }
 
 impl Autoscaler {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context, state: Mutex::default(), events: OnceLock::new() }
+    pub(crate) fn new(store: Store, api: LocalApi) -> Self {
+        Self { store, api, state: Mutex::default(), events: OnceLock::new() }
     }
 
     async fn reconcile(&self) -> Result<Next, Error> {
-        let Some(term) = self.context.leading() else {
+        let Some(term) = self.store.leading() else {
             *self.state.lock() = TermState::default();
             return Ok(Next::Done);
         };
-        let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
-        let user = User::service_account(ACCOUNT.0, ACCOUNT.1, "");
-        let client = serving.server.client().as_user(user, MANAGER).fenced(term);
+
+        let serving = self.api.get().ok_or("the API server is not running yet")?;
+        let client = serving.server.client().as_user(user(), MANAGER).fenced(term);
         let catalog = serving.server.catalog().borrow().clone();
-        let run = Run { client, catalog, view: self.context.view().await? };
-        let (due, is_new) = self.due(term, &run.view);
-        if is_new {
+        let run = &Run { client, catalog, view: self.store.view().await? };
+
+        let scan = self.scan(term, &run.view);
+        if scan.has_new {
             // Start a new sampling window, so that earlier usage does not count in the first period.
             drop(run.client.read(USAGE).await);
         }
-        let run = &run;
-        let each = |record: Arc<Record>| async move {
-            let one = AssertUnwindSafe(self.reconcile_one(run, &record)).catch_unwind().await;
-            if one.is_err() {
+
+        let reconcile_isolated = |record: Arc<Record>| async move {
+            if AssertUnwindSafe(self.reconcile_one(run, &record)).catch_unwind().await.is_err() {
                 error!(autoscaler = %record.key, "panic while reconciling a HorizontalPodAutoscaler");
             }
         };
-        stream::iter(due).for_each_concurrent(CONCURRENCY, each).await;
-        let next = self.state.lock().all.values().map(|own| own.due).min();
+        stream::iter(scan.due).for_each_concurrent(CONCURRENCY, reconcile_isolated).await;
+
+        let next = self.state.lock().autoscalers.values().map(|autoscaler| autoscaler.due).min();
         Ok(next.map_or(Next::Done, |due| Next::After(due.saturating_duration_since(Instant::now()))))
     }
 
-    /// Returns the autoscalers that are due, and whether any autoscaler is new.
-    fn due(&self, term: u64, view: &View) -> (Vec<Arc<Record>>, bool) {
-        let (now, mut is_new, mut due) = (Instant::now(), false, Vec::new());
+    /// Tracks exactly the autoscalers in `view`, and starts the next period of those that are due.
+    fn scan(&self, term: u64, view: &View) -> Scan {
+        let now = Instant::now();
         let mut state = self.state.lock();
-        let mut former = std::mem::take(&mut *state);
-        if former.term != term {
-            former.all.clear();
+        let mut previous = std::mem::take(&mut state.autoscalers);
+        if state.term != term {
+            state.term = term;
+            previous.clear();
         }
-        state.term = term;
+
+        let mut scan = Scan::default();
         for record in view.range(&scope().prefix, None) {
-            let own = former.all.remove(&record.key).filter(|own| own.created == record.created);
-            let mut own = own.unwrap_or_else(|| {
-                is_new = true;
-                AutoscalerState {
-                    created: record.created,
-                    due: now + PERIOD,
-                    memory: ScalingHistory::default(),
-                    selector: Labels::nothing(),
-                }
-            });
-            if own.due <= now {
-                own.due = now + PERIOD;
-                due.push(record.clone());
+            let tracked = previous.remove(&record.key).filter(|autoscaler| autoscaler.created == record.created);
+            scan.has_new |= tracked.is_none();
+
+            let mut autoscaler = tracked.unwrap_or_else(|| AutoscalerState::new(record.created, now + PERIOD));
+            if autoscaler.due <= now {
+                autoscaler.due = now + PERIOD;
+                scan.due.push(record.clone());
             }
-            state.all.insert(record.key.clone(), own);
+            state.autoscalers.insert(record.key.clone(), autoscaler);
         }
-        (due, is_new)
+        scan
     }
 
     async fn reconcile_one(&self, run: &Run, record: &Record) {
-        let autoscaler = object::decode(record);
-        let autoscaler = HorizontalPodAutoscaler::from(autoscaler);
+        let autoscaler = HorizontalPodAutoscaler::from(object::decode(record));
         let mut outcome = Outcome::of(&autoscaler, clock::now());
-        if let Err(why) = self.scale(run, record, &autoscaler, &mut outcome).await {
-            outcome.no_scale(&why);
+        match Target::read(run, &autoscaler).await {
+            Ok(target) => self.scale(run, record, &autoscaler, &target, &mut outcome).await,
+            Err(error) => outcome.no_scale(&error.to_string()),
         }
-        if autoscaler.get("status") != Some(&outcome.status) {
-            let mut changed = autoscaler.clone();
+
+        if outcome.status != *autoscaler.status() {
+            let mut changed = autoscaler.to_value();
             changed["status"] = outcome.status.clone();
             // No other writer owns the status, so concurrent changes to the object do not matter.
             meta::set_resource_version(&mut changed, "");
@@ -173,88 +187,93 @@ impl Autoscaler {
                 debug!(%error, autoscaler = %record.key, "failed to update HorizontalPodAutoscaler status");
             }
         }
-        outcome.events(&autoscaler).for_each(|event| self.record_event(event));
+
+        for event in outcome.events(&autoscaler) {
+            record_event(self.recorder(), event);
+        }
     }
 
     /// Scales the autoscaler's target to the desired replica count.
-    ///
-    /// # Errors
-    /// Fails if the target's scale subresource cannot be read.
     async fn scale(
         &self,
         run: &Run,
         record: &Record,
-        one: &HorizontalPodAutoscaler,
+        autoscaler: &HorizontalPodAutoscaler,
+        target: &Target,
         outcome: &mut Outcome,
-    ) -> Result<(), String> {
-        let (namespace, name) = (meta::namespace(one), one.spec().scale_target_ref().name());
-        let kind = decider::target(&run.catalog, one)?;
-        let scale = run
-            .client
-            .get_subresource(kind, namespace, name, scale::NAME)
-            .await
-            .map(Scale::from)
-            .map_err(|error| error.to_string())?;
+    ) {
+        let scale = &target.scale;
         let selector = Labels::parse(scale.status().selector()).unwrap_or_else(|_| Labels::nothing());
-        let pods = pods(&run.view, namespace, &selector);
-        let rivals = self.overlapping(record, selector, &pods);
-        let metrics =
-            if decider::needs_metrics(one, &scale) { fetch_metrics(run, one, &scale).await } else { Vec::new() };
-        let Some(mut memory) = self.state.lock().all.get(&record.key).map(|own| own.memory.clone()) else {
-            return Ok(());
+        let pods = pods(&run.view, autoscaler.metadata().namespace(), &selector);
+        let overlapping = self.overlapping(record, selector, &pods);
+        let metrics = if hpa::needs_metrics(autoscaler, scale) {
+            fetch_metrics(run, autoscaler, scale).await
+        } else {
+            Vec::new()
         };
+
+        let history = self.state.lock().autoscalers.get(&record.key).map(|state| state.history.clone());
+        let Some(mut history) = history else { return };
+
         let now = clock::now();
-        let seen = ScalingInput {
-            autoscaler: one,
-            scale: &scale,
+        let input = ScalingInput {
+            autoscaler,
+            scale,
             pods: &pods,
-            selecting_autoscalers: &rivals,
+            selecting_autoscalers: &overlapping,
             responses: &metrics,
             now,
         };
-        if let Some(rescale) = decider::decide(&seen, &mut memory, outcome) {
-            match resize(&run.client, kind, &scale, &rescale).await {
+        if let Some(rescale) = hpa::decide(&input, &mut history, outcome) {
+            match target.resize(&run.client, &rescale).await {
                 Ok(()) => {
                     let from = scale.spec().replicas();
                     info!(autoscaler = %record.key, from, to = rescale.replicas, reason = %rescale.reason, "scaled");
-                    memory.scaled(from, rescale.replicas, now);
+                    history.scaled(from, rescale.replicas, now);
                     outcome.scaled(&rescale);
                 }
-                Err(error) => outcome.not_scaled(one, &rescale, &error.to_string()),
+                Err(error) => outcome.not_scaled(autoscaler, &rescale, &error.to_string()),
             }
         }
-        if let Some(own) = self.state.lock().all.get_mut(&record.key) {
-            own.memory = memory;
+
+        if let Some(state) = self.state.lock().autoscalers.get_mut(&record.key) {
+            state.history = history;
         }
-        Ok(())
     }
 
-    /// Returns all autoscalers in the namespace that select any of `pods`, including this one.
+    /// Records an autoscaler's selector. Returns the namespace and name of all autoscalers in its namespace that select
+    /// any of `pods`, including this one.
     fn overlapping(&self, record: &Record, selector: Labels, pods: &[Pod]) -> Vec<(String, String)> {
         let mut state = self.state.lock();
-        if let Some(own) = state.all.get_mut(&record.key) {
-            own.selector = selector;
+        if let Some(autoscaler) = state.autoscalers.get_mut(&record.key) {
+            autoscaler.selector = selector;
         }
-        let Some(at) = api::key::parse(&record.key) else { return Vec::new() };
-        let labels: Vec<Vec<(&str, &str)>> = pods.iter().map(|pod| meta::labels(pod).collect()).collect();
-        let others = state.all.iter().filter_map(|(key, own)| Some((api::key::parse(key)?, own)));
-        let others = others.filter(|(other, own)| {
-            other.namespace == at.namespace && labels.iter().any(|labels| own.selector.matches(labels))
-        });
-        let mut all: Vec<_> = others.map(|(key, _)| (key.namespace.to_owned(), key.name.to_owned())).collect();
-        all.sort();
-        all
+
+        let Some(subject) = api::key::parse(&record.key) else { return Vec::new() };
+        let pod_labels: Vec<Vec<(&str, &str)>> =
+            pods.iter().map(|pod| meta::labels(pod.as_value()).collect()).collect();
+
+        let mut overlapping = Vec::new();
+        for (key, autoscaler) in &state.autoscalers {
+            let Some(key) = api::key::parse(key) else { continue };
+            if key.namespace == subject.namespace && pod_labels.iter().any(|labels| autoscaler.selector.matches(labels))
+            {
+                overlapping.push((key.namespace.to_owned(), key.name.to_owned()));
+            }
+        }
+
+        overlapping.sort();
+        overlapping
     }
 
-    fn record_event(&self, event: controllers::Event) {
-        let user = || User::service_account(ACCOUNT.0, ACCOUNT.1, "");
-        let sink = || LeaderSink { context: self.context.clone(), user: user(), manager: MANAGER };
-        let controllers::Event { about, component, severity, reason, message } = event;
-        let (involved, at) = (events::involved(&about), clock::now());
-        let event =
-            events::Event { involved, component, kind: severity, reason: reason.to_owned(), action: "", message, at };
-        self.events.get_or_init(|| Recorder::counted(sink(), "")).record(event);
+    fn recorder(&self) -> &Recorder {
+        let sink = || LeaderSink { store: self.store.clone(), api: self.api.clone(), user: user(), manager: MANAGER };
+        self.events.get_or_init(|| Recorder::counted(sink(), ""))
     }
+}
+
+fn user() -> User {
+    User::service_account("kube-system", ACCOUNT, "")
 }
 
 /// Returns the pods in `namespace` that match `selector`.
@@ -266,27 +285,49 @@ fn pods(view: &View, namespace: &str, selector: &Labels) -> Vec<Pod> {
 }
 
 /// Fetches each metric of the autoscaler.
-async fn fetch_metrics(run: &Run, autoscaler: &Value, scale: &Scale) -> Vec<Result<Value, String>> {
-    let (namespace, selector) = (meta::namespace(autoscaler), scale.status().selector());
-    let about = MetricScope { namespace, selector, catalog: &run.catalog };
-    let fetch = |metric| async move {
-        let path = decider::metric_path(metric, about, |group, version| run.client.is_aggregated(group, version))?;
-        run.client.read(&path).await.map_err(|error| error.to_string())
+async fn fetch_metrics(run: &Run, autoscaler: &HorizontalPodAutoscaler, scale: &Scale) -> Vec<Result<Value, String>> {
+    let scope = MetricScope {
+        namespace: autoscaler.metadata().namespace(),
+        selector: scale.status().selector(),
+        catalog: &run.catalog,
     };
-    join_all(items(autoscaler, "/spec/metrics").iter().map(fetch)).await
+
+    let fetches = autoscaler.spec().metrics().iter().map(|metric| async move {
+        let path =
+            hpa::metric_path(metric.as_value(), scope, |group, version| run.client.is_aggregated(group, version))?;
+        run.client.read(&path).await.map_err(|error| error.to_string())
+    });
+    join_all(fetches).await
 }
 
-async fn resize(client: &Client, kind: &'static Kind, scale: &Value, rescale: &Rescale) -> Result<(), ApiError> {
-    let mut changed = scale.clone();
-    let mut tries = 1;
-    loop {
-        changed["spec"]["replicas"] = rescale.replicas.into();
-        match client.update(kind, scale::NAME, &changed).await {
-            Err(error) if error.code() == 409 && tries < MAX_ATTEMPTS => {
-                tries += 1;
-                changed = client.get_subresource(kind, meta::namespace(scale), meta::name(scale), scale::NAME).await?;
+/// The workload that an autoscaler scales.
+struct Target {
+    kind: &'static Kind,
+    scale: Scale,
+}
+
+impl Target {
+    async fn read(run: &Run, autoscaler: &HorizontalPodAutoscaler) -> Result<Self, Error> {
+        let kind = hpa::target(&run.catalog, autoscaler)?;
+        let name = autoscaler.spec().scale_target_ref().name();
+
+        let scale = run.client.get_subresource(kind, autoscaler.metadata().namespace(), name, scale::NAME).await?;
+        Ok(Self { kind, scale: scale.into() })
+    }
+
+    async fn resize(&self, client: &Client, rescale: &Rescale) -> Result<(), ApiError> {
+        let metadata = self.scale.metadata();
+        let mut changed = self.scale.to_value();
+        let mut attempt = 1;
+
+        loop {
+            changed["spec"]["replicas"] = rescale.replicas.into();
+            match client.update(self.kind, scale::NAME, &changed).await {
+                Err(error) if error.code() == StatusCode::CONFLICT && attempt < MAX_ATTEMPTS => attempt += 1,
+                result => return result.map(drop),
             }
-            result => return result.map(drop),
+
+            changed = client.get_subresource(self.kind, metadata.namespace(), metadata.name(), scale::NAME).await?;
         }
     }
 }

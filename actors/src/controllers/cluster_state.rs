@@ -9,40 +9,86 @@ use controllers::view::{Cluster, Member, Outage};
 use futures::{FutureExt, StreamExt};
 use jiff::{SignedDuration, Timestamp};
 use membership::reachability::Layout;
-use membership::{Role, member};
+use membership::{NodeId, Role, member};
 use store::{Event, Freshness, Revision, Scope, Storage, View};
 use supervisor::Error;
 
 use super::Queues;
-use crate::context::feed::dns_addresses;
-use crate::context::{Context, network};
+use crate::handles::feed::dns_addresses;
+use crate::handles::{ClusterKey, LocalNode, Members, PodPaths, Store, network};
 use crate::pki::secrets::Secrets;
 
 /// An outage's start is computed from two clocks, so it differs a little each time. Only a larger shift is a change.
 const OUTAGE_JITTER: SignedDuration = SignedDuration::from_millis(250);
 
-/// Returns the cluster state as this node sees it. Unknown parts are empty; their keys are enqueued again once they are
-/// known.
-pub(super) fn of(view: &View, context: &Context) -> Cluster {
-    let key = context.cluster_key.borrow().clone();
-    let secrets = key.and_then(|key| Secrets::open(view, &key).ok());
-    let members = context.members(view);
-    let (layout, cut_off) = (Layout::of(members.iter().map(Arc::as_ref)), sites_cut_off(&members, context));
-    Cluster {
-        root_ca_pem: secrets.map(|secrets| secrets.api_authority_pem()).unwrap_or_default(),
-        members: members
-            .iter()
-            .map(|member| to_member(member, context, layout, cut_off.contains(member.site())))
-            .collect(),
-        voters: members.iter().filter(|one| one.role == Role::Voter).map(|voter| voter.id.to_string()).collect(),
-        dns: member::cluster(view).as_ref().map(dns_addresses).unwrap_or_default(),
-        lan_addresses: members
-            .iter()
-            .filter(|member| layout.hides(member))
-            .map(|member| (member.name.clone(), member.addresses.iter().map(|address| address.ip()).collect()))
-            .collect(),
-        api_sites: api_sites(&members, layout),
-        leader_started_at: Some(before(context.started_at.elapsed())),
+/// Reads the [`Cluster`] that reconcilers see.
+#[derive(Clone)]
+pub(crate) struct ClusterReader {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) cluster_key: ClusterKey,
+    pub(crate) paths: PodPaths,
+}
+
+impl ClusterReader {
+    /// Returns the cluster state as this node sees it. Unknown parts are empty; their keys are enqueued again once they
+    /// are known.
+    pub(super) fn read(&self, view: &View) -> Cluster {
+        let secrets = self.cluster_key.get().and_then(|key| Secrets::open(view, &key).ok());
+        let members = self.members.in_view(view);
+        let layout = Layout::of(members.iter().map(Arc::as_ref));
+        let cut_off = self.sites_cut_off(&members);
+
+        let voters = members.iter().filter(|member| member.role == Role::Voter);
+        let hidden = members.iter().filter(|member| layout.hides(member));
+        let described = members.iter().map(|member| Member {
+            id: member.id.to_string(),
+            name: member.name.clone(),
+            api_addresses: network::api_addresses(member, layout),
+            outage: self.outage(member.id, cut_off.contains(member.site())),
+        });
+
+        Cluster {
+            root_ca_pem: secrets.map(|secrets| secrets.api_authority_pem()).unwrap_or_default(),
+            members: described.collect(),
+            voters: voters.map(|voter| voter.id.to_string()).collect(),
+            dns: member::cluster(view).as_ref().map(dns_addresses).unwrap_or_default(),
+            lan_addresses: hidden
+                .map(|member| (member.name.clone(), member.addresses.iter().map(|address| address.ip()).collect()))
+                .collect(),
+            api_sites: api_sites(&members, layout),
+            leader_started_at: Some(ago(self.node.started_at.elapsed())),
+        }
+    }
+
+    /// Returns the remote sites that have no reachable member.
+    fn sites_cut_off<'a>(&self, members: &'a [Arc<membership::Member>]) -> BTreeSet<&'a str> {
+        let Some(local) = members.iter().find(|member| member.id == self.node.id()) else { return BTreeSet::new() };
+
+        let mut remote = BTreeSet::new();
+        let mut reachable = BTreeSet::new();
+        for member in members.iter().filter(|member| network::is_remote(local, member)) {
+            remote.insert(member.site());
+            if self.members.liveness.unreachable_for(member.id).is_none() {
+                reachable.insert(member.site());
+            }
+        }
+        &remote - &reachable
+    }
+
+    fn outage(&self, member: NodeId, is_site_cut_off: bool) -> Option<Outage> {
+        let liveness = &self.members.liveness;
+        if member != self.node.id()
+            && let Some(unreachable_for) = liveness.unreachable_for(member)
+        {
+            let data_plane_reachable =
+                self.paths.borrow().as_ref().is_some_and(|paths| paths.get(&member) == Some(&true));
+            return Some(Outage { since: ago(unreachable_for), data_plane_reachable, is_site_cut_off });
+        }
+
+        // A node that cannot use the API starts no new pods, but its existing pods keep running.
+        let without_api_since = *liveness.api_access.marked.borrow().get(&member)?;
+        Some(Outage { since: ago(without_api_since.elapsed()), data_plane_reachable: true, is_site_cut_off: false })
     }
 }
 
@@ -62,80 +108,53 @@ fn api_sites(members: &[Arc<membership::Member>], layout: Layout) -> BTreeMap<Ip
     sites
 }
 
-/// Returns the remote sites that have no reachable member.
-fn sites_cut_off<'a>(members: &'a [Arc<membership::Member>], context: &Context) -> BTreeSet<&'a str> {
-    let Some(own) = members.iter().find(|member| member.id == context.id()) else { return BTreeSet::new() };
-    let remote = members.iter().filter(|member| network::is_remote(own, member));
-    let (down, up): (Vec<_>, Vec<_>) = remote.partition(|member| context.liveness.unreachable_for(member.id).is_some());
-    let reachable: BTreeSet<&str> = up.into_iter().map(|member| member.site()).collect();
-    down.into_iter().map(|member| member.site()).filter(|site| !reachable.contains(site)).collect()
-}
-
-fn to_member(member: &membership::Member, context: &Context, layout: Layout, is_site_cut_off: bool) -> Member {
-    let own = member.id == context.id();
-    let unreachable_for = context.liveness.unreachable_for(member.id).filter(|_| !own);
-    let reachable = context.paths.borrow().as_ref().is_some_and(|paths| paths.get(&member.id) == Some(&true));
-    let outage = unreachable_for.map(|unreachable_for| Outage {
-        since: before(unreachable_for),
-        data_plane_reachable: reachable,
-        is_site_cut_off,
-    });
-    // A node that cannot use the API starts no new pods, but its existing pods keep running.
-    let without_api = context.liveness.api_access.marked.borrow().get(&member.id).copied();
-    let outage = outage.or(without_api.map(|since| Outage {
-        since: before(since.elapsed()),
-        data_plane_reachable: true,
-        is_site_cut_off: false,
-    }));
-    Member {
-        id: member.id.to_string(),
-        name: member.name.clone(),
-        api_addresses: network::api_addresses(member, layout),
-        outage,
-    }
-}
-
-fn before(elapsed: Duration) -> Timestamp {
+fn ago(elapsed: Duration) -> Timestamp {
     let elapsed = SignedDuration::try_from(elapsed).unwrap_or(SignedDuration::MAX);
     clock::now().checked_sub(elapsed).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 /// Enqueues the affected keys now and whenever the cluster state changes. Returns if the watch fails, or if the CAs
 /// change, which affects every namespace.
-pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
-    let (mut liveness, mut paths) = (context.liveness.live(), context.paths.subscribe());
-    let mut without_api = context.liveness.api_access.marked.subscribe();
-    let view = context.view().await?;
-    let mut members = context.raft.watch(Scope { prefix: "mesh/".into(), index: None }, view.revision())?;
-    let mut newest = view.revision();
+pub(super) async fn follow(store: &Store, cluster: &ClusterReader, queues: &Queues) -> Result<(), Error> {
+    let mut liveness = cluster.members.liveness.live();
+    let mut paths = cluster.paths.subscribe();
+    let mut without_api = cluster.members.liveness.api_access.marked.subscribe();
+    let mut newest = store.view().await?.revision();
+    let mut members = store.raft.watch(Scope { prefix: "mesh/".into(), index: None }, newest)?;
     // The secrets may become readable only once this node has the next cluster key.
-    let mut key = context.cluster_key.subscribe();
+    let mut key = cluster.cluster_key.subscribe();
+
     let clock_steps = clock::timeline().step_count();
-    let (mut before, mut authorities) = (Arc::new(Cluster::default()), None);
+    let mut before = Arc::new(Cluster::default());
+    let mut is_first = true;
     loop {
         // Watches are notified before views are updated, so wait for the revision to avoid a stale read.
-        let view = context.raft.read(Freshness::AtLeast(newest)).await?;
-        let term = context.leading();
-        let now = Arc::new(without_jitter(&before, of(&view, context)));
+        let view = store.raft.read(Freshness::AtLeast(newest)).await?;
+        let term = store.leading();
+        let now = Arc::new(without_jitter(&before, cluster.read(&view)));
+
         // Cache it before returning: the next round may enqueue keys before it runs this loop again.
         queues.cache.set_cluster_state(term, clock_steps, &view, now.clone());
-        if authorities.replace(now.root_ca_pem.clone()).is_some_and(|known| known != now.root_ca_pem) {
+        if !is_first && before.root_ca_pem != now.root_ca_pem {
             return Ok(());
         }
+
         if before != now {
             queues.enqueue_cluster_change(&diff(&before, &now));
         }
         before = now;
-        tokio::time::sleep(context.scan_pause()).await;
+        is_first = false;
+
+        tokio::time::sleep(cluster.members.scan_pause()).await;
         tokio::select! {
             changed = liveness.changed() => changed?,
             changed = paths.changed() => changed?,
             changed = without_api.changed() => changed?,
             changed = key.changed() => changed?,
-            batch = members.next() => newest = newest.max(last(batch.ok_or("the watch ended")??)),
+            batch = members.next() => newest = newest.max(last_revision(batch.ok_or("the watch ended")??)),
         }
         while let Some(batch) = members.next().now_or_never() {
-            newest = newest.max(last(batch.ok_or("the watch ended")??));
+            newest = newest.max(last_revision(batch.ok_or("the watch ended")??));
         }
     }
 }
@@ -148,10 +167,10 @@ fn without_jitter(before: &Cluster, mut now: Cluster) -> Cluster {
     let former = by_id(before);
     for member in &mut now.members {
         if let Some(outage) = &mut member.outage
-            && let Some(known) = former.get(&*member.id).and_then(|member| member.outage)
-            && outage.since.duration_since(known.since).abs() <= OUTAGE_JITTER
+            && let Some(previous) = former.get(&*member.id).and_then(|member| member.outage)
+            && outage.since.duration_since(previous.since).abs() <= OUTAGE_JITTER
         {
-            outage.since = known.since;
+            outage.since = previous.since;
         }
     }
     now
@@ -159,7 +178,9 @@ fn without_jitter(before: &Cluster, mut now: Cluster) -> Cluster {
 
 /// Returns `now` with only the members that were added, changed or removed.
 fn diff(before: &Cluster, now: &Cluster) -> Cluster {
-    let (former, present) = (by_id(before), by_id(now));
+    let former = by_id(before);
+    let present = by_id(now);
+
     let new = present.iter().filter(|(id, member)| former.get(*id) != Some(member));
     let removed = former.iter().filter(|(id, _)| !present.contains_key(*id));
     let members = new.chain(removed).map(|(_, member)| Member::clone(member)).collect();
@@ -170,7 +191,7 @@ fn by_id(cluster: &Cluster) -> BTreeMap<&str, &Member> {
     cluster.members.iter().map(|member| (&*member.id, member)).collect()
 }
 
-fn last(batch: Arc<[Arc<Event>]>) -> Revision {
+fn last_revision(batch: Arc<[Arc<Event>]>) -> Revision {
     batch.last().map_or(Revision(0), |event| event.revision)
 }
 
@@ -179,7 +200,9 @@ impl Queues {
         for (controller, handle) in &self.controllers {
             let mut keys = Vec::new();
             (controller.on_cluster_change)(cluster, &mut keys);
-            keys.into_iter().for_each(|key| handle.refresh(key));
+            for key in keys {
+                handle.refresh(key);
+            }
         }
     }
 }

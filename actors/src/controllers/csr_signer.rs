@@ -7,15 +7,14 @@
 mod serving;
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
+use api::condition;
 use api::kinds::access_review::SUBJECT_ACCESS_REVIEW;
 use api::kinds::certificate_signing_request::signer::{self, Purpose};
 use api::kinds::certificate_signing_request::{CERTIFICATE_SIGNING_REQUEST, Request};
-use api::kinds::read::{is_true, text};
-use api::{condition, meta};
 use api_json::{Value, json};
+use api_views::{CertificateSigningRequest, SubjectAccessReview};
 use apiserver::{Client, object};
 use auth::User;
 use base64::Engine;
@@ -28,12 +27,12 @@ use store::{Scope, View};
 use supervisor::{Error, Next, Rules, Work};
 use tracing::info;
 
-use crate::context::Context;
+use crate::handles::{ClusterKey, LocalApi, Store};
 use crate::pki::revocation;
 use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets, pem};
 
 /// The service account of the upstream controller, whose permissions apply.
-const ACCOUNT: (&str, &str) = ("kube-system", "certificate-controller");
+const ACCOUNT: &str = "certificate-controller";
 
 /// Field manager, the same as for the other controllers.
 const MANAGER: &str = "kube-controller-manager";
@@ -44,13 +43,21 @@ const SHORT_LIVED: Duration = Duration::from_secs(8 * 3600);
 /// Interval between scans for old requests.
 const PERIOD: Duration = Duration::from_secs(600);
 
+/// How long after a step of the clock no request expires. This is the time that a client has to fetch its certificate.
+const CLOCK_STEADY_MIN: Duration = Duration::from_secs(3600);
+
 /// Supervision settings for [`CertificateRequests`]. Each write waits for one commit.
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "certificate-requests", deadline: Duration::from_secs(120), resync: Some((PERIOD, vec![()])) }
 }
 
 /// The CSR approver, signer and cleaner.
-pub(crate) struct CertificateRequests(pub(crate) Arc<Context>);
+#[derive(Clone)]
+pub(crate) struct CertificateRequests {
+    pub(crate) store: Store,
+    pub(crate) api: LocalApi,
+    pub(crate) cluster_key: ClusterKey,
+}
 
 /// The watch scope of CertificateSigningRequests.
 pub(crate) fn scope() -> Scope {
@@ -59,98 +66,127 @@ pub(crate) fn scope() -> Scope {
 
 impl CertificateRequests {
     async fn reconcile(&self) -> Result<Next, Error> {
-        let Some(term) = self.0.leading() else { return Ok(Next::Done) };
-        let Some(serving) = self.0.api.borrow().clone() else { return Ok(Next::Done) };
-        let view = self.0.view().await?;
-        let client =
-            serving.server.client().as_user(User::service_account(ACCOUNT.0, ACCOUNT.1, ""), MANAGER).fenced(term);
-        let mut failed = None;
-        for csr in view.range(&scope().prefix, None).map(|record| object::decode(record)) {
+        let Some(term) = self.store.leading() else { return Ok(Next::Done) };
+        let Some(client) = self.api.client() else { return Ok(Next::Done) };
+        let client = client.as_user(User::service_account("kube-system", ACCOUNT, ""), MANAGER).fenced(term);
+        let view = self.store.view().await?;
+
+        let mut result = Ok(Next::Done);
+        for record in view.range(&scope().prefix, None) {
             // A failing request must not block the others.
-            if let Err(error) = self.process(&view, &client, csr).await {
-                failed = Some(error);
+            if let Err(error) = self.process(&view, &client, object::decode(record).into()).await {
+                result = Err(error);
             }
         }
-        failed.map_or(Ok(Next::Done), Err)
+        result
     }
 
-    async fn process(&self, view: &View, client: &Client, csr: Value) -> Result<(), Error> {
+    async fn process(&self, view: &View, client: &Client, csr: CertificateSigningRequest) -> Result<(), Error> {
         let now = clock::now();
         let is_clock_steady = clock::safe_age(CLOCK_STEADY_MIN) == CLOCK_STEADY_MIN;
-
-        if is_clock_steady && signer::is_expired(&csr, now) {
-            client.delete(&CERTIFICATE_SIGNING_REQUEST, "", meta::name(&csr), &Value::Null).await?;
-        } else if let Some(subresource) = signer::auto_approval_permission(&csr) {
-            approve(client, csr, subresource, now).await?;
-        } else if let Some(validated) = signer::to_sign(&csr) {
-            let validated = validated.and_then(|(purpose, request)| {
-                if purpose == Purpose::Server {
-                    serving::check(view, text(&csr, "/spec/username"), &request)?;
-                }
-                Ok((purpose, request))
-            });
-            let key = self.0.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
-            sign(client, view, &Secrets::open(view, &key)?, csr, validated, now).await?;
+        if is_clock_steady && signer::is_expired(csr.as_value(), now) {
+            client.delete(&CERTIFICATE_SIGNING_REQUEST, "", csr.metadata().name(), &Value::Null).await?;
+            return Ok(());
         }
-        Ok(())
+
+        if let Some(subresource) = signer::auto_approval_permission(csr.as_value()) {
+            return approve(client, csr, subresource, now).await;
+        }
+
+        let Some(validated) = signer::to_sign(csr.as_value()) else { return Ok(()) };
+        let key = self.cluster_key.get().ok_or("this node does not hold the cluster key")?;
+        let secrets = Secrets::open(view, &key)?;
+
+        let certificate = match validated {
+            Ok((purpose, request)) => sign(view, &secrets.api, &csr, purpose, &request),
+            Err(invalid) => Err(invalid.into()),
+        };
+        write_status(client, csr, certificate, now).await
     }
 }
 
-/// How long after a step of the clock no request expires. This is the time that a client has to fetch its certificate.
-const CLOCK_STEADY_MIN: Duration = Duration::from_secs(3600);
-
 /// Approves the request if the requester has permission to create `subresource`.
-async fn approve(client: &Client, mut csr: Value, subresource: &str, now: Timestamp) -> Result<(), Error> {
-    let attributes = json!({
-        "group": CERTIFICATE_SIGNING_REQUEST.group, "resource": CERTIFICATE_SIGNING_REQUEST.plural, "subresource": subresource,
-        "verb": "create", "version": "*",
+async fn approve(
+    client: &Client,
+    mut csr: CertificateSigningRequest,
+    subresource: &str,
+    now: Timestamp,
+) -> Result<(), Error> {
+    let spec = csr.spec();
+    let review = json!({
+        "spec": {
+            "resourceAttributes": {
+                "group": CERTIFICATE_SIGNING_REQUEST.group,
+                "resource": CERTIFICATE_SIGNING_REQUEST.plural,
+                "subresource": subresource,
+                "verb": "create",
+                "version": "*",
+            },
+            "user": spec.username_opt(),
+            "uid": spec.uid_opt(),
+            "groups": spec.groups(),
+            "extra": spec.extra(),
+        },
     });
-    let spec = &csr["spec"];
-    let review = json!({ "spec": { "resourceAttributes": attributes, "user": spec["username"], "uid": spec["uid"], "groups": spec["groups"], "extra": spec["extra"] } });
-    let response = client.create(&SUBJECT_ACCESS_REVIEW, "", &review).await?;
-    if !is_true(&response, "/status/allowed") {
+    let review = SubjectAccessReview::from(client.create(&SUBJECT_ACCESS_REVIEW, "", &review).await?);
+    if !review.status().allowed() {
         return Ok(());
     }
+
     let message = match subresource {
         "nodeclient" => "Auto approving kubelet client certificate after SubjectAccessReview.",
         _ => "Auto approving self kubelet client certificate after SubjectAccessReview.",
     };
     let approved = json!({ "type": "Approved", "status": "True", "reason": "AutoApproved", "message": message });
-    condition::set_in(&mut csr, approved, now);
-    client.update(&CERTIFICATE_SIGNING_REQUEST, "approval", &csr).await?;
+    condition::set_in(csr.as_value_mut(), approved, now);
+
+    client.update(&CERTIFICATE_SIGNING_REQUEST, "approval", csr.as_value()).await?;
     Ok(())
 }
 
-/// Signs the request, or sets its `Failed` condition.
-async fn sign(
-    client: &Client,
+/// Issues the requested certificate, in PEM format.
+fn sign(
     view: &View,
-    secrets: &Secrets,
-    mut csr: Value,
-    validated: Result<(Purpose, Request), String>,
-    now: Timestamp,
-) -> Result<(), Error> {
-    let requested = csr.pointer("/spec/expirationSeconds").and_then(Value::as_u64).map(Duration::from_secs);
-    let validity = requested.map_or(CERTIFICATE_VALIDITY, |requested| requested.min(CERTIFICATE_VALIDITY));
+    ca: &Ca,
+    csr: &CertificateSigningRequest,
+    purpose: Purpose,
+    request: &Request,
+) -> Result<String, Error> {
+    if purpose == Purpose::Server {
+        serving::check(view, csr.spec().username(), request)?;
+    }
+
+    let requested_seconds = csr.spec().expiration_seconds_opt().and_then(|seconds| u64::try_from(seconds).ok());
+    let validity = requested_seconds.map_or(CERTIFICATE_VALIDITY, Duration::from_secs).min(CERTIFICATE_VALIDITY);
+    let valid_from = revocation::valid_from(view, &request.name, clock::system());
+
     let is_short = validity < SHORT_LIVED && features::lacking(view, features::SHORT_BACKDATE).is_empty();
     let issue = if is_short { Ca::issue_short_lived } else { Ca::issue_from_csr };
-    let signed = validated.and_then(|(purpose, request)| {
-        let time = revocation::valid_from(view, &request.name, clock::system());
-        let issued = issue(&secrets.api, &profile(purpose, &request), &request.der, time, validity);
-        issued.map_err(|error| error.to_string())
-    });
-    match signed {
+    let certificate = issue(ca, &profile(purpose, request), &request.der, valid_from, validity)?;
+    Ok(pem("CERTIFICATE", &certificate))
+}
+
+/// Stores the certificate in the request, or sets its `Failed` condition.
+async fn write_status(
+    client: &Client,
+    mut csr: CertificateSigningRequest,
+    certificate: Result<String, Error>,
+    now: Timestamp,
+) -> Result<(), Error> {
+    match certificate {
         Ok(certificate) => {
-            csr["status"]["certificate"] = STANDARD.encode(pem("CERTIFICATE", &certificate)).into();
-            info!(request = meta::name(&csr), "signed a certificate");
+            csr.as_value_mut()["status"]["certificate"] = STANDARD.encode(certificate).into();
+            info!(request = csr.metadata().name(), "signed a certificate");
         }
-        Err(why) => {
+        Err(error) => {
+            let message = error.to_string();
             let failed =
-                json!({ "type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": why });
-            condition::set_in(&mut csr, failed, now);
+                json!({ "type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": message });
+            condition::set_in(csr.as_value_mut(), failed, now);
         }
     }
-    client.update(&CERTIFICATE_SIGNING_REQUEST, "status", &csr).await?;
+
+    client.update(&CERTIFICATE_SIGNING_REQUEST, "status", csr.as_value()).await?;
     Ok(())
 }
 

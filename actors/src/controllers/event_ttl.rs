@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use store::{Event, Guard, Op, Scope, Storage, Watch};
 use supervisor::{Error, Next, Rules, Work};
 
-use crate::context::Context;
+use crate::handles::Store;
 
 /// Maximum interval between reads of the watch. The store must retain its recent changes for this long, or the actor
 /// relists.
@@ -30,13 +30,15 @@ const PAUSE: Duration = Duration::from_millis(200);
 const YIELD_EVERY: usize = 4096;
 
 /// Returns the supervision settings for [`EventExpiry`].
-pub fn rules() -> Rules<()> {
+pub(crate) fn rules() -> Rules<()> {
     Rules { name: "event-expiry", deadline: Duration::from_secs(30), resync: Some((PERIOD, vec![()])) }
 }
 
 /// The actor that deletes Events after their TTL.
-pub struct EventExpiry {
-    context: Arc<Context>,
+pub(crate) struct EventExpiry {
+    store: Store,
+    /// Zero means that Events never expire.
+    ttl: Duration,
     index: Mutex<Option<EventIndex>>,
 }
 
@@ -50,55 +52,72 @@ struct EventIndex {
 }
 
 impl EventExpiry {
-    /// Creates the actor.
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context, index: Mutex::default() }
+    pub(crate) fn new(store: Store, ttl: Duration) -> Self {
+        Self { store, ttl, index: Mutex::default() }
     }
 
     async fn expire(&self) -> Result<Next, Error> {
-        let ttl = self.context.config.api.event_ttl_seconds;
+        // Unless this run puts the index back, the next one relists.
         let index = self.index.lock().take();
-        let Some(term) = self.context.leading().filter(|_| ttl > 0) else { return Ok(Next::Done) };
+        let Some(term) = self.store.leading() else { return Ok(Next::Done) };
+        if self.ttl.is_zero() {
+            return Ok(Next::Done);
+        }
+
         let timeline = clock::timeline();
         let mut index = match index.filter(|index| index.term == term && index.clock_steps == timeline.step_count()) {
             Some(index) => index,
             None => self.relist(term, &timeline).await?,
         };
         let now = timeline.now();
-        // After any error from here on, the index is dropped and the next run relists.
-        while let Some(batch) = index.changes.next().now_or_never() {
-            batch.ok_or("the watch ended")??.iter().for_each(|event| index.apply(event, now));
-        }
-        let view = self.context.view().await?;
-        let ttl = SignedDuration::try_from(timeline.safe_age(Duration::from_secs(ttl))).unwrap_or(SignedDuration::MAX);
+        index.catch_up(now)?;
+
+        let view = self.store.view().await?;
+        let ttl = SignedDuration::try_from(timeline.safe_age(self.ttl)).unwrap_or(SignedDuration::MAX);
         let read = |key: &str| view.get(key).map(|record| Arc::new(object::decode(record)));
         let Due { expired, next } = index.expiry.due(now, ttl, read);
         *self.index.lock() = Some(index);
+
         if expired.is_empty() {
             let remaining = next.map(|at| Duration::try_from(at.duration_since(now)).unwrap_or_default());
             return Ok(Next::After(remaining.unwrap_or(PERIOD).min(PERIOD)));
         }
-        let unchanged = expired.iter().map(|(at, key)| Guard::Unchanged(key.clone(), store::Revision(*at)));
+
+        let unchanged = expired.iter().map(|(revision, key)| Guard::Unchanged(key.clone(), store::Revision(*revision)));
         let guards = unchanged.chain([Guard::Term(term)]).collect();
-        self.context.write(guards, expired.iter().map(|(_, key)| Op::Delete(key.clone())).collect()).await?;
+        let deletions = expired.into_iter().map(|(_, key)| Op::Delete(key)).collect();
+        self.store.write(guards, deletions).await?;
         Ok(Next::After(PAUSE))
     }
 
     async fn relist(&self, term: u64, timeline: &clock::Timeline) -> Result<EventIndex, Error> {
-        let (view, prefix) = (self.context.view().await?, object::prefix(&CORE_EVENT, ""));
+        let view = self.store.view().await?;
+        let prefix = object::prefix(&CORE_EVENT, "");
+
         let mut expiry = Expiry::new(timeline.now());
-        for (at, record) in view.range(&prefix, None).enumerate() {
+        for (index, record) in view.range(&prefix, None).enumerate() {
             expiry.on_existing(record.modified.0, record.key.clone());
-            if at % YIELD_EVERY == YIELD_EVERY - 1 {
+            if index % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }
         }
-        let changes = self.context.raft.watch(Scope { prefix, index: None }, view.revision())?;
+
+        let changes = self.store.raft.watch(Scope { prefix, index: None }, view.revision())?;
         Ok(EventIndex { term, clock_steps: timeline.step_count(), expiry, changes })
     }
 }
 
 impl EventIndex {
+    /// Applies the changes that the watch has already received.
+    fn catch_up(&mut self, now: Timestamp) -> Result<(), Error> {
+        while let Some(batch) = self.changes.next().now_or_never() {
+            for event in batch.ok_or("the watch ended")??.iter() {
+                self.apply(event, now);
+            }
+        }
+        Ok(())
+    }
+
     fn apply(&mut self, event: &Event, now: Timestamp) {
         if let Some(old) = &event.old {
             self.expiry.forget(old.modified.0, &old.key);
@@ -117,6 +136,6 @@ impl Work for EventExpiry {
     }
 
     fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        self.context.leading().map(|_| crate::context::threads::bulk())
+        self.store.leading().map(|_| crate::handles::threads::bulk())
     }
 }

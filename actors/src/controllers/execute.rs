@@ -8,9 +8,10 @@ use apiserver::client::PatchType;
 use apiserver::{ApiError, Client};
 use controllers::{Action, Event, Patch, Preconditions, Propagation, Target};
 use futures::{StreamExt, stream};
+use http::StatusCode;
 
-use crate::context::Context;
-use crate::controllers::local_volumes;
+use super::local_volumes::VolumeRemover;
+use crate::handles::LocalApi;
 
 /// Concurrent writes per plan. They share commits but leave capacity for other writers.
 const CONCURRENCY: usize = 16;
@@ -28,12 +29,12 @@ pub(super) struct Failure {
 impl Failure {
     /// Returns whether the write may still take effect.
     pub(super) fn is_unknown(&self) -> bool {
-        self.source.code() >= 500
+        self.source.code() >= StatusCode::INTERNAL_SERVER_ERROR.as_u16()
     }
 
     /// Returns whether the object changed since the plan was made, so that a new plan should be made right away.
     pub(super) fn is_conflict(&self) -> bool {
-        self.source.code() == 409
+        self.source.code() == StatusCode::CONFLICT
     }
 
     /// Returns the API error message if the action was a create or delete.
@@ -45,7 +46,8 @@ impl Failure {
 /// The client and event recorder with which actions are executed.
 #[derive(Clone, Copy)]
 pub(super) struct Executor<'a> {
-    pub(super) context: &'a Context,
+    pub(super) api: &'a LocalApi,
+    pub(super) volume_remover: &'a VolumeRemover,
     pub(super) client: &'a Client,
     pub(super) events: &'a Recorder,
 }
@@ -55,14 +57,15 @@ pub(super) struct Executor<'a> {
 /// # Errors
 /// Returns one failure. An unknown outcome has the highest priority and a conflict the lowest.
 pub(super) async fn all(executor: Executor<'_>, actions: Vec<Action>) -> Result<(), Failure> {
-    let pending = stream::iter(actions).map(|action| one(executor, action));
+    let pending = stream::iter(actions).map(|action| with_follow_up(executor, action));
     let results: Vec<Result<(), Failure>> = pending.buffer_unordered(CONCURRENCY).collect().await;
+
     let failures = results.into_iter().filter_map(Result::err);
     failures.max_by_key(|failure| (failure.is_unknown(), !failure.is_conflict())).map_or(Ok(()), Err)
 }
 
 /// Executes one action and its follow-up action.
-async fn one(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
+async fn with_follow_up(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
     let (first, second) = action.split();
     single(executor, first).await?;
     match second {
@@ -76,9 +79,10 @@ async fn single(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
     let what = describe(&action);
     let is_create_or_delete =
         matches!(action, Action::Create { .. } | Action::Delete { .. } | Action::RemoveData { .. });
+
     let done = match action {
         Action::Create { kind, namespace, object } => {
-            ignore_status(409, client.create(kind, &namespace, &object).await)
+            ignore_status(StatusCode::CONFLICT, client.create(kind, &namespace, &object).await)
         }
         Action::Update { kind, part, object } => client.update(kind, part, &object).await.map(drop),
         Action::Patch { target, part, patch, only: preconditions } => {
@@ -90,20 +94,21 @@ async fn single(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
         Action::ForceDelete { target, only: preconditions } => {
             delete(client, &target, &preconditions, None, Some(0)).await
         }
-        Action::RemoveData { node, handle } => remove_data(executor.context, &node, &handle).await,
+        Action::RemoveData { node, handle } => remove_data(executor.volume_remover, &node, &handle).await,
         Action::SignToken(secret) => sign(executor, secret).await,
         Action::Event(event) => {
-            record_event(executor, event);
+            record_event(executor.events, event);
             Ok(())
         }
         // Already split by the caller. Follow-up actions do not nest.
         Action::Then(..) => Ok(()),
     };
+
     done.map_err(|source| Failure { what, is_create_or_delete, source })
 }
 
 /// Treats an error with status `code` as success.
-fn ignore_status(code: u16, result: Result<Value, ApiError>) -> Result<(), ApiError> {
+fn ignore_status(code: StatusCode, result: Result<Value, ApiError>) -> Result<(), ApiError> {
     match result {
         Err(error) if error.code() != code => Err(error),
         _ => Ok(()),
@@ -117,12 +122,12 @@ async fn patch(
     patch: &Patch,
     preconditions: &Preconditions,
 ) -> Result<(), ApiError> {
-    let how = match patch {
+    let patch_type = match patch {
         Patch::Merge(_) => PatchType::MergePatch,
         Patch::Json(_) => PatchType::JsonPatch,
     };
     let patch = patch.with_preconditions(preconditions);
-    client.patch(target.kind, &target.namespace, &target.name, part, &patch, how).await.map(drop)
+    client.patch(target.kind, &target.namespace, &target.name, part, &patch, patch_type).await.map(drop)
 }
 
 async fn delete(
@@ -142,29 +147,35 @@ async fn delete(
     if let Some(seconds) = grace_seconds {
         options["gracePeriodSeconds"] = seconds.into();
     }
-    ignore_status(404, client.delete(target.kind, &target.namespace, &target.name, &options).await)
+
+    ignore_status(StatusCode::NOT_FOUND, client.delete(target.kind, &target.namespace, &target.name, &options).await)
 }
 
 /// Removes a local volume's data. After a failure the outcome is unknown, so the removal is retried.
-async fn remove_data(context: &Context, node: &str, handle: &str) -> Result<(), ApiError> {
-    let removed = local_volumes::remove(context, node, handle).await;
+async fn remove_data(remover: &VolumeRemover, node: &str, handle: &str) -> Result<(), ApiError> {
+    let removed = remover.remove(node, handle).await;
     removed.map_err(|error| ApiError::unavailable(error.to_string()))
 }
 
 async fn sign(executor: Executor<'_>, mut secret: Value) -> Result<(), ApiError> {
-    let serving = executor.context.api.borrow().clone();
-    let serving = serving.ok_or_else(|| ApiError::unavailable("the API server is not running yet"))?;
+    let serving = executor.api.get().ok_or_else(|| ApiError::unavailable("the API server is not running yet"))?;
+
     secret["stringData"]["token"] = serving.server.secret_token(&secret)?.into();
     executor.client.update(&SECRET, "", &secret).await.map(drop)
 }
 
 /// Records an Event on a best-effort basis.
-fn record_event(executor: Executor<'_>, event: Event) {
-    let Event { about, component, severity, reason, message } = event;
-    let involved = events::involved(&about);
-    // Use the current time. With the plan's time, its Events would all get the same name.
-    let (reason, at) = (reason.to_owned(), clock::now());
-    executor.events.record(events::Event { involved, component, kind: severity, reason, action: "", message, at });
+pub(super) fn record_event(recorder: &Recorder, event: Event) {
+    recorder.record(events::Event {
+        involved: events::involved(&event.about),
+        component: event.component,
+        kind: event.severity,
+        reason: event.reason.to_owned(),
+        action: "",
+        message: event.message,
+        // With the plan's time, its Events would all get the same name.
+        at: clock::now(),
+    });
 }
 
 fn describe(action: &Action) -> String {

@@ -21,8 +21,9 @@ use tokio::task::JoinSet;
 use tracing::{debug, error, info};
 
 use super::snapshot::ObjectChange;
-use super::{Queues, cluster_state, resync};
-use crate::context::Context;
+use super::term_task::TermTask;
+use super::{ClusterReader, Queues, cluster_state, resync};
+use crate::handles::{LocalApi, Store};
 
 /// Delay before restarting a failed feed.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -31,39 +32,45 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// Returns the supervision settings for [`Feed`].
-pub fn feed_rules() -> Rules<()> {
+pub(crate) fn feed_rules() -> Rules<()> {
     Rules { name: "controllers", deadline: Duration::from_secs(10), resync: Some((PERIOD, vec![()])) }
 }
 
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) store: Store,
+    pub(crate) api: LocalApi,
+    pub(crate) cluster: ClusterReader,
+    pub(crate) queues: Queues,
+}
+
 /// The actor that watches the store and enqueues keys for the controllers.
-pub struct Feed {
-    context: Arc<Context>,
-    queues: Queues,
-    /// The current Raft term and its feed task.
-    feeding: Mutex<Option<(u64, JoinSet<()>)>>,
+pub(crate) struct Feed {
+    handles: Handles,
+    task: Mutex<Option<TermTask>>,
 }
 
 impl Feed {
-    /// Creates an actor that fills `queues` while this node is the leader.
-    pub fn new(context: Arc<Context>, queues: Queues) -> Self {
-        Self { context, queues, feeding: Mutex::default() }
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, task: Mutex::default() }
     }
 
     fn refresh(&self) {
-        self.queues.cache.evict();
-        let mut feeding = self.feeding.lock();
-        let Some(term) = self.context.leading() else {
-            *feeding = None;
+        let cache = &self.handles.queues.cache;
+        cache.evict();
+
+        let mut task = self.task.lock();
+        let Some(term) = self.handles.store.leading() else {
+            *task = None;
             return;
         };
-        let fed = feeding.as_mut().is_some_and(|(fed, task)| *fed == term && task.try_join_next().is_none());
-        if !fed {
-            info!(term, "starting controllers on this node");
-            self.queues.cache.begin_term();
-            let mut task = JoinSet::new();
-            task.spawn_on(feed(self.context.clone(), self.queues.clone()), &crate::context::threads::bulk());
-            *feeding = Some((term, task));
+        if task.as_mut().is_some_and(|task| task.is_running_in(term)) {
+            return;
         }
+
+        info!(term, "starting controllers on this node");
+        cache.begin_term();
+        *task = Some(TermTask::spawn(term, feed(self.handles.clone())));
     }
 }
 
@@ -76,20 +83,24 @@ impl Work for Feed {
     }
 }
 
-async fn feed(context: Arc<Context>, queues: Queues) {
+async fn feed(handles: Handles) {
+    let Handles { store, api, cluster, queues } = &handles;
+
     loop {
         // Controllers write through the API server, so wait for it.
-        if context.api.subscribe().wait_for(Option::is_some).await.is_err() {
+        if api.subscribe().wait_for(Option::is_some).await.is_err() {
             return;
         }
+
         let mut clock_steps = clock::steps();
         let result = tokio::select! {
             // Every key that waits for a time must be planned again.
             _ = clock_steps.changed() => Ok(()),
-            result = follow(&context, &queues) => result,
-            result = resync::periodically(&context, &queues) => result,
-            result = cluster_state::follow(&context, &queues) => result,
+            result = follow(store, api, queues) => result,
+            result = resync::periodically(store, api, cluster, queues) => result,
+            result = cluster_state::follow(store, cluster, queues) => result,
         };
+
         if let Err(error) = result {
             debug!(%error, "controller feed failed; retrying in {PAUSE:?}");
             tokio::time::sleep(PAUSE).await;
@@ -99,29 +110,37 @@ async fn feed(context: Arc<Context>, queues: Queues) {
 
 /// Enqueues changes until a watch fails. The initial resync runs concurrently, because in a large cluster it takes
 /// longer than a watch can wait.
-async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
-    let mut catalogs = context.api.borrow().as_ref().ok_or("the API server stopped")?.server.catalog();
+async fn follow(store: &Store, api: &LocalApi, queues: &Queues) -> Result<(), Error> {
+    let mut catalogs = api.borrow().as_ref().ok_or("the API server stopped")?.server.catalog();
     // Kinds by key prefix. A kind whose definition was deleted stays, because the deletions of its last objects may
     // still arrive.
-    let (mut kinds, mut changes, mut walks) = (HashMap::new(), SelectAll::new(), JoinSet::new());
+    let mut kinds = HashMap::new();
+    let mut changes = SelectAll::new();
+    let mut resyncs = JoinSet::new();
+
     loop {
         let catalog = catalogs.borrow_and_update().clone();
-        let added: Vec<_> =
-            catalog.stored().filter(|kind| kinds.insert(object::prefix(kind, ""), *kind).is_none()).collect();
-        let revision = context.view().await?.revision();
-        for prefix in added.iter().map(|kind| object::prefix(kind, "")) {
-            let batches = context.raft.watch(Scope { prefix: prefix.clone(), index: None }, revision)?;
-            changes.push(batches.map(move |batch| (prefix.clone(), batch)).boxed());
+        let revision = store.view().await?.revision();
+
+        let mut added = Vec::new();
+        for kind in catalog.stored() {
+            let prefix = object::prefix(kind, "");
+            if kinds.insert(prefix.clone(), kind).is_none() {
+                let batches = store.raft.watch(Scope { prefix: prefix.clone(), index: None }, revision)?;
+                changes.push(batches.map(move |batch| (prefix.clone(), batch)).boxed());
+                added.push(kind);
+            }
         }
-        walks.spawn(resync::immediately(context.clone(), queues.clone(), added));
+        resyncs.spawn(resync::immediately(store.clone(), api.clone(), queues.clone(), added));
+
         // Runs until the catalog changes.
         loop {
             tokio::select! {
                 next = changes.next() => {
                     let (prefix, batch) = next.ok_or("the watches ended")?;
-                    enqueue_batch(context, queues, &catalog, kinds[&prefix], &batch?).await?;
+                    enqueue_batch(store, queues, &catalog, kinds[&prefix], &batch?).await?;
                 }
-                Some(walked) = walks.join_next() => walked??,
+                Some(result) = resyncs.join_next() => result??,
                 changed = catalogs.changed() => break changed.map_err(|_| "the API server stopped")?,
             }
         }
@@ -129,7 +148,7 @@ async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
 }
 
 async fn enqueue_batch(
-    context: &Context,
+    store: &Store,
     queues: &Queues,
     catalog: &Catalog,
     kind: &'static Kind,
@@ -137,10 +156,10 @@ async fn enqueue_batch(
 ) -> Result<(), Error> {
     let Some(first) = batch.first() else { return Ok(()) };
     // Watches are notified before views are updated, so wait for the revision to avoid a stale read.
-    let view = context.raft.read(Freshness::AtLeast(first.revision)).await?;
+    let view = store.raft.read(Freshness::AtLeast(first.revision)).await?;
+
     for event in batch {
-        let change = [event.old.as_deref(), event.new.as_deref()];
-        queues.enqueue(&view, catalog, kind, change, Urgency::Soon);
+        queues.enqueue(&view, catalog, kind, event.old.as_deref(), event.new.as_deref(), Urgency::Soon);
     }
     Ok(())
 }
@@ -152,19 +171,31 @@ impl Queues {
         view: &View,
         catalog: &Catalog,
         kind: &'static Kind,
-        [old, new]: [Option<&Record>; 2],
+        old: Option<&Record>,
+        new: Option<&Record>,
         urgency: Urgency,
     ) {
         let Some(subject) = new.or(old) else { return };
         let Some(key) = api::key::parse(&subject.key) else { return };
-        let (former, current) = (OnceCell::new(), OnceCell::new());
-        let change = ObjectChange { kind, key, old, new, cache: &self.cache, catalog, former, current, view };
+
+        let change = ObjectChange {
+            kind,
+            key,
+            old,
+            new,
+            cache: &self.cache,
+            catalog,
+            decoded_old: OnceCell::new(),
+            decoded_new: OnceCell::new(),
+            view,
+        };
         let is_urgent = urgency == Urgency::Soon && changes_workload_spec(&change);
+
         for (controller, handle) in &self.controllers {
             let watches = controller.watches.iter().filter(|watch| watch.kinds.includes(kind));
             for key in watches.flat_map(|watch| keys(watch, &change, controller.name)) {
-                let is_own = *key.name == *change.name();
-                handle.refresh_with(key, if is_urgent && is_own { Urgency::Urgent } else { urgency });
+                let is_changed_object = *key.name == *change.name();
+                handle.refresh_with(key, if is_urgent && is_changed_object { Urgency::Urgent } else { urgency });
             }
         }
     }

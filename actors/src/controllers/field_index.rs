@@ -5,8 +5,14 @@ use std::sync::Arc;
 
 use store::{Key, Record, View};
 
-/// A kind's key prefix, a selectable field and its value.
-pub(super) type FieldQuery = (Key, &'static str, &'static str);
+/// Selects the objects of one kind by one selectable field.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct FieldQuery {
+    /// The kind's key prefix.
+    pub(super) prefix: Key,
+    pub(super) field: &'static str,
+    pub(super) value: &'static str,
+}
 
 /// The records that match one query.
 #[derive(Debug)]
@@ -20,7 +26,9 @@ pub(super) struct FieldIndex {
 impl FieldIndex {
     pub(super) fn new(query: &FieldQuery, view: &View) -> Self {
         let mut index = Self { query: query.clone(), view: view.clone(), records: BTreeMap::new() };
-        view.range(&query.0, None).for_each(|record| index.insert(record));
+        for record in view.range(&query.prefix, None) {
+            index.insert(record);
+        }
         index
     }
 
@@ -28,17 +36,24 @@ impl FieldIndex {
     pub(super) fn matches(&mut self, view: &View) -> Vec<Arc<Record>> {
         let before = std::mem::replace(&mut self.view, view.clone());
         for (old, new) in view.changes(&before) {
-            old.and_then(|old| self.records.remove(&old.key));
-            new.into_iter().for_each(|new| self.insert(new));
+            if let Some(old) = old {
+                self.records.remove(&old.key);
+            }
+            if let Some(new) = new {
+                self.insert(new);
+            }
         }
+
         self.records.values().cloned().collect()
     }
 
     fn insert(&mut self, record: &Arc<Record>) {
-        let (prefix, field, value) = &self.query;
-        if record.key.starts_with(&**prefix)
-            && record.fields.iter().any(|pair| (&*pair.0, &*pair.1) == (*field, *value))
-        {
+        let query = &self.query;
+        if !record.key.starts_with(&*query.prefix) {
+            return;
+        }
+
+        if record.fields.iter().any(|(field, value)| **field == *query.field && **value == *query.value) {
             self.records.insert(record.key.clone(), record.clone());
         }
     }
@@ -54,7 +69,7 @@ mod tests {
     use store::{Command, Op};
 
     use super::*;
-    use crate::context::request_id;
+    use crate::handles::request_id;
 
     #[test]
     fn follows_views_in_both_directions() {
@@ -70,7 +85,8 @@ mod tests {
         let first = write(vec![put(&POD, "a", "Failed"), put(&POD, "b", "Running"), put(&POD, "c", "Failed")]);
         let removal = Op::Delete(object::key(&POD, "n", "a"));
         let second = write(vec![removal, put(&POD, "b", "Failed"), put(&NAMESPACE, "d", "Failed")]);
-        let mut index = FieldIndex::new(&(object::prefix(&POD, ""), "status.phase", "Failed"), &first);
+        let query = FieldQuery { prefix: object::prefix(&POD, ""), field: "status.phase", value: "Failed" };
+        let mut index = FieldIndex::new(&query, &first);
         for (view, expected) in [(&first, "ac"), (&second, "bc"), (&first, "ac")] {
             let found = index.matches(view);
             assert_eq!(found.iter().map(|record| object::name_of(&record.key)).collect::<String>(), expected);

@@ -1,21 +1,23 @@
-//! Deletes the data of local volumes, `<dataDir>/volumes/<handle>`, once their claims are gone (ADR 035). [`remove`]
-//! sends the request to the volume's node, and [`serve`] handles it.
+//! Deletes the data of local volumes, `<dataDir>/volumes/<handle>`, once their claims are gone (ADR 035).
 //!
 //! Only voters may send the request, because only they run the controllers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kubelet::volumes::mounts::blocking;
 use net_cluster::calls::REMOVE_VOLUME;
-use net_cluster::{Channel, Dial, NodeId, Protocol};
+use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::timeout;
+use tracing::info_span;
 use volume_plan::deletion::Order;
 use volume_tasks::disk::Disk;
 use volume_tasks::erase::{Data, erase};
 
-use crate::context::Context;
+use crate::handles::local_volumes::LocalVolumes;
+use crate::handles::{LocalNode, Members};
 
 /// Maximum request size, in bytes. A handle is a directory name.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
@@ -43,51 +45,68 @@ struct RemoveResponse {
     error: Option<String>,
 }
 
-/// Tells a node to delete a volume and its contents. Succeeds if the volume is already gone or the node is no longer a
-/// member.
-///
-/// # Errors
-/// Fails if the node does not respond or cannot delete the data.
-pub async fn remove(context: &Context, node: &str, handle: &str) -> Result<(), Error> {
-    let Some(member) = context.peers.load().iter().find(|peer| peer.name == node).map(|peer| peer.id) else {
-        return Ok(());
-    };
-    if member == context.id() {
-        return remove_here(context, handle).await;
+/// Sends removal requests to a volume's node, and handles those for this node.
+#[derive(Clone)]
+pub(crate) struct VolumeRemover {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) volumes: Arc<LocalVolumes>,
+}
+
+impl VolumeRemover {
+    /// Tells a node to delete a volume and its contents. Succeeds if the volume is already gone or the node is no longer
+    /// a member.
+    ///
+    /// # Errors
+    /// Fails if the node does not respond or cannot delete the data.
+    pub(super) async fn remove(&self, node: &str, handle: &str) -> Result<(), Error> {
+        let Some(member) = self.members.peers.load().iter().find(|peer| peer.name == node).map(|peer| peer.id) else {
+            return Ok(());
+        };
+        if member == self.node.id() {
+            return self.remove_here(handle).await;
+        }
+
+        let response = timeout(TIMEOUT, self.send_request(member, handle)).await;
+        let response = response.map_err(|_| format!("{node} did not respond"))??;
+        response.error.map_or(Ok(()), |error| Err(error.into()))
     }
-    let response = timeout(TIMEOUT, send_request(context, member, handle))
-        .await
-        .map_err(|_| format!("{node} did not respond"))??;
-    response.error.map_or(Ok(()), |error| Err(error.into()))
-}
 
-async fn send_request(context: &Context, node: NodeId, handle: &str) -> Result<RemoveResponse, Error> {
-    let mut channel = context.endpoint.open(node, Protocol::Rpc, REMOVE_VOLUME).await?;
-    channel.send(&serde_json::to_vec(&RemoveRequest { handle: handle.to_owned() })?).await?;
-    channel.finish().await?;
-    let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the node closed the stream")?;
-    Ok(serde_json::from_slice(&response)?)
-}
+    async fn send_request(&self, node: NodeId, handle: &str) -> Result<RemoveResponse, Error> {
+        let mut channel = self.endpoint.open(node, Protocol::Rpc, REMOVE_VOLUME).await?;
+        channel.send(&serde_json::to_vec(&RemoveRequest { handle: handle.to_owned() })?).await?;
+        channel.finish().await?;
 
-/// Handles a voter's removal request.
-///
-/// # Errors
-/// Fails if the request is malformed or the channel fails.
-pub async fn serve(context: &Context, mut channel: Channel) -> Result<(), Error> {
-    let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
-    let RemoveRequest { handle } = serde_json::from_slice(&request)?;
-    let error = remove_here(context, &handle).await.err().map(|error| error.to_string());
-    channel.send(&serde_json::to_vec(&RemoveResponse { error })?).await?;
-    Ok(channel.finish().await?)
-}
+        let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the node closed the stream")?;
+        Ok(serde_json::from_slice(&response)?)
+    }
 
-async fn remove_here(context: &Context, handle: &str) -> Result<(), Error> {
-    let dir = Disk(context.config.data_dir.clone()).volume(handle)?;
-    let lock = context.volumes.take_over(handle, Default::default()).await;
+    /// Handles a voter's removal request.
+    ///
+    /// # Errors
+    /// Fails if the request is malformed or the channel fails.
+    pub(crate) async fn serve(&self, mut channel: Channel) -> Result<(), Error> {
+        let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
+        let RemoveRequest { handle } = serde_json::from_slice(&request)?;
 
-    // The lock moves along, because the deletion continues if the request times out.
-    blocking(move || erase(Data::Volume(&dir), &Order::DeleteClaim.into()).map(|()| drop(lock))).await?;
-    Ok(())
+        let error = self.remove_here(&handle).await.err().map(|error| error.to_string());
+        channel.send(&serde_json::to_vec(&RemoveResponse { error })?).await?;
+        Ok(channel.finish().await?)
+    }
+
+    async fn remove_here(&self, handle: &str) -> Result<(), Error> {
+        let dir = Disk(self.node.config.data_dir.clone()).volume(handle)?;
+        let lock = self.volumes.take_over(handle, Default::default()).await;
+
+        let span = info_span!("volume_task", volume = %handle, task = %"remove");
+        let deletion = move || {
+            // The lock moves along, because the deletion continues if the request times out.
+            let _lock = lock;
+            span.in_scope(|| erase(Data::Volume(&dir), &Order::DeleteClaim.into()))
+        };
+        Ok(blocking(deletion).await?)
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! These keys have backlog priority. In a large cluster they take minutes, and must not delay a new Deployment or the
 //! endpoints of a failed node.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::Kind;
@@ -13,50 +12,62 @@ use store::{Record, View};
 use supervisor::{Error, Urgency};
 use tokio::time::sleep;
 
-use super::{Queues, cluster_state, snapshot};
-use crate::context::Context;
+use super::{ClusterReader, Queues, snapshot};
+use crate::handles::{LocalApi, Store};
 
 /// Interval between the end of one resync and the start of the next.
 const PERIOD: Duration = Duration::from_secs(600);
 
-/// Objects per step.
-const STEP: usize = 64;
+/// Objects that are read from one view.
+const PAGE_SIZE: usize = 64;
 
-/// Pause after each step of a periodic resync. 100,000 objects take five minutes.
+/// Pause after each page of a periodic resync. 100,000 objects take five minutes.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Enqueues all objects of `kinds` without pausing.
-pub(super) async fn immediately(context: Arc<Context>, queues: Queues, kinds: Vec<&'static Kind>) -> Result<(), Error> {
-    enqueue_all(&context, &queues, kinds, Duration::ZERO).await
+pub(super) async fn immediately(
+    store: Store,
+    api: LocalApi,
+    queues: Queues,
+    kinds: Vec<&'static Kind>,
+) -> Result<(), Error> {
+    enqueue_all(&store, &api, &queues, kinds, Duration::ZERO).await
 }
 
 /// Resyncs every [`PERIOD`] until reading the store fails.
-pub(super) async fn periodically(context: &Context, queues: &Queues) -> Result<(), Error> {
+pub(super) async fn periodically(
+    store: &Store,
+    api: &LocalApi,
+    cluster: &ClusterReader,
+    queues: &Queues,
+) -> Result<(), Error> {
     loop {
         sleep(PERIOD).await;
-        queues.enqueue_cluster_change(&cluster_state::of(&context.view().await?, context));
-        let kinds = snapshot::catalog(context).stored().collect();
-        enqueue_all(context, queues, kinds, PAUSE).await?;
+
+        queues.enqueue_cluster_change(&cluster.read(&store.view().await?));
+        let kinds = snapshot::catalog(api).stored().collect();
+        enqueue_all(store, api, queues, kinds, PAUSE).await?;
     }
 }
 
 /// Enqueues each object as if it had just been created.
 async fn enqueue_all(
-    context: &Context,
+    store: &Store,
+    api: &LocalApi,
     queues: &Queues,
     kinds: Vec<&'static Kind>,
     pause: Duration,
 ) -> Result<(), Error> {
     for kind in kinds {
-        let catalog = snapshot::catalog(context);
+        let catalog = snapshot::catalog(api);
         let visit =
-            |view: &View, one: &Record| queues.enqueue(view, &catalog, kind, [None, Some(one)], Urgency::Backlog);
-        walk(&object::prefix(kind, ""), pause, || context.view(), visit).await?;
+            |view: &View, record: &Record| queues.enqueue(view, &catalog, kind, None, Some(record), Urgency::Backlog);
+        walk(&object::prefix(kind, ""), pause, || store.view(), visit).await?;
     }
     Ok(())
 }
 
-/// Visits the records under `prefix`. Each step takes a new view, so no view is held during a pause and deleted objects
+/// Visits the records under `prefix`. Each page takes a new view, so no view is held during a pause and deleted objects
 /// are skipped.
 async fn walk<F: Future<Output = Result<View, Error>>>(
     prefix: &str,
@@ -67,9 +78,16 @@ async fn walk<F: Future<Output = Result<View, Error>>>(
     let mut after: Option<store::Key> = None;
     loop {
         let view = newest().await?;
-        let step = view.range(prefix, after.as_deref()).take(STEP).inspect(|record| visit(&view, record));
-        let Some((STEP, last)) = (1..).zip(step).last() else { return Ok(()) };
-        after = Some(last.key.clone());
+        let page: Vec<_> = view.range(prefix, after.as_deref()).take(PAGE_SIZE).collect();
+        for record in &page {
+            visit(&view, record);
+        }
+
+        if page.len() < PAGE_SIZE {
+            return Ok(());
+        }
+
+        after = page.last().map(|record| record.key.clone());
         drop(view);
         sleep(pause).await;
     }
@@ -95,18 +113,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn walk_visits_remaining_records_once_in_steps() {
         let (state, key) = (RefCell::<State>::default(), |at: usize| object::key(&NODE, "", &format!("n{at:03}")));
-        write(&state, (0..2 * STEP + 2).map(|at| object::put(&NODE, key(at), &json!({}))).collect());
+        write(&state, (0..2 * PAGE_SIZE + 2).map(|at| object::put(&NODE, key(at), &json!({}))).collect());
         let (began, mut visited) = (Instant::now(), Vec::new());
         let visit = |_: &View, record: &Record| {
             visited.push((record.key.clone(), began.elapsed()));
             if record.key == key(0) {
-                write(&state, vec![Op::Delete(key(STEP))]);
+                write(&state, vec![Op::Delete(key(PAGE_SIZE))]);
             }
         };
         let newest = || std::future::ready(Ok(state.borrow().view()));
         walk(&object::prefix(&NODE, ""), PAUSE, newest, visit).await.expect("views are available");
-        let keys = (0..2 * STEP + 2).filter(|at| *at != STEP).map(key);
-        let times = (0..).flat_map(|step| [PAUSE * step; STEP]);
+        let keys = (0..2 * PAGE_SIZE + 2).filter(|at| *at != PAGE_SIZE).map(key);
+        let times = (0..).flat_map(|step| [PAUSE * step; PAGE_SIZE]);
         assert_eq!(visited, keys.zip(times).collect::<Vec<_>>());
     }
 }

@@ -16,11 +16,11 @@ use store::{Guard, View};
 use supervisor::{Error, Next, Work};
 use tokio::time::Instant;
 
+use super::Handles;
 use super::execute::{self, Executor, Failure};
 use super::snapshot::{Snapshot, SnapshotCache};
 use super::status_pacer::StatusPacer;
-use crate::context::Context;
-use crate::context::events::LeaderSink;
+use crate::handles::events::LeaderSink;
 
 /// Namespace of the controllers' ServiceAccounts.
 const ACCOUNTS: &str = "kube-system";
@@ -45,7 +45,7 @@ const WORKERS: usize = 8;
 /// The actor that runs one controller.
 pub(super) struct Runner {
     controller: &'static Controller,
-    context: Arc<Context>,
+    handles: Handles,
     cache: Arc<SnapshotCache>,
     /// Keys with a write whose outcome is unknown.
     unsettled: Mutex<BTreeSet<Key>>,
@@ -59,10 +59,10 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    pub(super) fn new(controller: &'static Controller, context: Arc<Context>, cache: Arc<SnapshotCache>) -> Self {
+    pub(super) fn new(controller: &'static Controller, handles: Handles, cache: Arc<SnapshotCache>) -> Self {
         Self {
             controller,
-            context,
+            handles,
             cache,
             unsettled: Mutex::default(),
             rejections: Mutex::default(),
@@ -73,7 +73,7 @@ impl Runner {
     }
 
     async fn reconcile(&self, key: Key) -> Result<Next, Error> {
-        let Some(term) = self.context.leading() else {
+        let Some(term) = self.handles.store.leading() else {
             self.unsettled.lock().clear();
             self.rejections.lock().clear();
             self.cooldowns.lock().clear();
@@ -82,28 +82,32 @@ impl Runner {
         if let Some(remaining) = self.cooldown(&key) {
             return Ok(Next::After(remaining));
         }
-        let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
+
+        let client = self.handles.api.client().ok_or("the API server is not running yet")?;
         self.settle(&key, term).await?;
+
         // Writes return only after this node has applied them, so this view includes the writes of the last run.
-        let view = self.context.view().await?;
+        let view = self.handles.store.view().await?;
         let began = Instant::now();
         let (Plan { actions, wake_at }, now) = self.decide(view, &key);
         if let Some(delay) = self.status_pacer.lock().delay(&key, &actions, began) {
             return Ok(Next::After(delay));
         }
+
         if !actions.is_empty() {
-            let client = serving.server.client().as_user(self.user(), MANAGER).fenced(term).without_replies();
-            let executor = Executor { context: &self.context, client: &client, events: self.events() };
+            let client = client.as_user(self.user(), MANAGER).fenced(term).without_replies();
+            let Handles { api, volume_remover, .. } = &self.handles;
+            let executor = Executor { api, volume_remover, client: &client, events: self.events() };
             if let Err(failure) = execute::all(executor, actions).await {
                 return self.failed(key, failure);
             }
         }
+
         self.rejections.lock().remove(&key);
-        if let Some(until) = self.cooldowns.lock().get_mut(&key) {
-            let remaining = (began.elapsed() * COOLDOWN_FACTOR).min(MAX_WRITE_COOLDOWN);
-            *until = (*until).max(Instant::now() + remaining);
-        }
-        Ok(wake_at.map_or(Next::Done, |at| Next::After(Duration::try_from(at.duration_since(now)).unwrap_or_default())))
+        self.extend_cooldown(&key, began.elapsed());
+
+        let Some(wake_at) = wake_at else { return Ok(Next::Done) };
+        Ok(Next::After(Duration::try_from(wake_at.duration_since(now)).unwrap_or_default()))
     }
 
     fn user(&self) -> User {
@@ -111,7 +115,8 @@ impl Runner {
     }
 
     fn events(&self) -> &Recorder {
-        let sink = || LeaderSink { context: self.context.clone(), user: self.user(), manager: MANAGER };
+        let Handles { store, api, .. } = &self.handles;
+        let sink = || LeaderSink { store: store.clone(), api: api.clone(), user: self.user(), manager: MANAGER };
         self.events.get_or_init(|| Recorder::counted(sink(), ""))
     }
 
@@ -119,7 +124,7 @@ impl Runner {
     /// will be.
     async fn settle(&self, key: &Key, term: u64) -> Result<(), Error> {
         if self.unsettled.lock().contains(key) {
-            self.context.write(vec![Guard::Term(term)], Vec::new()).await?;
+            self.handles.store.write(vec![Guard::Term(term)], Vec::new()).await?;
             self.unsettled.lock().remove(key);
         }
         Ok(())
@@ -127,10 +132,11 @@ impl Runner {
 
     /// Returns the plan and the time for which it was made.
     fn decide(&self, view: View, key: &Key) -> (Plan, Timestamp) {
-        let refused = self.rejections.lock().get(key).cloned();
+        let rejection = self.rejections.lock().get(key).cloned();
         let began = Instant::now();
-        let snapshot = Snapshot::new(view, &self.context, &self.cache, refused);
+        let snapshot = Snapshot::new(view, &self.handles.snapshot_sources, &self.cache, rejection);
         let plan = (self.controller.reconcile)(&snapshot, key, snapshot.now());
+
         let took = began.elapsed();
         if took > SLOW_THRESHOLD {
             self.cooldowns.lock().insert(key.clone(), began + took * (1 + COOLDOWN_FACTOR));
@@ -141,18 +147,27 @@ impl Runner {
     /// Returns the remaining cooldown of a key, if any.
     fn cooldown(&self, key: &Key) -> Option<Duration> {
         let mut cooldowns = self.cooldowns.lock();
-        let remaining =
-            cooldowns.get(key)?.checked_duration_since(Instant::now()).filter(|remaining| !remaining.is_zero());
-        if remaining.is_none() {
+        let remaining = cooldowns.get(key)?.saturating_duration_since(Instant::now());
+        if remaining.is_zero() {
             cooldowns.remove(key);
+            return None;
         }
-        remaining
+        Some(remaining)
+    }
+
+    /// If a key is cooling down, makes that last in proportion to its whole run, including the writes.
+    fn extend_cooldown(&self, key: &Key, run_time: Duration) {
+        if let Some(until) = self.cooldowns.lock().get_mut(key) {
+            let remaining = (run_time * COOLDOWN_FACTOR).min(MAX_WRITE_COOLDOWN);
+            *until = (*until).max(Instant::now() + remaining);
+        }
     }
 
     fn failed(&self, key: Key, failure: Failure) -> Result<Next, Error> {
         if failure.is_conflict() {
             return Ok(Next::After(CONFLICT_PAUSE));
         }
+
         if let Some(why) = failure.rejection() {
             self.rejections.lock().insert(key.clone(), why);
         }
@@ -179,6 +194,6 @@ impl Work for Runner {
     }
 
     fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        self.context.leading().map(|_| crate::context::threads::bulk())
+        self.handles.store.leading().map(|_| crate::handles::threads::bulk())
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the Services or budgets that may select a pod, without reading all those in its namespace.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::kinds::Kind;
@@ -8,9 +8,13 @@ use api::kinds::workload::selector;
 use apiserver::object;
 use store::{Key, Record, View};
 
-/// The key prefix of a namespace's objects, and a label that they require. `None` holds the objects whose selector
-/// requires no particular label.
-type Bucket = (Key, Option<(Arc<str>, Arc<str>)>);
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Bucket {
+    /// The key prefix of the namespace's objects.
+    namespace: Key,
+    /// A label that the objects' selectors require, or `None` if they require no particular label.
+    label: Option<(Arc<str>, Arc<str>)>,
+}
 
 /// The objects of one kind, each filed under one label that its `spec.selector` requires.
 #[derive(Debug)]
@@ -27,7 +31,10 @@ impl SelectorIndex {
         let prefix = object::prefix(kind, "");
         let mut index =
             Self { prefix: prefix.clone(), view: view.clone(), buckets: HashMap::new(), bucket_of: HashMap::new() };
-        view.range(&prefix, None).for_each(|record| index.insert(record));
+
+        for record in view.range(&prefix, None) {
+            index.insert(record);
+        }
         index
     }
 
@@ -36,11 +43,19 @@ impl SelectorIndex {
         if view.revision() <= self.view.revision() {
             return;
         }
-        let (before, prefix) = (std::mem::replace(&mut self.view, view.clone()), self.prefix.clone());
-        let is_of_kind = |record: &&Arc<Record>| record.key.starts_with(&*prefix);
+
+        let before = std::mem::replace(&mut self.view, view.clone());
         for (old, new) in view.changes(&before) {
-            old.filter(is_of_kind).into_iter().for_each(|old| self.remove(&old.key));
-            new.filter(is_of_kind).into_iter().for_each(|new| self.insert(new));
+            if let Some(old) = old
+                && old.key.starts_with(&*self.prefix)
+            {
+                self.remove(&old.key);
+            }
+            if let Some(new) = new
+                && new.key.starts_with(&*self.prefix)
+            {
+                self.insert(new);
+            }
         }
     }
 
@@ -50,10 +65,14 @@ impl SelectorIndex {
         namespace: &Key,
         labels: impl Iterator<Item = &'a (Arc<str>, Arc<str>)>,
     ) -> Vec<Arc<Record>> {
-        let buckets = labels.cloned().map(Some).chain([None]).map(|label| (namespace.clone(), label));
-        let keys = buckets.filter_map(|bucket| self.buckets.get(&bucket)).flatten();
-        let found: BTreeMap<_, _> = keys.filter_map(|key| Some((key, self.view.get(key)?.clone()))).collect();
-        found.into_values().collect()
+        let mut keys = BTreeSet::new();
+        for label in labels.cloned().map(Some).chain([None]) {
+            if let Some(bucket) = self.buckets.get(&Bucket { namespace: namespace.clone(), label }) {
+                keys.extend(bucket);
+            }
+        }
+
+        keys.into_iter().filter_map(|key| self.view.get(key).cloned()).collect()
     }
 
     /// Files an object under its least used label, so that a label that all selectors share makes no large bucket.
@@ -62,19 +81,25 @@ impl SelectorIndex {
         if object["spec"]["selector"].is_null() {
             return;
         }
+
         let namespace: Key = record.key.strip_suffix(object::name_of(&record.key)).unwrap_or_default().into();
         let selector = selector(&object);
         let labels = selector.required_labels().into_iter();
-        let buckets = labels.map(|(name, value)| (namespace.clone(), Some((name.into(), value.into()))));
-        let smallest = buckets.min_by_key(|bucket: &Bucket| self.buckets.get(bucket).map_or(0, BTreeSet::len));
-        let bucket = smallest.unwrap_or((namespace, None));
+        let buckets = labels
+            .map(|(name, value)| Bucket { namespace: namespace.clone(), label: Some((name.into(), value.into())) });
+        let smallest = buckets.min_by_key(|bucket| self.buckets.get(bucket).map_or(0, BTreeSet::len));
+        let bucket = smallest.unwrap_or(Bucket { namespace, label: None });
+
         self.buckets.entry(bucket.clone()).or_default().insert(record.key.clone());
         self.bucket_of.insert(record.key.clone(), bucket);
     }
 
     fn remove(&mut self, key: &Key) {
         let Some(bucket) = self.bucket_of.remove(key) else { return };
-        if self.buckets.get_mut(&bucket).is_some_and(|keys| keys.remove(key) && keys.is_empty()) {
+        let Some(keys) = self.buckets.get_mut(&bucket) else { return };
+
+        keys.remove(key);
+        if keys.is_empty() {
             self.buckets.remove(&bucket);
         }
     }
@@ -89,7 +114,7 @@ mod tests {
     use store::{Command, Op};
 
     use super::*;
-    use crate::context::request_id;
+    use crate::handles::request_id;
 
     fn write(storage: &MemoryStorage, op: Op) {
         storage.apply(&Command { request: request_id(), guards: Vec::new(), ops: vec![op] });

@@ -11,21 +11,50 @@ use apiserver::object;
 use clock::Timeline;
 use controllers::view::Calendar;
 use controllers::{Change, Cluster, Object};
-use jiff::Timestamp;
+use ingress_routes::gateway::GatewayEvaluator;
+use jiff::{SignedDuration, Timestamp};
 use membership::member;
 use parking_lot::Mutex;
 use store::{Record, Revision, View};
 
-use super::cluster_state;
+use super::cluster_state::ClusterReader;
 use super::field_index::{FieldIndex, FieldQuery};
 use super::selector_index::SelectorIndex;
-use crate::context::Context;
+use crate::handles::{LocalApi, Reader, Store};
 
 /// How long an unused index is kept. It holds on to the view that it reflects.
 const INDEX_TTL: Duration = Duration::from_secs(120);
 
 /// How long after a step of the clock no CronJob starts. The other nodes are asked for their time meanwhile.
 const CALENDAR_PAUSE: Duration = Duration::from_secs(8);
+
+/// Everything that a [`Snapshot`] shows besides the objects of its view.
+#[derive(Clone)]
+pub(crate) struct SnapshotSources {
+    pub(crate) store: Store,
+    pub(crate) api: LocalApi,
+    pub(crate) cluster: ClusterReader,
+    pub(crate) gateway_evaluator: Reader<GatewayEvaluator>,
+    pub(crate) clock_correction: Reader<SignedDuration>,
+}
+
+#[derive(Debug)]
+struct CachedIndex<T> {
+    index: T,
+    last_used: Instant,
+}
+
+impl<T> CachedIndex<T> {
+    fn new(index: T) -> Self {
+        Self { index, last_used: Instant::now() }
+    }
+
+    /// Returns the index, and postpones its eviction.
+    fn touch(&mut self) -> &mut T {
+        self.last_used = Instant::now();
+        &mut self.index
+    }
+}
 
 /// Cached cluster state and the conditions under which it is valid.
 #[derive(Clone, Debug)]
@@ -42,9 +71,9 @@ struct CachedClusterState {
 /// Cache of indexes and of the cluster state.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotCache {
-    /// By the plural of their kind, each with the time of its last use.
-    selectors: Mutex<BTreeMap<&'static str, (Instant, SelectorIndex)>>,
-    fields: Mutex<BTreeMap<FieldQuery, (Instant, FieldIndex)>>,
+    /// By the plural of their kind.
+    selectors: Mutex<BTreeMap<&'static str, CachedIndex<SelectorIndex>>>,
+    fields: Mutex<BTreeMap<FieldQuery, CachedIndex<FieldIndex>>>,
     cluster_state: Mutex<Option<CachedClusterState>>,
     /// When this node last became the leader.
     term_began: Mutex<Option<Instant>>,
@@ -61,22 +90,25 @@ impl SnapshotCache {
     }
 
     /// Returns the cached cluster state, or recomputes it if the term or the members have changed.
-    fn cluster_state(&self, view: &View, context: &Context, clock_steps: u64) -> Arc<Cluster> {
-        let known = self.cluster_state.lock().clone().filter(|cached| {
-            let members = cached.cluster.members.len();
-            cached.term.is_some()
-                && cached.term == context.leading()
-                && cached.clock_steps == clock_steps
-                && member::are_unchanged(view, cached.revision, members)
-        });
-        known.map_or_else(|| Arc::new(cluster_state::of(view, context)), |cached| cached.cluster)
+    fn cluster_state(&self, view: &View, sources: &SnapshotSources, clock_steps: u64) -> Arc<Cluster> {
+        let cached = self.cluster_state.lock().clone();
+        if let Some(cached) = cached
+            && cached.term.is_some()
+            && cached.term == sources.store.leading()
+            && cached.clock_steps == clock_steps
+            && member::are_unchanged(view, cached.revision, cached.cluster.members.len())
+        {
+            return cached.cluster;
+        }
+
+        Arc::new(sources.cluster.read(view))
     }
 
     /// Evicts unused indexes and decoded objects. Call it periodically.
     pub(super) fn evict(&self) {
         object::expire_cache();
-        self.fields.lock().retain(|_, (used, _)| used.elapsed() < INDEX_TTL);
-        self.selectors.lock().retain(|_, (used, _)| used.elapsed() < INDEX_TTL);
+        self.fields.lock().retain(|_, cached| cached.last_used.elapsed() < INDEX_TTL);
+        self.selectors.lock().retain(|_, cached| cached.last_used.elapsed() < INDEX_TTL);
     }
 }
 
@@ -87,27 +119,33 @@ fn decode(record: &Record) -> Object {
 /// One view of the store.
 pub(crate) struct Snapshot<'a> {
     view: View,
-    context: &'a Context,
+    sources: &'a SnapshotSources,
     cache: &'a SnapshotCache,
     cluster: OnceCell<Arc<Cluster>>,
     catalog: Arc<Catalog>,
-    refused: Option<String>,
+    /// The API error that rejected the key's last plan.
+    rejection: Option<String>,
     timeline: Timeline,
     term_began: Timestamp,
 }
 
 impl<'a> Snapshot<'a> {
-    pub(crate) fn new(view: View, context: &'a Context, cache: &'a SnapshotCache, refused: Option<String>) -> Self {
+    pub(crate) fn new(
+        view: View,
+        sources: &'a SnapshotSources,
+        cache: &'a SnapshotCache,
+        rejection: Option<String>,
+    ) -> Self {
         let timeline = clock::timeline();
         let term_began = timeline.ago(cache.term_began.lock().map(|began| began.elapsed()).unwrap_or_default());
 
         Self {
             view,
-            context,
+            sources,
             cache,
             cluster: OnceCell::new(),
-            catalog: catalog(context),
-            refused,
+            catalog: catalog(&sources.api),
+            rejection,
             timeline,
             term_began,
         }
@@ -147,11 +185,11 @@ impl controllers::View for Snapshot<'_> {
         field: &'static str,
         value: &'static str,
     ) -> Box<dyn ExactSizeIterator<Item = Object>> {
-        let (now, mut indexes) = (Instant::now(), self.cache.fields.lock());
-        let entry = indexes.entry((object::prefix(kind, ""), field, value));
-        let (used, index) = entry.or_insert_with_key(|query| (now, FieldIndex::new(query, &self.view)));
-        *used = now;
-        lazily(index.matches(&self.view))
+        let query = FieldQuery { prefix: object::prefix(kind, ""), field, value };
+        let mut indexes = self.cache.fields.lock();
+        let cached =
+            indexes.entry(query).or_insert_with_key(|query| CachedIndex::new(FieldIndex::new(query, &self.view)));
+        lazily(cached.touch().matches(&self.view))
     }
 
     fn by_owner<'a>(&'a self, uid: &'a str) -> Box<dyn Iterator<Item = Object> + 'a> {
@@ -168,11 +206,11 @@ impl controllers::View for Snapshot<'_> {
     }
 
     fn cluster(&self) -> &Cluster {
-        self.cluster.get_or_init(|| self.cache.cluster_state(&self.view, self.context, self.timeline.step_count()))
+        self.cluster.get_or_init(|| self.cache.cluster_state(&self.view, self.sources, self.timeline.step_count()))
     }
 
-    fn gateway_evaluator(&self) -> ingress_routes::gateway::GatewayEvaluator {
-        self.context.gateway_evaluator.borrow().clone()
+    fn gateway_evaluator(&self) -> GatewayEvaluator {
+        self.sources.gateway_evaluator.get()
     }
 
     fn rebase(&self, stored: Timestamp) -> Timestamp {
@@ -190,20 +228,20 @@ impl controllers::View for Snapshot<'_> {
             return None;
         }
 
-        let correction = *self.context.clock_correction.lock();
+        let correction = self.sources.clock_correction.get();
         let corrected = |time: Timestamp| time.checked_add(correction).unwrap_or(time);
         let steady_since = self.timeline.ago(steady_for).max(self.term_began);
         Some(Calendar { now: corrected(now), steady_since: corrected(steady_since) })
     }
 
     fn failure(&self) -> Option<&str> {
-        self.refused.as_deref()
+        self.rejection.as_deref()
     }
 }
 
 /// Returns the catalog of kinds that this node's API server serves.
-pub(super) fn catalog(context: &Context) -> Arc<Catalog> {
-    let serving = context.api.borrow();
+pub(super) fn catalog(api: &LocalApi) -> Arc<Catalog> {
+    let serving = api.borrow();
     serving.as_ref().map_or_else(Catalog::built_in, |serving| serving.server.catalog().borrow().clone())
 }
 
@@ -215,8 +253,8 @@ pub(super) struct ObjectChange<'a> {
     pub(super) new: Option<&'a Record>,
     pub(super) cache: &'a SnapshotCache,
     pub(super) catalog: &'a Catalog,
-    pub(super) former: OnceCell<Object>,
-    pub(super) current: OnceCell<Object>,
+    pub(super) decoded_old: OnceCell<Object>,
+    pub(super) decoded_new: OnceCell<Object>,
     /// Includes the change, and possibly later ones.
     pub(super) view: &'a View,
 }
@@ -240,12 +278,12 @@ impl Change for ObjectChange<'_> {
 
     fn before(&self) -> Option<Object> {
         let old = self.old?;
-        Some(self.former.get_or_init(|| Arc::new(object::decode(old))).clone())
+        Some(self.decoded_old.get_or_init(|| Arc::new(object::decode(old))).clone())
     }
 
     fn after(&self) -> Option<Object> {
         let new = self.new?;
-        Some(self.current.get_or_init(|| decode(new)).clone())
+        Some(self.decoded_new.get_or_init(|| decode(new)).clone())
     }
 
     fn may_have(&self, field: &str) -> bool {
@@ -272,14 +310,18 @@ impl Change for ObjectChange<'_> {
         if self.view.range(&namespace, None).next().is_none() {
             return Vec::new();
         }
-        let (now, mut indexes) = (Instant::now(), self.cache.selectors.lock());
-        let (used, index) = indexes.entry(kind.plural).or_insert_with(|| (now, SelectorIndex::new(kind, self.view)));
-        *used = now;
+
+        let mut indexes = self.cache.selectors.lock();
+        let cached =
+            indexes.entry(kind.plural).or_insert_with(|| CachedIndex::new(SelectorIndex::new(kind, self.view)));
+        let index = cached.touch();
         index.advance(self.view);
+
         let labels = self.old.into_iter().chain(self.new).flat_map(|record| &record.labels);
-        let found = index.candidates(&namespace, labels);
+        let candidates = index.candidates(&namespace, labels);
         drop(indexes);
-        found.iter().map(|record| decode(record)).collect()
+
+        candidates.iter().map(|record| decode(record)).collect()
     }
 
     fn by_index(&self, kind: &'static Kind, index: &str, value: &str) -> Vec<Object> {

@@ -25,18 +25,22 @@ impl StatusPacer {
         if actions.is_empty() {
             return None;
         }
+
         if self.pruned.is_none_or(|at| now >= at + INTERVAL) {
             self.written.retain(|_, at| now < *at + INTERVAL);
             self.pruned = Some(now);
         }
+
         let is_status = |action: &Action| matches!(action, Action::Update { part: "status", .. });
-        match self.written.get(key).map(|at| *at + INTERVAL) {
-            Some(due) if now < due && actions.iter().all(is_status) => Some(due - now),
-            _ => {
-                self.written.insert(key.clone(), now);
-                None
-            }
+        if let Some(due) = self.written.get(key).map(|at| *at + INTERVAL)
+            && now < due
+            && actions.iter().all(is_status)
+        {
+            return Some(due - now);
         }
+
+        self.written.insert(key.clone(), now);
+        None
     }
 }
 

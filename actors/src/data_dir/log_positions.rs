@@ -78,7 +78,7 @@ impl consensus::PositionStore for DataDir {
     }
 
     fn holders(&self) -> BTreeSet<NodeId> {
-        let members = self.membership().ok().flatten().map(|known| known.members).unwrap_or_default();
+        let members = self.membership().ok().flatten().map(|membership| membership.members).unwrap_or_default();
         members.into_iter().filter(|member| member.role != Role::Worker).map(|member| member.id).collect()
     }
 }

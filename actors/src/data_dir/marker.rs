@@ -43,9 +43,9 @@ impl NodeMarker {
     }
 
     /// Records which node owns this data directory.
-    pub fn write(data_dir: &Path, known: &Membership) {
+    pub fn write(data_dir: &Path, membership: &Membership) {
         if let Some(paths) = MarkerPaths::of(data_dir) {
-            paths.write(&known.name, &known.cluster);
+            paths.write(&membership.name, &membership.cluster);
         }
     }
 
@@ -73,38 +73,46 @@ impl MarkerPaths {
     fn with(data_dir: &Path, machine: &Path) -> Option<Self> {
         let data_dir = std::path::absolute(data_dir).ok()?.components().collect::<PathBuf>();
         let name = data_dir.file_name()?.to_string_lossy().into_owned();
-        let whole = data_dir.to_string_lossy().trim_matches('/').replace('/', "-");
+        let flattened_path = data_dir.to_string_lossy().trim_matches('/').replace('/', "-");
+
         Some(Self {
             beside: data_dir.with_file_name(format!("{name}.{EXTENSION}")),
-            machine: machine.join(format!("{whole}.{EXTENSION}")),
+            machine: machine.join(format!("{flattened_path}.{EXTENSION}")),
             data_dir,
         })
     }
 
     fn find(&self) -> Option<(PathBuf, NodeMarker)> {
-        [&self.beside, &self.machine].into_iter().find_map(|path| {
-            let mut text = String::new();
-            File::open(path).ok()?.take(LIMIT).read_to_string(&mut text).ok()?;
-            // An unparsable marker still shows that there was a node.
-            let marker: NodeMarker = serde_json::from_str(&text).unwrap_or_default();
-            // Two data directories can map to the same name in `MACHINE`.
-            let ours = marker.data_dir == self.data_dir || marker.data_dir.as_os_str().is_empty();
-            ours.then(|| (path.clone(), marker))
-        })
+        [&self.beside, &self.machine].into_iter().find_map(|path| Some((path.clone(), self.read(path)?)))
+    }
+
+    /// Returns the marker at `path`, unless it belongs to another data directory.
+    fn read(&self, path: &Path) -> Option<NodeMarker> {
+        let mut text = String::new();
+        File::open(path).ok()?.take(LIMIT).read_to_string(&mut text).ok()?;
+
+        // An unparsable marker still shows that there was a node.
+        let marker: NodeMarker = serde_json::from_str(&text).unwrap_or_default();
+
+        // Two data directories can map to the same name in `MACHINE`.
+        let is_ours = marker.data_dir == self.data_dir || marker.data_dir.as_os_str().is_empty();
+        is_ours.then_some(marker)
     }
 
     fn write(&self, node: &str, cluster: &str) {
         let marker = NodeMarker { data_dir: self.data_dir.clone(), node: node.into(), cluster: cluster.into() };
-        if self.find().is_some_and(|(_, found)| found == marker) {
+        if self.find().is_some_and(|(_, existing)| existing == marker) {
             return;
         }
+
         let text = serde_json::to_vec_pretty(&marker).expect("a marker always serializes");
         let mut paths = [&self.beside, &self.machine];
         if !self.beside_outlives() {
             paths.reverse();
         }
-        let failed = paths.into_iter().map(|path| save(path, &text)).take_while(Result::is_err);
-        if failed.count() == paths.len() {
+
+        let is_saved = paths.into_iter().any(|path| save(path, &text).is_ok());
+        if !is_saved {
             warn!(
                 data_dir = %self.data_dir.display(),
                 "cannot write a node marker outside the data directory: if the directory goes missing, `mesh \
@@ -116,11 +124,12 @@ impl MarkerPaths {
     /// Returns whether a file next to the data directory survives the loss of its disk. Also true under the temporary
     /// directory, to leave no files elsewhere.
     fn beside_outlives(&self) -> bool {
-        let device = |path: &Path| std::fs::metadata(path).map(|found| found.dev()).ok();
-        let own = device(&self.data_dir);
-        let beside = self.beside.parent().and_then(device);
-        let machine = self.machine.ancestors().find_map(device);
-        beside != own || own == machine || self.data_dir.starts_with(std::env::temp_dir())
+        let device = |path: &Path| std::fs::metadata(path).map(|metadata| metadata.dev()).ok();
+        let data_device = device(&self.data_dir);
+        let is_mount_point = self.beside.parent().and_then(device) != data_device;
+        let is_on_machine_disk = self.machine.ancestors().find_map(device) == data_device;
+
+        is_mount_point || is_on_machine_disk || self.data_dir.starts_with(std::env::temp_dir())
     }
 
     fn remove(&self) {
@@ -137,10 +146,12 @@ impl MarkerPaths {
 fn save(path: &Path, text: &[u8]) -> std::io::Result<()> {
     let dir = path.parent().ok_or(ErrorKind::InvalidInput)?;
     std::fs::create_dir_all(dir)?;
+
     let unfinished = path.with_extension("new");
     let mut file = File::create(&unfinished)?;
     file.write_all(text)?;
     file.sync_all()?;
+
     std::fs::rename(&unfinished, path)?;
     File::open(dir)?.sync_all()
 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use ipnet::IpNet;
-use kubelet::KubeletContext;
+use kubelet::network::NetworkHandle;
 use net_cluster::calls::POD_REFERENCES;
-use net_cluster::{Channel, NodeId};
+use net_cluster::{Channel, Endpoint, NodeId};
 use net_pod::dataplane::{DataplaneCommand, LinkError, Report, connect};
 use net_pod::pod::{Fences, Ipam, References, Survey};
 use supervisor::Error;
@@ -21,8 +21,8 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use super::build;
-use crate::context::Context;
-use crate::context::problems::Problem;
+use crate::handles::problems::{Problem, Problems};
+use crate::handles::{LocalNode, Members, PodPaths};
 
 /// The first feature level whose members respond. Earlier ones are never fenced, because the fence could not end.
 const RESPONDING_LEVEL: u32 = 6;
@@ -55,99 +55,133 @@ enum SurveyError {
     UnknownMember,
 }
 
-/// Runs the surveys for one connection to the data plane.
-pub(super) async fn run(context: &Context, kubelet: &KubeletContext) -> Result<Infallible, Error> {
-    kubelet.network.subscribe().wait_for(Option::is_some).await?;
-    let Some(ipam) = kubelet.ipam() else { return std::future::pending().await };
-    request(context, DataplaneCommand::Fences(ipam.fences())).await?;
+/// Surveys the other members about this node's addresses.
+#[derive(Clone)]
+pub(crate) struct AddressSurveyor {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) paths: PodPaths,
+    pub(crate) problems: Arc<Problems>,
+}
 
-    let mut paths = context.paths.subscribe();
-    let mut delay = RETRY_FIRST;
-    loop {
-        paths.mark_unchanged();
-        if has_work(context, &ipam)
-            && let Err(error) = survey(context, &ipam).await
-        {
-            warn!(%error, "cannot check which pod addresses can be reused; retrying");
+impl AddressSurveyor {
+    /// Runs the surveys for one connection to the data plane.
+    pub(super) async fn run(&self, network: &NetworkHandle) -> Result<Infallible, Error> {
+        network.subscribe().wait_for(Option::is_some).await?;
+        let Some(ipam) = network.ipam() else { return std::future::pending().await };
+        request(&self.node, DataplaneCommand::Fences(ipam.fences())).await?;
+
+        let mut paths = self.paths.subscribe();
+        let mut delay = RETRY_FIRST;
+        loop {
+            paths.mark_unchanged();
+            if self.has_work(&ipam)
+                && let Err(error) = self.survey(&ipam).await
+            {
+                warn!(%error, "cannot check which pod addresses can be reused; retrying");
+            }
+
+            let must_retry = self.has_work(&ipam);
+            let is_stuck = must_retry && delay == RETRY_MAX;
+            self.problems.set("fences", if is_stuck { self.problem(&ipam) } else { None });
+
+            sleep(RETRY_FIRST).await;
+            delay = tokio::select! {
+                () = sleep(delay - RETRY_FIRST), if must_retry => (delay * 2).min(RETRY_MAX),
+                () = ipam.running_low() => RETRY_FIRST,
+                Ok(()) = paths.changed() => RETRY_FIRST,
+            };
+        }
+    }
+
+    fn has_work(&self, ipam: &Ipam) -> bool {
+        !ipam.due_for_survey().is_empty() || !self.reachable(&ipam.fences()).is_empty()
+    }
+
+    /// Returns the fenced members that have a working pod path.
+    fn reachable(&self, fences: &Fences) -> BTreeSet<NodeId> {
+        let paths = self.paths.borrow();
+        let is_alive = |member: &NodeId| paths.as_ref().and_then(|paths| paths.get(member)) == Some(&true);
+
+        fences.keys().copied().filter(is_alive).collect()
+    }
+
+    async fn survey(&self, ipam: &Arc<Ipam>) -> Result<(), Error> {
+        let quarantined = ipam.due_for_survey();
+        let local = local_references(&self.node, ipam.ranges()).await?;
+
+        let feed = self.members.feed.get().ok_or(SurveyError::UnknownMember)?;
+        let responding = feed.features.iter().filter(|(_, level)| *level >= RESPONDING_LEVEL).map(|(id, _)| *id);
+        let members: BTreeSet<_> =
+            responding.filter(|id| *id != self.node.id() && feed.member(*id).is_some()).collect();
+
+        let mut survey = Survey::new(&quarantined, ipam.fences(), &local);
+        survey.fences.retain(|member, _| members.contains(member));
+
+        let is_retry = survey.reusable.is_empty();
+        let callees = if is_retry { self.reachable(&survey.fences) } else { members };
+        let limit = if is_retry { RETRY_TIMEOUT } else { RESPONSE_TIMEOUT };
+
+        let calls = callees.into_iter().map(|member| async move { (member, self.call(member, limit).await) });
+        let mut responses = stream::iter(calls).buffer_unordered(CONCURRENT_CALLS);
+        while let Some((member, response)) = responses.next().await {
+            let response = response.inspect_err(|error| debug!(%member, %error, "no response about pod addresses"));
+            survey.record(member, response.ok().as_ref());
         }
 
-        let must_retry = has_work(context, &ipam);
-        let is_stuck = must_retry && delay == RETRY_MAX;
-        context.problems.set("fences", is_stuck.then(|| problem(context, &ipam)).flatten());
+        if !survey.fences.keys().eq(ipam.fences().keys()) {
+            info!(members = ?survey.fences.keys(), "the set of members that are fenced from reused pod addresses changed");
+        }
+        request(&self.node, DataplaneCommand::Fences(survey.fences.clone())).await?;
+        ipam.conclude(survey);
 
-        sleep(RETRY_FIRST).await;
-        delay = tokio::select! {
-            () = sleep(delay - RETRY_FIRST), if must_retry => (delay * 2).min(RETRY_MAX),
-            () = ipam.running_low() => RETRY_FIRST,
-            Ok(()) = paths.changed() => RETRY_FIRST,
+        let ipam = ipam.clone();
+        Ok(tokio::task::spawn_blocking(move || ipam.save()).await??)
+    }
+
+    async fn call(&self, member: NodeId, limit: Duration) -> Result<References, Error> {
+        let exchange = async {
+            let mut channel = self.endpoint.open_unpooled(member, POD_REFERENCES).await?;
+            channel.finish().await?;
+
+            let response = channel.receive_within(RESPONSE_MAX).await?.ok_or(SurveyError::NotApplied)?;
+            Ok(serde_json::from_slice(&response)?)
         };
-    }
-}
 
-fn has_work(context: &Context, ipam: &Ipam) -> bool {
-    !ipam.due_for_survey().is_empty() || !reachable(context, &ipam.fences()).is_empty()
-}
-
-/// Returns the fenced members that have a working pod path.
-fn reachable(context: &Context, fences: &Fences) -> BTreeSet<NodeId> {
-    let paths = context.paths.borrow();
-    let is_alive = |member: &NodeId| paths.as_ref().and_then(|paths| paths.get(member)) == Some(&true);
-
-    fences.keys().copied().filter(is_alive).collect()
-}
-
-async fn survey(context: &Context, ipam: &Arc<Ipam>) -> Result<(), Error> {
-    let quarantined = ipam.due_for_survey();
-    let own = local_references(context, ipam.ranges()).await?;
-
-    let feed = context.feed.borrow().clone().ok_or(SurveyError::UnknownMember)?;
-    let responding = feed.features.iter().filter(|(_, level)| *level >= RESPONDING_LEVEL).map(|(id, _)| *id);
-    let members: BTreeSet<_> = responding.filter(|id| *id != context.id() && feed.member(*id).is_some()).collect();
-
-    let mut survey = Survey::new(&quarantined, ipam.fences(), &own);
-    survey.fences.retain(|member, _| members.contains(member));
-
-    let is_retry = survey.reusable.is_empty();
-    let callees = if is_retry { reachable(context, &survey.fences) } else { members };
-    let limit = if is_retry { RETRY_TIMEOUT } else { RESPONSE_TIMEOUT };
-
-    let calls = callees.into_iter().map(|member| async move { (member, call(context, member, limit).await) });
-    let mut responses = stream::iter(calls).buffer_unordered(CONCURRENT_CALLS);
-    while let Some((member, response)) = responses.next().await {
-        let response = response.inspect_err(|error| debug!(%member, %error, "no response about pod addresses"));
-        survey.record(member, response.ok().as_ref());
+        timeout(limit, exchange).await?
     }
 
-    if !survey.fences.keys().eq(ipam.fences().keys()) {
-        info!(members = ?survey.fences.keys(), "the set of members that are fenced from reused pod addresses changed");
+    /// Describes the first reachable member that is fenced from a running pod.
+    fn problem(&self, ipam: &Ipam) -> Option<Problem> {
+        let in_use: BTreeSet<_> = ipam.attached().into_values().flatten().collect();
+        let mut fences = ipam.fences();
+        fences.retain(|_, fenced| !fenced.is_disjoint(&in_use));
+
+        let member = self.reachable(&fences).pop_first()?;
+        let name = self.members.peers.load().get(member)?.name.clone();
+
+        let message =
+            format!("{name} cannot reach some new pods on {}, because its endpoints may be old", self.node.name);
+        let fix = format!("run `mesh check` on {name}: it needs its control process, a voter and free disk space");
+        Some(Problem::fail("pod addresses", message, fix))
     }
-    request(context, DataplaneCommand::Fences(survey.fences.clone())).await?;
-    ipam.conclude(survey);
-
-    let ipam = ipam.clone();
-    Ok(tokio::task::spawn_blocking(move || ipam.save()).await??)
-}
-
-async fn call(context: &Context, member: NodeId, limit: Duration) -> Result<References, Error> {
-    let exchange = async {
-        let mut channel = context.endpoint.open_unpooled(member, POD_REFERENCES).await?;
-        channel.finish().await?;
-
-        let response = channel.receive_within(RESPONSE_MAX).await?.ok_or(SurveyError::NotApplied)?;
-        Ok(serde_json::from_slice(&response)?)
-    };
-
-    timeout(limit, exchange).await?
 }
 
 /// Handles [`POD_REFERENCES`].
-pub(crate) async fn serve(context: &Context, caller: NodeId, mut channel: Channel) -> Result<(), Error> {
-    let feed = context.feed.borrow().clone();
+pub(crate) async fn serve(
+    node: &LocalNode,
+    members: &Members,
+    runs_pods: bool,
+    caller: NodeId,
+    mut channel: Channel,
+) -> Result<(), Error> {
+    let feed = members.feed.get();
     let member = feed.as_ref().and_then(|feed| feed.member(caller)).ok_or(SurveyError::UnknownMember)?;
 
-    let references = if context.runtime.is_some() {
+    let references = if runs_pods {
         let _permit = timeout(RESPONSE_TIMEOUT, REQUESTS.acquire()).await??;
-        local_references(context, member.pod_ranges.clone()).await?
+        local_references(node, member.pod_ranges.clone()).await?
     } else {
         References::new()
     };
@@ -156,27 +190,13 @@ pub(crate) async fn serve(context: &Context, caller: NodeId, mut channel: Channe
     Ok(channel.finish().await?)
 }
 
-async fn local_references(context: &Context, ranges: Vec<IpNet>) -> Result<References, SurveyError> {
-    match request(context, DataplaneCommand::ListReferences(ranges)).await? {
+async fn local_references(node: &LocalNode, ranges: Vec<IpNet>) -> Result<References, SurveyError> {
+    match request(node, DataplaneCommand::ListReferences(ranges)).await? {
         Report::References(Some(references)) => Ok(references),
         _ => Err(SurveyError::NotApplied),
     }
 }
 
-async fn request(context: &Context, command: DataplaneCommand) -> Result<Report, LinkError> {
-    connect(&context.config.state_dir, build()).await?.request(command).await
-}
-
-/// Describes the first reachable member that is fenced from a running pod.
-fn problem(context: &Context, ipam: &Ipam) -> Option<Problem> {
-    let in_use: BTreeSet<_> = ipam.attached().into_values().flatten().collect();
-    let mut fences = ipam.fences();
-    fences.retain(|_, fenced| !fenced.is_disjoint(&in_use));
-
-    let member = reachable(context, &fences).pop_first()?;
-    let name = context.peers.load().get(member)?.name.clone();
-
-    let message = format!("{name} cannot reach some new pods on {}, because its endpoints may be old", context.name);
-    let fix = format!("run `mesh check` on {name}: it needs its control process, a voter and free disk space");
-    Some(Problem::fail("pod addresses", message, fix))
+async fn request(node: &LocalNode, command: DataplaneCommand) -> Result<Report, LinkError> {
+    connect(&node.config.state_dir, build()).await?.request(command).await
 }

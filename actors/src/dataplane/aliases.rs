@@ -12,7 +12,7 @@ use api_views::Service;
 use auth::exposure::{self, PUBLIC};
 use membership::{Member, NodeId};
 
-use crate::context::feed::Feed;
+use crate::handles::feed::Feed;
 
 /// What the members' addresses mean on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(super) struct Aliases {
     /// The members' public addresses, if this node is behind a NAT.
     public: BTreeSet<IpAddr>,
     /// This node's addresses, if it is behind a NAT.
-    own: Vec<IpAddr>,
+    local: Vec<IpAddr>,
     /// This node's addresses, if a public address is mapped to them.
     mapped: Vec<IpAddr>,
     /// The LAN addresses that only members at other sites have.
@@ -30,21 +30,21 @@ pub(super) struct Aliases {
 impl Aliases {
     pub(super) fn of(feed: &Feed, id: NodeId) -> Self {
         let mut aliases = Self::default();
-        let Some(own) = feed.member(id) else { return aliases };
+        let Some(this_node) = feed.member(id) else { return aliases };
         let layout = feed.layout();
 
-        if layout.hides(own) {
+        if layout.hides(this_node) {
             let public = feed.members.iter().flat_map(|member| member.public_addresses());
             aliases.public = public.map(|address| address.ip()).collect();
-            aliases.own = addresses(own).collect();
+            aliases.local = addresses(this_node).collect();
         }
-        if !own.reachability.public.is_empty() {
-            aliases.mapped = addresses(own).collect();
+        if !this_node.reachability.public.is_empty() {
+            aliases.mapped = addresses(this_node).collect();
         }
 
         let hidden = feed.members.iter().filter(|member| layout.hides(member));
         aliases.distant = hidden.flat_map(|member| addresses(member)).collect();
-        for neighbour in feed.members.iter().filter(|member| member.site() == own.site()) {
+        for neighbour in feed.members.iter().filter(|member| member.site() == this_node.site()) {
             for ip in addresses(neighbour) {
                 aliases.distant.remove(&ip);
             }
@@ -55,7 +55,7 @@ impl Aliases {
     /// Returns the JSON of a Service as this node must serve it.
     pub(super) fn apply(&self, json: Vec<u8>) -> Vec<u8> {
         let may_be_private = std::str::from_utf8(&json).is_ok_and(|text| text.contains(PUBLIC));
-        if self.own.is_empty() && !may_be_private {
+        if self.local.is_empty() && !may_be_private {
             return json;
         }
         let Ok(mut service) = serde_json::from_slice::<Value>(&json) else { return json };
@@ -68,19 +68,19 @@ impl Aliases {
             ips.retain(|ip| !self.mapped.contains(ip) && !self.distant.contains(ip));
             service["privateOnly"] = json!({ "mapped": self.mapped });
         } else {
-            ips.extend(self.own_aliases(&ips));
+            ips.extend(self.local_aliases(&ips));
         }
 
         let entries: Vec<Value> = ips.iter().map(|ip| json!({ "ip": ip, "ipMode": "VIP" })).collect();
-        service["status"]["loadBalancer"]["ingress"] = json!(entries);
+        Service::of_mut(&mut service).status_mut().load_balancer_mut().set_ingress(entries);
         service.to_string().into_bytes()
     }
 
     /// Returns this node's addresses in each family in which `listed` has a member's public address.
-    fn own_aliases(&self, listed: &[IpAddr]) -> Vec<IpAddr> {
+    fn local_aliases(&self, listed: &[IpAddr]) -> Vec<IpAddr> {
         let is_exposed =
-            |own: &IpAddr| listed.iter().any(|ip| self.public.contains(ip) && ip.is_ipv4() == own.is_ipv4());
-        self.own.iter().copied().filter(is_exposed).collect()
+            |local: &IpAddr| listed.iter().any(|ip| self.public.contains(ip) && ip.is_ipv4() == local.is_ipv4());
+        self.local.iter().copied().filter(is_exposed).collect()
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let aliases = Aliases {
             public: [ip("203.0.113.1")].into(),
-            own: vec![ip("10.0.0.5")],
+            local: vec![ip("10.0.0.5")],
             mapped: vec![ip("10.0.0.5")],
             distant: [ip("192.168.1.2")].into(),
         };

@@ -63,7 +63,10 @@ pub(super) struct ApiSocket {
 
 impl ApiSocket {
     /// Accepts connections from successive control processes.
-    pub(super) async fn accept_control(self: Arc<Self>, mut listener: HandoverListener) {
+    pub(super) async fn accept_control(self: Arc<Self>, listener: Arc<tokio::sync::Mutex<HandoverListener>>) {
+        // The lock passes the listener on to the next instance after a panic.
+        let mut listener = listener.lock().await;
+
         loop {
             match listener.accept().await {
                 Ok(link) => drop(tokio::spawn(self.clone().serve(Arc::new(link)))),
@@ -79,41 +82,47 @@ impl ApiSocket {
         if let Err(error) = self.listen_to(&link).await {
             debug!(%error, "the handover connection to the control process failed");
         }
+
         // Another control process may already have connected.
         self.state.send_if_modified(|state| {
-            let was_it = state.control.as_ref().is_some_and(|control| Arc::ptr_eq(control, &link));
-            if was_it {
-                (state.control, state.accepts) = (None, false);
+            let is_current = state.control.as_ref().is_some_and(|control| Arc::ptr_eq(control, &link));
+            if is_current {
+                state.control = None;
+                state.accepts = false;
             }
-            was_it
+            is_current
         });
     }
 
     async fn listen_to(self: &Arc<Self>, link: &Arc<Handover>) -> io::Result<()> {
         // A starting control process does not accept connections yet.
-        self.state.send_modify(|state| (state.control, state.accepts) = (Some(link.clone()), false));
+        self.state.send_modify(|state| {
+            state.control = Some(link.clone());
+            state.accepts = false;
+        });
+
         let held = self.state.borrow().socket.clone();
         match &held {
             Some(socket) => link.send(HandoverMessage::HeldSocket, &[socket]).await?,
             None => link.send(HandoverMessage::HeldSocket, &[]).await?,
         }
         drop(held);
-        while let Some((note, sockets)) = link.next().await? {
-            match note {
+
+        while let Some((message, sockets)) = link.next().await? {
+            match message {
                 HandoverMessage::Keep => {
                     let socket = sockets.into_iter().next().map(|socket| Arc::new(socket.into()));
                     self.state.send_modify(|state| state.socket = socket);
                 }
                 HandoverMessage::Close => {
                     self.state.send_modify(|state| state.socket = None);
+                    // Confirm only once `follow` has dropped its copy of the socket.
                     drop(self.using.lock().await);
                     link.send(HandoverMessage::HeldSocket, &[]).await?;
                 }
-                HandoverMessage::Voters(voters) => {
-                    self.update(|state| (*state.voters != *voters).then(|| state.voters = voters.into()))
-                }
+                HandoverMessage::Voters(voters) => self.set_voters(voters),
                 HandoverMessage::Accepts(accepts) => {
-                    self.update(|state| (state.accepts != accepts).then(|| state.accepts = accepts))
+                    self.state.send_if_modified(|state| std::mem::replace(&mut state.accepts, accepts) != accepts);
                 }
                 HandoverMessage::Relay => self.resume_relay(sockets)?,
                 HandoverMessage::HeldSocket => {}
@@ -122,9 +131,12 @@ impl ApiSocket {
         Ok(())
     }
 
-    /// Applies a change, and notifies subscribers if it returns `Some`.
-    fn update(&self, change: impl FnOnce(&mut ControlState) -> Option<()>) {
-        self.state.send_if_modified(|state| change(state).is_some());
+    fn set_voters(&self, voters: Vec<SocketAddr>) {
+        self.state.send_if_modified(|state| {
+            let changed = *state.voters != *voters;
+            state.voters = voters.into();
+            changed
+        });
     }
 
     /// Resumes a connection that a previous data plane was relaying.
@@ -152,20 +164,28 @@ impl ApiSocket {
 
     async fn follow(self: &Arc<Self>) {
         let mut changes = self.state.subscribe();
-        let mut relays = false;
+        let mut was_relaying = false;
+
         loop {
             let using = self.using.lock().await;
             let state = changes.borrow_and_update().clone();
-            let socket = state.socket.filter(|_| !state.accepts);
-            let relayed = std::mem::replace(&mut relays, socket.is_some() && !state.voters.is_empty());
-            if relays && !relayed {
+            let mut socket = state.socket;
+            if state.accepts {
+                socket = None;
+            }
+
+            let is_relaying = socket.is_some() && !state.voters.is_empty();
+            if is_relaying && !was_relaying {
                 info!(voters = state.voters.len(), "relaying API clients to voters");
             }
+            was_relaying = is_relaying;
+
             let result = match socket {
                 None => {
                     drop(using);
                     changes.changed().await
                 }
+                // There is no voter to relay to, so clients wait in the listen backlog.
                 Some(socket) if state.voters.is_empty() => {
                     drop((socket, using));
                     match timeout(RETURN_TIMEOUT, changes.changed()).await {
@@ -177,14 +197,11 @@ impl ApiSocket {
                     }
                 }
                 Some(socket) => tokio::select! {
-                    never = self.accept(&socket, &state.voters) => match never {
-                        Ok(never) => match never {},
-                        Err(error) => {
-                            warn!(%error, "failed to accept an API connection");
-                            sleep(ACCEPT_PAUSE).await;
-                            Ok(())
-                        }
-                    },
+                    Err(error) = self.accept(&socket, &state.voters) => {
+                        warn!(%error, "failed to accept an API connection");
+                        sleep(ACCEPT_PAUSE).await;
+                        Ok(())
+                    }
                     changed = changes.changed() => changed,
                 },
             };
@@ -197,25 +214,29 @@ impl ApiSocket {
     /// Closes the socket if the next control process will bind the port itself.
     async fn release_for_successor(&self) {
         let mut changes = self.state.subscribe();
-        let awaited = |state: &ControlState| state.control.is_none() && state.socket.is_some();
-        while changes.wait_for(awaited).await.is_ok() {
+        let is_orphaned = |state: &ControlState| state.control.is_none() && state.socket.is_some();
+
+        while changes.wait_for(is_orphaned).await.is_ok() {
             tokio::select! {
                 () = successor::binds_itself() => {
                     info!("releasing the API port, because the installed binary binds it itself");
                     self.state.send_modify(|state| state.socket = None);
                 }
-                _ = changes.wait_for(|state| !awaited(state)) => {}
+                _ = changes.wait_for(|state| !is_orphaned(state)) => {}
             }
         }
     }
 
     /// Closes the socket so that clients fail quickly when the only voter's control process does not return.
     fn give_up(&self) {
-        let gone = self.state.send_if_modified(|state| {
-            let is_gone = state.control.is_none();
-            state.socket.take_if(|_| is_gone).is_some()
+        let closed = self.state.send_if_modified(|state| {
+            if state.control.is_some() {
+                return false;
+            }
+            state.socket.take().is_some()
         });
-        if gone {
+
+        if closed {
             warn!("refusing API connections: the control process did not return within {RETURN_TIMEOUT:?}");
         }
     }
@@ -251,8 +272,13 @@ impl ApiSocket {
             permit.until_shed(pin!(permit.relay_to_api(RELAYED, copying))).await
         };
 
+        let was_interrupted = matches!(carried, Some(Ok(()))) && self.stop.is_cancelled();
+        if !was_interrupted {
+            return;
+        }
+
         let control = self.state.borrow().control.clone();
-        if let (Some(Ok(())), true, Some(control)) = (&carried, self.stop.is_cancelled(), control)
+        if let Some(control) = control
             && let Err(error) = control.send(HandoverMessage::Relay, &[&client, &voter]).await
         {
             debug!(%error, "failed to hand over a relayed connection");

@@ -6,13 +6,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::api::kinds::{self, Kind};
+use ::api::kinds::endpoint_slice::ENDPOINT_SLICE;
+use ::api::kinds::node::NODE;
 use api_client::informer::{Changes, Key};
 use api_client::{Api, ApiIdentity, Informer, Object};
 use api_json::Value;
+use api_views::Pod;
 use controllers::load_balancer::EXCLUDED;
 use futures::future::BoxFuture;
-use kubelet::KubeletContext;
 use membership::{Member, NodeId};
 use net_pod::dataplane::socket::{CommandSender, ReportReceiver};
 use net_pod::dataplane::wire::ObjectRef;
@@ -21,16 +22,18 @@ use net_pod::pod::{is_family_supported, pod_mtu};
 use net_pod::services::Pools;
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{info, warn};
 
+use super::address_survey::AddressSurveyor;
 use super::aliases::Aliases;
 use super::host_ports::host_ports;
 use super::launch::LaunchError;
 use super::policy_source::PolicySource;
-use super::{Settings, address_survey, launch, local_pods};
-use crate::context::feed::{Feed, dns_addresses};
-use crate::context::{Context, Published};
+use super::{KubeletHandles, Settings, launch, local_pods};
+use crate::handles::feed::{Feed, dns_addresses};
+use crate::handles::{LocalNode, Members, Published, PublishedRoutes};
 use crate::proxy::routes::changes;
 
 /// Maximum interval between full resyncs, which repair missed updates. It is jittered, so nodes that started together
@@ -41,7 +44,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(1200);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the supervision settings for [`Feeder`].
-pub fn rules() -> Rules<()> {
+pub(crate) fn rules() -> Rules<()> {
     let resync = Some((Duration::from_secs(30), vec![()]));
     Rules { name: "dataplane", deadline: RESYNC_INTERVAL + Duration::from_secs(60), resync }
 }
@@ -50,16 +53,33 @@ pub fn rules() -> Rules<()> {
 enum Update<'a> {
     Members,
     Routes,
-    Objects(&'a (ObjectKind, Informer), BTreeSet<Key>),
+    Objects(&'a Collection, BTreeSet<Key>),
     Policies(Vec<DataplaneCommand>),
 }
 
+/// The API objects that are sent as one kind.
+struct Collection {
+    kind: ObjectKind,
+    informer: Informer,
+}
+
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) routes: PublishedRoutes,
+    pub(crate) client: Api,
+    pub(crate) kubelet: KubeletHandles,
+    pub(crate) address_surveyor: AddressSurveyor,
+    pub(crate) dataplane_started: Arc<Notify>,
+    pub(crate) paths_sender: watch::Sender<Option<BTreeMap<NodeId, bool>>>,
+}
+
 /// The actor that starts the data plane and keeps its state up to date.
-pub struct Feeder {
-    context: Arc<Context>,
-    collections: [(ObjectKind, Informer); 4],
+pub(crate) struct Feeder {
+    handles: Handles,
+    collections: [Collection; 4],
     policies: PolicySource,
-    kubelet: Arc<KubeletContext>,
     /// MTU of pod interfaces.
     mtu: u16,
     /// The aliases in the Services that were sent.
@@ -69,50 +89,60 @@ pub struct Feeder {
 }
 
 impl Feeder {
-    /// Creates the actor, reading this node's pods from `kubelet`. Must be called within a Tokio runtime.
-    pub fn new(context: Arc<Context>, api: &Api, kubelet: Arc<KubeletContext>) -> Self {
-        let some =
-            |kind: &'static Kind, which: &[_]| Informer::start(api.as_identity(ApiIdentity::Proxy), kind, "", which);
+    /// Must be called within a Tokio runtime.
+    pub(crate) fn new(handles: Handles) -> Self {
+        let Handles { node, routes, client, kubelet, .. } = &handles;
+
+        let slices = Informer::start(client.as_identity(ApiIdentity::Proxy), &ENDPOINT_SLICE, "", &[]);
+        let excluded_nodes =
+            Informer::start(client.as_identity(ApiIdentity::Proxy), &NODE, "", &[("labelSelector", EXCLUDED)]);
         let collections = [
-            (ObjectKind::Service, kubelet.references.services().clone()),
-            (ObjectKind::EndpointSlice, some(&kinds::endpoint_slice::ENDPOINT_SLICE, &[])),
-            (ObjectKind::Pod, kubelet.pods.bound().clone()),
-            (ObjectKind::Excluded, some(&kinds::node::NODE, &[("labelSelector", EXCLUDED)])),
+            Collection { kind: ObjectKind::Service, informer: kubelet.services.clone() },
+            Collection { kind: ObjectKind::EndpointSlice, informer: slices },
+            Collection { kind: ObjectKind::Pod, informer: kubelet.pods.bound().clone() },
+            Collection { kind: ObjectKind::Excluded, informer: excluded_nodes },
         ];
-        let policies = PolicySource::new(api, kubelet.clone(), context.routes.subscribe());
-        let addresses: Vec<_> = context.config.addresses().iter().map(|address| address.ip()).collect();
+
+        let addresses: Vec<_> = node.config.addresses().iter().map(|address| address.ip()).collect();
         Self {
             mtu: pod_mtu(&addresses),
-            context,
+            policies: PolicySource::new(client, kubelet.clone(), routes.subscribe()),
             collections,
-            policies,
-            kubelet,
+            handles,
             aliases: Mutex::default(),
             last_error: Mutex::default(),
         }
     }
 
     fn settings(&self) -> Settings {
-        let config = &self.context.config;
-        Settings { data_dir: config.data_dir.clone(), state_dir: config.state_dir.clone() }
+        let config = &self.handles.node.config;
+        Settings {
+            data_dir: config.data_dir.clone(),
+            state_dir: config.state_dir.clone(),
+            chaos_hooks: config.chaos_hooks.clone(),
+        }
     }
 
     /// Runs one connection until it fails or a full resync is due.
     async fn feed(&self) -> Result<Next, Error> {
-        let mut members = self.context.feed.subscribe();
+        let Handles { node, kubelet, address_surveyor, .. } = &self.handles;
+        let mut members = self.handles.members.feed.subscribe();
         members.wait_for(Option::is_some).await?;
+
         let link = launch::connected(&self.settings()).await;
         self.log_launch_error(link.as_ref().err());
         let link = link?;
-        self.context.dataplane.notify_one();
-        let (reports, mut orders) = link.split();
+        self.handles.dataplane_started.notify_one();
+
+        let (reports, mut commands) = link.split();
         let ended = tokio::select! {
             result = self.receive_reports(reports) => result,
-            sent = self.send_updates(&mut orders, members) => sent,
-            result = local_pods::run(&self.context, &self.kubelet) => result.map_err(Error::from),
-            Err(error) = address_survey::run(&self.context, &self.kubelet) => Err(error),
+            sent = self.send_updates(&mut commands, members) => sent,
+            result = local_pods::run(&node.config.state_dir, kubelet) => result.map_err(Error::from),
+            Err(error) = address_surveyor.run(&kubelet.network) => Err(error),
         };
-        self.context.paths.send_replace(None);
+
+        self.handles.paths_sender.send_replace(None);
         ended.map(|()| Next::After(Duration::ZERO))
     }
 
@@ -120,7 +150,7 @@ impl Feeder {
     fn log_launch_error(&self, error: Option<&LaunchError>) {
         let message = error.map(|error| crate::errors::error_chain(error));
         let is_new = std::mem::replace(&mut *self.last_error.lock(), message.clone()) != message;
-        if let (true, Some(error)) = (is_new, message) {
+        if is_new && let Some(error) = message {
             warn!(
                 error,
                 "the data plane is not running, so Services and pods on other nodes are unreachable; retrying"
@@ -134,7 +164,7 @@ impl Feeder {
             match report {
                 Report::Paths(paths) => {
                     let paths: BTreeMap<NodeId, bool> = paths.into_iter().collect();
-                    self.context.paths.send_replace(Some(paths));
+                    self.handles.paths_sender.send_replace(Some(paths));
                 }
                 Report::Ports(unavailable) => self.report_ports(&unavailable),
                 _ => {}
@@ -147,28 +177,32 @@ impl Feeder {
     fn report_ports(&self, unavailable: &[(u16, String)]) {
         for (port, why) in unavailable {
             let message = format!("Ingresses and Gateways are not served at port {port} of this node: {why}");
-            self.kubelet.recorder.node(&self.context.name, "Warning", "IngressPortUnavailable", &message);
+            self.handles.kubelet.recorder.node(&self.handles.node.name, "Warning", "IngressPortUnavailable", &message);
         }
     }
 
+    /// Sends the full state and then its changes. Returns when the full state must be sent again.
     async fn send_updates(
         &self,
-        orders: &mut CommandSender,
-        mut members: tokio::sync::watch::Receiver<Option<Arc<Feed>>>,
+        commands: &mut CommandSender,
+        mut members: watch::Receiver<Option<Arc<Feed>>>,
     ) -> Result<(), Error> {
-        let end = Instant::now() + RESYNC_INTERVAL.mul_f64(rand::random_range(0.5..1.0));
-        let known = members.borrow_and_update().clone();
-        *self.aliases.lock() = self.aliases(known.as_deref());
-        let mut sent = self.send_members(orders, None, known.clone()).await?;
-        let mut changes = self.send_objects(orders, known.as_deref()).await?;
-        let mut routes = self.context.routes.subscribe();
-        let mut routed = routes.borrow_and_update().clone();
-        if let Some(routes) = &routed {
-            send_routes(orders, routes).await?;
+        let resync_at = Instant::now() + RESYNC_INTERVAL.mul_f64(rand::random_range(0.5..1.0));
+
+        let feed = members.borrow_and_update().clone();
+        *self.aliases.lock() = self.aliases(feed.as_deref());
+        let mut sent_feed = self.send_members(commands, None, feed.clone()).await?;
+        let mut changes = self.send_objects(commands, feed.as_deref()).await?;
+
+        let mut routes = self.handles.routes.subscribe();
+        let mut sent_routes = routes.borrow_and_update().clone();
+        if let Some(routes) = &sent_routes {
+            send_routes(commands, routes).await?;
         }
         info!("sent all Services to the data plane");
+
         let mut policies = self.policies.session();
-        policies.set_feed(known.clone());
+        policies.set_feed(feed.clone());
         loop {
             let [services, slices, pods, excluded] = &mut changes;
             let changed = async {
@@ -179,33 +213,35 @@ impl Feeder {
                     keys = slices.next() => Ok(Update::Objects(&self.collections[1], keys)),
                     keys = pods.next() => Ok(Update::Objects(&self.collections[2], keys)),
                     keys = excluded.next() => Ok(Update::Objects(&self.collections[3], keys)),
-                    sent = policies.next() => Ok(Update::Policies(sent)),
+                    batch = policies.next() => Ok(Update::Policies(batch)),
                 }
             };
-            let Ok(changed) = timeout_at(end, changed).await else { return Ok(()) };
+            let Ok(changed) = timeout_at(resync_at, changed).await else { return Ok(()) };
+
             match changed? {
                 Update::Routes => {
                     let Some(newest) = routes.borrow_and_update().clone() else { continue };
-                    match &routed {
-                        Some(before) => send_all(orders, changed_routes(before, &newest)).await?,
-                        None => send_routes(orders, &newest).await?,
+                    match &sent_routes {
+                        Some(before) => send_all(commands, changed_routes(before, &newest)).await?,
+                        None => send_routes(commands, &newest).await?,
                     }
-                    routed = Some(newest);
+                    sent_routes = Some(newest);
                 }
                 Update::Members => {
-                    let known = members.borrow_and_update().clone();
-                    sent = self.send_members(orders, sent, known.clone()).await?;
-                    send(orders, pools(known.as_deref())).await?;
+                    let feed = members.borrow_and_update().clone();
+                    sent_feed = self.send_members(commands, sent_feed, feed.clone()).await?;
+                    send(commands, pools(feed.as_deref())).await?;
+
                     // The node's own address may now serve other load balancers.
-                    let aliases = self.aliases(known.as_deref());
+                    let aliases = self.aliases(feed.as_deref());
                     if std::mem::replace(&mut *self.aliases.lock(), aliases.clone()) != aliases {
                         return Ok(());
                     }
-                    policies.set_feed(known.clone());
+                    policies.set_feed(feed.clone());
                 }
-                Update::Policies(sent) => send_all(orders, sent).await?,
-                Update::Objects((kind, informer), keys) => {
-                    send_all(orders, keys.into_iter().map(|key| self.order(*kind, informer, key))).await?;
+                Update::Policies(batch) => send_all(commands, batch).await?,
+                Update::Objects(collection, keys) => {
+                    send_all(commands, keys.into_iter().map(|key| self.object(collection, key))).await?;
                 }
             }
         }
@@ -214,55 +250,62 @@ impl Feeder {
     /// Sends the membership changes since `sent`, and returns the feed that the data plane now has.
     async fn send_members(
         &self,
-        orders: &mut CommandSender,
+        commands: &mut CommandSender,
         sent: Option<Arc<Feed>>,
         feed: Option<Arc<Feed>>,
     ) -> Result<Option<Arc<Feed>>, Error> {
-        let Some((node, feed)) = feed.and_then(|feed| Some((self.node(&feed)?, feed))) else { return Ok(sent) };
-        let other = |member: &Member| (member.id != self.context.id()).then(|| peer(member));
+        let Some(feed) = feed else { return Ok(sent) };
+        let Some(node) = self.node(&feed) else { return Ok(sent) };
+
+        let as_peer = |member: &Member| (member.id != node.id).then(|| peer(member));
         let peers = match sent.and_then(|sent| feed.changed_since(&sent)) {
-            Some(changed) => DataplaneCommand::SomePeers(changed.into_iter().filter_map(other).collect()),
-            None => DataplaneCommand::Peers(feed.members.iter().map(Arc::as_ref).filter_map(other).collect()),
+            Some(changed) => DataplaneCommand::SomePeers(changed.into_iter().filter_map(as_peer).collect()),
+            None => DataplaneCommand::Peers(feed.members.iter().map(Arc::as_ref).filter_map(as_peer).collect()),
         };
-        send_all(orders, [self.network(Some(&feed)), DataplaneCommand::Node(node), peers]).await?;
+
+        send_all(commands, [self.network(Some(&feed)), DataplaneCommand::Node(node), peers]).await?;
         Ok(Some(feed))
     }
 
     /// Sends all objects, and returns subscriptions to their later changes.
-    async fn send_objects(&self, orders: &mut CommandSender, feed: Option<&Feed>) -> Result<[Changes; 4], Error> {
-        for (_, informer) in &self.collections {
-            informer.wait_synced().await;
+    async fn send_objects(&self, commands: &mut CommandSender, feed: Option<&Feed>) -> Result<[Changes; 4], Error> {
+        for collection in &self.collections {
+            collection.informer.wait_synced().await;
         }
-        let mut changes = self.collections.each_ref().map(|(_, informer)| informer.changes());
-        send(orders, DataplaneCommand::Begin).await?;
-        send_all(orders, [pools(feed), self.network(feed)]).await?;
-        for ((kind, informer), changes) in self.collections.iter().zip(&mut changes) {
-            send_all(orders, changes.take().into_iter().map(|key| self.order(*kind, informer, key))).await?;
+
+        let mut changes = self.collections.each_ref().map(|collection| collection.informer.changes());
+        send(commands, DataplaneCommand::Begin).await?;
+        send_all(commands, [pools(feed), self.network(feed)]).await?;
+        for (collection, changes) in self.collections.iter().zip(&mut changes) {
+            send_all(commands, changes.take().into_iter().map(|key| self.object(collection, key))).await?;
         }
-        send(orders, DataplaneCommand::Synced).await?;
+        send(commands, DataplaneCommand::Synced).await?;
         Ok(changes)
     }
 
     /// Builds the message that says how the members are connected.
     fn network(&self, feed: Option<&Feed>) -> DataplaneCommand {
-        let Context { joined_network, config, .. } = &*self.context;
+        let node = &self.handles.node;
         let network =
-            feed.and_then(|feed| joined_network.overlay(feed, feed.member(self.context.id())?, &config.relay));
+            feed.and_then(|feed| node.joined_network.overlay(feed, feed.member(node.id())?, &node.config.relay));
+
         let object = ObjectRef { kind: ObjectKind::Network, namespace: String::new(), name: String::new() };
         DataplaneCommand::Object { object, json: network.and_then(|network| serde_json::to_vec(&network).ok()) }
     }
 
     fn aliases(&self, feed: Option<&Feed>) -> Aliases {
-        feed.map(|feed| Aliases::of(feed, self.context.id())).unwrap_or_default()
+        feed.map(|feed| Aliases::of(feed, self.handles.node.id())).unwrap_or_default()
     }
 
-    fn order(&self, kind: ObjectKind, informer: &Informer, key: Key) -> DataplaneCommand {
-        let json = informer.with_object(&key, |found| match kind {
+    /// Builds the message with an object's current state.
+    fn object(&self, collection: &Collection, key: Key) -> DataplaneCommand {
+        let kind = collection.kind;
+        let json = collection.informer.with_object(&key, |object| match kind {
             ObjectKind::Service => {
-                Some(self.aliases.lock().apply(trimmed(found, self.context.config.allow_external_ips)))
+                Some(self.aliases.lock().apply(trimmed(object, self.handles.node.config.allow_external_ips)))
             }
-            ObjectKind::EndpointSlice => Some(trimmed(found, true)),
-            ObjectKind::Pod => host_ports(found.value()).map(|ports| ports.write()),
+            ObjectKind::EndpointSlice => Some(trimmed(object, true)),
+            ObjectKind::Pod => host_ports(Pod::of(object.value())).map(|ports| ports.write()),
             ObjectKind::Excluded => Some(Vec::new()),
             // Not an API object; see `pools` and `network`.
             ObjectKind::Pools | ObjectKind::Network => None,
@@ -271,34 +314,39 @@ impl Feeder {
             // Sent separately.
             ObjectKind::Route | ObjectKind::Certificate | ObjectKind::ClusterPolicy => None,
         });
+
         let (namespace, name) = key;
         DataplaneCommand::Object { object: ObjectRef { kind, namespace, name }, json: json.flatten() }
     }
 
     fn node(&self, feed: &Feed) -> Option<DataplaneNode> {
-        let own = feed.member(self.context.id())?;
+        let member = feed.member(self.handles.node.id())?;
         let cluster = feed.cluster.as_ref()?;
+
         Some(DataplaneNode {
-            id: own.id,
-            name: self.context.name.clone(),
-            zone: feed.measured_site(own).unwrap_or(&own.zone).to_owned(),
-            pod_ranges: own.pod_ranges.iter().filter(|range| is_family_supported(range.addr())).copied().collect(),
+            id: member.id,
+            name: self.handles.node.name.clone(),
+            zone: feed.measured_site(member).unwrap_or(&member.zone).to_owned(),
+            pod_ranges: member.pod_ranges.iter().filter(|range| is_family_supported(range.addr())).copied().collect(),
             all_pod_ranges: cluster.pod_ranges.clone(),
             service_ranges: [&cluster.service_ranges[..], &feed.more_service_ranges[..]].concat(),
             dns: dns(feed).into_iter().filter(|address| is_family_supported(*address)).collect(),
             domain: cluster.domain.clone(),
-            listen: self.context.config.pods_listen,
+            listen: self.handles.node.config.pods_listen,
             mtu: self.mtu,
         })
     }
 }
 
-async fn send(orders: &mut CommandSender, order: DataplaneCommand) -> Result<(), Error> {
-    send_all(orders, [order]).await
+async fn send(commands: &mut CommandSender, command: DataplaneCommand) -> Result<(), Error> {
+    send_all(commands, [command]).await
 }
 
-async fn send_all(orders: &mut CommandSender, all: impl IntoIterator<Item = DataplaneCommand>) -> Result<(), Error> {
-    Ok(timeout(SEND_TIMEOUT, orders.send(all)).await??)
+async fn send_all(
+    commands: &mut CommandSender,
+    batch: impl IntoIterator<Item = DataplaneCommand>,
+) -> Result<(), Error> {
+    Ok(timeout(SEND_TIMEOUT, commands.send(batch)).await??)
 }
 
 /// Builds the message with the load balancer address pools from the membership feed.
@@ -314,18 +362,19 @@ pub(crate) fn dns(feed: &Feed) -> Vec<IpAddr> {
 }
 
 /// Sends all routes and certificates. The data plane deletes any others.
-async fn send_routes(orders: &mut CommandSender, routes: &Published) -> Result<(), Error> {
-    send(orders, DataplaneCommand::BeginOf(ObjectKind::ROUTES.to_vec())).await?;
-    send_all(orders, changed_routes(&Published::new(), routes)).await?;
-    send(orders, DataplaneCommand::Synced).await
+async fn send_routes(commands: &mut CommandSender, routes: &Published) -> Result<(), Error> {
+    send(commands, DataplaneCommand::BeginOf(ObjectKind::ROUTES.to_vec())).await?;
+    send_all(commands, changed_routes(&Published::new(), routes)).await?;
+    send(commands, DataplaneCommand::Synced).await
 }
 
 /// Returns the messages that update the routes from `old` to `new`.
 fn changed_routes(old: &Published, new: &Published) -> Vec<DataplaneCommand> {
     // Policies are sent separately, after compilation.
-    let all = changes(old, new).filter(|(object, _)| ObjectKind::ROUTES.contains(&object.kind));
-    let all = all.map(|(object, json)| (object.clone(), json.map(|json| json.to_vec())));
-    all.map(|(object, json)| DataplaneCommand::Object { object, json }).collect()
+    let routes = changes(old, new).filter(|(object, _)| ObjectKind::ROUTES.contains(&object.kind));
+    routes
+        .map(|(object, json)| DataplaneCommand::Object { object: object.clone(), json: json.map(|json| json.to_vec()) })
+        .collect()
 }
 
 fn peer(member: &Member) -> DataplanePeer {
@@ -339,20 +388,21 @@ fn peer(member: &Member) -> DataplanePeer {
 }
 
 /// Serializes an object without managed fields and annotations, which voters of the previous release include. Keeps a
-/// Service's `externalIPs` only if `external` is set.
-fn trimmed(object: &Object, external: bool) -> Vec<u8> {
+/// Service's `externalIPs` only if they are allowed.
+fn trimmed(object: &Object, allows_external_ips: bool) -> Vec<u8> {
     // Voters write field names without escapes. A false positive only costs time.
     let may_have = |field: &str| object.json().contains(field);
-    let claims = !external && may_have("externalIPs");
-    if !claims && !may_have("managedFields") && !may_have("annotations") {
+    let strips_external_ips = !allows_external_ips && may_have("externalIPs");
+    if !strips_external_ips && !may_have("managedFields") && !may_have("annotations") {
         return object.json().into();
     }
+
     let mut object = Value::clone(object.value());
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");
         metadata.remove("annotations");
     }
-    if let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut).filter(|_| claims) {
+    if strips_external_ips && let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) {
         spec.remove("externalIPs");
     }
     object.to_string().into_bytes()

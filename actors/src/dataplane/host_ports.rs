@@ -1,36 +1,44 @@
 //! Extracts a pod's host ports.
 
-use api::kinds::read::{is_true, items, text};
-use api::meta;
-use api_json::Value;
+use api_views::{ContainerPort, Pod};
 use net_pod::services::{HostPort, HostPorts, Protocol};
 
 /// Returns the host ports of a running pod, or `None` if it has none. A host-network pod is returned without addresses:
 /// nothing is forwarded to it, but its ports are reserved.
-pub(super) fn host_ports(pod: &Value) -> Option<HostPorts> {
-    let is_terminal = ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
-    let sidecar = |container: &&Value| text(container, "/restartPolicy") == "Always";
-    let containers =
-        items(pod, "/spec/containers").iter().chain(items(pod, "/spec/initContainers").iter().filter(sidecar));
-    let ports: Vec<HostPort> = containers.flat_map(|one| items(one, "/ports")).filter_map(port).collect();
-    let host_network = is_true(pod, "/spec/hostNetwork");
-    let addresses = items(pod, "/status/podIPs").iter().filter(|_| !host_network);
-    let addresses = addresses.filter_map(|one| text(one, "/ip").parse().ok()).collect();
-    let requested = HostPorts { uid: meta::uid(pod).to_owned(), addresses, ports };
-    Some(requested).filter(|requested| {
-        !is_terminal && !requested.ports.is_empty() && (host_network || !requested.addresses.is_empty())
-    })
+pub(super) fn host_ports(pod: &Pod) -> Option<HostPorts> {
+    if matches!(pod.status().phase(), "Succeeded" | "Failed") {
+        return None;
+    }
+
+    let spec = pod.spec();
+    let sidecars = spec.init_containers().iter().filter(|container| container.restart_policy() == "Always");
+    let containers = spec.containers().iter().chain(sidecars);
+    let ports: Vec<HostPort> = containers.flat_map(|container| container.ports()).filter_map(host_port).collect();
+    if ports.is_empty() {
+        return None;
+    }
+
+    let mut addresses = Vec::new();
+    if !spec.host_network() {
+        addresses = pod.status().pod_ips().iter().filter_map(|entry| entry.ip().parse().ok()).collect();
+        if addresses.is_empty() {
+            return None;
+        }
+    }
+
+    Some(HostPorts { uid: pod.metadata().uid().to_owned(), addresses, ports })
 }
 
-fn port(port: &Value) -> Option<HostPort> {
-    let number = |field: &str| port.get(field)?.as_u64()?.try_into().ok().filter(|number| *number != 0);
-    let protocol = match text(port, "/protocol") {
+fn host_port(port: &ContainerPort) -> Option<HostPort> {
+    let nonzero = |number: i64| u16::try_from(number).ok().filter(|number| *number != 0);
+    let protocol = match port.protocol() {
         "UDP" => Protocol::Udp,
         "SCTP" => Protocol::Sctp,
         _ => Protocol::Tcp,
     };
-    let address = text(port, "/hostIP").parse().ok();
-    Some(HostPort { address, protocol, port: number("hostPort")?, target: number("containerPort")? })
+
+    let address = port.host_ip().parse().ok();
+    Some(HostPort { address, protocol, port: nonzero(port.host_port())?, target: nonzero(port.container_port())? })
 }
 
 #[cfg(test)]
@@ -48,6 +56,7 @@ mod tests {
                 "status": { "phase": phase, "podIPs": [{ "ip": "10.42.0.2" }] },
             })
         };
+        let host_ports = |pod: &api_json::Value| host_ports(Pod::of(pod));
         let found = host_ports(&pod("Running", false)).unwrap();
         let expect = HostPort { address: "127.0.0.1".parse().ok(), protocol: Protocol::Udp, port: 8080, target: 80 };
         assert_eq!((found.uid.as_str(), found.ports), ("u", vec![expect]));

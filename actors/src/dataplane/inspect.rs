@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::api::kinds::{self, Kind};
-use api_client::{ApiIdentity, Informer};
+use ::api::meta;
+use api_client::{Api, ApiIdentity, Informer};
 use api_json::Value;
 use net_pod::services::{ObjectKey, Service, Slice};
-use network_policy::{ClusterPolicy, Pod, Policy};
+use network_policy::{ClusterPolicy, Pod, Policy, labels};
 use supervisor::Error;
 use tokio::time::timeout;
 pub use trace::{ConnectionTrace, Step, TracePath};
 
-use crate::context::Context;
 use crate::dataplane::feeder;
 use crate::dataplane::policy_source::cluster_policies;
 use crate::dataplane::pseudo_pods::{cluster_dns, node_services};
-use crate::kubelet;
+use crate::handles::{Members, PodPaths, PublishedRoutes};
 use crate::proxy::routes::stand_ins;
 
 /// Timeout for listing each kind from the API.
@@ -30,32 +30,33 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// Fails with a message for the user if the API is unavailable or either end does not exist.
-pub async fn inspect(context: &Arc<Context>, from: &str, to: &str, protocol: &str) -> Result<ConnectionTrace, Error> {
-    let api = kubelet::api(context);
-    let all = async |face: ApiIdentity, kind: &'static Kind| {
-        let informer = Informer::start(api.as_identity(face), kind, "", &[]);
-        let synced = timeout(LIST_TIMEOUT, informer.wait_synced()).await;
-        synced
-            .map(|()| informer.list())
-            .map_err(|_| format!("timed out listing the cluster's {} from the voters", kind.plural))
-    };
+pub async fn inspect(
+    client: &Api,
+    members: &Members,
+    routes: &PublishedRoutes,
+    paths: &PodPaths,
+    from: &str,
+    to: &str,
+    protocol: &str,
+) -> Result<ConnectionTrace, Error> {
     let (pods, namespaces, policies, services, slices) = tokio::try_join!(
-        all(ApiIdentity::Policies, &kinds::pod::POD),
-        all(ApiIdentity::Policies, &kinds::namespace::NAMESPACE),
-        all(ApiIdentity::Policies, &kinds::network_policy::NETWORK_POLICY),
-        all(ApiIdentity::Proxy, &kinds::service::SERVICE),
-        all(ApiIdentity::Proxy, &kinds::endpoint_slice::ENDPOINT_SLICE),
+        list(client, ApiIdentity::Policies, &kinds::pod::POD),
+        list(client, ApiIdentity::Policies, &kinds::namespace::NAMESPACE),
+        list(client, ApiIdentity::Policies, &kinds::network_policy::NETWORK_POLICY),
+        list(client, ApiIdentity::Proxy, &kinds::service::SERVICE),
+        list(client, ApiIdentity::Proxy, &kinds::endpoint_slice::ENDPOINT_SLICE),
     )?;
-    let feed = context.feed.borrow().clone().ok_or("no members are known yet")?;
-    let labels = |object: &Value| ::api::meta::labels(object).map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
-    let ((namespace, name), dns) = cluster_dns(&feeder::dns(&feed));
-    let node_services = node_services(&feed, context.routes.borrow().as_deref().and_then(stand_ins::decode));
+
+    let feed = members.feed.get().ok_or("no members are known yet")?;
+    let routes = routes.get();
+    let node_services = node_services(&feed, routes.as_deref().and_then(stand_ins::decode));
+
     let mut inputs = trace::TraceInputs {
         on_node: pods.iter().filter(|pod| Pod::read(pod).is_none()).map(|pod| key(pod)).collect(),
         pods: pods.iter().filter_map(|pod| Some((key(pod), Pod::read(pod)?))).collect(),
-        namespaces: namespaces.iter().map(|one| (::api::meta::name(one).to_owned(), labels(one))).collect(),
-        policies: policies.iter().map(|one| (key(one), Policy::read(::api::meta::namespace(one), one))).collect(),
-        cluster: cluster_policies(context.routes.borrow().as_deref())
+        namespaces: namespaces.iter().map(|namespace| (meta::name(namespace).to_owned(), labels(namespace))).collect(),
+        policies: policies.iter().map(|policy| (key(policy), Policy::read(meta::namespace(policy), policy))).collect(),
+        cluster: cluster_policies(routes.as_deref())
             .into_iter()
             .filter_map(|(name, json)| Some((name, ClusterPolicy::read(&serde_json::from_slice(&json).ok()?)?)))
             .collect(),
@@ -63,9 +64,11 @@ pub async fn inspect(context: &Arc<Context>, from: &str, to: &str, protocol: &st
         slices: read(&slices, Slice::read),
         listeners: node_services.listeners().map(|(name, pod)| (ObjectKey::new("", name), pod)).into(),
         members: feed.members.clone(),
-        own: context.id(),
-        paths: context.paths.borrow().clone().unwrap_or_default(),
+        local_node: members.local_id,
+        paths: paths.get().unwrap_or_default(),
     };
+
+    let ((namespace, name), dns) = cluster_dns(&feeder::dns(&feed));
     inputs.pods.insert(ObjectKey::new(&namespace, &name), dns);
 
     let system_labels = inputs.namespaces.get(network_policy::proxy::NAMESPACE).cloned().unwrap_or_default();
@@ -76,11 +79,25 @@ pub async fn inspect(context: &Arc<Context>, from: &str, to: &str, protocol: &st
     Ok(trace::trace(&inputs, from, to, protocol)?)
 }
 
-fn key(object: &Value) -> ObjectKey {
-    ObjectKey::new(::api::meta::namespace(object), ::api::meta::name(object))
+async fn list(client: &Api, identity: ApiIdentity, kind: &'static Kind) -> Result<Vec<Arc<Value>>, Error> {
+    let informer = Informer::start(client.as_identity(identity), kind, "", &[]);
+    if timeout(LIST_TIMEOUT, informer.wait_synced()).await.is_err() {
+        return Err(format!("timed out listing the cluster's {} from the voters", kind.plural).into());
+    }
+    Ok(informer.list())
 }
 
-fn read<T, E>(objects: &[Arc<Value>], read: impl Fn(&[u8]) -> Result<Option<T>, E>) -> BTreeMap<ObjectKey, T> {
-    let read = |object: &Arc<Value>| Some((key(object), read(object.to_string().as_bytes()).ok()??));
-    objects.iter().filter_map(read).collect()
+fn key(object: &Value) -> ObjectKey {
+    ObjectKey::new(meta::namespace(object), meta::name(object))
+}
+
+/// Parses objects as the data plane does, and skips those that it would ignore.
+fn read<T, E>(objects: &[Arc<Value>], parse: impl Fn(&[u8]) -> Result<Option<T>, E>) -> BTreeMap<ObjectKey, T> {
+    let mut parsed = BTreeMap::new();
+    for object in objects {
+        if let Ok(Some(value)) = parse(object.to_string().as_bytes()) {
+            parsed.insert(key(object), value);
+        }
+    }
+    parsed
 }

@@ -84,6 +84,7 @@ pub async fn connected(settings: &Settings) -> Result<Link, LaunchError> {
         Err(LinkError::Absent(_)) => {}
         Err(error) => return Err(error.into()),
     }
+
     match wait_for_supervisor(settings).await {
         Some(link) => Ok(link),
         None => start(settings).await,
@@ -96,9 +97,12 @@ fn supervised(settings: &Settings) -> bool {
 
 /// Waits for the external supervisor, if there is one, to start the data plane.
 async fn wait_for_supervisor(settings: &Settings) -> Option<Link> {
-    let supervised = supervised(settings);
+    if !supervised(settings) {
+        return None;
+    }
+
     let deadline = Instant::now() + TIMEOUT;
-    while supervised && Instant::now() < deadline {
+    while Instant::now() < deadline {
         match connect(&settings.state_dir, build()).await {
             Ok(link) if link.build == build() => return Some(link),
             _ => sleep(POLL_INTERVAL).await,
@@ -112,8 +116,9 @@ async fn wait_for_supervisor(settings: &Settings) -> Option<Link> {
 /// # Errors
 /// See [`LaunchError`].
 pub async fn stop(mut link: Link, state_dir: &Path, remove: bool) -> Result<(), LaunchError> {
-    let theirs = link.build.clone();
+    let old_build = link.build.clone();
     link.send(DataplaneCommand::Stop { remove }).await?;
+
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         if matches!(connect(state_dir, build()).await, Err(LinkError::Absent(_))) {
@@ -121,19 +126,25 @@ pub async fn stop(mut link: Link, state_dir: &Path, remove: bool) -> Result<(), 
         }
         sleep(POLL_INTERVAL).await;
     }
-    Err(LaunchError::Stuck(theirs))
+    Err(LaunchError::Stuck(old_build))
 }
 
 async fn start(settings: &Settings) -> Result<Link, LaunchError> {
     let executable = executable().map_err(LaunchError::Start)?;
     let path = settings.data_dir.join(LOG);
-    let log = log(&path).map_err(LaunchError::Start)?;
+    let log = open_log(&path).map_err(LaunchError::Start)?;
+
     let mut command = Command::new(executable);
     command.arg("dataplane").arg("--data-dir").arg(&settings.data_dir).arg("--state-dir").arg(&settings.state_dir);
     command.arg(BY_NODE);
+    if let Some(hooks) = &settings.chaos_hooks {
+        // Not a flag, because the executable may have been replaced with an older release that would reject it.
+        command.env("MESH_CHAOS_HOOKS", hooks);
+    }
     command.stdin(Stdio::null()).stdout(log.try_clone().map_err(LaunchError::Start)?).stderr(log);
     let mut child = command.spawn().map_err(LaunchError::Start)?;
     info!(pid = child.id(), log = %path.display(), "the data plane was started");
+
     let deadline = Instant::now() + TAKEOVER_TIMEOUT;
     let link = loop {
         let late = Instant::now() > deadline;
@@ -144,11 +155,13 @@ async fn start(settings: &Settings) -> Result<Link, LaunchError> {
             Err(error) => return Err(error.into()),
             Ok(_) => {}
         }
+
         if let Some(status) = child.try_wait().map_err(LaunchError::Start)? {
             return Err(LaunchError::Exited { status, log: path });
         }
         sleep(POLL_INTERVAL).await;
     };
+
     // Reap the child so that it does not remain a zombie.
     tokio::spawn(async move {
         match child.wait().await {
@@ -166,7 +179,7 @@ pub(super) fn executable() -> io::Result<PathBuf> {
     Ok(name.strip_suffix(REPLACED).map_or(path.clone(), |name| OsString::from(name).into()))
 }
 
-fn log(path: &Path) -> io::Result<File> {
+fn open_log(path: &Path) -> io::Result<File> {
     if std::fs::metadata(path).is_ok_and(|file| file.len() > LOG_LIMIT) {
         std::fs::rename(path, path.with_extension("log.1"))?;
     }

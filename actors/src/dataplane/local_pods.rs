@@ -1,22 +1,21 @@
 //! Connects the kubelet to the data plane directly, so that neither waits for a voter (ADR 137).
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
-use kubelet::KubeletContext;
 use net_pod::dataplane::{DataplaneCommand, LinkError, Report, connect};
 use tokio::time::sleep;
 
-use super::build;
-use crate::context::Context;
+use super::{KubeletHandles, build};
 
 /// Minimum interval between readiness reports, because each lists all pods.
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Lets pods start once the data plane enforces the network policies, and then reports their readiness. Returns only
 /// when the connection fails.
-pub(super) async fn run(context: &Context, kubelet: &KubeletContext) -> Result<(), LinkError> {
-    let mut link = connect(&context.config.state_dir, build()).await?;
+pub(super) async fn run(state_dir: &Path, kubelet: &KubeletHandles) -> Result<(), LinkError> {
+    let mut link = connect(state_dir, build()).await?;
 
     // This has no timeout, because a node without saved policies waits for a voter.
     link.send(DataplaneCommand::AwaitPolicies).await?;

@@ -28,8 +28,14 @@ pub(super) fn rules() -> Rules<()> {
 pub(super) struct StateWriter {
     state: Arc<DataPlaneState>,
     data_dir: PathBuf,
-    /// Time and state version of the last write.
-    written: Mutex<Option<(Instant, u64)>>,
+    last_write: Mutex<Option<LastWrite>>,
+}
+
+#[derive(Clone, Copy)]
+struct LastWrite {
+    at: Instant,
+    /// The version of the state that was written.
+    version: u64,
 }
 
 /// Returns the state file, once the node has a key to encrypt it with.
@@ -43,7 +49,9 @@ pub(super) fn file(data_dir: &Path) -> Result<Option<PersistedStateFile>, Error>
 /// Returns the node description last persisted in `data_dir`, whether or not a data plane is running.
 #[must_use]
 pub fn node(data_dir: &Path) -> Option<DataplaneNode> {
-    file(data_dir).ok()??.load().ok()??.node
+    let file = file(data_dir).ok().flatten()?;
+    let persisted = file.load().ok().flatten()?;
+    persisted.node
 }
 
 /// Loads the fences, which the control process saves with the pods' addresses.
@@ -56,18 +64,18 @@ pub(super) fn restore_fences(state: &DataPlaneState, data_dir: &Path) {
 
 /// Returns the references to addresses in `ranges`, including those that a reboot would bring back. Blocking.
 pub(super) fn list_references(state: &DataPlaneState, data_dir: &Path, ranges: &[IpNet]) -> Result<References, Error> {
-    let mut found = References::new();
-    references::collect(&state.persisted(), ranges, &mut found);
+    let mut references = References::new();
+    references::collect(&state.persisted(), ranges, &mut references);
 
     if let Some(file) = file(data_dir)? {
-        references::collect(&file.load()?.unwrap_or_default(), ranges, &mut found);
+        references::collect(&file.load()?.unwrap_or_default(), ranges, &mut references);
     }
-    Ok(found)
+    Ok(references)
 }
 
 impl StateWriter {
     pub(super) fn new(state: Arc<DataPlaneState>, data_dir: PathBuf) -> Self {
-        Self { state, data_dir, written: Mutex::new(None) }
+        Self { state, data_dir, last_write: Mutex::new(None) }
     }
 
     async fn write(&self) -> Result<Next, Error> {
@@ -77,18 +85,23 @@ impl StateWriter {
         if version == 0 || !*self.state.synced.borrow() || !knows_policies {
             return Ok(Next::Done);
         }
-        if let Some((at, written)) = *self.written.lock() {
-            if written == version {
+
+        if let Some(last_write) = *self.last_write.lock() {
+            if last_write.version == version {
                 return Ok(Next::Done);
             }
-            if let Some(remaining) = WRITE_INTERVAL.checked_sub(at.elapsed()).filter(|remaining| !remaining.is_zero()) {
+
+            let remaining = WRITE_INTERVAL.saturating_sub(last_write.at.elapsed());
+            if !remaining.is_zero() {
                 return Ok(Next::After(remaining));
             }
         }
+
         let Some(file) = file(&self.data_dir)? else { return Ok(Next::After(WRITE_INTERVAL)) };
         let persisted = self.state.persisted();
         tokio::task::spawn_blocking(move || file.save(persisted)).await??;
-        *self.written.lock() = Some((Instant::now(), version));
+
+        *self.last_write.lock() = Some(LastWrite { at: Instant::now(), version });
         Ok(Next::Done)
     }
 }

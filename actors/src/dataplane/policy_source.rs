@@ -11,9 +11,7 @@ use std::sync::Arc;
 use ::api::kinds::namespace::NAMESPACE;
 use ::api::kinds::network_policy::NETWORK_POLICY;
 use ::api::kinds::pod::POD;
-use ::api::meta;
 use api_client::{Api, ApiIdentity, Changes, Informer, Key};
-use kubelet::KubeletContext;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::dataplane::{DataplaneCommand, ObjectKind};
 use network_policy::proxy::StandIns;
@@ -21,16 +19,16 @@ use network_policy::{Change, ChangeKind, Compiler, Pod};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::feeder;
 use super::pseudo_pods::{cluster_dns, ingress_proxies, node_services};
-use crate::context::Published;
-use crate::context::feed::Feed;
+use super::{KubeletHandles, feeder};
+use crate::handles::Published;
+use crate::handles::feed::Feed;
 use crate::proxy::routes::stand_ins;
 
 /// The informers from which network policies are compiled.
 pub(super) struct PolicySource {
     api: Api,
-    kubelet: Arc<KubeletContext>,
+    kubelet: KubeletHandles,
     policies: Informer,
     /// Includes the cluster-wide policies.
     published: watch::Receiver<Option<Arc<Published>>>,
@@ -82,11 +80,7 @@ struct Subscriptions {
 
 impl PolicySource {
     /// Starts watching NetworkPolicies. Must be called within a Tokio runtime.
-    pub(super) fn new(
-        api: &Api,
-        kubelet: Arc<KubeletContext>,
-        published: watch::Receiver<Option<Arc<Published>>>,
-    ) -> Self {
+    pub(super) fn new(api: &Api, kubelet: KubeletHandles, published: watch::Receiver<Option<Arc<Published>>>) -> Self {
         let api = api.as_identity(ApiIdentity::Policies);
         Self {
             policies: Informer::start(api.clone(), &NETWORK_POLICY, "", &[]),
@@ -119,6 +113,7 @@ impl PolicySource {
         let mut informers = self.informers.lock();
         let informers =
             informers.get_or_insert_with(|| PeerInformers { pods: informer(&POD), namespaces: informer(&NAMESPACE) });
+
         Subscriptions {
             pods: informers.pods.changes(),
             namespaces: informers.namespaces.changes(),
@@ -134,7 +129,8 @@ impl PolicySource {
 impl PolicySession<'_> {
     /// Sets the members and the cluster DNS addresses. Takes effect in the next call of [`PolicySession::next`].
     pub(super) fn set_feed(&mut self, feed: Option<Arc<Feed>>) {
-        (self.feed, self.has_pseudo_pods) = (feed, false);
+        self.feed = feed;
+        self.has_pseudo_pods = false;
     }
 
     /// Waits for the next messages to send. This method is cancel safe.
@@ -142,23 +138,26 @@ impl PolicySession<'_> {
         self.source.policies.wait_synced().await;
         // Without the cluster-wide policies, the rules would briefly allow too much.
         drop(self.published.wait_for(Option::is_some).await);
+
         loop {
             self.pending.extend(self.policies.take());
             let policies = &self.source.policies;
             let cluster = cluster_policies(self.published.borrow_and_update().as_deref());
-            let are_any = !cluster.is_empty()
+            let has_policies = !cluster.is_empty()
                 || self.pending.iter().any(|(namespace, name)| policies.get(namespace, name).is_some());
-            if are_any && self.following.is_none() {
+            if has_policies && self.following.is_none() {
                 self.following = Some(self.source.follow());
             }
+
             if let Some(Subscriptions { informers, .. }) = &self.following {
                 informers.pods.wait_synced().await;
                 informers.namespaces.wait_synced().await;
                 self.source.kubelet.pods.wait_synced().await;
             }
+
             let changes = self.compile(cluster);
             if !self.sent_full_sync || !changes.is_empty() {
-                return self.orders(changes);
+                return self.commands(changes);
             }
             self.wait().await;
         }
@@ -166,32 +165,23 @@ impl PolicySession<'_> {
 
     fn compile(&mut self, cluster: BTreeMap<String, Arc<[u8]>>) -> Vec<Change> {
         let pending = std::mem::take(&mut self.pending);
-        let Some(following) = &mut self.following else { return Vec::new() };
+        if self.following.is_none() {
+            return Vec::new();
+        }
+
         for (namespace, name) in pending {
             let policy = self.source.policies.get(&namespace, &name);
             self.compiler.set_policy((namespace, name), policy.as_deref());
         }
-        for name in self.cluster.keys().filter(|name| !cluster.contains_key(*name)) {
-            self.compiler.set_cluster_policy(name, None);
-        }
-        for (name, json) in cluster.iter().filter(|(name, json)| self.cluster.get(*name) != Some(json)) {
-            self.compiler.set_cluster_policy(name, serde_json::from_slice(json).ok().as_ref());
-        }
-        self.cluster = cluster;
-
-        let stand_ins = self.published.borrow().as_deref().and_then(stand_ins::decode);
-        if let Some(feed) = self.feed.as_ref().filter(|_| !self.has_pseudo_pods || stand_ins != self.stand_ins) {
-            for (key, pod) in [cluster_dns(&feeder::dns(feed)), ingress_proxies(feed, stand_ins.clone())] {
-                self.compiler.set_pod(key, Some(pod));
-            }
-            self.compiler.set_node_services(node_services(feed, stand_ins.clone()));
-            self.stand_ins = stand_ins;
-            self.has_pseudo_pods = true;
+        self.set_cluster_policies(cluster);
+        self.update_pseudo_pods();
+        if let Some(following) = &mut self.following {
+            following.compile(&self.source.kubelet, &mut self.compiler);
         }
 
-        following.compile(&self.source.kubelet, &mut self.compiler);
         let changes = self.compiler.changes();
         if !self.compiler.has_policies() {
+            // Stop watching the cluster's pods and namespaces.
             self.compiler = Compiler::default();
             self.has_pseudo_pods = false;
             self.cluster.clear();
@@ -201,17 +191,45 @@ impl PolicySession<'_> {
         changes
     }
 
-    fn orders(&mut self, changes: Vec<Change>) -> Vec<DataplaneCommand> {
-        let objects = changes.into_iter().map(|Change { kind: about, pod: (namespace, name), json }| {
-            let kind = match about {
+    fn set_cluster_policies(&mut self, policies: BTreeMap<String, Arc<[u8]>>) {
+        for name in self.cluster.keys().filter(|name| !policies.contains_key(*name)) {
+            self.compiler.set_cluster_policy(name, None);
+        }
+        for (name, json) in policies.iter().filter(|(name, json)| self.cluster.get(*name) != Some(json)) {
+            self.compiler.set_cluster_policy(name, serde_json::from_slice(json).ok().as_ref());
+        }
+        self.cluster = policies;
+    }
+
+    fn update_pseudo_pods(&mut self) {
+        let Some(feed) = &self.feed else { return };
+        let stand_ins = self.published.borrow().as_deref().and_then(stand_ins::decode);
+        if self.has_pseudo_pods && stand_ins == self.stand_ins {
+            return;
+        }
+
+        for (key, pod) in [cluster_dns(&feeder::dns(feed)), ingress_proxies(feed, stand_ins.clone())] {
+            self.compiler.set_pod(key, Some(pod));
+        }
+        self.compiler.set_node_services(node_services(feed, stand_ins.clone()));
+
+        self.stand_ins = stand_ins;
+        self.has_pseudo_pods = true;
+    }
+
+    fn commands(&mut self, changes: Vec<Change>) -> Vec<DataplaneCommand> {
+        let objects = changes.into_iter().map(|Change { kind, pod: (namespace, name), json }| {
+            let kind = match kind {
                 ChangeKind::Rules => ObjectKind::PodRules,
                 ChangeKind::Member => ObjectKind::PolicyMember,
             };
             DataplaneCommand::Object { object: ObjectRef { kind, namespace, name }, json }
         });
+
         if std::mem::replace(&mut self.sent_full_sync, true) {
             return objects.collect();
         }
+
         let begin = DataplaneCommand::BeginOf(ObjectKind::POLICIES.to_vec());
         [begin].into_iter().chain(objects).chain([DataplaneCommand::Synced]).collect()
     }
@@ -223,6 +241,7 @@ impl PolicySession<'_> {
                 std::future::pending::<()>().await;
             }
         };
+
         match &mut self.following {
             None => tokio::select! {
                 () = self.policies.wait() => {}
@@ -238,7 +257,7 @@ impl PolicySession<'_> {
 }
 
 impl Subscriptions {
-    async fn wait(&mut self, kubelet: &KubeletContext) {
+    async fn wait(&mut self, kubelet: &KubeletHandles) {
         let attached = async {
             match &mut self.attached {
                 // The sender lives as long as the network.
@@ -255,15 +274,17 @@ impl Subscriptions {
     }
 
     /// Passes pending changes to the compiler.
-    fn compile(&mut self, kubelet: &KubeletContext, compiler: &mut Compiler) {
+    fn compile(&mut self, kubelet: &KubeletHandles, compiler: &mut Compiler) {
         for (_, name) in self.namespaces.take() {
             compiler.set_namespace(&name, self.informers.namespaces.get("", &name).as_deref());
         }
+
         let bound = self.bound.take();
         let mut changed = self.pods.take();
         if std::mem::take(&mut self.attachments_changed) || !bound.is_empty() {
             changed.extend(self.compile_local(kubelet, compiler));
         }
+
         for key in changed.difference(&self.local) {
             let pod = self.informers.pods.get(&key.0, &key.1);
             compiler.set_pod(key.clone(), pod.as_deref().and_then(Pod::read));
@@ -271,20 +292,24 @@ impl Subscriptions {
     }
 
     /// Updates the local pods, and returns those that are no longer local.
-    fn compile_local(&mut self, kubelet: &KubeletContext, compiler: &mut Compiler) -> BTreeSet<Key> {
-        let Some(network) = kubelet.network.borrow().clone() else { return BTreeSet::new() };
+    fn compile_local(&mut self, kubelet: &KubeletHandles, compiler: &mut Compiler) -> BTreeSet<Key> {
+        let Some(network) = kubelet.network.subscribe().borrow().clone() else { return BTreeSet::new() };
         // Subscribe before reading, so that no change is missed.
         self.attached.get_or_insert_with(|| network.changes());
         let attached: BTreeMap<String, Vec<IpAddr>> =
             network.attached().into_iter().map(|(uid, attachment)| (uid, attachment.addresses)).collect();
+
         let mut local = BTreeSet::new();
         for pod in kubelet.pods.list() {
-            let Some(addresses) = attached.get(meta::uid(&pod)) else { continue };
+            let metadata = api_views::Pod::of(&pod).metadata();
+            let Some(addresses) = attached.get(metadata.uid()) else { continue };
             let Some(read) = Pod::read(&pod) else { continue };
-            let key = (meta::namespace(&pod).to_owned(), meta::name(&pod).to_owned());
+
+            let key = (metadata.namespace().to_owned(), metadata.name().to_owned());
             compiler.set_pod(key.clone(), Some(Pod { addresses: addresses.clone(), is_local: true, ..read }));
             local.insert(key);
         }
+
         let before = std::mem::replace(&mut self.local, local);
         before.difference(&self.local).cloned().collect()
     }

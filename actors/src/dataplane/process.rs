@@ -8,9 +8,8 @@ use std::sync::Arc;
 use net_pod::dataplane::{DataplaneListener, HandoverListener, PersistedState, handover};
 use net_pod::overlay::TransportMode;
 use nix::fcntl::Flock;
-use supervisor::{ActorSystem, Handle};
+use supervisor::{ActorKind, ActorSystem};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use super::api_socket::ApiSocket;
@@ -30,11 +29,10 @@ use crate::proxy::state::DataPlaneState;
 pub struct Process {
     state: Arc<DataPlaneState>,
     end: watch::Receiver<Option<StopMode>>,
-    actors: Vec<Handle<()>>,
+    tree: Arc<ActorSystem>,
     tunnels: Arc<Tunnels>,
     ingress: Arc<Ingress>,
     api: Arc<ApiSocket>,
-    tasks: JoinSet<()>,
     settings: Settings,
     _lock: Flock<File>,
 }
@@ -56,7 +54,7 @@ impl Process {
         system: &ActorSystem,
         settings: Settings,
         by_node: bool,
-        carriage: TransportMode,
+        transport_mode: TransportMode,
     ) -> Result<Self, ProcessError> {
         let state = Arc::new(DataPlaneState::new(load_persisted(&settings)));
         persist::restore_fences(&state, &settings.data_dir);
@@ -68,42 +66,34 @@ impl Process {
         let lock = takeover::lock(&settings, &dns, &ingress).await?;
         mark_supervised(&settings, by_node)?;
         info!(remembered = state.node().is_some(), build = super::build(), "starting the data plane");
-        let tunnels = Arc::new(Tunnels::new(state.clone(), settings.data_dir.clone(), carriage));
-        let parts = actors::Parts { state: state.clone(), data_dir: settings.data_dir.clone(), tunnels, dns, ingress };
-        let actors: Vec<_> = actors::ACTORS.iter().map(|start| start(system, parts.clone())).collect();
-        let actors::Parts { tunnels, dns, ingress, .. } = parts;
+
+        let tunnels = Arc::new(Tunnels::new(state.clone(), settings.data_dir.clone(), transport_mode));
+        let tree = Arc::new(system.new_tree());
+
         let (end, ended) = watch::channel(None);
         let server = Arc::new(Server {
             state: state.clone(),
-            dns,
+            dns: dns.clone(),
+            tree: Arc::downgrade(&tree),
             requests: ingress.observer(),
             data_dir: settings.data_dir.clone(),
             end,
         });
-        let (api, handover) = (Arc::new(ApiSocket::default()), HandoverListener::open(&settings.state_dir)?);
-        let listener = DataplaneListener::open(&settings.state_dir)?;
-        let mut tasks = JoinSet::new();
-        tasks.spawn(api.clone().accept_control(handover));
-        tasks.spawn(api.clone().run());
-        tasks.spawn(crate::proxy::ingress::observe::run(
-            ingress.observer(),
-            settings.data_dir.clone(),
-            settings.state_dir.clone(),
-        ));
-        tasks.spawn(async move {
-            let error = server.run(listener).await;
-            warn!(%error, "the data plane's control socket failed");
-        });
-        tasks.spawn(crate::proxy::suspension::follow_lans(state.clone()));
-        tasks.spawn(refresh_on(state.lans.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(state.version.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(state.synced.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(state.policies_synced.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(state.readiness_changed.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(state.withdrawn.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(state.dns_port.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(state.paths.subscribe(), actors.clone()));
-        Ok(Self { state, end: ended, actors, tunnels, ingress, api, tasks, settings, _lock: lock })
+        let api = Arc::new(ApiSocket::default());
+        let parts = actors::Parts {
+            state: state.clone(),
+            settings: settings.clone(),
+            tunnels: tunnels.clone(),
+            dns,
+            ingress: ingress.clone(),
+            server,
+            api: api.clone(),
+            handover_listener: Arc::new(HandoverListener::open(&settings.state_dir)?.into()),
+            control_listener: Arc::new(DataplaneListener::open(&settings.state_dir)?),
+        };
+        actors::start(&tree, parts);
+
+        Ok(Self { state, end: ended, tree, tunnels, ingress, api, settings, _lock: lock })
     }
 
     /// Waits until a stop is requested.
@@ -116,39 +106,45 @@ impl Process {
 
     /// Stops the data plane. Kernel state is removed only if the stop request said so, never after a signal. Returns
     /// whether it was removed.
-    pub async fn stop(mut self) -> bool {
+    pub async fn stop(self) -> bool {
         let removed = *self.end.borrow() == Some(StopMode::Removed);
         if !removed {
             self.api.shutdown().await;
         }
-        for actor in &self.actors {
-            actor.stop().await;
-        }
+
+        self.tree.stop_all(ActorKind::Reconciler).await;
         self.ingress.shutdown().await;
+
         // Do this before releasing the lock, because the successor needs the port and device immediately.
         self.tunnels.shutdown(removed).await;
         if removed {
             let _ = std::fs::remove_file(self.settings.state_dir.join(SUPERVISED)); // It will not be restarted.
-            if let Err(error) = Services::remove().await {
-                warn!(%error, "failed to remove the Services table");
-            }
-            if let Err(error) = Policies::remove().await {
-                warn!(%error, "failed to remove the network policy table");
-            }
-            if let Some(node) = self.state.node() {
-                Dns::remove(&node).await;
-                if let Err(error) = net_pod::cleanup::remove_rejecting_routes(&node.all_pod_ranges) {
-                    warn!(%error, "failed to remove the routes of the pod ranges");
-                }
-            }
+            self.remove_kernel_state().await;
         }
-        self.tasks.shutdown().await;
+
+        self.tree.stop_all(ActorKind::Service).await;
         // The sockets may already be gone.
         for socket in [net_pod::dataplane::socket::SOCKET, handover::SOCKET] {
             let _ = std::fs::remove_file(self.settings.state_dir.join(socket));
         }
+
         info!(removed, "the data plane stopped");
         removed
+    }
+
+    async fn remove_kernel_state(&self) {
+        if let Err(error) = Services::remove().await {
+            warn!(%error, "failed to remove the Services table");
+        }
+        if let Err(error) = Policies::remove().await {
+            warn!(%error, "failed to remove the network policy table");
+        }
+
+        let Some(node) = self.state.node() else { return };
+        Dns::remove(&node).await;
+        if let Err(error) = net_pod::cleanup::remove_rejecting_routes(&node.all_pod_ranges) {
+            warn!(%error, "failed to remove the routes of the pod ranges");
+        }
     }
 }
 
@@ -170,23 +166,14 @@ fn load_persisted(settings: &Settings) -> Option<PersistedState> {
 
 fn mark_supervised(settings: &Settings, by_node: bool) -> Result<(), ProcessError> {
     let path = settings.state_dir.join(SUPERVISED);
-    let marked = match by_node {
-        false => OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path).map(drop),
-        true => std::fs::remove_file(&path),
+    let marked = if by_node {
+        std::fs::remove_file(&path)
+    } else {
+        OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path).map(drop)
     };
+
     match marked {
         Err(source) if source.kind() != ErrorKind::NotFound => Err(ProcessError::Io { path, source }),
         _ => Ok(()),
-    }
-}
-
-/// Wakes the actors now and whenever the channel's value changes.
-async fn refresh_on<T: Send + Sync + 'static>(mut changes: watch::Receiver<T>, actors: Vec<Handle<()>>) {
-    loop {
-        changes.mark_unchanged();
-        actors.iter().for_each(|actor| actor.refresh(()));
-        if changes.changed().await.is_err() {
-            return;
-        }
     }
 }

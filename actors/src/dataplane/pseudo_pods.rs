@@ -10,7 +10,7 @@ use net_pod::services::GATEWAY_PORT;
 use network_policy::proxy::{self, StandIns};
 use network_policy::{Key, NamedPort, NodeServices, Pod, Protocol};
 
-use crate::context::feed::Feed;
+use crate::handles::feed::Feed;
 
 /// Returns the pseudo-pod for cluster DNS, with the label and port names that policies conventionally select.
 pub(super) fn cluster_dns(addresses: &[IpAddr]) -> (Key, Pod) {

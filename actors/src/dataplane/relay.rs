@@ -49,11 +49,14 @@ pub(super) struct Relay {
 }
 
 /// Removes a pending ClientHello on drop.
-struct Waiting<'a>(&'a Relay, &'a [u8]);
+struct Waiting<'a> {
+    relay: &'a Relay,
+    hello: &'a [u8],
+}
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.pending_hellos.lock().remove(self.1);
+        self.relay.pending_hellos.lock().remove(self.hello);
     }
 }
 
@@ -71,14 +74,15 @@ impl Relay {
     ) -> io::Result<TcpStream> {
         let source = Source::of(client.peer_addr()?.ip());
         let (hello, _copies) = timeout(CLIENT_HELLO_TIMEOUT, read_client_hello(client, permit)).await??;
+
         if !self.pending_hellos.lock().insert(hello.clone()) {
             return Err(io::Error::other("relay loop detected: no voter responds"));
         }
-        let _waiting = Waiting(self, &hello);
+        let _waiting = Waiting { relay: self, hello: &hello };
         let _connecting = permit.busy(RELAYED);
 
-        for (at, voter) in self.failover.order(voters.to_vec()).into_iter().enumerate() {
-            let limit = if at + 1 == voters.len() { last_timeout } else { RESPONSE_TIMEOUT };
+        for (index, voter) in self.failover.order(voters.to_vec()).into_iter().enumerate() {
+            let limit = if index + 1 == voters.len() { last_timeout } else { RESPONSE_TIMEOUT };
             match timeout(limit, send_client_hello(voter, source, &hello)).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => debug!(%voter, %error, "skipping a voter"),
@@ -97,6 +101,7 @@ async fn read_client_hello(client: &mut TcpStream, permit: &Permit) -> io::Resul
     if record[0] != HANDSHAKE {
         return Err(io::Error::new(ErrorKind::InvalidData, "the client does not speak TLS"));
     }
+
     let length = usize::from(u16::from_be_bytes([record[3], record[4]]));
     let copies = permit.charge(Cost::memory(3 * length));
     record.resize(HEADER + length, 0);
@@ -137,9 +142,11 @@ async fn send_and_peek(stream: &mut TcpStream, bytes: &[u8]) -> io::Result<u8> {
 /// # Errors
 /// Fails if either connection fails.
 pub(super) async fn carry(client: &mut TcpStream, voter: &mut TcpStream, leave: &CancellationToken) -> io::Result<()> {
-    let ((client_read, client_write), (voter_read, voter_write)) = (client.split(), voter.split());
-    tokio::try_join!(copy_one_way(client_read, voter_write, leave), copy_one_way(voter_read, client_write, leave))
-        .map(drop)
+    let (client_read, client_write) = client.split();
+    let (voter_read, voter_write) = voter.split();
+
+    tokio::try_join!(copy_one_way(client_read, voter_write, leave), copy_one_way(voter_read, client_write, leave))?;
+    Ok(())
 }
 
 async fn copy_one_way(from: ReadHalf<'_>, mut to: WriteHalf<'_>, leave: &CancellationToken) -> io::Result<()> {
@@ -149,6 +156,7 @@ async fn copy_one_way(from: ReadHalf<'_>, mut to: WriteHalf<'_>, leave: &Cancell
             () = leave.cancelled() => return Ok(()),
             ready = from.readable() => ready?,
         }
+
         // Most connections are idle most of the time, so allocate the buffer only when there is data.
         let mut bytes = Vec::with_capacity(BUFFER);
         match from.try_read_buf(&mut bytes) {

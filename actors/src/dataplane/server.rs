@@ -1,8 +1,8 @@
 //! Serves the data plane's control socket: updates from the control process and requests from CLI commands.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ingress_proxy::Observer;
 use ipnet::IpNet;
@@ -12,6 +12,7 @@ use net_pod::dataplane::wire::{ObjectRef, TrafficFailures};
 use net_pod::dataplane::{DataplaneCommand, DataplaneListener, LinkError, ObjectKind, Report};
 use net_pod::overlay::PathState;
 use net_pod::pod::References;
+use supervisor::ActorSystem;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
@@ -35,27 +36,46 @@ pub(super) enum StopMode {
     Removed,
 }
 
+/// A full sync that is in progress. When it ends, objects of its kinds that it did not list are removed.
+struct FullSync {
+    kinds: Vec<ObjectKind>,
+    listed: BTreeSet<ObjectRef>,
+}
+
+impl FullSync {
+    fn of(kinds: Vec<ObjectKind>) -> Self {
+        Self { kinds, listed: BTreeSet::new() }
+    }
+}
+
 /// The control socket server.
 pub(super) struct Server {
     pub(super) state: Arc<DataPlaneState>,
     pub(super) data_dir: PathBuf,
     pub(super) dns: Arc<Dns>,
     pub(super) requests: Arc<Observer>,
+    /// Weak, because the tree owns this server.
+    pub(super) tree: Weak<ActorSystem>,
     pub(super) end: watch::Sender<Option<StopMode>>,
 }
 
 impl Server {
     /// Accepts connections until the listener fails.
-    pub(super) async fn run(self: Arc<Self>, listener: DataplaneListener) -> LinkError {
+    pub(super) async fn run(self: Arc<Self>, listener: Arc<DataplaneListener>) {
         let mut connections = JoinSet::new();
         loop {
             while connections.len() >= CONNECTIONS_LIMIT {
                 connections.join_next().await;
             }
+
             match listener.accept().await {
                 Ok(connection) => drop(connections.spawn(self.clone().serve(connection))),
-                Err(error) => return error,
+                Err(error) => {
+                    warn!(%error, "the data plane's control socket failed");
+                    return;
+                }
             }
+
             while connections.try_join_next().is_some() {}
         }
     }
@@ -67,49 +87,54 @@ impl Server {
     }
 
     async fn exchange(&self, connection: Connection) -> Result<(), LinkError> {
-        let (orders, reports) = connection.handshake(build()).await?;
-        let (responses, waiting) = mpsc::channel(RESPONSE_QUEUE);
-        let (feeds, fed) = watch::channel(false);
-        let (paths, ports) = (self.state.paths.subscribe(), self.state.ports.subscribe());
+        let (commands, reports) = connection.handshake(build()).await?;
+        let (responses, response_queue) = mpsc::channel(RESPONSE_QUEUE);
+        // Set once the client turns out to be a control process, and not a CLI command.
+        let is_control = watch::Sender::new(false);
+        let paths = self.state.paths.subscribe();
+        let ports = self.state.ports.subscribe();
+
         tokio::select! {
-            result = self.receive(orders, &responses, &feeds) => result,
-            result = report(reports, waiting, fed, paths, ports) => result,
+            result = self.receive(commands, &responses, &is_control) => result,
+            result = report(reports, response_queue, is_control.subscribe(), paths, ports) => result,
         }
     }
 
     async fn receive(
         &self,
-        mut orders: CommandReceiver,
+        mut commands: CommandReceiver,
         responses: &mpsc::Sender<Report>,
-        feeds: &watch::Sender<bool>,
+        is_control: &watch::Sender<bool>,
     ) -> Result<(), LinkError> {
-        // The objects seen during a full sync, and the guard that counts this control process.
-        let (mut named, mut feeding) = (None::<(Vec<ObjectKind>, BTreeSet<ObjectRef>)>, None);
+        let mut full_sync = None;
+        // The guard that counts this control process as connected.
+        let mut feeding = None;
         let state = &self.state;
-        while let Some(order) = orders.next().await? {
-            match order {
+
+        while let Some(command) = commands.next().await? {
+            match command {
                 DataplaneCommand::Hello { .. } => {}
                 DataplaneCommand::Node(node) => {
                     if feeding.is_none() {
                         info!("a control process connected");
+                        feeding = Some(state.feeding());
                     }
-                    feeding.get_or_insert_with(|| state.feeding());
-                    feeds.send_replace(true);
+                    is_control.send_replace(true);
                     state.set_node(node);
                 }
                 DataplaneCommand::Peers(peers) => state.set_peers(peers),
                 DataplaneCommand::SomePeers(peers) => state.amend_peers(peers),
-                DataplaneCommand::Begin => named = Some((ObjectKind::SERVED.to_vec(), BTreeSet::new())),
-                DataplaneCommand::BeginOf(kinds) => named = Some((kinds, BTreeSet::new())),
+                DataplaneCommand::Begin => full_sync = Some(FullSync::of(ObjectKind::SERVED.to_vec())),
+                DataplaneCommand::BeginOf(kinds) => full_sync = Some(FullSync::of(kinds)),
                 DataplaneCommand::Object { object, json } => {
-                    if let Some((_, named)) = &mut named {
-                        named.insert(object.clone());
+                    if let Some(sync) = &mut full_sync {
+                        sync.listed.insert(object.clone());
                     }
                     state.set_object(object, json);
                 }
                 DataplaneCommand::Synced => {
-                    if let Some((kinds, named)) = named.take() {
-                        state.retain(&kinds, &named);
+                    if let Some(sync) = full_sync.take() {
+                        state.retain(&sync.kinds, &sync.listed);
                     }
                 }
                 // The receiver lives as long as this connection.
@@ -123,7 +148,7 @@ impl Server {
                     tokio::select! {
                         _ = enforced.wait_for(|enforced| *enforced) => {}
                         // The client sends nothing while it waits, so it has disconnected.
-                        _ = orders.next() => return Ok(()),
+                        _ = commands.next() => return Ok(()),
                     }
                     drop(responses.send(Report::Done).await);
                 }
@@ -139,6 +164,11 @@ impl Server {
                     let dns_upstreams = self.dns.failing_upstreams().await;
                     let failures = TrafficFailures { dns_upstreams, routes: self.requests.failing_objects() };
                     drop(responses.send(Report::Traffic(failures)).await);
+                }
+                DataplaneCommand::ObserveActors => {
+                    let Some(tree) = self.tree.upgrade() else { return Ok(()) };
+                    let json = serde_json::to_vec(&tree.observe().await).unwrap_or_default();
+                    drop(responses.send(Report::Actors(json)).await);
                 }
                 DataplaneCommand::Stop { remove } => {
                     info!(remove, "stop requested");
@@ -167,29 +197,29 @@ impl Server {
 async fn report(
     mut reports: ReportSender,
     mut responses: mpsc::Receiver<Report>,
-    mut feeds: watch::Receiver<bool>,
-    mut paths: watch::Receiver<std::collections::BTreeMap<NodeId, PathState>>,
+    mut is_control: watch::Receiver<bool>,
+    mut paths: watch::Receiver<BTreeMap<NodeId, PathState>>,
     mut ports: watch::Receiver<Vec<(u16, String)>>,
 ) -> Result<(), LinkError> {
     loop {
         let message = tokio::select! {
             Some(response) = responses.recv() => response,
             // The senders live as long as this connection.
-            Ok(()) = feeds.changed() => {
+            Ok(()) = is_control.changed() => {
                 if !ports.borrow().is_empty() {
                     ports.mark_changed();
                 }
                 paths_report(&mut paths)
             }
-            Ok(()) = paths.changed(), if *feeds.borrow() => paths_report(&mut paths),
-            Ok(()) = ports.changed(), if *feeds.borrow() => Report::Ports(ports.borrow_and_update().clone()),
+            Ok(()) = paths.changed(), if *is_control.borrow() => paths_report(&mut paths),
+            Ok(()) = ports.changed(), if *is_control.borrow() => Report::Ports(ports.borrow_and_update().clone()),
             else => return Ok(()),
         };
         reports.send(message).await?;
     }
 }
 
-fn paths_report(paths: &mut watch::Receiver<std::collections::BTreeMap<NodeId, PathState>>) -> Report {
+fn paths_report(paths: &mut watch::Receiver<BTreeMap<NodeId, PathState>>) -> Report {
     let states = paths.borrow_and_update();
     let resolved = states.iter().filter(|(_, state)| **state != PathState::Unknown);
     Report::Paths(resolved.map(|(id, state)| (*id, *state == PathState::Alive)).collect())

@@ -13,6 +13,8 @@ pub struct Settings {
     pub data_dir: PathBuf,
     /// The node's state directory, which holds the socket.
     pub state_dir: PathBuf,
+    /// The file through which tests inject faults. Only test nodes have one.
+    pub chaos_hooks: Option<PathBuf>,
 }
 
 /// The reason why the data plane failed to start.

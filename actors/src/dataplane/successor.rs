@@ -22,15 +22,15 @@ const PROBE_ARGS: [&str; 2] = ["dataplane", "--takes-api"];
 
 /// Returns once an executable without socket handover is installed.
 pub(super) async fn binds_itself() {
-    let mut known = std::fs::metadata("/proc/self/exe").ok().map(|file| identity(&file));
+    let mut compatible = std::fs::metadata("/proc/self/exe").ok().map(|file| FileIdentity::of(&file));
     loop {
-        if let Ok(program) = launch::executable()
-            && let Ok(file) = std::fs::metadata(&program)
-            && known != Some(identity(&file))
+        if let Ok(executable) = launch::executable()
+            && let Ok(file) = std::fs::metadata(&executable)
+            && compatible != Some(FileIdentity::of(&file))
         {
-            match rejects_probe(&program).await {
+            match rejects_probe(&executable).await {
                 Some(true) => return,
-                Some(false) => known = Some(identity(&file)),
+                Some(false) => compatible = Some(FileIdentity::of(&file)),
                 None => {} // The file is still being written.
             }
         }
@@ -38,14 +38,26 @@ pub(super) async fn binds_itself() {
     }
 }
 
-fn identity(file: &std::fs::Metadata) -> (u64, u64, i64, u64) {
-    (file.dev(), file.ino(), file.mtime(), file.len())
+/// Changes when a file is replaced or rewritten.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct FileIdentity {
+    device: u64,
+    inode: u64,
+    modified: i64,
+    size: u64,
+}
+
+impl FileIdentity {
+    fn of(file: &std::fs::Metadata) -> Self {
+        Self { device: file.dev(), inode: file.ino(), modified: file.mtime(), size: file.len() }
+    }
 }
 
 /// Returns whether the executable rejects [`PROBE_ARGS`], or `None` if it cannot be run.
-async fn rejects_probe(program: &Path) -> Option<bool> {
-    let mut command = Command::new(program);
+async fn rejects_probe(executable: &Path) -> Option<bool> {
+    let mut command = Command::new(executable);
     command.args(PROBE_ARGS).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
+
     let status = timeout(PROBE_TIMEOUT, command.status()).await.ok()?.ok()?;
     status.code().map(|code| code != 0)
 }

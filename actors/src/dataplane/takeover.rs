@@ -32,20 +32,24 @@ pub(super) async fn lock(settings: &Settings, dns: &Dns, ingress: &Ingress) -> R
     if let Some(lock) = try_lock(settings)? {
         return Ok(lock);
     }
+
     let running = || ProcessError::Running(settings.state_dir.join(LOCK));
     let old = other_build(settings).await.ok_or_else(running)?;
     info!(theirs = old.build, ours = build(), "taking over from a data plane of another build");
+
     match timeout(TIMEOUT, dns.reconcile()).await {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => warn!(error = error_chain(error.as_ref()), "DNS will be briefly unavailable"),
         Err(_) => warn!("DNS will be briefly unavailable: timed out starting the server"),
     }
+
     // Do the same for ingress. The old process gets a moment to finish its requests.
     match timeout(TIMEOUT, ingress.sync()).await {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => warn!(error = error_chain(error.as_ref()), "ingress will be briefly unavailable"),
         Err(_) => warn!("ingress will be briefly unavailable: timed out starting the proxy"),
     }
+
     launch::stop(old, &settings.state_dir, false).await?;
     let deadline = Instant::now() + TIMEOUT;
     // The old process has closed its socket but not yet exited.
@@ -67,6 +71,7 @@ async fn other_build(settings: &Settings) -> Option<Link> {
 fn try_lock(settings: &Settings) -> Result<Option<Flock<File>>, ProcessError> {
     let path: PathBuf = settings.state_dir.join(LOCK);
     let io = |source| ProcessError::Io { path: path.clone(), source };
+
     DirBuilder::new().recursive(true).mode(0o700).create(&settings.state_dir).map_err(io)?;
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path).map_err(io)?;
     Ok(Flock::lock(file, FlockArg::LockExclusiveNonblock).ok())

@@ -35,6 +35,7 @@ impl Fixture {
         let (ended, end) = watch::channel(None);
         let dns = Arc::new(crate::dns::Dns::new(state.clone()));
         let server = Arc::new(Server {
+            tree: Default::default(),
             state: state.clone(),
             dns,
             requests: Arc::default(),
@@ -43,7 +44,7 @@ impl Fixture {
         });
         let listener = DataplaneListener::open(dir.path()).unwrap();
         let mut tasks = tokio::task::JoinSet::new();
-        tasks.spawn(async move { drop(server.run(listener).await) });
+        tasks.spawn(server.run(Arc::new(listener)));
         Self { dir, state, end, _server: tasks }
     }
 

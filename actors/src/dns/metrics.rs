@@ -27,17 +27,21 @@ impl MetricsPort {
         let service = ObjectRef { kind: ObjectKind::Service, namespace: NAMESPACE.into(), name: DNS.service.into() };
         if !state.contains(&service) {
             *self = Self::default();
-        } else if self.server.is_empty() {
-            match bind_shared((Ipv6Addr::UNSPECIFIED, DNS.port).into(), None) {
-                Ok(listener) => {
-                    let metrics = server.metrics();
-                    self.server.spawn(plain_http::serve(listener, move |path| respond(&metrics, path)));
-                }
-                Err(_) if self.unavailable => {}
-                Err(error) => {
-                    warn!(%error, port = DNS.port, "cannot bind the DNS metrics port");
-                    self.unavailable = true;
-                }
+            return;
+        }
+        if !self.server.is_empty() {
+            return;
+        }
+
+        match bind_shared((Ipv6Addr::UNSPECIFIED, DNS.port).into(), None) {
+            Ok(listener) => {
+                let metrics = server.metrics();
+                self.server.spawn(plain_http::serve(listener, move |path| respond(&metrics, path)));
+            }
+            Err(_) if self.unavailable => {}
+            Err(error) => {
+                warn!(%error, port = DNS.port, "cannot bind the DNS metrics port");
+                self.unavailable = true;
             }
         }
     }
@@ -48,6 +52,7 @@ fn respond(metrics: &::dns::Metrics, path: &str) -> Response<String> {
         "/metrics" => (StatusCode::OK, metrics.render()),
         _ => (StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
     };
+
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; version=0.0.4"));

@@ -11,10 +11,12 @@ use membership::Role;
 use store::View;
 use supervisor::{Error, Next, Rules, Work};
 
-use super::release_0_2;
 use super::summary::{self, CLUSTER_SECTION};
-use crate::context::problems::{CLUSTER, Problem};
-use crate::context::{Context, RouteProblem, RouteProblems};
+use super::{HealthList, release_0_2};
+use crate::handles::counters::Counts;
+use crate::handles::problems::{CLUSTER, Problem};
+use crate::handles::{Members, Reader, RouteProblem, RouteProblems, Store};
+use crate::volumes::InventoryReader;
 use crate::volumes::requests::problems_by_volume;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
@@ -27,14 +29,13 @@ pub(crate) fn rules() -> Rules<()> {
 }
 
 /// The actor that scans the state.
-pub(crate) struct Scanner {
-    context: Arc<Context>,
-}
-
-impl Scanner {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+#[derive(Clone)]
+pub struct Scanner {
+    pub(crate) health: HealthList,
+    pub(crate) store: Store,
+    pub(crate) counts: Arc<Counts>,
+    pub(crate) route_problems: Reader<RouteProblems>,
+    pub(crate) inventory: InventoryReader,
 }
 
 impl Work for Scanner {
@@ -42,53 +43,61 @@ impl Work for Scanner {
 
     fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
         Box::pin(async move {
-            scan(&self.context).await;
+            self.scan().await;
             Ok(Next::Done)
         })
     }
 }
 
-/// Publishes the problems, or withdraws them if this node is not a voter.
-pub(super) async fn scan(context: &Arc<Context>) {
-    let problems = try_scan(context).await.unwrap_or_else(|error| {
-        let fix = format!("read the log of {}, and restart mesh there", context.name);
-        vec![Problem::warn("state", format!("routes and backups cannot be checked: {error}"), fix).on(&context.name)]
-    });
-    summary::publish(context, CLUSTER_SECTION, &summary::fit(problems, CLUSTER));
-}
+impl Scanner {
+    /// Publishes the problems, or withdraws them if this node is not a voter.
+    pub(super) async fn scan(&self) {
+        let node = &self.health.node.name;
+        let problems = self.try_scan().await.unwrap_or_else(|error| {
+            let fix = format!("read the log of {node}, and restart mesh there");
+            vec![Problem::warn("state", format!("routes and backups cannot be checked: {error}"), fix).on(node)]
+        });
 
-async fn try_scan(context: &Arc<Context>) -> Result<Vec<Problem>, Error> {
-    if context.peers.load().get(context.id()).is_none_or(|peer| peer.role != Role::Voter) {
-        return Ok(Vec::new());
+        summary::publish(&self.health, CLUSTER_SECTION, &summary::fit(problems, CLUSTER));
     }
 
-    let view = context.view().await?;
-    let context = context.clone();
-    tokio::task::spawn_blocking(move || find(&context, view)).await?
-}
+    async fn try_scan(&self) -> Result<Vec<Problem>, Error> {
+        let members = &self.health.members;
+        if members.peers.load().get(members.local_id).is_none_or(|peer| peer.role != Role::Voter) {
+            return Ok(Vec::new());
+        }
 
-fn find(context: &Context, view: View) -> Result<Vec<Problem>, Error> {
-    let mut problems = release_0_2::problems(context, &view);
-    problems.extend(of_store(context));
-    problems.extend(without_api_access(context));
-    problems.extend(of_routes(&context.route_problems.borrow()));
-
-    // A voter that has just started would take the members that hold backups for lost.
-    let expected = context.problems.expected_members.borrow().clone();
-    let knows_members = context.peers.load().ids().all(|id| expected.contains(&id));
-    if knows_members {
-        problems.extend(problems_by_volume(context, view)?);
-    } else {
-        let previous: Vec<Problem> = summary::published(context, CLUSTER_SECTION).unwrap_or_default();
-        problems.extend(previous.into_iter().filter(|problem| problem.name == "backups"));
+        let view = self.store.view().await?;
+        let scanner = self.clone();
+        tokio::task::spawn_blocking(move || scanner.find(view)).await?
     }
-    Ok(problems)
+
+    fn find(&self, view: View) -> Result<Vec<Problem>, Error> {
+        let mut problems = release_0_2::problems(&self.health.members, &view);
+        problems.extend(of_store(&self.store, &self.counts));
+        problems.extend(without_api_access(&self.health.members));
+        problems.extend(of_routes(&self.route_problems.borrow()));
+        problems.extend(self.of_backups(view)?);
+        Ok(problems)
+    }
+
+    fn of_backups(&self, view: View) -> Result<Vec<Problem>, Error> {
+        let expected = self.health.problems.expected_members.borrow().clone();
+        let knows_members = self.health.members.peers.load().ids().all(|id| expected.contains(&id));
+        if knows_members {
+            return problems_by_volume(&self.inventory, view);
+        }
+
+        // A voter that has just started would take the members that hold backups for lost.
+        let previous: Vec<Problem> = summary::published(&self.health, CLUSTER_SECTION).unwrap_or_default();
+        Ok(previous.into_iter().filter(|problem| problem.name == "backups").collect())
+    }
 }
 
-fn of_store(context: &Context) -> Vec<Problem> {
+fn of_store(store: &Store, counts: &Counts) -> Vec<Problem> {
     let mut problems = Vec::new();
 
-    let (stored, limit) = context.raft.usage();
+    let (stored, limit) = store.raft.usage();
     let fix = "delete unused objects, or raise consensus.stateLimitBytes on every voter";
     match stored.saturating_mul(100).checked_div(limit) {
         Some(100..) => problems.push(Problem::fail("stored objects", "the storage limit is reached", fix)),
@@ -99,7 +108,7 @@ fn of_store(context: &Context) -> Vec<Problem> {
         _ => {}
     }
 
-    if context.counts.differing.load(Ordering::Relaxed) > 0 {
+    if counts.differing.load(Ordering::Relaxed) > 0 {
         let fix = "run `mesh check` on a voter, which names the one to repair";
         problems.push(Problem::fail("state", "the voters' copies of the state differ", fix));
     }
@@ -108,9 +117,9 @@ fn of_store(context: &Context) -> Vec<Problem> {
 }
 
 /// Returns the members whose own API requests fail while the cluster works (ADR 093).
-fn without_api_access(context: &Context) -> Vec<Problem> {
-    let peers = context.peers.load();
-    let marked = context.liveness.api_access.marked.borrow().clone();
+fn without_api_access(members: &Members) -> Vec<Problem> {
+    let peers = members.peers.load();
+    let marked = members.liveness.api_access.marked.borrow().clone();
 
     let problem = |name: &str| {
         let fix = format!("run `mesh check` on {name}, and repair its network path to each voter");

@@ -5,8 +5,9 @@ use net_pod::dataplane::{DataplaneCommand, Report, Status, connect};
 use tokio::time::timeout;
 
 use super::{PROBE_TIMEOUT, dns_probe, name_some};
-use crate::context::Context;
-use crate::context::problems::Problem;
+use crate::config::Config;
+use crate::handles::Members;
+use crate::handles::problems::Problem;
 
 /// The result of one round.
 #[derive(Debug, Default)]
@@ -18,20 +19,19 @@ pub(super) struct DataplaneHealth {
     pub(super) traffic: Vec<Problem>,
 }
 
-pub(super) async fn check(context: &Context) -> DataplaneHealth {
-    if !context.config.pods {
+pub(super) async fn check(node: &str, config: &Config, members: &Members) -> DataplaneHealth {
+    if !config.pods {
         return DataplaneHealth::default();
     }
 
-    let node = &context.name;
-    let Ok(Some((status, failures))) = timeout(PROBE_TIMEOUT, query(context)).await else {
+    let Ok(Some((status, failures))) = timeout(PROBE_TIMEOUT, query(config)).await else {
         let message = "the data plane is not responding, so DNS, Ingresses and traffic with other nodes' pods fail";
         let fix = format!("{}; resume a stopped `mesh dataplane` with `kill -CONT`", read_log(node));
         return DataplaneHealth { problems: vec![Problem::fail("dataplane", message, fix)], ..Default::default() };
     };
 
     let mut problems = of_status(node, &status);
-    if let Some(Err(error)) = dns_probe::run(context, PROBE_TIMEOUT).await {
+    if let Some(Err(error)) = dns_probe::run(config, members, PROBE_TIMEOUT).await {
         let fix = format!("allow port 53 of the cluster DNS address in the firewall, and {}", read_log(node));
         problems.push(Problem::fail("dns", format!("pods cannot resolve kubernetes.default: {error}"), fix));
     }
@@ -39,8 +39,8 @@ pub(super) async fn check(context: &Context) -> DataplaneHealth {
     DataplaneHealth { is_up: true, problems, traffic: of_traffic(node, &failures) }
 }
 
-async fn query(context: &Context) -> Option<(Status, TrafficFailures)> {
-    let mut link = connect(&context.config.state_dir, crate::dataplane::build()).await.ok()?;
+async fn query(config: &Config) -> Option<(Status, TrafficFailures)> {
+    let mut link = connect(&config.state_dir, crate::dataplane::build()).await.ok()?;
     let Ok(Report::Status(status)) = link.request(DataplaneCommand::Observe).await else { return None };
 
     match link.request(DataplaneCommand::ObserveTraffic).await {

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use kubelet::KubeletContext;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use super::{PROBE_TIMEOUT, host};
-use crate::context::Context;
-use crate::context::problems::Problem;
+use crate::handles::LocalNode;
+use crate::handles::problems::Problem;
 
 pub(super) const CHECK: &str = "disk space";
 
@@ -42,18 +41,18 @@ pub(super) struct DiskChecker {
 }
 
 impl DiskChecker {
-    pub(super) async fn check(&mut self, context: &Context, kubelet: Option<&KubeletContext>) -> Vec<Problem> {
+    pub(super) async fn check(&mut self, node: &LocalNode, kubelet: Option<&host::KubeletHandles>) -> Vec<Problem> {
         let pending = self.pending.get_or_insert_with(|| {
-            let mut directories = vec![context.config.data_dir.clone()];
-            directories.extend(context.config.log_dir.clone());
+            let mut directories = vec![node.config.data_dir.clone()];
+            directories.extend(node.config.log_dir.clone());
             directories.extend(kubelet.and_then(|kubelet| kubelet.images_dir.get()?.clone()));
 
-            let node = context.name.clone();
-            spawn_blocking(move || measure(&node, &directories))
+            let name = node.name.clone();
+            spawn_blocking(move || measure(&name, &directories))
         });
 
         let Ok(measured) = timeout(PROBE_TIMEOUT, pending).await else {
-            return vec![Problem::fail("disk latency", "a disk does not respond", repair_fix(&context.name))];
+            return vec![Problem::fail("disk latency", "a disk does not respond", repair_fix(&node.name))];
         };
         self.pending = None;
         let mut problems = measured.unwrap_or_default();

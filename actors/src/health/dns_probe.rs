@@ -8,11 +8,21 @@ use net_pod::pod::is_family_supported;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout};
 
-use crate::context::Context;
-use crate::context::feed::dns_addresses;
+use crate::config::Config;
+use crate::handles::Members;
+use crate::handles::feed::dns_addresses;
 
 /// Maximum size of a DNS response over UDP without EDNS (RFC 1035 §4.2.1), in bytes.
 const RESPONSE_MAX: usize = 512;
+
+const HEADER_BYTES: usize = 12;
+
+/// The QR bit in the header's third byte, and the response code in its fourth.
+const RESPONSE_FLAG: u8 = 0x80;
+const CODE_MASK: u8 = 0xf;
+
+const TYPE_A: u8 = 1;
+const TYPE_AAAA: u8 = 28;
 
 /// Why the name was not resolved.
 #[derive(Debug, thiserror::Error)]
@@ -32,8 +42,12 @@ pub enum DnsProbeError {
 }
 
 /// Returns how long the query took, or `None` if this node serves no DNS.
-pub async fn run(context: &Context, limit: Duration) -> Option<Result<Duration, DnsProbeError>> {
-    let feed = context.feed.borrow().clone().filter(|_| context.config.pods)?;
+pub async fn run(config: &Config, members: &Members, limit: Duration) -> Option<Result<Duration, DnsProbeError>> {
+    if !config.pods {
+        return None;
+    }
+
+    let feed = members.feed.get()?;
     let cluster = feed.cluster.as_ref()?;
     let server = dns_addresses(cluster).first().copied().filter(|address| is_family_supported(*address))?;
     let name = format!("kubernetes.default.svc.{}", cluster.domain);
@@ -71,17 +85,21 @@ fn dns_query(id: [u8; 2], name: &str, ipv4: bool) -> Vec<u8> {
         dns_query.push(u8::try_from(label.len()).unwrap_or(0));
         dns_query.extend(label.as_bytes());
     }
-    // The root label, type A or AAAA, class IN.
-    dns_query.extend([0, 0, if ipv4 { 1 } else { 28 }, 0, 1]);
+
+    // The root label, the type, and class IN.
+    dns_query.extend([0, 0, if ipv4 { TYPE_A } else { TYPE_AAAA }, 0, 1]);
     dns_query
 }
 
 /// Checks a DNS response. Returns `None` if it belongs to another query.
 fn check_response(response: &[u8], id: [u8; 2]) -> Option<Result<(), DnsProbeError>> {
-    let header = response.get(..12).filter(|header| header[..2] == id && header[2] & 0x80 != 0)?;
-    let answers = u16::from_be_bytes([header[6], header[7]]);
+    let header = response.get(..HEADER_BYTES)?;
+    if header[..2] != id || header[2] & RESPONSE_FLAG == 0 {
+        return None;
+    }
 
-    Some(match header[3] & 0xf {
+    let answers = u16::from_be_bytes([header[6], header[7]]);
+    Some(match header[3] & CODE_MASK {
         0 if answers > 0 => Ok(()),
         0 => Err(DnsProbeError::Empty),
         code => Err(DnsProbeError::Code(code)),

@@ -1,13 +1,19 @@
 //! Checks whether this node can run pods: containerd, the kubelet's host checks, and the Node's conditions.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api_json::Value;
 use api_views::Node;
-use container_runtime::HostPart;
+use container_runtime::{ContainerRuntime, HostPart};
 use kubelet::KubeletContext;
+use kubelet::host_checks::HostChecks;
+use tokio::sync::{OnceCell, watch};
 use tokio::time::timeout;
 
 use super::{PROBE_TIMEOUT, disks};
-use crate::context::problems::Problem;
 use crate::errors::error_chain;
+use crate::handles::problems::Problem;
 
 /// The name of each part's check, in output order. The preflight checks use the same names.
 pub const CHECK_NAMES: [(HostPart, &str); 6] = [
@@ -19,7 +25,29 @@ pub const CHECK_NAMES: [(HostPart, &str); 6] = [
     (HostPart::OciRuntime, "runc"),
 ];
 
-pub(super) async fn check(kubelet: Option<&KubeletContext>) -> Vec<Problem> {
+/// The parts of the kubelet that the health checks read.
+#[derive(Clone)]
+pub(crate) struct KubeletHandles {
+    name: String,
+    runtime: Arc<dyn ContainerRuntime>,
+    host_checks: Arc<HostChecks>,
+    node: watch::Receiver<Option<Arc<Value>>>,
+    pub(super) images_dir: Arc<OnceCell<Option<PathBuf>>>,
+}
+
+impl KubeletHandles {
+    pub(crate) fn of(kubelet: &KubeletContext) -> Self {
+        Self {
+            name: kubelet.name.clone(),
+            runtime: kubelet.runtime.clone(),
+            host_checks: kubelet.host_checks.clone(),
+            node: kubelet.node.subscribe(),
+            images_dir: kubelet.images_dir.clone(),
+        }
+    }
+}
+
+pub(super) async fn check(kubelet: Option<&KubeletHandles>) -> Vec<Problem> {
     let Some(kubelet) = kubelet else { return Vec::new() };
 
     let mut problems = Vec::from_iter(check_runtime(kubelet).await);
@@ -39,7 +67,7 @@ pub(super) async fn check(kubelet: Option<&KubeletContext>) -> Vec<Problem> {
     problems
 }
 
-async fn check_runtime(kubelet: &KubeletContext) -> Option<Problem> {
+async fn check_runtime(kubelet: &KubeletHandles) -> Option<Problem> {
     let message = match timeout(PROBE_TIMEOUT, kubelet.runtime.version()).await {
         Ok(Ok(_)) => return None,
         Ok(Err(error)) => format!("containerd is not responding: {}", error_chain(&error)),
@@ -50,7 +78,7 @@ async fn check_runtime(kubelet: &KubeletContext) -> Option<Problem> {
     Some(Problem::fail("containerd", message, fix))
 }
 
-pub(super) fn own_conditions(kubelet: &KubeletContext) -> Vec<Problem> {
+pub(super) fn own_conditions(kubelet: &KubeletHandles) -> Vec<Problem> {
     let node = kubelet.node.borrow().clone();
     node.map(|node| of_conditions(&kubelet.name, Node::of(&node))).unwrap_or_default()
 }

@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use membership::{Member, Role, features};
 
-use super::name_some;
 use super::summary::{self, CLUSTER_SECTION, OWN_SECTION, Summary};
-use crate::context::Context;
-use crate::context::problems::{CLUSTER, Problem};
+use super::{HealthList, name_some};
+use crate::handles::problems::{CLUSTER, Problem};
 use crate::membership::removal::NO_QUORUM_FIX;
 
 /// Maximum length of the list. It also bounds the number of series of the metric.
@@ -36,15 +35,15 @@ pub(super) struct MemberHealth {
 
 impl MemberHealth {
     /// Returns all members, sorted by ID.
-    pub(super) fn of_all(context: &Context) -> Vec<Self> {
-        let Some(feed) = context.feed.borrow().clone() else { return Vec::new() };
-        let records = context.gossip.records().borrow().clone();
-        let live = context.liveness.live().borrow().clone();
-        let expected = context.problems.expected_members.borrow().clone();
+    pub(super) fn of_all(health: &HealthList) -> Vec<Self> {
+        let Some(feed) = health.members.feed.get() else { return Vec::new() };
+        let records = health.gossip.records().borrow().clone();
+        let live = health.members.liveness.live().borrow().clone();
+        let expected = health.problems.expected_members.borrow().clone();
 
         let health_of = |member: &Arc<Member>| {
-            let is_own = member.id == context.id();
-            let contact = if is_own || live.contains(&member.id) {
+            let is_local = member.id == health.members.local_id;
+            let contact = if is_local || live.contains(&member.id) {
                 Contact::Reachable
             } else if expected.contains(&member.id) {
                 Contact::Unreachable
@@ -53,8 +52,8 @@ impl MemberHealth {
             };
 
             // A member that was rolled back leaves its last record behind.
-            let is_current = is_own || feed.supports(member.id, features::SIGNED_GOSSIP);
-            let record = records.get(&member.id).filter(|_| is_current);
+            let is_current = is_local || feed.supports(member.id, features::SIGNED_GOSSIP);
+            let record = if is_current { records.get(&member.id) } else { None };
             Self {
                 member: member.clone(),
                 contact,
@@ -105,11 +104,11 @@ fn published(members: &[MemberHealth], has_quorum: bool) -> Vec<Problem> {
     let mut problems = Vec::new();
 
     for health in members.iter().filter(|health| health.contact == Contact::Reachable) {
-        let own = health.summary.as_ref().map(|summary| summary.problems.as_slice()).unwrap_or_default();
+        let reported = health.summary.as_ref().map(|summary| summary.problems.as_slice()).unwrap_or_default();
         // With a wrong clock, a probe rejects every other member's certificate.
-        let has_wrong_clock = own.iter().any(|problem| problem.name == "clock");
+        let has_wrong_clock = reported.iter().any(|problem| problem.name == "clock");
 
-        for problem in own {
+        for problem in reported {
             // A member speaks only for itself, except that it may have probed another member's API address.
             let is_probe = problem.name == "api" && !problem.node.is_empty();
             if !is_probe {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use kubelet::KubeletContext;
 use membership::NodeId;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
@@ -13,12 +12,13 @@ use tokio::time::Instant;
 
 use super::debounce::Debounce;
 use super::disks::{self, DiskChecker};
+pub(crate) use super::host::KubeletHandles;
 use super::list::MemberHealth;
 use super::paths::PathChecker;
 use super::summary::{self, OverlayState};
-use super::{PERIOD, dataplane, host, readiness};
-use crate::context::Context;
-use crate::context::problems::Problem;
+use super::{HealthList, PERIOD, dataplane, host, readiness};
+use crate::handles::problems::{Problem, Problems};
+use crate::handles::{LocalApi, Members, PodPaths, Store};
 
 /// How long a node may take to start, and a new member to become reachable.
 const START_TIME: Duration = Duration::from_secs(20);
@@ -30,10 +30,19 @@ pub(crate) fn rules() -> Rules<()> {
     Rules { name: "health", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
 }
 
+/// The handles of [`Monitor`].
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) health: HealthList,
+    pub(crate) store: Store,
+    pub(crate) api: LocalApi,
+    pub(crate) paths: PodPaths,
+    pub(crate) kubelet: Option<KubeletHandles>,
+}
+
 /// Runs one round of checks per [`PERIOD`].
 pub(crate) struct Monitor {
-    context: Arc<Context>,
-    kubelet: Option<Arc<KubeletContext>>,
+    handles: Handles,
     started: Instant,
     history: Mutex<History>,
 }
@@ -47,62 +56,63 @@ struct History {
 }
 
 impl Monitor {
-    pub(crate) fn new(context: Arc<Context>, kubelet: Option<Arc<KubeletContext>>) -> Self {
-        Self { context, kubelet, started: Instant::now(), history: Mutex::default() }
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, started: Instant::now(), history: Mutex::default() }
     }
 
     async fn check(&self) -> Result<Next, Error> {
-        let context = &self.context;
+        let Handles { health, store, api, .. } = &self.handles;
         let uptime = self.started.elapsed();
         let mut history = self.history.lock().await;
 
-        let mut found = Vec::from_iter(readiness::check_voter(context));
+        let mut suspected = Vec::from_iter(readiness::check_voter(&health.node, store, &health.members, api));
         let mut overlay = OverlayState::Off;
         // Hundreds of simulated nodes share one machine, and have no data plane.
-        if context.config.machine.is_none() {
-            overlay = self.check_machine(&mut history, &mut found).await;
+        if health.node.config.machine.is_none() {
+            overlay = self.check_machine(&mut history, &mut suspected).await;
         }
 
         if uptime >= IGNORED_AT_START {
-            context.problems.set("monitor", history.debounce.update(found));
+            health.problems.set("monitor", history.debounce.update(suspected));
         }
 
-        summary::publish_own(context, |summary| {
+        summary::publish_own(health, |summary| {
             summary.has_started = uptime >= START_TIME;
             summary.overlay = overlay;
         });
-        super::update_list(context);
+        super::update_list(health);
         Ok(Next::Done)
     }
 
-    async fn check_machine(&self, history: &mut History, found: &mut Vec<Problem>) -> OverlayState {
-        let context = &self.context;
-        let kubelet = self.kubelet.as_deref();
+    async fn check_machine(&self, history: &mut History, suspected: &mut Vec<Problem>) -> OverlayState {
+        let health = &self.handles.health;
+        let HealthList { node, members, .. } = health;
+        let kubelet = self.handles.kubelet.as_ref();
 
         let (port, disks, host, dataplane) = tokio::join!(
-            readiness::check_port(context),
-            history.disks.check(context, kubelet),
+            readiness::check_port(node, members),
+            history.disks.check(node, kubelet),
             host::check(kubelet),
-            dataplane::check(context),
+            dataplane::check(&node.name, &node.config, members),
         );
 
         // Free space does not come and go with a restart or an election, so it needs no debounce.
         let (space, hung): (Vec<_>, Vec<_>) = disks.into_iter().partition(|problem| problem.name == disks::CHECK);
         if hung.is_empty() {
-            context.problems.set("disks", space);
+            health.problems.set("disks", space);
         }
-        found.extend(port.into_iter().chain(hung).chain(host).chain(dataplane.problems));
+        suspected.extend(port.into_iter().chain(hung).chain(host).chain(dataplane.problems));
 
         // The data plane has already waited for these to last.
-        context.problems.set("traffic", dataplane.traffic);
+        health.problems.set("traffic", dataplane.traffic);
 
         if !dataplane.is_up {
             return OverlayState::Off;
         }
 
-        let paths = context.paths.borrow().clone().unwrap_or_default();
-        let (overlay, problem) = history.paths.check(context.id(), &MemberHealth::of_all(context), &paths);
-        found.extend(problem);
+        let paths = self.handles.paths.get().unwrap_or_default();
+        let (overlay, problem) = history.paths.check(health.members.local_id, &MemberHealth::of_all(health), &paths);
+        suspected.extend(problem);
         overlay
     }
 }
@@ -116,24 +126,28 @@ impl Work for Monitor {
 }
 
 /// Tracks which members should be reachable: those that once were, and those that have had time to start.
-pub(crate) async fn expect_members(context: Arc<Context>) {
-    let mut live = context.liveness.live();
-    let mut expected_from: BTreeMap<NodeId, Instant> = BTreeMap::new();
+pub(crate) async fn expect_members(members: Members, problems: Arc<Problems>) {
+    let mut live = members.liveness.live();
+
+    // If this actor has restarted, the members that were expected get no more time.
+    let mut expected_from: BTreeMap<NodeId, Instant> =
+        problems.expected_members.borrow().iter().map(|id| (*id, Instant::now())).collect();
 
     loop {
         let now = Instant::now();
         let reachable = live.borrow_and_update().clone();
-        let deadline = |id: NodeId| match expected_from.get(&id) {
-            _ if reachable.contains(&id) => now,
-            Some(deadline) => *deadline,
-            None => now + START_TIME,
+        let deadline = |id: NodeId| {
+            if reachable.contains(&id) {
+                return now;
+            }
+            expected_from.get(&id).copied().unwrap_or(now + START_TIME)
         };
-        expected_from = context.peers.load().ids().map(|id| (id, deadline(id))).collect();
+        expected_from = members.peers.load().ids().map(|id| (id, deadline(id))).collect();
 
         let expected: BTreeSet<_> = expected_from.iter().filter(|(_, from)| **from <= now).map(|(id, _)| *id).collect();
-        context.problems.expected_members.send_replace(expected);
+        problems.expected_members.send_replace(expected);
 
-        tokio::time::sleep(context.scan_pause()).await;
+        tokio::time::sleep(members.scan_pause()).await;
         tokio::select! {
             Ok(()) = live.changed() => {}
             () = clock::tick(PERIOD) => {}

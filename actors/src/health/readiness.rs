@@ -8,17 +8,17 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::PROBE_TIMEOUT;
-use crate::context::Context;
-use crate::context::problems::Problem;
+use crate::handles::problems::Problem;
+use crate::handles::{LocalApi, LocalNode, Members, Store};
 
 /// Returns why the node is not ready. A voter needs a leader and a running API server. Any other member needs a
 /// reachable voter to forward API requests to.
-pub fn why_not_ready(context: &Context) -> Option<&'static str> {
-    let raft = context.raft.status();
-    let peers = context.peers.load();
-    let is_reachable = |id| context.liveness.unreachable_for(id).is_none();
+pub fn why_not_ready(store: &Store, members: &Members, api: &LocalApi) -> Option<&'static str> {
+    let raft = store.raft.status();
+    let peers = members.peers.load();
+    let is_reachable = |id| members.liveness.unreachable_for(id).is_none();
 
-    match peers.get(context.id()).map(|peer| peer.role) {
+    match peers.get(members.local_id).map(|peer| peer.role) {
         None => Some("this node is not in the member list"),
         Some(Role::Voter) if raft.rolled_back => Some(
             "its disk was rolled back, so it cannot vote until a leader brings it up to date; if no leader is \
@@ -27,10 +27,10 @@ pub fn why_not_ready(context: &Context) -> Option<&'static str> {
         Some(Role::Voter) if raft.leader.is_none() => {
             Some("there is no leader; check that a majority of the voters is running")
         }
-        Some(Role::Voter) if context.raft.behind().is_some() => {
+        Some(Role::Voter) if store.raft.behind().is_some() => {
             Some("the leader is unreachable; check that a majority of the voters is running")
         }
-        Some(Role::Voter) if context.api.borrow().is_none() => Some("the API server is starting"),
+        Some(Role::Voter) if api.borrow().is_none() => Some("the API server is starting"),
         Some(Role::Voter) => None,
         Some(_) if peers.voters().any(|voter| is_reachable(voter.id)) => None,
         Some(_) => Some("no voter is reachable"),
@@ -38,22 +38,22 @@ pub fn why_not_ready(context: &Context) -> Option<&'static str> {
 }
 
 /// Reports a voter that is not ready. Any other member that is not ready lists a lost quorum instead.
-pub(super) fn check_voter(context: &Context) -> Option<Problem> {
-    if context.peers.load().get(context.id()).is_some_and(|peer| peer.role != Role::Voter) {
+pub(super) fn check_voter(node: &LocalNode, store: &Store, members: &Members, api: &LocalApi) -> Option<Problem> {
+    if members.peers.load().get(members.local_id).is_some_and(|peer| peer.role != Role::Voter) {
         return None;
     }
 
-    let why = why_not_ready(context)?;
+    let why = why_not_ready(store, members, api)?;
     let fix = format!(
         "start the voters that are down; if none is, run `mesh check` on {} to test its disk and its paths to them",
-        context.name
+        node.name
     );
     Some(Problem::fail("ready", why, fix))
 }
 
 /// Connects to this node's own API port. It sends no data, so a non-voter forwards nothing.
-pub(super) async fn check_port(context: &Context) -> Option<Problem> {
-    let address = local_api_address(context);
+pub(super) async fn check_port(node: &LocalNode, members: &Members) -> Option<Problem> {
+    let address = local_api_address(node.config.api_listen, members);
     let why = match timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
         Ok(Ok(_)) => return None,
         Ok(Err(error)) => error.kind().to_string(),
@@ -64,21 +64,20 @@ pub(super) async fn check_port(context: &Context) -> Option<Problem> {
         "allow TCP port {} in the firewall of {}, or restart mesh there; until then, use another node's context in \
          the kubeconfig",
         address.port(),
-        context.name
+        node.name
     );
     Some(Problem::fail("api", format!("the API at {address} accepts no connections: {why}"), fix))
 }
 
 /// Returns the address that clients use, unless it belongs to a NAT, so that the probe stays on this machine.
-fn local_api_address(context: &Context) -> SocketAddr {
-    let listen = context.config.api_listen;
+fn local_api_address(listen: SocketAddr, members: &Members) -> SocketAddr {
     if !listen.ip().is_unspecified() {
         return listen;
     }
 
-    let feed = context.feed.borrow().clone();
-    let own = feed.as_ref().and_then(|feed| feed.member(context.id()));
-    let mut recorded = own.iter().flat_map(|member| &member.api_addresses).map(SocketAddr::ip);
+    let feed = members.feed.get();
+    let member = feed.as_ref().and_then(|feed| feed.member(members.local_id));
+    let mut recorded = member.iter().flat_map(|member| &member.api_addresses).map(SocketAddr::ip);
     let local = recorded.find(|ip| UdpSocket::bind((*ip, 0)).is_ok());
 
     // A socket on `[::]` accepts IPv4 too.

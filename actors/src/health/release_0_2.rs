@@ -7,16 +7,16 @@ use membership::features;
 use store::View;
 
 use super::host;
-use crate::context::Context;
-use crate::context::problems::Problem;
+use crate::handles::Members;
+use crate::handles::problems::Problem;
 
-pub(super) fn problems(context: &Context, view: &View) -> Vec<Problem> {
-    let Some(feed) = context.feed.borrow().clone() else { return Vec::new() };
+pub(super) fn problems(members: &Members, view: &View) -> Vec<Problem> {
+    let Some(feed) = members.feed.get() else { return Vec::new() };
     let mut problems = Vec::new();
 
     for member in &feed.members {
-        let publishes = member.id == context.id() || feed.supports(member.id, features::SIGNED_GOSSIP);
-        if publishes || context.liveness.unreachable_for(member.id).is_some() {
+        let publishes = member.id == members.local_id || feed.supports(member.id, features::SIGNED_GOSSIP);
+        if publishes || members.liveness.unreachable_for(member.id).is_some() {
             continue;
         }
 

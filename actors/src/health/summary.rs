@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::context::Context;
-use crate::context::problems::{CLUSTER, Problem};
+use super::HealthList;
+use crate::handles::problems::{CLUSTER, Problem};
 
 /// The gossip section with a member's [`Summary`].
 pub(super) const OWN_SECTION: &str = "health";
@@ -50,24 +50,24 @@ pub(super) enum OverlayState {
 }
 
 /// Publishes this node's current problems, after `change` has updated the other fields.
-pub(super) fn publish_own(context: &Context, change: impl FnOnce(&mut Summary)) {
+pub(super) fn publish_own(health: &HealthList, change: impl FnOnce(&mut Summary)) {
     // An admin request must not overwrite what the monitor publishes at the same time.
     static UPDATING: Mutex<()> = Mutex::new(());
     let _guard = UPDATING.lock();
 
-    let mut summary: Summary = published(context, OWN_SECTION).unwrap_or_default();
+    let mut summary: Summary = published(health, OWN_SECTION).unwrap_or_default();
     change(&mut summary);
-    summary.problems = fit(context.problems.own(), &context.name);
-    publish(context, OWN_SECTION, &summary);
+    summary.problems = fit(health.problems.own(), &health.node.name);
+    publish(health, OWN_SECTION, &summary);
 }
 
 /// Returns a section of this node's record, which may date from before a restart.
-pub(super) fn published<T: DeserializeOwned>(context: &Context, section: &'static str) -> Option<T> {
-    context.gossip.records().borrow().get(&context.id())?.section(section)
+pub(super) fn published<T: DeserializeOwned>(health: &HealthList, section: &'static str) -> Option<T> {
+    health.gossip.records().borrow().get(&health.members.local_id)?.section(section)
 }
 
-pub(super) fn publish(context: &Context, section: &'static str, value: &impl Serialize) {
-    if let Err(error) = context.gossip.publish(section, value) {
+pub(super) fn publish(health: &HealthList, section: &'static str, value: &impl Serialize) {
+    if let Err(error) = health.gossip.publish(section, value) {
         warn!(%error, section, "failed to publish this node's health");
     }
 }

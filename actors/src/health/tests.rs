@@ -9,8 +9,8 @@ use net_cluster::gossip::SECTION_BYTES_MAX;
 use super::list::{Contact, LISTED_MAX, combine};
 use super::summary::{OverlayState, Summary};
 use super::*;
-use crate::context::problems::{CLUSTER, Severity};
-use crate::context::{RouteProblem, RouteProblems};
+use crate::handles::problems::{CLUSTER, Severity};
+use crate::handles::{RouteProblem, RouteProblems};
 
 /// Returns the members `n0`, `n1` and so on: `v` is a voter, `w` a worker and `h` a voter behind a NAT. A capital letter
 /// is unreachable, and `?` is a voter that is still awaited.

@@ -9,7 +9,6 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::secret::{SECRET, decoded};
@@ -26,9 +25,9 @@ use self::delivery::DeliveryError;
 use self::ledger::Ledger;
 use self::plan::{Planner, Turn};
 use super::list::{self, MemberHealth};
-use super::{PERIOD, summary};
-use crate::context::Context;
-use crate::context::problems::Problem;
+use super::{HealthList, PERIOD, summary};
+use crate::handles::Store;
+use crate::handles::problems::Problem;
 
 const SECRET_NAMESPACE: &str = "kube-system";
 const SECRET_NAME: &str = "mesh-alerts";
@@ -56,60 +55,69 @@ pub(crate) fn rules() -> Rules<()> {
 
 /// The actor that calls the webhook.
 pub(crate) struct Notifier {
-    context: Arc<Context>,
+    health: HealthList,
+    store: Store,
     planner: Mutex<Planner>,
 }
 
 impl Notifier {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        let state: SenderState = summary::published(&context, SECTION).unwrap_or_default();
-        Self { context, planner: Mutex::new(Planner::new(state.ledger)) }
+    pub(crate) fn new(health: HealthList, store: Store) -> Self {
+        let state: SenderState = summary::published(&health, SECTION).unwrap_or_default();
+        Self { health, store, planner: Mutex::new(Planner::new(state.ledger)) }
     }
 
     async fn notify(&self) -> Result<Next, Error> {
-        let context = &self.context;
+        let health = &self.health;
         let mut planner = self.planner.lock().await;
 
         let Some(url) = self.url().await? else {
             self.set_failure(None);
-            summary::publish(context, SECTION, &None::<SenderState>);
+            summary::publish(health, SECTION, &None::<SenderState>);
             return Ok(Next::Done);
         };
 
-        let members = MemberHealth::of_all(context);
+        let members = MemberHealth::of_all(health);
         let problems = list::combine(&members);
         let turn = self.read_senders(&members, &mut planner.ledger);
         let events = planner.plan(&problems, &members, turn, Instant::now());
 
         if !events.is_empty() {
-            let outcome = delivery::send(context, &url, &events, problems.len()).await;
+            let outcome = delivery::send(&health.node, &health.members, &url, &events, problems.len()).await;
             planner.on_attempt(&events, outcome.is_ok(), Instant::now());
             self.set_failure(outcome.err());
         } else if !planner.is_failing() {
             // A mistyped URL should be noticed before the first problem.
-            self.set_failure(delivery::parse_url(&url).err().filter(|_| turn.is_some_and(Turn::is_first)));
+            let is_first = turn.is_some_and(Turn::is_first);
+            self.set_failure(if is_first { delivery::parse_url(&url).err() } else { None });
         }
 
         let state = SenderState { ledger: planner.ledger.clone(), is_failing: planner.is_failing() };
-        summary::publish(context, SECTION, &state);
+        summary::publish(health, SECTION, &state);
         Ok(Next::Done)
     }
 
     /// Returns the Secret's URL, or `None` if there is no Secret.
     async fn url(&self) -> Result<Option<Vec<u8>>, Error> {
         // A worker that once was a standby has an outdated copy.
-        if self.context.peers.load().get(self.context.id()).is_none_or(|peer| peer.role == Role::Worker) {
+        if self
+            .health
+            .members
+            .peers
+            .load()
+            .get(self.health.members.local_id)
+            .is_none_or(|peer| peer.role == Role::Worker)
+        {
             return Ok(None);
         }
 
-        let view = self.context.view().await?;
+        let view = self.store.view().await?;
         let secret = view.get(&object::key(&SECRET, SECRET_NAMESPACE, SECRET_NAME));
         Ok(secret.map(|secret| decoded(&object::decode(secret), "url").unwrap_or_default()))
     }
 
     /// Merges the senders' ledgers, and returns this node's place among them. Returns `None` while it starts.
     fn read_senders(&self, members: &[MemberHealth], ledger: &mut Ledger) -> Option<Turn> {
-        let records = self.context.gossip.records().borrow().clone();
+        let records = self.health.gossip.records().borrow().clone();
 
         // Voters come first, because they verify that a member is unreachable.
         let mut replicas: Vec<_> = members.iter().filter(|health| health.member.role != Role::Worker).collect();
@@ -127,13 +135,13 @@ impl Notifier {
             if health.is_running() {
                 senders.push((id, state.is_failing));
             }
-            if self.context.liveness.unreachable_for(id).is_none_or(|time| time < LEDGER_VALIDITY) {
+            if self.health.members.liveness.unreachable_for(id).is_none_or(|time| time < LEDGER_VALIDITY) {
                 ledgers.push(state.ledger);
             }
         }
         ledger.merge(&ledgers);
 
-        let rank = senders.iter().position(|(id, _)| *id == self.context.id())?;
+        let rank = senders.iter().position(|(id, _)| *id == self.health.members.local_id)?;
         let (_, is_first_failing) = senders[0];
         Some(Turn { rank, senders: senders.len(), is_first_failing })
     }
@@ -142,15 +150,17 @@ impl Notifier {
         let problem = error.map(|error| {
             let fix = format!(
                 "check the key `url` of the Secret {SECRET_NAMESPACE}/{SECRET_NAME}, and that {} can reach the server",
-                self.context.name
+                self.health.node.name
             );
             Problem::warn(CHECK, format!("problems cannot be sent to the webhook: {error}"), fix)
         });
 
-        if let Some(problem) = problem.as_ref().filter(|_| self.context.problems.of(CHECK).is_empty()) {
+        if let Some(problem) = &problem
+            && self.health.problems.of(CHECK).is_empty()
+        {
             warn!("{}", problem.message);
         }
-        self.context.problems.set(CHECK, problem);
+        self.health.problems.set(CHECK, problem);
     }
 }
 

@@ -16,7 +16,7 @@ use ring::digest::{Context as Hasher, SHA256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tracing::warn;
 
-use crate::context::Context;
+use crate::handles::LocalNode;
 
 /// The directory in the data directory.
 const DIRECTORY: &str = "images";
@@ -36,6 +36,9 @@ const UNUSED_RETENTION: Duration = Duration::from_secs(3600);
 /// The chunk size for reading.
 const CHUNK_BYTES: u64 = 256 << 10;
 
+/// The unit of a file's block count. See stat(2).
+const BLOCK_BYTES: u64 = 512;
+
 /// Why a blob was not stored.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BlobError {
@@ -44,9 +47,45 @@ pub(super) enum BlobError {
     #[error("the transfer was interrupted: {0}")]
     Interrupted(io::Error),
     #[error("{0}; remove images with `mesh image remove --cluster`")]
-    Full(String),
+    Full(Shortage),
     #[error("cannot store the blob: {0}")]
     Io(#[from] io::Error),
+}
+
+/// The limit that a blob would exceed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Shortage {
+    #[error("pushed images would exceed the limit of {} GiB in {BLOBS_MAX} blobs", STORE_BYTES_MAX >> 30)]
+    Quota,
+    #[error("less than {} GiB would stay free in {}", FREE_BYTES_MIN >> 30, .0.display())]
+    Disk(PathBuf),
+}
+
+/// A blob that is being read and verified.
+struct BlobReader {
+    file: tokio::fs::File,
+    path: PathBuf,
+    hasher: Hasher,
+    digest: Digest,
+}
+
+impl BlobReader {
+    /// Returns the next chunk and the reader of the rest. Checks the digest at the end of the file.
+    async fn next_chunk(mut self) -> io::Result<Option<(Bytes, Self)>> {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
+        if (&mut self.file).take(CHUNK_BYTES).read_to_end(&mut chunk).await? > 0 {
+            self.hasher.update(&chunk);
+            return Ok(Some((Bytes::from(chunk), self)));
+        }
+
+        if has_digest(self.hasher, &self.digest) {
+            return Ok(None);
+        }
+
+        warn!(path = %self.path.display(), "removing a corrupt blob of a pushed image");
+        tokio::fs::remove_file(&self.path).await?;
+        Err(io::Error::other(format!("blob {} is corrupt on disk", self.digest)))
+    }
 }
 
 /// The blobs on this node.
@@ -64,8 +103,8 @@ impl Drop for PartialFile {
 }
 
 impl BlobStore {
-    pub(super) fn of(context: &Context) -> Self {
-        Self(context.data_dir.path(DIRECTORY))
+    pub(super) fn of(node: &LocalNode) -> Self {
+        Self(node.data_dir.path(DIRECTORY))
     }
 
     /// Returns whether this node has stored any blob since [`Self::clear`].
@@ -99,6 +138,7 @@ impl BlobStore {
             let mut files = paths.iter().filter_map(|path| fs::File::open(path).ok());
             files.try_for_each(|file| file.set_modified(clock::machine()))
         };
+
         self.blocking(touch).await??;
         self.missing(blobs).await
     }
@@ -108,17 +148,19 @@ impl BlobStore {
         self.blocking(move |store| {
             fs::create_dir_all(&store.0)?;
             let files = store.files()?;
+
             let total = files.iter().fold(bytes, |total, (_, file)| total.saturating_add(file.len()));
             if total > STORE_BYTES_MAX || files.len() > BLOBS_MAX {
-                let limit = format!("{} GiB in {BLOBS_MAX} blobs", STORE_BYTES_MAX >> 30);
-                return Err(BlobError::Full(format!("pushed images would exceed the limit of {limit}")));
+                return Err(BlobError::Full(Shortage::Quota));
             }
+
+            // A partial file has its full length from the start, but uses blocks only as it is written.
             let partial = files.iter().filter(|(path, _)| path.extension().is_some());
-            let unwritten: u64 = partial.map(|(_, file)| file.len().saturating_sub(file.blocks() * 512)).sum();
+            let unwritten: u64 = partial.map(|(_, file)| file.len().saturating_sub(file.blocks() * BLOCK_BYTES)).sum();
             let disk = nix::sys::statvfs::statvfs(&store.0).map_err(io::Error::from)?;
-            if disk.blocks_available().saturating_mul(disk.fragment_size()) < bytes + unwritten + FREE_BYTES_MIN {
-                let free = FREE_BYTES_MIN >> 30;
-                return Err(BlobError::Full(format!("less than {free} GiB would stay free in {}", store.0.display())));
+            let free = disk.blocks_available().saturating_mul(disk.fragment_size());
+            if free < bytes + unwritten + FREE_BYTES_MIN {
+                return Err(BlobError::Full(Shortage::Disk(store.0.clone())));
             }
             Ok(())
         })
@@ -128,12 +170,16 @@ impl BlobStore {
     /// Verifies and durably stores a blob.
     pub(super) async fn write(&self, blob: &Blob, mut content: BlobStream) -> Result<(), BlobError> {
         self.check_space(blob.size).await?;
+
         let partial = PartialFile(self.path(&blob.digest).with_extension(format!("{:016x}", rand::random::<u64>())));
         let mut file = tokio::fs::File::options().write(true).create_new(true).mode(0o600).open(&partial.0).await?;
+
         // The length reserves the space against concurrent transfers.
         file.set_len(blob.size).await?;
         self.check_space(0).await?;
-        let (mut hasher, mut size) = (Hasher::new(&SHA256), 0);
+
+        let mut hasher = Hasher::new(&SHA256);
+        let mut size = 0;
         while let Some(chunk) = content.next().await {
             let chunk = chunk.map_err(BlobError::Interrupted)?;
             size += chunk.len() as u64;
@@ -146,9 +192,12 @@ impl BlobStore {
         if size != blob.size || !has_digest(hasher, &blob.digest) {
             return Err(BlobError::Mismatch(blob.digest.clone()));
         }
+
         file.flush().await?;
         file.sync_all().await?;
         tokio::fs::rename(&partial.0, self.path(&blob.digest)).await?;
+
+        // The directory itself may be new, so its parent is synced too.
         for directory in self.0.ancestors().take(2) {
             tokio::fs::File::open(directory).await?.sync_all().await?;
         }
@@ -163,21 +212,9 @@ impl BlobStore {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
-        let state = (file, Hasher::new(&SHA256), path, digest.clone());
-        let chunks = stream::try_unfold(state, |(mut file, mut hasher, path, digest)| async move {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
-            if (&mut file).take(CHUNK_BYTES).read_to_end(&mut chunk).await? > 0 {
-                hasher.update(&chunk);
-                return Ok(Some((Bytes::from(chunk), (file, hasher, path, digest))));
-            }
-            if has_digest(hasher, &digest) {
-                return Ok(None);
-            }
-            warn!(path = %path.display(), "removing a corrupt blob of a pushed image");
-            tokio::fs::remove_file(&path).await?;
-            Err(io::Error::other(format!("blob {digest} is corrupt on disk")))
-        });
-        Ok(Some(chunks.boxed()))
+
+        let reader = BlobReader { file, path, hasher: Hasher::new(&SHA256), digest: digest.clone() };
+        Ok(Some(stream::try_unfold(reader, BlobReader::next_chunk).boxed()))
     }
 
     /// Removes the files that are not in `used` and have not been written or reserved for [`UNUSED_RETENTION`].
@@ -208,6 +245,7 @@ impl BlobStore {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?.collect::<io::Result<Vec<_>>>()?,
         };
+
         // A partial file may be renamed at any moment.
         Ok(entries.into_iter().filter_map(|entry| Some((entry.path(), entry.metadata().ok()?))).collect())
     }

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use container_runtime::pushed::{Blob, Digest};
-use container_runtime::{BlobStream, LayerFetcher, MissingLayer, PullError};
+use container_runtime::{BlobStream, ContainerRuntime, LayerFetcher, MissingLayer, PullError};
 use futures::future::{self, BoxFuture};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryStreamExt};
 use net_cluster::calls::{CLAIM_LAYER, FIND_LAYER, READ_LAYER};
-use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
+use net_cluster::{Channel, Dial, Endpoint, Method, NodeId, Protocol};
 use supervisor::Error;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{info, warn};
@@ -23,8 +23,8 @@ use tracing::{info, warn};
 use super::peers::Peers;
 use super::tracker::{ClaimRequest, Report, Source, TRACKER, Tracker};
 use super::transfer::{self, Pace};
-use crate::context::Context;
 use crate::errors::error_chain;
+use crate::handles::Members;
 
 /// Timeout for a peer to acknowledge a claim or to respond to a lookup.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,12 +54,17 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 const LOCAL_BUFFER_BYTES: usize = 1 << 10;
 
 /// Handles [`FIND_LAYER`] and [`READ_LAYER`].
-pub(super) async fn serve(context: &Context, method: Method, mut channel: Channel) -> Result<(), Error> {
+pub(super) async fn serve(
+    runtime: Option<&dyn ContainerRuntime>,
+    method: Method,
+    mut channel: Channel,
+) -> Result<(), Error> {
     let digest: Digest = transfer::receive(&mut channel).await?;
-    let layer = match context.runtime.as_deref() {
+    let layer = match runtime {
         Some(runtime) => runtime.shared_layer(digest.as_str()).await?,
         None => None,
     };
+
     match method {
         FIND_LAYER => transfer::finish(&mut channel, &layer.is_some()).await,
         _ => transfer::send_blob(channel, layer).await,
@@ -67,20 +72,24 @@ pub(super) async fn serve(context: &Context, method: Method, mut channel: Channe
 }
 
 /// Fetches layers through the members of this node's site.
-#[derive(Debug)]
-pub(crate) struct SiteLayers(pub(crate) Arc<Context>);
+#[derive(Clone, Debug)]
+pub(crate) struct SiteLayers {
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+}
 
 #[async_trait]
 impl LayerFetcher for SiteLayers {
     async fn fetch_layer(&self, layer: MissingLayer<'_>) -> Result<(), PullError> {
-        let peers = Peers::of(&self.0).in_site();
-        Site { own: self.0.id(), peers, dial: &self.0.endpoint, tracker: &TRACKER }.fetch(layer).await
+        let peers = Peers::of(&self.members).in_site();
+        let site = Site { local_id: self.members.local_id, peers, dial: &self.endpoint, tracker: &TRACKER };
+        site.fetch(layer).await
     }
 }
 
 /// A site, as one member sees it.
 struct Site<'a> {
-    own: NodeId,
+    local_id: NodeId,
     /// The other reachable members.
     peers: Vec<NodeId>,
     dial: &'a dyn Dial,
@@ -98,12 +107,17 @@ struct Download<'a> {
 
 impl Site<'_> {
     async fn fetch(&self, MissingLayer { digest, size, origin, store }: MissingLayer<'_>) -> Result<(), PullError> {
-        let digest = Digest::try_from(digest.to_owned()).ok().filter(|_| !self.peers.is_empty());
-        let Some(digest) = digest else { return store(origin.await?).await };
+        let digest = match Digest::try_from(digest.to_owned()) {
+            Ok(digest) if !self.peers.is_empty() => digest,
+            _ => return store(origin.await?).await,
+        };
+
         let store = |blob| -> BoxFuture<'_, _> { store(blob) };
         let download = Download { site: self, blob: Blob { digest, size }, store: &store, received: Arc::default() };
+
         let wait = WAIT_MIN + Duration::from_secs(size / u64::from(PEER.bytes_per_second));
         let deadline = Instant::now() + wait.min(WAIT_MAX);
+
         let mut request = ClaimRequest { digest: download.blob.digest.clone(), failed: Vec::new() };
         for _ in 0..ATTEMPTS_MAX {
             match timeout_at(deadline, self.claim(&request)).await {
@@ -119,12 +133,13 @@ impl Site<'_> {
                 Ok(None) | Err(_) => break,
             }
         }
+
         download.search_or_pull(origin, &request.failed).await
     }
 
     /// Returns all members in the order in which they act as a layer's tracker. The order is part of the protocol.
     fn trackers(&self, digest: &Digest) -> Vec<NodeId> {
-        let mut members = [&self.peers[..], &[self.own]].concat();
+        let mut members = [&self.peers[..], &[self.local_id]].concat();
         members.sort_by_cached_key(|member| Digest::of(format!("{digest} {member}").as_bytes()));
         members
     }
@@ -142,14 +157,15 @@ impl Site<'_> {
     }
 
     async fn open_claim(&self, tracker: NodeId, request: &ClaimRequest) -> Result<Channel, Error> {
-        let mut claim = if tracker == self.own {
-            let ((ours, theirs), tracker) = (local_channel(), self.tracker);
+        let mut claim = if tracker == self.local_id {
+            let (ours, theirs) = local_channel();
             // The task ends when the claim is dropped.
-            tokio::spawn(tracker.serve(self.own, theirs));
+            tokio::spawn(self.tracker.serve(self.local_id, theirs));
             ours
         } else {
             self.dial.open(tracker, Protocol::Rpc, CLAIM_LAYER).await?
         };
+
         transfer::send(&mut claim, request).await?;
         transfer::receive::<()>(&mut claim).await?;
         Ok(claim)
@@ -164,8 +180,10 @@ impl Download<'_> {
             loop {
                 sleep(REPORT_INTERVAL).await;
                 let received = self.received.load(Ordering::Relaxed);
+
                 // After the last byte, the runtime syncs the layer to disk.
-                let is_active = received != std::mem::replace(&mut reported, received) || received == self.blob.size;
+                let is_active = received != reported || received == self.blob.size;
+                reported = received;
                 if is_active && transfer::send(&mut claim, &Report::Progress).await.is_err() {
                     return future::pending().await;
                 }
@@ -175,6 +193,7 @@ impl Download<'_> {
             result = work => result?,
             () = reports => {}
         }
+
         // If the report is lost, the next member finds the layer with a lookup.
         let _ = timeout(RESPONSE_TIMEOUT, transfer::finish(&mut claim, &Report::Stored)).await;
         Ok(())
@@ -187,14 +206,17 @@ impl Download<'_> {
         origin: BoxFuture<'_, Result<BlobStream, PullError>>,
         failed: &[NodeId],
     ) -> Result<(), PullError> {
-        let (site, digest) = (self.site, &self.blob.digest);
-        let peers = site.trackers(digest).into_iter().filter(|peer| *peer != site.own && !failed.contains(peer));
+        let site = self.site;
+        let digest = &self.blob.digest;
+
+        let peers = site.trackers(digest).into_iter().filter(|peer| *peer != site.local_id && !failed.contains(peer));
         let lookup = |peer| async move {
-            let found = transfer::call(site.dial, (peer, FIND_LAYER), digest, RESPONSE_TIMEOUT).await;
-            found.unwrap_or(false).then_some(peer)
+            let has_layer = transfer::call(site.dial, peer, FIND_LAYER, digest, RESPONSE_TIMEOUT).await;
+            has_layer.unwrap_or(false).then_some(peer)
         };
         let lookups: FuturesUnordered<_> = peers.take(LOOKUPS_MAX).map(lookup).collect();
         let holders: Vec<NodeId> = lookups.filter_map(future::ready).take(ATTEMPTS_MAX).collect().await;
+
         for holder in holders {
             if self.copy(holder).await.is_ok() {
                 return Ok(());
@@ -205,10 +227,12 @@ impl Download<'_> {
 
     async fn copy(&self, holder: NodeId) -> Result<(), Error> {
         let copying = async {
-            let blob = transfer::request_blob(self.site.dial, (holder, READ_LAYER), &self.blob, PEER).await?;
+            let blob = transfer::request_blob(self.site.dial, holder, READ_LAYER, &self.blob, PEER).await?;
             Ok::<_, Error>(self.write(blob).await?)
         };
-        let (result, layer) = (copying.await, &self.blob.digest);
+        let result = copying.await;
+
+        let layer = &self.blob.digest;
         match &result {
             Ok(()) => info!(%layer, from = %holder, "layer fetched from another node"),
             Err(error) => {
@@ -221,6 +245,7 @@ impl Download<'_> {
     async fn write(&self, blob: BlobStream) -> Result<(), PullError> {
         let received = self.received.clone();
         received.store(0, Ordering::Relaxed);
+
         let count = move |frame: &bytes::Bytes| _ = received.fetch_add(frame.len() as u64, Ordering::Relaxed);
         (self.store)(blob.inspect_ok(count).boxed()).await
     }
@@ -228,12 +253,12 @@ impl Download<'_> {
 
 /// Returns both ends of an in-process channel.
 fn local_channel() -> (Channel, Channel) {
-    let (one, other) = tokio::io::duplex(LOCAL_BUFFER_BYTES);
+    let (left, right) = tokio::io::duplex(LOCAL_BUFFER_BYTES);
     let channel = |stream| {
         let (reader, writer) = tokio::io::split(stream);
         Channel::new(reader, writer)
     };
-    (channel(one), channel(other))
+    (channel(left), channel(right))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use membership::{Member, Role};
 use net_cluster::NodeId;
 
-use crate::context::Context;
+use crate::handles::Members;
 
 /// This node's current view of the members.
 #[derive(Default)]
@@ -20,16 +20,18 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn of(context: &Context) -> Self {
-        let Some(feed) = context.feed.borrow().clone() else { return Self::default() };
-        let own = feed.member(context.id());
-        let site = own.map(|own| own.site().to_owned()).unwrap_or_default();
-        let others = feed.members.iter().filter(|member| member.id != context.id());
+    pub(crate) fn of(members: &Members) -> Self {
+        let Some(feed) = members.feed.get() else { return Self::default() };
+        let local = feed.member(members.local_id);
+        let site = local.map(|local| local.site().to_owned()).unwrap_or_default();
+
+        let others = feed.members.iter().filter(|member| member.id != members.local_id);
         let mut reachable: Vec<_> =
-            others.filter(|member| context.liveness.unreachable_for(member.id).is_none()).cloned().collect();
+            others.filter(|member| members.liveness.unreachable_for(member.id).is_none()).cloned().collect();
         reachable.sort_by_key(|member| member.site() != site);
+
         let voter_count = feed.members.iter().filter(|member| member.role == Role::Voter).count();
-        Self { reachable, site, role: own.map(|own| own.role), voter_count }
+        Self { reachable, site, role: local.map(|local| local.role), voter_count }
     }
 
     /// Returns the other reachable members of this node's site.

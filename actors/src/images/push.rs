@@ -4,7 +4,6 @@
 //! Each request may reach another voter, so none relies on the local state of an earlier one.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use api::kinds::namespace::NAMESPACE;
 use api::status::{GroupResource, Status};
@@ -25,12 +24,13 @@ use serde::{Deserialize, Serialize};
 use store::{Freshness, Guard, Op, Storage, View};
 use tracing::info;
 
+use super::Handles;
 use super::blobs::{BlobError, BlobStore};
 use super::peers::Peers;
 use super::records::{self, ImageRecord, Platform};
 use super::replication::{CHECK_TIMEOUT, COPY_TIMEOUT, copy_all};
 use super::transfer::{self, ONLY_SOURCE};
-use crate::context::{Context, WriteRejected, unix_now};
+use crate::handles::{WriteRejected, unix_now};
 
 /// Maximum names in the cluster.
 const IMAGES_MAX: usize = 1024;
@@ -55,7 +55,9 @@ struct ManifestList {
 
 /// Stores pushed images.
 #[derive(Debug)]
-pub(crate) struct PushedImages(pub(crate) Arc<Context>);
+pub(crate) struct PushedImages {
+    pub(crate) handles: Handles,
+}
 
 #[async_trait]
 impl ImageBackend for PushedImages {
@@ -71,24 +73,29 @@ impl ImageBackend for PushedImages {
             return Err(ApiError::bad_request(format!("an image has at most {BLOBS_MAX} blobs")));
         }
         namespace_uid(&self.view().await?, namespace)?;
-        let store = BlobStore::of(&self.0);
+
+        let store = BlobStore::of(&self.handles.node);
         let mut missing = store.reserve(blobs).await.map_err(ApiError::internal)?;
+
         // A client that is still sending may not see an error, so report a full disk before the upload.
         let bytes = missing.iter().fold(0_u64, |total, blob| total.saturating_add(blob.size));
         if bytes > 0 {
             store.check_space(bytes).await.map_err(|error| self.blob_error(&error))?;
         }
+
+        // The client need not upload a blob that another voter has.
         let query =
-            |voter| transfer::call::<Vec<Blob>>(&self.0.endpoint, (voter, MISSING_BLOBS), &missing, CHECK_TIMEOUT);
-        let responses = join_all(Peers::of(&self.0).with_role(Role::Voter).into_iter().map(query)).await;
+            |voter| transfer::call::<Vec<Blob>>(&self.handles.endpoint, voter, MISSING_BLOBS, &missing, CHECK_TIMEOUT);
+        let responses = join_all(Peers::of(&self.handles.members).with_role(Role::Voter).into_iter().map(query)).await;
         missing.retain(|blob| responses.iter().flatten().all(|lacked| lacked.contains(blob)));
+
         Ok(json!(BlobList { blobs: missing }))
     }
 
     async fn upload(&self, digest: &str, size: u64, content: BlobStream) -> Result<(), ApiError> {
         let blob = Blob { digest: Digest::try_from(digest.to_owned()).map_err(bad_request)?, size };
         let content = transfer::paced(content, size, ONLY_SOURCE);
-        BlobStore::of(&self.0).write(&blob, content).await.map_err(|error| self.blob_error(&error))
+        BlobStore::of(&self.handles.node).write(&blob, content).await.map_err(|error| self.blob_error(&error))
     }
 
     async fn tag(&self, tag: Tag<'_>) -> Result<Value, ApiError> {
@@ -96,33 +103,41 @@ impl ImageBackend for PushedImages {
         let platforms = self.platforms(parse::<ManifestList>(&tag.body)?.manifests).await?;
         precondition(&self.view().await?, &name, &platforms, &tag)?;
         self.replicate(records::blobs(platforms.values())).await?;
+
         // Replication takes time, so decide again.
         let (guard, namespace_uid) = precondition(&self.view().await?, &name, &platforms, &tag)?;
         let image = ImageRecord { namespace_uid, pushed_by: tag.user.to_owned(), pushed_at: unix_now(), platforms };
         self.write(&name, guard, image.put(&name)).await?;
+
         info!(image = %name, user = tag.user, "image pushed");
         Ok(json!({ "items": describe(&name.to_string(), &image) }))
     }
 
     async fn delete(&self, namespace: &str, name: &str) -> Result<(), ApiError> {
-        let (name, view) = (PushedName::new(namespace, name).map_err(bad_request)?, self.view().await?);
+        let name = PushedName::new(namespace, name).map_err(bad_request)?;
+        let view = self.view().await?;
+
         let key = records::key(&name);
         let record = view.get(&key).filter(|record| records::decode(&view, record).is_some());
         let modified = record.ok_or_else(|| Status::not_found(resource(), &name.name()))?.modified;
+
         self.write(&name, Guard::Unchanged(key.clone(), modified), Op::Delete(key)).await
     }
 }
 
 impl PushedImages {
     async fn view(&self) -> Result<View, ApiError> {
-        self.0.raft.read(Freshness::Linearizable).await.map_err(unavailable)
+        self.handles.store.raft.read(Freshness::Linearizable).await.map_err(unavailable)
     }
 
     async fn write(&self, name: &PushedName, guard: Guard, op: Op) -> Result<(), ApiError> {
-        self.0.write(vec![guard], vec![op]).await.map_err(|error| match error.is::<WriteRejected>() {
-            true => Status::conflict(resource(), &name.name(), format!("{error}; try again")).into(),
-            false => unavailable(error),
-        })
+        match self.handles.store.write(vec![guard], vec![op]).await {
+            Ok(()) => Ok(()),
+            Err(error) if error.is::<WriteRejected>() => {
+                Err(Status::conflict(resource(), &name.name(), format!("{error}; try again")).into())
+            }
+            Err(error) => Err(unavailable(error)),
+        }
     }
 
     /// Reads and validates uploaded manifests and their configurations.
@@ -130,10 +145,12 @@ impl PushedImages {
         if !(1..=PLATFORMS_MAX).contains(&manifests.len()) {
             return Err(ApiError::bad_request(format!("an image must have 1 to {PLATFORMS_MAX} platforms")));
         }
+
         let mut platforms = BTreeMap::new();
         for manifest in manifests {
             let blobs = ManifestBlobs::parse(&self.read_json(&manifest).await?).map_err(bad_request)?;
             let architecture = blobs.architecture(&self.read_json(&blobs.config).await?).map_err(bad_request)?;
+
             let platform = Platform { manifest, config: blobs.config, layers: blobs.layers };
             if platforms.insert(architecture.clone(), platform).is_some() {
                 return Err(ApiError::bad_request(format!("the image has two manifests for {architecture}")));
@@ -146,37 +163,44 @@ impl PushedImages {
         if blob.size > JSON_BYTES_MAX {
             return Err(ApiError::bad_request(format!("blob {} is larger than {JSON_BYTES_MAX} bytes", blob.digest)));
         }
-        copy_all(&self.0, vec![blob.clone()]).await.map_err(unavailable)?;
-        let content = BlobStore::of(&self.0).read(&blob.digest).await.map_err(ApiError::internal)?;
+
+        copy_all(&self.handles, vec![blob.clone()]).await.map_err(unavailable)?;
+        let content = BlobStore::of(&self.handles.node).read(&blob.digest).await.map_err(ApiError::internal)?;
         let content = content.ok_or_else(|| unavailable(format!("blob {} was removed", blob.digest)))?;
         Ok(content.try_collect::<Vec<_>>().await.map_err(ApiError::internal)?.concat())
     }
 
     /// Waits until a majority of the voters, including this node, has the blobs. The others continue to copy them.
     async fn replicate(&self, blobs: Vec<Blob>) -> Result<(), ApiError> {
-        copy_all(&self.0, blobs.clone()).await.map_err(unavailable)?;
-        let (peers, blobs) = (Peers::of(&self.0), &blobs);
+        copy_all(&self.handles, blobs.clone()).await.map_err(unavailable)?;
+
+        let peers = Peers::of(&self.handles.members);
+        let blobs = &blobs;
         let copy = |voter| async move {
-            let response = transfer::call(&self.0.endpoint, (voter, COPY_BLOBS), blobs, COPY_TIMEOUT).await;
-            (voter, response.unwrap_or_else(|error| Some(error.to_string())))
+            let response = transfer::call(&self.handles.endpoint, voter, COPY_BLOBS, blobs, COPY_TIMEOUT).await;
+            let failure: Option<String> = response.unwrap_or_else(|error| Some(error.to_string()));
+            (voter, failure)
         };
         let mut copies: FuturesUnordered<_> = peers.with_role(Role::Voter).into_iter().map(copy).collect();
-        let (mut stored, mut errors) = (1, String::new());
+
+        let mut stored = 1;
+        let mut errors = String::new();
         while stored <= peers.voter_count / 2 {
-            match copies.next().await {
-                Some((_, None)) => stored += 1,
-                Some((voter, Some(error))) => errors += &format!("; {}: {error}", peers.name(voter)),
-                None => {
-                    let voters = peers.voter_count;
-                    return Err(unavailable(format!("only {stored} of {voters} voters stored the image{errors}")));
-                }
+            let Some((voter, failure)) = copies.next().await else {
+                let voters = peers.voter_count;
+                return Err(unavailable(format!("only {stored} of {voters} voters stored the image{errors}")));
+            };
+
+            match failure {
+                None => stored += 1,
+                Some(error) => errors += &format!("; {}: {error}", peers.name(voter)),
             }
         }
         Ok(())
     }
 
     fn blob_error(&self, error: &BlobError) -> ApiError {
-        let on_node = format!("node {}: {error}", self.0.name);
+        let on_node = format!("node {}: {error}", self.handles.node.name);
         match error {
             BlobError::Mismatch(_) | BlobError::Interrupted(_) => bad_request(error),
             BlobError::Full(_) => Status::failure(507, "InsufficientStorage", on_node, None).into(),
@@ -192,7 +216,9 @@ fn precondition(
     platforms: &BTreeMap<String, Platform>,
     tag: &Tag<'_>,
 ) -> Result<(Guard, String), ApiError> {
-    let (key, uid) = (records::key(name), namespace_uid(view, &name.namespace)?);
+    let key = records::key(name);
+    let uid = namespace_uid(view, &name.namespace)?;
+
     let Some(record) = view.get(&key) else {
         if view.count(records::PREFIX, None) >= IMAGES_MAX {
             let why = format!("the cluster has {IMAGES_MAX} images; remove some with `mesh image remove --cluster`");
@@ -200,6 +226,7 @@ fn precondition(
         }
         return Ok((Guard::Absent(key), uid));
     };
+
     if records::decode(view, record).is_some_and(|existing| existing.platforms != *platforms) {
         tag.may_replace.clone()?;
     }

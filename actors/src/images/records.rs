@@ -73,13 +73,18 @@ pub(super) fn decode(view: &View, record: &Record) -> Option<ImageRecord> {
 /// Returns the images whose `<namespace>/<repository>:<tag>` starts with `start`, with that name.
 pub(super) fn list(view: &View, start: &str) -> Vec<(String, ImageRecord)> {
     let prefix = format!("{PREFIX}{start}");
-    let named = |record: &Record| Some((record.key.strip_prefix(PREFIX)?.to_owned(), decode(view, record)?));
-    view.range(&prefix, None).filter_map(|record| named(record)).collect()
+    let decode_named = |record: &Record| {
+        let name = record.key.strip_prefix(PREFIX)?;
+        Some((name.to_owned(), decode(view, record)?))
+    };
+
+    view.range(&prefix, None).filter_map(|record| decode_named(record)).collect()
 }
 
 /// Returns the distinct blobs of some images.
 pub(super) fn blobs<'a>(platforms: impl Iterator<Item = &'a Platform>) -> Vec<Blob> {
-    platforms.flat_map(Platform::blobs).collect::<BTreeSet<_>>().into_iter().cloned().collect()
+    let distinct: BTreeSet<_> = platforms.flat_map(Platform::blobs).collect();
+    distinct.into_iter().cloned().collect()
 }
 
 /// Returns the distinct blobs of all images.
@@ -90,10 +95,15 @@ pub(super) fn all_blobs(view: &View) -> Vec<Blob> {
 /// Looks up a reference by its digest if it has one, and otherwise by its tag.
 pub(super) fn resolve(view: &View, reference: &str) -> Option<BTreeMap<String, Platform>> {
     let (name, digest) = PushedName::parse(reference)?;
-    let Some(digest) = digest else { return Some(decode(view, view.get(&key(&name))?)?.platforms) };
+    let Some(digest) = digest else {
+        let record = view.get(&key(&name))?;
+        return Some(decode(view, record)?.platforms);
+    };
+
     let tags = list(view, &format!("{}/{}:", name.namespace, name.repository));
     let mut platforms = tags.into_iter().flat_map(|(_, image)| image.platforms);
-    platforms.find(|(_, platform)| platform.manifest.digest.as_str() == digest).map(|found| [found].into())
+    let (architecture, platform) = platforms.find(|(_, platform)| platform.manifest.digest.as_str() == digest)?;
+    Some(BTreeMap::from([(architecture, platform)]))
 }
 
 #[cfg(test)]

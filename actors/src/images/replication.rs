@@ -1,6 +1,5 @@
 //! Keeps the blobs of all pushed images on every voter and standby, and removes those that are no longer needed.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use container_runtime::pushed::{Blob, Digest};
@@ -14,11 +13,11 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
+use super::Handles;
 use super::blobs::{BlobError, BlobStore};
 use super::peers::{Peers, is_replica};
 use super::records;
 use super::transfer::{self, ONLY_SOURCE};
-use crate::context::Context;
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -38,14 +37,19 @@ const WORKERS_MAX: usize = 32;
 /// Held while a blob is copied, so that a push and the actor do not both copy it.
 static COPYING: Mutex<()> = Mutex::const_new(());
 
+/// A blob that no source delivered.
+#[derive(Debug, thiserror::Error)]
+#[error("no reachable voter has blob {0}; push the image again")]
+struct BlobUnavailable(Digest);
+
 /// Returns the supervision settings for [`Replication`].
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "pushed-images", deadline: COPY_TIMEOUT, resync: Some((PERIOD, vec![()])) }
 }
 
 /// Handles the calls about this node's blobs.
-pub(super) async fn serve(context: &Context, method: Method, mut channel: Channel) -> Result<(), Error> {
-    let store = BlobStore::of(context);
+pub(super) async fn serve(handles: &Handles, method: Method, mut channel: Channel) -> Result<(), Error> {
+    let store = BlobStore::of(&handles.node);
     match method {
         READ_PUSHED => {
             let digest: Digest = transfer::receive(&mut channel).await?;
@@ -53,7 +57,7 @@ pub(super) async fn serve(context: &Context, method: Method, mut channel: Channe
         }
         PUSHED_COMPLETE => {
             transfer::receive::<()>(&mut channel).await?;
-            let blobs = records::all_blobs(&context.raft.read(Freshness::Linearizable).await?);
+            let blobs = records::all_blobs(&handles.store.raft.read(Freshness::Linearizable).await?);
             transfer::finish(&mut channel, &store.missing(blobs).await?.is_empty()).await
         }
         MISSING_BLOBS => {
@@ -61,7 +65,7 @@ pub(super) async fn serve(context: &Context, method: Method, mut channel: Channe
             transfer::finish(&mut channel, &missing).await
         }
         COPY_BLOBS => {
-            let copied = copy_all(context, transfer::receive(&mut channel).await?).await;
+            let copied = copy_all(handles, transfer::receive(&mut channel).await?).await;
             transfer::finish(&mut channel, &copied.err().map(|error| error.to_string())).await
         }
         _ => Err("unknown method".into()),
@@ -69,21 +73,23 @@ pub(super) async fn serve(context: &Context, method: Method, mut channel: Channe
 }
 
 /// Stores the blobs that this node lacks, from the other voters and standbys.
-pub(super) async fn copy_all(context: &Context, blobs: Vec<Blob>) -> Result<(), Error> {
-    for blob in BlobStore::of(context).reserve(blobs).await? {
-        copy(context, &blob, &Peers::of(context).replicas()).await?;
+pub(super) async fn copy_all(handles: &Handles, blobs: Vec<Blob>) -> Result<(), Error> {
+    for blob in BlobStore::of(&handles.node).reserve(blobs).await? {
+        copy(handles, &blob, &Peers::of(&handles.members).replicas()).await?;
     }
     Ok(())
 }
 
 /// Stores a blob from the first of `sources` that delivers it.
-async fn copy(context: &Context, blob: &Blob, sources: &[NodeId]) -> Result<(), Error> {
-    let (_guard, store) = (COPYING.lock().await, BlobStore::of(context));
+async fn copy(handles: &Handles, blob: &Blob, sources: &[NodeId]) -> Result<(), Error> {
+    let _guard = COPYING.lock().await;
+    let store = BlobStore::of(&handles.node);
     if store.missing(vec![blob.clone()]).await?.is_empty() {
         return Ok(());
     }
+
     for node in sources {
-        let request = transfer::request_blob(&context.endpoint, (*node, READ_PUSHED), blob, ONLY_SOURCE);
+        let request = transfer::request_blob(&handles.endpoint, *node, READ_PUSHED, blob, ONLY_SOURCE);
         let Ok(content) = request.await else { continue };
         match store.write(blob, content).await {
             Err(error @ (BlobError::Mismatch(_) | BlobError::Interrupted(_))) => {
@@ -92,51 +98,65 @@ async fn copy(context: &Context, blob: &Blob, sources: &[NodeId]) -> Result<(), 
             stored => return Ok(stored?),
         }
     }
-    Err(format!("no reachable voter has blob {}; push the image again", blob.digest).into())
+
+    Err(BlobUnavailable(blob.digest.clone()).into())
 }
 
 /// The actor that makes this node's blobs match the image records.
-pub(crate) struct Replication(pub(crate) Arc<Context>);
+#[derive(Clone)]
+pub(crate) struct Replication {
+    pub(crate) handles: Handles,
+}
 
 impl Replication {
     async fn sync(&self) -> Result<Next, Error> {
-        let (context, view) = (&self.0, self.0.view().await?);
-        let store = BlobStore::of(context);
+        let view = self.handles.store.view().await?;
+        let store = BlobStore::of(&self.handles.node);
         if view.count(records::PREFIX, None) == 0 && !store.exists() {
             return Ok(Next::Done);
         }
-        let peers = Peers::of(context);
-        match peers.role.map(is_replica) {
-            // An older state could lack records, and their blobs would be removed.
-            Some(true) if context.feed.borrow().as_ref().is_some_and(|feed| view.revision() < feed.revision) => {
-                return Ok(Next::After(CATCH_UP_DELAY));
-            }
-            Some(true) => {
-                self.remove_orphans(&view).await?;
-                let blobs = records::all_blobs(&view);
-                drop(view);
-                store.remove_unused(&blobs).await?;
-                self.copy_missing(&peers, store.missing(blobs).await?).await;
-            }
-            Some(false) if store.exists() && self.are_voters_complete(&peers).await => {
+
+        let peers = Peers::of(&self.handles.members);
+        let Some(role) = peers.role else { return Ok(Next::Done) };
+        if !is_replica(role) {
+            if store.exists() && self.are_voters_complete(&peers).await {
                 store.clear().await?;
                 info!("removed this node's copy of the pushed images, because every voter has them");
             }
-            _ => {}
+            return Ok(Next::Done);
         }
+
+        // An older state could lack records, and their blobs would be removed.
+        if self.handles.members.feed.borrow().as_ref().is_some_and(|feed| view.revision() < feed.revision) {
+            return Ok(Next::After(CATCH_UP_DELAY));
+        }
+
+        self.remove_orphans(&view).await?;
+        let blobs = records::all_blobs(&view);
+
+        // Copying can take an hour, and a view keeps old records in memory.
+        drop(view);
+        store.remove_unused(&blobs).await?;
+        self.copy_missing(&peers, store.missing(blobs).await?).await;
         Ok(Next::Done)
     }
 
     /// On the leader, deletes the records of namespaces that no longer exist.
     async fn remove_orphans(&self, view: &View) -> Result<(), Error> {
-        let Some(term) = self.0.leading() else { return Ok(()) };
-        let orphans = view.range(records::PREFIX, None).filter(|record| records::decode(view, record).is_none());
-        let delete = |record: &Arc<store::Record>| {
-            (Guard::Unchanged(record.key.clone(), record.modified), Op::Delete(record.key.clone()))
-        };
-        let (mut guards, ops): (Vec<_>, Vec<_>) = orphans.map(delete).unzip();
+        let Some(term) = self.handles.store.leading() else { return Ok(()) };
+
+        let mut guards = Vec::new();
+        let mut ops = Vec::new();
+        for orphan in view.range(records::PREFIX, None).filter(|record| records::decode(view, record).is_none()) {
+            guards.push(Guard::Unchanged(orphan.key.clone(), orphan.modified));
+            ops.push(Op::Delete(orphan.key.clone()));
+        }
+        if ops.is_empty() {
+            return Ok(());
+        }
+
         guards.push(Guard::Term(term));
-        if ops.is_empty() { Ok(()) } else { self.0.write(guards, ops).await }
+        self.handles.store.write(guards, ops).await
     }
 
     async fn copy_missing(&self, peers: &Peers, mut missing: Vec<Blob>) {
@@ -144,18 +164,24 @@ impl Replication {
         if peers.voter_count > 1 && peers.replicas().is_empty() {
             return;
         }
+
         // The order is random, so that later runs reach other workers with other blobs.
         let mut workers = peers.with_role(Role::Worker);
         workers.shuffle(&mut rand::rng());
         workers.truncate(WORKERS_MAX);
         missing.shuffle(&mut rand::rng());
-        let (mut failures, mut last_error) = (0, None);
+
+        let mut failures = 0;
+        let mut last_error = None;
         for blob in &missing {
-            if let Err(error) = copy(&self.0, blob, &[&peers.replicas()[..], &workers].concat()).await {
+            let sources = [&peers.replicas()[..], &workers].concat();
+            if let Err(error) = copy(&self.handles, blob, &sources).await {
                 workers.clear();
-                (failures, last_error) = (failures + 1, Some(error));
+                failures += 1;
+                last_error = Some(error);
             }
         }
+
         if let Some(error) = last_error {
             warn!(blobs = failures, %error, "this node lacks blobs of pushed images");
         }
@@ -163,7 +189,7 @@ impl Replication {
 
     /// Returns whether every voter has every blob, so that a former voter's copy is not needed.
     async fn are_voters_complete(&self, peers: &Peers) -> bool {
-        let check = |voter| transfer::call(&self.0.endpoint, (voter, PUSHED_COMPLETE), &(), CHECK_TIMEOUT);
+        let check = |voter| transfer::call(&self.handles.endpoint, voter, PUSHED_COMPLETE, &(), CHECK_TIMEOUT);
         let responses: Vec<Result<bool, Error>> = join_all(peers.with_role(Role::Voter).into_iter().map(check)).await;
         responses.iter().filter(|response| matches!(response, Ok(true))).count() == peers.voter_count
     }

@@ -96,12 +96,15 @@ impl Tracker {
         let _permit = self.claims.try_acquire()?;
         let request: ClaimRequest = timeout(PROGRESS_TIMEOUT, receive(&mut channel)).await??;
         send(&mut channel, &()).await?;
+
         let mut grant = tokio::select! {
             grant = self.grant(caller, &request) => grant,
             // The caller stopped waiting.
             _ = channel.receive_within(0) => return Ok(()),
         };
         finish(&mut channel, &grant.source).await?;
+
+        // Every report restarts the timeout. The loop ends with `Report::Stored`.
         while let Report::Progress = timeout(PROGRESS_TIMEOUT, receive(&mut channel)).await?? {}
         grant.new_holder = Some(caller);
         Ok(())
@@ -118,6 +121,7 @@ impl Tracker {
                 }
                 layer.released.subscribe()
             };
+
             // An error means that the layer was forgotten. The next iteration adds it again.
             let _ = released.changed().await;
         }
@@ -132,6 +136,7 @@ fn entry<'a>(layers: &'a mut BTreeMap<Digest, Layer>, digest: &Digest) -> &'a mu
             layers.remove(&oldest);
         }
     }
+
     let claimed_at = Instant::now();
     let new =
         || Layer { holders: BTreeMap::new(), is_origin_in_use: false, released: watch::Sender::new(()), claimed_at };
@@ -143,14 +148,19 @@ fn entry<'a>(layers: &'a mut BTreeMap<Digest, Layer>, digest: &Digest) -> &'a mu
 impl Layer {
     /// Takes the least busy holder, or the origin if there is no holder. Returns `None` if the caller must wait.
     fn take_source(&mut self) -> Option<Source> {
-        match self.holders.iter_mut().min_by_key(|(_, readers)| **readers) {
-            Some((holder, readers)) if *readers < FAN_OUT => {
-                *readers += 1;
-                Some(Source::Holder(*holder))
+        let Some((holder, readers)) = self.holders.iter_mut().min_by_key(|(_, readers)| **readers) else {
+            if self.is_origin_in_use {
+                return None;
             }
-            Some(_) => None,
-            None => (!std::mem::replace(&mut self.is_origin_in_use, true)).then_some(Source::Origin),
+            self.is_origin_in_use = true;
+            return Some(Source::Origin);
+        };
+
+        if *readers >= FAN_OUT {
+            return None;
         }
+        *readers += 1;
+        Some(Source::Holder(*holder))
     }
 
     fn is_idle(&self) -> bool {
@@ -162,11 +172,19 @@ impl Drop for Grant<'_> {
     fn drop(&mut self) {
         let mut layers = self.tracker.layers.lock();
         let Some(layer) = layers.get_mut(self.digest) else { return };
+
         match self.source {
             Source::Origin => layer.is_origin_in_use = false,
-            Source::Holder(holder) => _ = layer.holders.entry(holder).and_modify(|n| *n = n.saturating_sub(1)),
+            Source::Holder(holder) => {
+                if let Some(readers) = layer.holders.get_mut(&holder) {
+                    *readers = readers.saturating_sub(1);
+                }
+            }
         }
-        if let Some(holder) = self.new_holder.filter(|_| layer.holders.len() < HOLDERS_MAX) {
+
+        if let Some(holder) = self.new_holder
+            && layer.holders.len() < HOLDERS_MAX
+        {
             layer.holders.entry(holder).or_default();
         }
         layer.released.send_replace(());

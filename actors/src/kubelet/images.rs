@@ -10,24 +10,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use container_runtime::{BlobSource, BlobStream, Image, LayerFetcher, PullError};
+use container_runtime::{BlobSource, BlobStream, ContainerRuntime, Image, LayerFetcher, PullError};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, FuturesOrdered};
-use kubelet::pull_records::{FetchImage, ImageSource};
+use kubelet::pull_records::{FetchImage, ImageSource, PullRecords};
 use membership::Role;
 use net_cluster::calls::{FIND_IMAGE, IMAGE_PART};
-use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
+use net_cluster::{Channel, Dial, Endpoint, Method, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::context::Context;
 use crate::images::layers::SiteLayers;
 use crate::images::peers::Peers;
-use crate::images::pull;
+use crate::images::{self, pull};
 
 /// Maximum request size in bytes, for a reference and a digest.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
@@ -75,15 +74,20 @@ struct FindImageResponse {
 ///
 /// # Errors
 /// Fails if the request is malformed, or if the channel or the runtime fails.
-pub async fn serve(context: &Context, method: Method, mut channel: Channel) -> Result<(), Error> {
+pub(crate) async fn serve(
+    runtime: Option<&dyn ContainerRuntime>,
+    pulled: &PullRecords,
+    method: Method,
+    mut channel: Channel,
+) -> Result<(), Error> {
     let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
     let request: ImageRequest = serde_json::from_slice(&request)?;
-    let runtime = context.runtime.as_deref().ok_or("this node runs no pods")?;
+
+    let runtime = runtime.ok_or("this node runs no pods")?;
     let image = runtime.image(&request.reference).await?;
-    let image = image.filter(|image| {
-        let image_source = context.pulled.image_source(&image.reference, &image.digest);
-        image_source.is_some_and(|image_source| image_source == request.image_source)
-    });
+    let image =
+        image.filter(|image| pulled.image_source(&image.reference, &image.digest) == Some(request.image_source));
+
     if method == FIND_IMAGE {
         channel.send(&serde_json::to_vec(&FindImageResponse { digest: image.map(|image| image.digest) })?).await?;
     } else if image.is_some() {
@@ -97,32 +101,39 @@ pub async fn serve(context: &Context, method: Method, mut channel: Channel) -> R
 }
 
 /// A client that fetches images from the voters.
-#[derive(Debug)]
-pub struct PeerImages {
-    context: Arc<Context>,
+pub(super) struct PeerImages {
+    images: images::Handles,
+    runtime: Arc<dyn ContainerRuntime>,
     layers: SiteLayers,
+}
+
+impl std::fmt::Debug for PeerImages {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PeerImages").finish_non_exhaustive()
+    }
 }
 
 impl PeerImages {
     /// Creates a client for the voters other than this node.
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { layers: SiteLayers(context.clone()), context }
+    pub(super) fn new(images: images::Handles, runtime: Arc<dyn ContainerRuntime>) -> Self {
+        let layers = SiteLayers { members: images.members.clone(), endpoint: images.endpoint.clone() };
+        Self { images, runtime, layers }
     }
 
     /// Fetches the image from the first voter that has it, preferring those of this node's site.
     async fn fetch_from_voters(&self, reference: &str, image_source: ImageSource) -> Option<Image> {
-        let runtime = self.context.runtime.as_deref()?;
-        let peers = Peers::of(&self.context);
-        let lookup = |node| async move {
-            Some((node, timeout(FIND_TIMEOUT, self.find(node, reference, image_source)).await.ok()?.ok()??))
-        };
-        let lookups: FuturesOrdered<_> = peers.with_role(Role::Voter).into_iter().map(lookup).collect();
-        let mut found = lookups.filter_map(futures::future::ready);
-        while let Some((node, digest)) = found.next().await {
+        let peers = Peers::of(&self.images.members);
+        let lookup =
+            |node| async move { (node, timeout(FIND_TIMEOUT, self.find(node, reference, image_source)).await) };
+        let mut lookups: FuturesOrdered<_> = peers.with_role(Role::Voter).into_iter().map(lookup).collect();
+
+        while let Some((node, response)) = lookups.next().await {
+            let Ok(Ok(Some(digest))) = response else { continue };
+
             let name = peers.name(node);
-            let source =
-                PeerImage { context: self.context.clone(), node, reference: reference.to_owned(), image_source };
-            match runtime.receive_shared(reference, &digest, &source, &self.layers).await {
+            let endpoint = self.images.endpoint.clone();
+            let source = PeerImage { endpoint, node, reference: reference.to_owned(), image_source };
+            match self.runtime.receive_shared(reference, &digest, &source, &self.layers).await {
                 Ok(image) => {
                     info!(image = reference, digest, from = name, "image fetched from another node");
                     return Some(image);
@@ -137,7 +148,8 @@ impl PeerImages {
 
     async fn find(&self, node: NodeId, reference: &str, image_source: ImageSource) -> Result<Option<String>, Error> {
         let request = ImageRequest { reference: reference.to_owned(), image_source, digest: String::new() };
-        let mut channel = send_request(&self.context, node, FIND_IMAGE, &request).await?;
+        let mut channel = send_request(&self.images.endpoint, node, FIND_IMAGE, &request).await?;
+
         let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the voter closed the stream")?;
         Ok(serde_json::from_slice::<FindImageResponse>(&response)?.digest)
     }
@@ -149,7 +161,7 @@ impl FetchImage for PeerImages {
     }
 
     fn pull_pushed<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Image, PullError>> {
-        Box::pin(pull::pull(&self.context, reference))
+        Box::pin(pull::pull(&self.images, Some(&*self.runtime), reference))
     }
 
     fn layers(&self) -> &dyn LayerFetcher {
@@ -159,7 +171,7 @@ impl FetchImage for PeerImages {
 
 /// An image on one voter.
 struct PeerImage {
-    context: Arc<Context>,
+    endpoint: Endpoint,
     node: NodeId,
     reference: String,
     image_source: ImageSource,
@@ -168,10 +180,14 @@ struct PeerImage {
 #[async_trait]
 impl BlobSource for PeerImage {
     async fn blob(&self, digest: &str) -> io::Result<BlobStream> {
-        let (reference, image_source) = (self.reference.clone(), self.image_source);
-        let request = ImageRequest { reference, image_source, digest: digest.to_owned() };
-        let opened = timeout(STALL_TIMEOUT, send_request(&self.context, self.node, IMAGE_PART, &request)).await?;
+        let request = ImageRequest {
+            reference: self.reference.clone(),
+            image_source: self.image_source,
+            digest: digest.to_owned(),
+        };
+        let opened = timeout(STALL_TIMEOUT, send_request(&self.endpoint, self.node, IMAGE_PART, &request)).await?;
         let channel = opened.map_err(|error| io::Error::other(error.to_string()))?;
+
         Ok(stream::try_unfold(channel, |mut channel| async {
             let frame = channel.receive_within(FRAME_LIMIT).await.map_err(io::Error::other)?;
             Ok(frame.map(|frame| (frame, channel)))
@@ -181,12 +197,12 @@ impl BlobSource for PeerImage {
 }
 
 async fn send_request(
-    context: &Context,
+    endpoint: &Endpoint,
     node: NodeId,
     method: Method,
     request: &ImageRequest,
 ) -> Result<Channel, Error> {
-    let mut channel = context.endpoint.open(node, Protocol::Rpc, method).await?;
+    let mut channel = endpoint.open(node, Protocol::Rpc, method).await?;
     channel.send(&serde_json::to_vec(request)?).await?;
     channel.finish().await?;
     Ok(channel)

@@ -21,22 +21,30 @@ use apiserver::http::connection::{Handler, Peer};
 use apiserver::state::health::Health;
 use apiserver::streams::Duplex;
 use connection_budget::Share;
+use container_runtime::ContainerRuntime;
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kubelet::context::KubeletPaths;
+use kubelet::node::node_info::SharedNodeInfo;
+use kubelet::pods::pod_manager::PodManager;
+use kubelet::runtime::runtime_cache::RuntimeCache;
 use kubelet::stats_collector::StatsCollector;
-use kubelet::{KubeletContext, Running};
+use kubelet::{KubeletContext, Membership};
+use kubelet_core::stats::ProbeCounters;
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::context::Context;
-use crate::context::pod_streams::NodeEndpoint;
+use super::streams::NodeStreams;
+use crate::handles::LocalNode;
+use crate::handles::pod_streams::NodeEndpoint;
+use crate::pki::certificate::Certificates;
 use crate::secure_serving::auth::{Attributes, DelegatingAuthorizer};
 use crate::secure_serving::{self, TIMEOUTS};
 
@@ -54,37 +62,42 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The kubelet API server.
 pub(crate) struct KubeletServer {
-    context: Arc<Context>,
-    kubelet: Arc<KubeletContext>,
-    stats: StatsCollector,
+    node: LocalNode,
+    node_streams: NodeStreams,
+    certificates: Certificates,
+    /// The socket stays bound while the actor restarts.
+    listener: Option<std::net::TcpListener>,
     authorizer: DelegatingAuthorizer,
     health: Health,
     stream_permits: Arc<Semaphore>,
+
+    // The parts of the kubelet that the API reports on.
+    stats: StatsCollector,
+    pods: Arc<PodManager>,
+    runtime: Arc<dyn ContainerRuntime>,
+    cache: Arc<RuntimeCache>,
+    probes: Arc<Mutex<ProbeCounters>>,
+    node_info: SharedNodeInfo,
+    membership: watch::Receiver<Option<Arc<Membership>>>,
+    paths: KubeletPaths,
+    port: Option<u16>,
 }
 
 /// Binds the port before it is advertised. If it is in use, for example by another kubelet, the node runs without it.
-pub(crate) fn bind(address: SocketAddr) -> Option<TcpListener> {
-    secure_serving::bind(address).inspect_err(|error| warn!(%error, %address, "cannot bind the kubelet API port; set kubeletListen to use another address")).ok()
+pub(crate) fn bind(address: SocketAddr) -> Option<std::net::TcpListener> {
+    match secure_serving::bind(address).and_then(TcpListener::into_std) {
+        Ok(listener) => Some(listener),
+        Err(error) => {
+            warn!(%error, %address, "cannot bind the kubelet API port; set kubeletListen to use another address");
+            None
+        }
+    }
 }
 
-/// Serves direct clients and the API server until `tasks` is dropped.
-pub(crate) fn start(context: &Arc<Context>, kubelet: &Running, listener: Option<TcpListener>, tasks: &mut JoinSet<()>) {
-    let port = Arc::new(KubeletServer {
-        context: context.clone(),
-        stats: StatsCollector::new(kubelet.context.clone()),
-        authorizer: DelegatingAuthorizer::new(kubelet.context.api.clone(), context.clone()),
-        kubelet: kubelet.context.clone(),
-        health: Health::default(),
-        stream_permits: Arc::new(Semaphore::new(STREAMS)),
-    });
-    context.streams.set_kubelet_server(&(port.clone() as Arc<dyn NodeEndpoint>));
-    tasks.spawn(async move {
-        match listener {
-            Some(listener) => secure_serving::serve("kubelet API", port.context.clone(), port, listener, SHARE).await,
-            // Keep the server alive for requests that come through the API server.
-            None => std::future::pending().await,
-        }
-    });
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) node_streams: NodeStreams,
+    pub(crate) certificates: Certificates,
 }
 
 impl NodeEndpoint for KubeletServer {
@@ -94,26 +107,73 @@ impl NodeEndpoint for KubeletServer {
 }
 
 impl KubeletServer {
+    /// Creates the server. It handles the API server's requests until it is dropped.
+    pub(crate) fn new(
+        handles: Handles,
+        kubelet: &Arc<KubeletContext>,
+        listener: Option<std::net::TcpListener>,
+    ) -> Arc<Self> {
+        let Handles { node, node_streams, certificates } = handles;
+        let server = Arc::new(Self {
+            authorizer: DelegatingAuthorizer::new(kubelet.api.clone(), node.clone(), certificates.clone()),
+            health: Health::default(),
+            stream_permits: Arc::new(Semaphore::new(STREAMS)),
+            node,
+            node_streams,
+            certificates,
+            listener,
+            stats: StatsCollector::new(kubelet.clone()),
+            pods: kubelet.pods.clone(),
+            runtime: kubelet.runtime.clone(),
+            cache: kubelet.cache.clone(),
+            probes: kubelet.probes.clone(),
+            node_info: kubelet.node_info.clone(),
+            membership: kubelet.membership.clone(),
+            paths: kubelet.paths.clone(),
+            port: kubelet.port,
+        });
+
+        server.node_streams.streams.set_kubelet_server(&(server.clone() as Arc<dyn NodeEndpoint>));
+        server
+    }
+
+    /// Serves direct clients. Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        if let Some(listener) = &self.listener {
+            match listener.try_clone().and_then(TcpListener::from_std) {
+                Ok(listener) => {
+                    secure_serving::serve("kubelet API", self.certificates.clone(), self.clone(), listener, SHARE).await
+                }
+                Err(error) => warn!(%error, "cannot accept connections on the kubelet API port"),
+            }
+        }
+
+        // Keep the server alive for requests that come through the API server.
+        std::future::pending().await
+    }
+
     /// Connects to a port of this machine. Port 0 means the kubelet API itself, for a client that is already
     /// authorized.
     pub(crate) async fn open(self: Arc<Self>, port: u16) -> io::Result<Box<dyn Duplex>> {
         if port != 0 {
-            let address = self.context.config.addresses().first().map(|address| SocketAddr::new(address.ip(), port));
+            let address = self.node.config.addresses().first().map(|address| SocketAddr::new(address.ip(), port));
             let address = address.ok_or_else(|| io::Error::other("the node has no address"))?;
             return Ok(Box::new(timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??));
         }
-        let (ours, theirs) = tokio::io::duplex(BUFFER);
+
+        let (server_end, client_end) = tokio::io::duplex(BUFFER);
         tokio::spawn(async move {
             let handler = service_fn(move |request| {
-                let port = self.clone();
-                async move { Ok::<_, Infallible>(handlers::handle(&port, request).await) }
+                let server = self.clone();
+                async move { Ok::<_, Infallible>(handlers::handle(&server, request).await) }
             });
+
             let mut http = http1::Builder::new();
             http.timer(TokioTimer::new()).header_read_timeout(TIMEOUTS.header);
             // Ignore errors such as a client disconnecting.
-            drop(http.serve_connection(TokioIo::new(ours), handler).with_upgrades().await);
+            drop(http.serve_connection(TokioIo::new(server_end), handler).with_upgrades().await);
         });
-        Ok(Box::new(theirs))
+        Ok(Box::new(client_end))
     }
 }
 

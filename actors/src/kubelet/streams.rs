@@ -14,19 +14,24 @@ use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, PodTarget, Proce
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use net_cluster::NodeId;
-pub use serve::serve;
-pub use wire::METHODS;
+use net_cluster::{Endpoint, NodeId};
+pub(crate) use serve::serve;
+pub(crate) use wire::METHODS;
 
-use crate::context::Context;
+use crate::handles::pod_streams::LocalStreams;
+use crate::handles::{LocalNode, Members};
 use crate::membership::ping;
 
 /// Timeout of the ping that checks the connection to a node. The request is sent even if the ping fails.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Routes stream requests to the node that runs the pod.
-pub struct NodeStreams {
-    context: Arc<Context>,
+#[derive(Clone)]
+pub(crate) struct NodeStreams {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) streams: Arc<LocalStreams>,
 }
 
 /// Where a pod runs.
@@ -36,22 +41,19 @@ enum PodLocation {
 }
 
 impl NodeStreams {
-    /// Creates a router for this node.
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
-
     async fn locate(&self, target: &PodTarget) -> Result<PodLocation, StreamError> {
-        if target.node == self.context.name {
+        if target.node == self.node.name {
             return Ok(PodLocation::Local);
         }
-        let peers = self.context.peers.load();
+
+        let peers = self.members.peers.load();
         let node = peers.iter().find(|peer| peer.name == target.node).map(|peer| peer.id);
         let missing = || StreamError::Unreachable(format!("node {:?} is not a member of this cluster", target.node));
         let node = node.ok_or_else(missing)?;
+
         // A connection to a process that has exited appears open until its successor rejects a packet. Ping first, so
         // that the rejected packet is not a command, which must not be retried.
-        let _ = ping::ping(&self.context, node, PING_TIMEOUT).await;
+        let _ = ping::ping(&self.endpoint, node, PING_TIMEOUT).await;
         Ok(PodLocation::Remote(node))
     }
 }
@@ -60,29 +62,29 @@ impl NodeStreams {
 impl Kubelets for NodeStreams {
     async fn logs(&self, target: &PodTarget, options: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
         match self.locate(target).await? {
-            PodLocation::Local => self.context.streams.logs(target, options).await,
-            PodLocation::Remote(node) => remote::logs(&self.context.endpoint, node, target, options).await,
+            PodLocation::Local => self.streams.logs(target, options).await,
+            PodLocation::Remote(node) => remote::logs(&self.endpoint, node, target, options).await,
         }
     }
 
     async fn exec(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError> {
         match self.locate(target).await? {
-            PodLocation::Local => self.context.streams.exec(target, command).await,
-            PodLocation::Remote(node) => remote::exec(&self.context.endpoint, node, target, command).await,
+            PodLocation::Local => self.streams.exec(target, command).await,
+            PodLocation::Remote(node) => remote::exec(&self.endpoint, node, target, command).await,
         }
     }
 
     async fn attach(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError> {
         match self.locate(target).await? {
-            PodLocation::Local => self.context.streams.attach(target, command).await,
-            PodLocation::Remote(node) => remote::attach(&self.context.endpoint, node, target, command).await,
+            PodLocation::Local => self.streams.attach(target, command).await,
+            PodLocation::Remote(node) => remote::attach(&self.endpoint, node, target, command).await,
         }
     }
 
     async fn port_forward(&self, target: &PodTarget, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
         match self.locate(target).await? {
-            PodLocation::Local => self.context.streams.port_forward(target, port).await,
-            PodLocation::Remote(node) => remote::port_forward(&self.context.endpoint, node, target, port).await,
+            PodLocation::Local => self.streams.port_forward(target, port).await,
+            PodLocation::Remote(node) => remote::port_forward(&self.endpoint, node, target, port).await,
         }
     }
 }

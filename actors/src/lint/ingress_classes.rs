@@ -36,15 +36,18 @@ pub(crate) fn retain_protected(view: &View, new: &mut Value, old: Option<&Value>
 }
 
 /// Rejects new annotations on one of Mesh's classes that would not have the effect that they suggest.
-pub(super) fn check_class(class: &IngressClass, old: Option<&Value>, errors: &mut Errors) {
+pub(super) fn check_class(class: &IngressClass, old: Option<&IngressClass>, errors: &mut Errors) {
     let owner = ClassOwner::of(class);
     if !owner.is_built_in() {
         return;
     }
 
-    for (name, value) in meta::annotations(class) {
+    for (name, value) in meta::annotations(class.as_value()) {
+        if old.is_some_and(|old| meta::annotation(old.as_value(), name) == Some(value)) {
+            continue;
+        }
+
         let why = match name {
-            _ if old.is_some_and(|old| meta::annotation(old, name) == Some(value)) => continue,
             RULES_ANNOTATION if parse_dialect(value).is_none() => "must be nginx, traefik or mesh".to_owned(),
             REQUESTED_IPS | GATEWAY_ADDRESSES if owner != ClassOwner::Dedicated => {
                 format!("a class has its own address only if its controller is {DEDICATED_CONTROLLER}")
@@ -65,13 +68,15 @@ pub(super) fn adoption_warning(settings: &Settings) -> Option<String> {
     let added: Vec<&str> =
         settings.adopted_classes.iter().map(String::as_str).filter(|class| !is_default(class)).collect();
 
-    (!added.is_empty()).then(|| {
-        format!(
-            "adopt-classes exposes the Ingresses of {} on every address of every node; to keep a class internal, \
-             create an IngressClass with the controller {DEDICATED_CONTROLLER}",
-            added.join(" and ")
-        )
-    })
+    if added.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "adopt-classes exposes the Ingresses of {} on every address of every node; to keep a class internal, \
+         create an IngressClass with the controller {DEDICATED_CONTROLLER}",
+        added.join(" and ")
+    ))
 }
 
 /// Warns about one of Traefik's routes in a cluster without Traefik.
@@ -84,5 +89,8 @@ pub(super) fn route_warning(view: &View, kind: &Kind) -> Option<String> {
     let services = object::prefix(&SERVICE, "");
     let has_service = view.by_labels(vec![TRAEFIK_LABEL], &services, None).next().is_some();
 
-    (!has_service && !settings.classes.has(ClassOwner::Traefik)).then(|| TRAEFIK_MISSING.to_owned())
+    if has_service || settings.classes.has(ClassOwner::Traefik) {
+        return None;
+    }
+    Some(TRAEFIK_MISSING.to_owned())
 }

@@ -1,30 +1,33 @@
 //! Checks the settings of backups and local volumes.
 
 use api::field::{Errors, Path};
-use api::kinds::read::{entries, text};
 use api::kinds::storage_class::LOCAL;
 use api::meta;
 use api_json::Value;
+use api_views::{PersistentVolumeClaim, Secret, StorageClass};
 use volume_plan::policy::{PREFIX, Policy};
 use volume_plan::settings::{NAME, NAMESPACE, Settings};
 
-/// Checks a StorageClass or a claim. A value that is already stored is left alone, so that the object can be updated.
-pub(super) fn policy(is_class: bool, new: &Value, old: Option<&Value>, errors: &mut Errors) -> Vec<String> {
-    let (metadata, mut policy) = (Path::new("metadata"), Policy::default());
-    for (key, value) in
-        meta::annotations(new).filter(|(key, value)| old.is_none_or(|old| meta::annotation(old, key) != Some(value)))
-    {
-        if let Err(why) = policy.set(key, value, is_class) {
-            errors.invalid(&metadata.child("annotations").key(key), value, why);
-        }
-    }
-    if !is_class || old.is_some() || text(new, "/provisioner") != LOCAL {
+pub(super) fn check_claim(new: &PersistentVolumeClaim, old: Option<&PersistentVolumeClaim>, errors: &mut Errors) {
+    check_annotations(new.as_value(), old.map(PersistentVolumeClaim::as_value), false, errors);
+}
+
+/// Checks a StorageClass, and returns warnings.
+pub(super) fn check_class(new: &StorageClass, old: Option<&StorageClass>, errors: &mut Errors) -> Vec<String> {
+    let mut policy = check_annotations(new.as_value(), old.map(StorageClass::as_value), true, errors);
+
+    // An update cannot change the parameters.
+    if old.is_some() || new.provisioner() != LOCAL {
         return Vec::new();
     }
+
     let mut warnings = Vec::new();
-    for (key, value) in entries(new, "/parameters").filter_map(|(key, value)| Some((key, value.as_str()?))) {
+    for (key, value) in new.parameters() {
+        let key = key.as_str();
+        let Some(value) = value.as_str() else { continue };
+
         if let Err(why) = policy.set(key, value, true) {
-            errors.invalid(&Path::new("parameters").key(key), value, why);
+            errors.invalid(&Path::new("parameters").key(key), value, why.to_string());
         } else if !key.starts_with(PREFIX) {
             warnings.push(format!(
                 "parameter {key:?} has no effect; the parameters of this provisioner start with {PREFIX}"
@@ -34,13 +37,31 @@ pub(super) fn policy(is_class: bool, new: &Value, old: Option<&Value>, errors: &
     warnings
 }
 
-/// Checks a Secret, if it has the backup settings. The values are not repeated, because some are credentials.
-pub(super) fn settings(new: &Value, old: Option<&Value>, errors: &mut Errors) -> Vec<String> {
-    if (meta::namespace(new), meta::name(new)) == (NAMESPACE, NAME) && old.is_none_or(|old| old["data"] != new["data"])
-    {
-        for (key, why) in Settings::of_secret(new).1 {
-            errors.push(api::field::Kind::Invalid, &Path::new("data").key(&key), None, why);
+/// Returns the policy that the new annotations set. A value that is already stored is left alone, so that the object
+/// can be updated.
+fn check_annotations(new: &Value, old: Option<&Value>, is_class: bool, errors: &mut Errors) -> Policy {
+    let mut policy = Policy::default();
+    for (key, value) in meta::annotations(new) {
+        if old.is_some_and(|old| meta::annotation(old, key) == Some(value)) {
+            continue;
+        }
+
+        if let Err(why) = policy.set(key, value, is_class) {
+            errors.invalid(&Path::new("metadata").child("annotations").key(key), value, why.to_string());
         }
     }
-    Vec::new()
+    policy
+}
+
+/// Checks a Secret, if it has the backup settings. The values are not repeated, because some are credentials.
+pub(super) fn check_secret(new: &Secret, old: Option<&Secret>, errors: &mut Errors) {
+    let has_settings = new.metadata().namespace() == NAMESPACE && new.metadata().name() == NAME;
+    if !has_settings || old.is_some_and(|old| old.data() == new.data()) {
+        return;
+    }
+
+    let (_, invalid) = Settings::of_secret(new.as_value());
+    for (key, why) in invalid {
+        errors.push(api::field::Kind::Invalid, &Path::new("data").key(&key), None, why.to_string());
+    }
 }

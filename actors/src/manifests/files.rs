@@ -1,5 +1,6 @@
 //! Reads directories of manifests as `kubectl apply --recursive` does.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -14,6 +15,37 @@ const FILE_BYTES: u64 = 64 << 20;
 const ENTRIES_MAX: usize = 10_000;
 const DEPTH_MAX: usize = 16;
 
+/// Why a file of manifests cannot be applied. The message follows the file's name.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// The file cannot be read.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The file exceeds the size limit.
+    #[error("is larger than {} MiB", FILE_BYTES >> 20)]
+    TooLarge,
+    /// The file is not text in a supported encoding.
+    #[error("{0}")]
+    Encoding(String),
+    /// A document is not valid YAML.
+    #[error("the document that starts at line {line}: {message}")]
+    Syntax {
+        /// The document's first line.
+        line: usize,
+        /// The parser's message.
+        message: String,
+    },
+    /// The document that starts at this line does not say which object it is.
+    #[error("the document that starts at line {0}: apiVersion, kind and metadata.name are required")]
+    Unidentified(usize),
+}
+
+/// One YAML document of a file.
+struct Document {
+    first_line: usize,
+    text: String,
+}
+
 /// Returns the YAML and JSON files at or below `path`, sorted. As in k3s, a file is left out if `FILE.skip` exists.
 ///
 /// # Errors
@@ -22,20 +54,25 @@ pub fn list(path: &Path) -> io::Result<Vec<PathBuf>> {
     if !fs::metadata(path)?.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
-    let (mut files, mut pending, mut count) = (Vec::new(), vec![(path.to_owned(), 0)], 0);
+
+    let mut files = Vec::new();
+    let mut pending = vec![(path.to_owned(), 0)];
+    let mut count = 0;
     while let Some((directory, depth)) = pending.pop() {
         for entry in fs::read_dir(directory)? {
             count += 1;
             if count > ENTRIES_MAX || depth > DEPTH_MAX {
                 return Err(io::Error::other(format!("has more than {ENTRIES_MAX} entries or {DEPTH_MAX} levels")));
             }
+
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-            let is_manifest = [".yaml", ".yml", ".json"].iter().any(|extension| name.ends_with(extension));
             // Editors and macOS leave hidden files with the same extension.
             if name.starts_with('.') {
                 continue;
             }
+
+            let is_manifest = [".yaml", ".yml", ".json"].iter().any(|extension| name.ends_with(extension));
             if path.is_dir() {
                 pending.push((path, depth + 1));
             } else if is_manifest && path.is_file() && !path.with_added_extension("skip").exists() {
@@ -43,6 +80,7 @@ pub fn list(path: &Path) -> io::Result<Vec<PathBuf>> {
             }
         }
     }
+
     files.sort();
     Ok(files)
 }
@@ -51,48 +89,66 @@ pub fn list(path: &Path) -> io::Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// Fails if the file cannot be read, or if any of its documents is not an object with a kind and a name.
-pub fn read(path: &Path) -> Result<Vec<Value>, String> {
+pub fn read(path: &Path) -> Result<Vec<Value>, ReadError> {
     let mut bytes = Vec::new();
-    let read = fs::File::open(path)
-        .and_then(|file| io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES + 1), &mut bytes));
-    if read.map_err(|error| error.to_string())? as u64 > FILE_BYTES {
-        return Err(format!("is larger than {} MiB", FILE_BYTES >> 20));
+    fs::File::open(path)?.take(FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES {
+        return Err(ReadError::TooLarge);
     }
-    parse(&api::encoding::decode(&bytes)?)
+
+    parse(&api::encoding::decode(&bytes).map_err(ReadError::Encoding)?)
 }
 
-fn parse(text: &str) -> Result<Vec<Value>, String> {
-    let mut documents = vec![(1, String::new())];
-    // YAML also ends a line at a lone carriage return.
-    for (number, line) in (1..).zip(text.lines().flat_map(|line| line.split('\r'))) {
-        match (
-            line.strip_prefix("---").filter(|rest| rest.is_empty() || rest.starts_with([' ', '\t'])),
-            documents.last_mut(),
-        ) {
-            (None, Some((_, document))) => document.extend([line, "\n"]),
-            (rest, _) => documents.push((number, format!("{}\n", rest.unwrap_or_default()))),
-        }
-    }
+fn parse(text: &str) -> Result<Vec<Value>, ReadError> {
     let mut objects = Vec::new();
-    for (line, document) in documents {
-        let failed = |why: &str| format!("the document that starts at line {line}: {why}");
-        let (mut value, _) = api::yaml::parse(document.as_bytes(), None).map_err(|why| failed(&why))?;
-        let is_list = meta::kind(&value).ends_with("List") && value.get("items").is_some();
-        let found =
-            if is_list { value["items"].as_array_mut().map(std::mem::take).unwrap_or_default() } else { vec![value] };
-        for mut object in found.into_iter().filter(|object| !object.is_null()) {
-            if [meta::api_version(&object), meta::kind(&object), meta::name(&object)].contains(&"") {
-                return Err(failed("apiVersion, kind and metadata.name are required"));
+    for Document { first_line, text } in split_documents(text) {
+        let (value, _) = api::yaml::parse(text.as_bytes(), None)
+            .map_err(|message| ReadError::Syntax { line: first_line, message })?;
+
+        for mut object in flatten_list(value).into_iter().filter(|object| !object.is_null()) {
+            let api_version = meta::api_version(&object);
+            let kind = meta::kind(&object);
+            if api_version.is_empty() || kind.is_empty() || meta::name(&object).is_empty() {
+                return Err(ReadError::Unidentified(first_line));
             }
-            let (group, version) =
-                meta::api_version(&object).split_once('/').unwrap_or(("", meta::api_version(&object)));
-            if let Some(ty) = type_info::of_kind(group, version, meta::kind(&object)) {
+
+            let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+            if let Some(ty) = type_info::of_kind(group, version, kind) {
                 normalize_fields(&mut object, ty);
             }
             objects.push(object);
         }
     }
     Ok(objects)
+}
+
+fn split_documents(text: &str) -> Vec<Document> {
+    let mut documents = Vec::new();
+    let mut current = Document { first_line: 1, text: String::new() };
+
+    // YAML also ends a line at a lone carriage return.
+    for (index, line) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
+        if let Some(rest) = line.strip_prefix("---")
+            && (rest.is_empty() || rest.starts_with([' ', '\t']))
+        {
+            documents.push(current);
+            current = Document { first_line: index + 1, text: format!("{rest}\n") };
+        } else {
+            current.text.extend([line, "\n"]);
+        }
+    }
+
+    documents.push(current);
+    documents
+}
+
+/// Returns the items of a list such as a `PodList`, or else the value itself.
+fn flatten_list(mut value: Value) -> Vec<Value> {
+    let is_list = meta::kind(&value).ends_with("List") && value.get("items").is_some();
+    if !is_list {
+        return vec![value];
+    }
+    value["items"].as_array_mut().map(std::mem::take).unwrap_or_default()
 }
 
 /// Unquotes the numbers in an object of a built-in type. Also removes fields without a value, because applying a null
@@ -139,7 +195,8 @@ mod tests {
         }
         let objects = list(directory.path()).unwrap().into_iter().flat_map(|path| read(&path).unwrap());
         assert_eq!(objects.map(|object| meta::name(&object).to_owned()).collect::<String>(), "abab");
-        assert!(parse("\n---\nreplicas: 1").unwrap_err().starts_with("the document that starts at line 2: apiVersion"));
+        let error = parse("\n---\nreplicas: 1").unwrap_err().to_string();
+        assert!(error.starts_with("the document that starts at line 2: apiVersion"));
     }
 
     #[test]

@@ -16,16 +16,18 @@ use std::time::Duration;
 
 use membership::NodeId;
 use membership::addresses::Addresses;
+use net_cluster::duplicate::Duplicate;
 use net_cluster::hints::Source;
 use net_cluster::hints::discovery::Discovery;
 use net_cluster::host::AddressMonitor;
+use net_cluster::{Endpoint, Gossip};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::context::Context;
-use crate::context::feed::Feed;
 use crate::data_dir::learned;
+use crate::handles::feed::Feed;
+use crate::handles::{LocalNode, Members, Store};
 use crate::membership::gossip;
 
 /// Wait after a netlink notification: a DHCP client changes address and routes in several steps.
@@ -33,6 +35,17 @@ const SETTLE: Duration = Duration::from_millis(100);
 
 /// How often the addresses are polled if netlink is not available.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The handles of the actor that follows address changes.
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) gossip: Arc<Gossip>,
+    pub(crate) duplicate_sender: watch::Sender<Option<Duplicate>>,
+}
 
 /// This node's addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,57 +56,58 @@ struct OwnAddresses {
     recorded: Addresses,
 }
 
+impl OwnAddresses {
+    /// Returns whether the record has other control addresses than the node.
+    fn has_moved(&self) -> bool {
+        self.current.control != self.recorded.control
+    }
+}
+
 /// Returns this node's current addresses, which its member record may not show yet.
-pub(crate) fn current(context: &Context, feed: &Feed) -> Option<Addresses> {
-    let recorded = Addresses::of(feed.member(context.id())?);
-    Some(select::addresses(&context.config, &recorded, &feed.reserved_ranges(), &select::Kernel(&context.data_dir)))
+pub(crate) fn current(node: &LocalNode, feed: &Feed) -> Option<Addresses> {
+    let recorded = Addresses::of(feed.member(node.id())?);
+    Some(select::addresses(&node.config, &recorded, &feed.reserved_ranges(), &select::Kernel(&node.data_dir)))
 }
 
 /// Runs until it is dropped. While no address changes and a quorum is reachable, no timer is set.
-pub(crate) async fn run(context: Arc<Context>) {
-    let cluster = match context.data_dir.membership() {
-        Ok(Some(known)) => known.cluster,
+pub(crate) async fn run(handles: Handles) {
+    let cluster = match handles.node.data_dir.membership() {
+        Ok(Some(membership)) => membership.cluster,
         Ok(None) => return,
         Err(error) => return warn!(%error, "address changes will not be followed"),
     };
 
-    let hints = context.endpoint.hints();
-    let saved: BTreeMap<NodeId, Vec<SocketAddr>> = learned::load(&context.data_dir, learned::HINTS);
+    let hints = handles.endpoint.hints();
+    let saved: BTreeMap<NodeId, Vec<SocketAddr>> = learned::load(&handles.node.data_dir, learned::HINTS);
     for (node, addresses) in saved {
         hints.add(node, Source::Stored, &addresses);
     }
 
-    let (sender, own) = watch::channel(OwnAddresses::default());
-    let discovery = Discovery::new(context.endpoint.clone(), cluster);
+    let (sender, addresses) = watch::channel(OwnAddresses::default());
+    let discovery = Discovery::new(handles.endpoint.clone(), cluster);
     tokio::join!(
-        detect(&context, sender),
-        record::keep_current(&context, own.clone()),
-        search::run(&context, &discovery, own.clone()),
-        discovery.listen(|| own.borrow().current.control.clone()),
-        learned::keep_saved(&context.data_dir, learned::HINTS, hints.changes(), || hints.all()),
+        detect(&handles, sender),
+        record::keep_current(&handles, addresses.clone()),
+        search::run(&handles, &discovery, addresses.clone()),
+        discovery.listen(|| addresses.borrow().current.control.clone()),
+        learned::keep_saved(&handles.node.data_dir, learned::HINTS, hints.changes(), || hints.all()),
     );
 }
 
-/// Updates `own` and this node's gossip record whenever the machine's addresses or the member record change.
-async fn detect(context: &Context, own: watch::Sender<OwnAddresses>) {
-    let (mut feeds, mut monitor) = (context.feed.subscribe(), AddressMonitor::open());
+/// Updates `sender` and this node's gossip record whenever the machine's addresses or the member record change.
+async fn detect(handles: &Handles, sender: watch::Sender<OwnAddresses>) {
+    let mut feeds = handles.members.feed.subscribe();
+    let mut monitor = AddressMonitor::open();
     if let Err(error) = &monitor {
         warn!(%error, "netlink is not available; polling for address changes");
     }
+
     loop {
         let feed = feeds.borrow_and_update().clone();
         if let Some(feed) = feed {
-            context.endpoint.hints().set_reserved(feed.reserved_ranges());
-            if let Some((member, current)) = feed.member(context.id()).zip(current(context, &feed)) {
-                gossip::publish(context, &current, member.site());
-
-                let new = OwnAddresses { current, recorded: Addresses::of(member) };
-                if new != *own.borrow() {
-                    remember_local(context, &new.current).await;
-                    own.send_replace(new);
-                }
-            }
+            publish(handles, &feed, &sender).await;
         }
+
         let machine_changed = async {
             match &monitor {
                 Ok(monitor) => monitor.changed().await?,
@@ -113,14 +127,29 @@ async fn detect(context: &Context, own: watch::Sender<OwnAddresses>) {
     }
 }
 
+async fn publish(handles: &Handles, feed: &Feed, sender: &watch::Sender<OwnAddresses>) {
+    handles.endpoint.hints().set_reserved(feed.reserved_ranges());
+
+    let Some(member) = feed.member(handles.members.local_id) else { return };
+    let Some(current) = current(&handles.node, feed) else { return };
+    gossip::publish(&handles.gossip, &handles.endpoint, &current, member.site());
+
+    let addresses = OwnAddresses { current, recorded: Addresses::of(member) };
+    if addresses != *sender.borrow() {
+        remember_local(&handles.node, &addresses.current).await;
+        sender.send_replace(addresses);
+    }
+}
+
 /// Records which addresses are on an interface, so that they can be replaced when they disappear.
-async fn remember_local(context: &Context, Addresses { control, api, pods }: &Addresses) {
+async fn remember_local(node: &LocalNode, Addresses { control, api, pods }: &Addresses) {
     let all: BTreeSet<IpAddr> = control.iter().chain(api).chain(pods).map(SocketAddr::ip).collect();
     let (local, external): (Vec<_>, Vec<_>) = all.into_iter().partition(|ip| net_cluster::host::is_local(*ip));
-    if !external.is_empty() && context.config.advertise.is_empty() {
+    if !external.is_empty() && node.config.advertise.is_empty() {
         warn!(?external, "keeping an address that no interface has; if it is wrong, start mesh once with --advertise");
     }
-    let data_dir = context.data_dir.clone();
+
+    let data_dir = node.data_dir.clone();
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || local_history::add(&data_dir, &local)).await {
         warn!(%error, "failed to save this node's addresses; it may not follow their next change");
     }

@@ -6,7 +6,6 @@
 //! periodically where that is cheap.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::kinds::node::NODE;
@@ -16,13 +15,13 @@ use api_json::Value;
 use apiserver::ApiError;
 use futures::future::{BoxFuture, join_all};
 use net_cluster::calls::API_UNREACHABLE;
-use net_cluster::{Caller, Channel, Dial, NodeId, Pace, Protocol, Role};
+use net_cluster::{Caller, Channel, Dial, Endpoint, NodeId, Pace, Protocol, Role};
 use store::{Freshness, Storage};
 use supervisor::Error;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::context::Context;
+use crate::handles::{LocalNode, Members, Store};
 
 /// Pause between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -45,14 +44,14 @@ const REPORT_MAX: usize = 1 << 10;
 
 /// Passes requests to a backend, and wakes [`monitor`] when one fails.
 pub(crate) struct Monitored<B> {
-    pub(crate) context: Arc<Context>,
+    pub(crate) members: Members,
     pub(crate) backend: B,
 }
 
 impl<B> Monitored<B> {
     fn observe<T>(&self, outcome: Result<T, ApiError>) -> Result<T, ApiError> {
         if outcome.as_ref().is_err_and(is_outage) {
-            self.context.liveness.api_access.failed.notify_one();
+            self.members.liveness.api_access.failed.notify_one();
         }
         outcome
     }
@@ -73,44 +72,67 @@ fn is_outage(error: &ApiError) -> bool {
     matches!(error.code(), 500 | 503 | 504)
 }
 
-/// The node's side. After a failed request it probes the API until it works, and reports each failure to every voter.
-pub(crate) async fn monitor(context: Arc<Context>, api: Api) {
-    loop {
-        wait_for_probe(&context).await;
+/// The handles of [`monitor`].
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) client: Api,
+}
 
-        // Dropping a channel withdraws the report.
-        let mut channels: BTreeMap<NodeId, Channel> = BTreeMap::new();
-        let (began, mut logged) = (Instant::now(), false);
-        while let Err(error) = probe(&context, &api).await {
-            if !logged && began.elapsed() >= GRACE {
-                warn!(%error, "this node cannot use the API");
-                logged = true;
-            }
-            let voters: Vec<NodeId> = context.peers.load().voters().map(|voter| voter.id).collect();
-            let others = voters.into_iter().filter(|voter| *voter != context.id());
-            let reports: Vec<_> =
-                others.map(|voter| report(&context, context.id(), voter, channels.remove(&voter))).collect();
-            channels = join_all(reports).await.into_iter().flatten().collect();
-            sleep(PROBE_INTERVAL).await;
-        }
-        drop(channels);
-        if logged {
-            info!("this node can use the API again");
-        }
+/// An open stream of reports, for each voter. Dropping a channel withdraws the report.
+type ReportChannels = BTreeMap<NodeId, Channel>;
+
+/// The node's side. After a failed request it probes the API until it works, and reports each failure to every voter.
+pub(crate) async fn monitor(handles: Handles) {
+    loop {
+        wait_for_probe(&handles.members, &handles.endpoint).await;
+        report_until_api_works(&handles).await;
         sleep(PROBE_INTERVAL).await;
     }
 }
 
+async fn report_until_api_works(handles: &Handles) {
+    let began = Instant::now();
+    let mut channels = ReportChannels::new();
+    let mut has_warned = false;
+
+    while let Err(error) = probe(&handles.node, &handles.client).await {
+        if !has_warned && began.elapsed() >= GRACE {
+            warn!(%error, "this node cannot use the API");
+            has_warned = true;
+        }
+
+        channels = report_to_voters(&handles.members, &handles.endpoint, channels).await;
+        sleep(PROBE_INTERVAL).await;
+    }
+
+    if has_warned {
+        info!("this node can use the API again");
+    }
+}
+
+/// Reports this node to the other voters, and returns the channels that still work.
+async fn report_to_voters(members: &Members, endpoint: &Endpoint, mut channels: ReportChannels) -> ReportChannels {
+    let mut reports = Vec::new();
+    for voter in members.peers.load().voters().filter(|voter| voter.id != members.local_id) {
+        reports.push(report(endpoint, members.local_id, voter.id, channels.remove(&voter.id)));
+    }
+
+    join_all(reports).await.into_iter().flatten().collect()
+}
+
 /// Returns when a request has failed, or when a periodic probe is due. Those never cross a line between sites.
-async fn wait_for_probe(context: &Context) {
+async fn wait_for_probe(members: &Members, endpoint: &Endpoint) {
     loop {
         tokio::select! {
-            () = context.liveness.api_access.failed.notified() => return,
+            () = members.liveness.api_access.failed.notified() => return,
             () = clock::tick(IDLE_PROBE_INTERVAL) => {}
         }
 
-        let peers = context.peers.load();
-        let is_local = peers.voters().all(|voter| context.endpoint.pace(voter.id) == Pace::Local);
+        let peers = members.peers.load();
+        let is_local = peers.voters().all(|voter| endpoint.pace(voter.id) == Pace::Local);
         if is_local && peers.iter().count() <= IDLE_PROBE_MEMBERS_MAX {
             return;
         }
@@ -118,8 +140,8 @@ async fn wait_for_probe(context: &Context) {
 }
 
 /// A linearizable read on the path that the kubelet uses.
-async fn probe(context: &Context, api: &Api) -> Result<(), Error> {
-    match timeout(REQUEST_TIMEOUT, api.get(&NODE, "", &context.name)).await? {
+async fn probe(node: &LocalNode, api: &Api) -> Result<(), Error> {
+    match timeout(REQUEST_TIMEOUT, api.get(&NODE, "", &node.name)).await? {
         Err(error) if is_outage(&error) => Err(error.to_string().into()),
         _ => Ok(()),
     }
@@ -127,7 +149,7 @@ async fn probe(context: &Context, api: &Api) -> Result<(), Error> {
 
 /// Sends one report about `member`, and returns the channel for the next one unless it broke.
 async fn report(
-    context: &Context,
+    endpoint: &Endpoint,
     member: NodeId,
     voter: NodeId,
     channel: Option<Channel>,
@@ -135,7 +157,7 @@ async fn report(
     let send = async {
         let mut channel = match channel {
             Some(channel) => channel,
-            None => context.endpoint.open(voter, Protocol::Rpc, API_UNREACHABLE).await.ok()?,
+            None => endpoint.open(voter, Protocol::Rpc, API_UNREACHABLE).await.ok()?,
         };
         channel.send(&serde_json::to_vec(&member).ok()?).await.ok()?;
         Some((voter, channel))
@@ -144,31 +166,39 @@ async fn report(
 }
 
 /// The voter's side: handles [`API_UNREACHABLE`]. The member stays marked for as long as its reports keep coming.
-pub(crate) async fn serve(context: &Context, caller: Caller, mut channel: Channel) {
-    let Some(member) = next_report(&mut channel).await.filter(|member| may_report(caller, *member)) else { return };
+pub(crate) async fn serve(store: &Store, members: &Members, endpoint: &Endpoint, caller: Caller, mut channel: Channel) {
+    let Some(member) = next_report(&mut channel).await else { return };
+    if !may_report(caller, member) {
+        return;
+    }
+
     let is_first_hand = matches!(caller, Caller::Member(id, _) if id == member);
-    let marked = &context.liveness.api_access.marked;
-    let (mut outage, mut to_leader) = (Outage::default(), None);
+    let marked = &members.liveness.api_access.marked;
+    let mut outage = Outage::default();
+    let mut to_leader = None;
+
     loop {
-        let cluster_works = context.raft.read(Freshness::Linearizable).await.is_ok();
+        let cluster_works = store.raft.read(Freshness::Linearizable).await.is_ok();
         let since = outage.on_report(cluster_works, Instant::now());
         marked.send_if_modified(|marked| match since {
             Some(since) => marked.insert(member, since) != Some(since),
             None => marked.remove(&member).is_some(),
         });
+
         // The leader runs the controllers, and it may be the very voter that the member cannot reach.
-        let leader = context.raft.status().leader.filter(|leader| *leader != context.id());
-        to_leader = match leader.filter(|_| is_first_hand && cluster_works) {
-            Some(leader) => {
+        to_leader = match store.raft.status().leader {
+            Some(leader) if leader != members.local_id && is_first_hand && cluster_works => {
                 let open = to_leader.filter(|(to, _)| *to == leader).map(|(_, channel)| channel);
-                report(context, member, leader, open).await
+                report(endpoint, member, leader, open).await
             }
-            None => None,
+            _ => None,
         };
+
         if next_report(&mut channel).await != Some(member) {
             break;
         }
     }
+
     marked.send_if_modified(|marked| marked.remove(&member).is_some());
 }
 
@@ -192,8 +222,13 @@ impl Outage {
     /// Returns when the member was marked, or `None` if it is not marked. Time without a quorum does not count, because
     /// requests then fail on every node.
     fn on_report(&mut self, cluster_works: bool, now: Instant) -> Option<Instant> {
-        self.began = cluster_works.then(|| self.began.unwrap_or(now));
-        self.began.map(|began| began + GRACE).filter(|due| *due <= now)
+        if !cluster_works {
+            self.began = None;
+            return None;
+        }
+
+        let marked_at = *self.began.get_or_insert(now) + GRACE;
+        (marked_at <= now).then_some(marked_at)
     }
 }
 

@@ -13,13 +13,16 @@ use std::time::Duration;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use membership::{NodeId, Role};
+use net_cluster::Endpoint;
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
 
 use self::verdict::{Reading, Verdict};
 use super::ping::ping;
 use crate::config::Config;
-use crate::context::Context;
+use crate::handles::problems::Problems;
+use crate::handles::{LocalNode, Members};
 
 /// How often the clock is checked for a step.
 const STEP_PERIOD: Duration = Duration::from_secs(2);
@@ -31,6 +34,17 @@ const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How many members besides the voters are asked to break a tie.
 const TIEBREAKERS: usize = 2;
+
+/// The handles of the actor that watches the clock.
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) problems: Arc<Problems>,
+    /// How far this node's clock is behind a majority of the voters. Zero unless they outvote it.
+    pub(crate) clock_correction_sender: watch::Sender<SignedDuration>,
+}
 
 /// Takes the time at which this node last ran from its files. Call this before anything writes to them.
 pub(crate) fn resume(config: &Config) {
@@ -44,107 +58,109 @@ pub(crate) fn resume(config: &Config) {
 }
 
 /// Watches the clock until the future is dropped.
-pub(crate) async fn run(context: Arc<Context>) {
-    tokio::join!(detect_steps(), compare(&context));
+pub(crate) async fn run(handles: Handles) {
+    tokio::join!(detect_steps(), compare(&handles));
 }
 
 async fn detect_steps() {
-    let mut known = SignedDuration::ZERO;
+    let mut last_shift = SignedDuration::ZERO;
     loop {
         // Reading the timeline is what notifies the receivers of `clock::steps`.
         let shift = clock::timeline().shift();
-        if shift != known {
-            warn!(seconds = (shift - known).as_secs(), "the system clock has jumped");
-            known = shift;
+        if shift != last_shift {
+            warn!(seconds = (shift - last_shift).as_secs(), "the system clock has jumped");
+            last_shift = shift;
         }
 
         clock::tick(STEP_PERIOD).await;
     }
 }
 
-async fn compare(context: &Context) {
+async fn compare(handles: &Handles) {
+    let members = &handles.members;
     let mut steps = clock::steps();
     let mut was_differing = false;
 
     loop {
-        let asked = witnesses(context);
-        let mut readings = read(context, asked.iter().copied()).await;
-        let is_complete = readings.len() == asked.len();
+        let queried = witnesses(members);
+        let mut readings = read(handles, queried.iter().copied()).await;
+        let is_complete = readings.len() == queried.len();
         if readings.iter().any(Reading::differs) {
-            readings.extend(read(context, tiebreakers(context).difference(&asked).copied()).await);
+            readings.extend(read(handles, tiebreakers(members).difference(&queried).copied()).await);
         }
 
+        // Readings from before a step of this node's clock are out of date.
         let timeline = clock::timeline();
         if steps.borrow_and_update().has_changed() {
             continue;
         }
 
-        let voters: Vec<NodeId> = context.peers.load().voters().map(|peer| peer.id).collect();
-        let verdict = Verdict::of(timeline.now(), timeline.last_step(), voters.contains(&context.id()), &readings);
-        *context.clock_correction.lock() = verdict::correction(timeline.now(), voters.len(), &readings);
+        let voters: Vec<NodeId> = members.peers.load().voters().map(|peer| peer.id).collect();
+        let verdict = Verdict::of(timeline.now(), timeline.last_step(), voters.contains(&members.local_id), &readings);
+        handles.clock_correction_sender.send_replace(verdict::correction(timeline.now(), voters.len(), &readings));
 
         // The other node gets one round to find that its own clock is the wrong one.
         let is_differing = matches!(verdict, Verdict::Differs { .. });
         let reported = if is_differing && !was_differing { &Verdict::Agreed } else { &verdict };
         was_differing = is_differing;
         clock::set_in_doubt(reported.is_in_doubt());
-        context.problems.set("clock", reported.problem(&context.name));
+        handles.problems.set("clock", reported.problem(&handles.node.name));
 
-        let needs_recheck = !is_complete || verdict != Verdict::Agreed && verdict != Verdict::Unset;
+        let needs_recheck = !is_complete || !matches!(verdict, Verdict::Agreed | Verdict::Unset);
         tokio::select! {
             _ = steps.changed() => {}
-            () = wait_for_new_witness(context, asked) => {}
+            () = wait_for_new_witness(members, queried) => {}
             () = sleep(RECHECK_PERIOD), if needs_recheck => {}
         }
     }
 }
 
-async fn wait_for_new_witness(context: &Context, mut known: BTreeSet<NodeId>) {
-    let mut live = context.liveness.live();
-    let mut members = context.peers.changes();
+async fn wait_for_new_witness(members: &Members, mut previous: BTreeSet<NodeId>) {
+    let mut live = members.liveness.live();
+    let mut peer_changes = members.peers.changes();
 
     loop {
-        let current = witnesses(context);
-        if !current.is_subset(&known) {
+        let current = witnesses(members);
+        if !current.is_subset(&previous) {
             return;
         }
-        known = current;
+        previous = current;
 
         tokio::select! {
             _ = live.changed() => {}
-            _ = members.changed() => {}
+            _ = peer_changes.changed() => {}
         }
-        sleep(context.scan_pause()).await;
+        sleep(members.scan_pause()).await;
     }
 }
 
 /// Returns the other reachable voters, or other members if there are none.
-fn witnesses(context: &Context) -> BTreeSet<NodeId> {
-    let peers = context.peers.load();
-    let voters: BTreeSet<_> = peers.voters().map(|peer| peer.id).filter(|id| can_ask(context, *id)).collect();
+fn witnesses(members: &Members) -> BTreeSet<NodeId> {
+    let peers = members.peers.load();
+    let voters: BTreeSet<_> = peers.voters().map(|peer| peer.id).filter(|id| is_reachable_peer(members, *id)).collect();
 
-    if voters.is_empty() { tiebreakers(context) } else { voters }
+    if voters.is_empty() { tiebreakers(members) } else { voters }
 }
 
-fn tiebreakers(context: &Context) -> BTreeSet<NodeId> {
-    let peers = context.peers.load();
-    let others = peers.iter().filter(|peer| peer.role != Role::Voter && can_ask(context, peer.id));
+fn tiebreakers(members: &Members) -> BTreeSet<NodeId> {
+    let peers = members.peers.load();
+    let others = peers.iter().filter(|peer| peer.role != Role::Voter && is_reachable_peer(members, peer.id));
     others.map(|peer| peer.id).take(TIEBREAKERS).collect()
 }
 
-fn can_ask(context: &Context, id: NodeId) -> bool {
-    id != context.id() && context.liveness.unreachable_for(id).is_none()
+fn is_reachable_peer(members: &Members, id: NodeId) -> bool {
+    id != members.local_id && members.liveness.unreachable_for(id).is_none()
 }
 
 /// Returns the readings of the members that respond.
-async fn read(context: &Context, members: impl Iterator<Item = NodeId>) -> Vec<Reading> {
-    let readings = join_all(members.map(|id| read_member(context, id))).await;
+async fn read(handles: &Handles, members: impl Iterator<Item = NodeId>) -> Vec<Reading> {
+    let readings = join_all(members.map(|id| read_member(handles, id))).await;
     readings.into_iter().flatten().collect()
 }
 
-async fn read_member(context: &Context, id: NodeId) -> Option<Reading> {
-    let peer = context.peers.load().get(id)?.clone();
-    let response = ping(context, id, PING_TIMEOUT).await.ok()?;
+async fn read_member(handles: &Handles, id: NodeId) -> Option<Reading> {
+    let peer = handles.members.peers.load().get(id)?.clone();
+    let response = ping(&handles.endpoint, id, PING_TIMEOUT).await.ok()?;
 
     Some(Reading {
         name: peer.name.clone(),

@@ -9,9 +9,9 @@
 use api::kinds::node::NODE;
 use api::kinds::pod::POD;
 use api::kinds::read::items;
-use api::meta;
 use api_client::Api;
-use api_json::{Value, json};
+use api_json::json;
+use api_views::Pod;
 use apiserver::ApiError;
 use apiserver::client::PatchType;
 use filter::{Verdict, classify};
@@ -64,8 +64,11 @@ pub struct Pass {
 pub async fn pass(api: &Api, node: &str, options: Options) -> Result<Pass, DrainError> {
     let (mut report, to_evict) = prepare(api, node, options).await?;
     report.left = to_evict.iter().map(name).collect();
-    let evictions = to_evict.into_iter().filter(|pod| !meta::is_being_deleted(pod)).map(|pod| evict(api.clone(), pod));
+
+    let running = to_evict.into_iter().filter(|pod| !api::meta::is_being_deleted(pod.as_value()));
+    let evictions = running.map(|pod| evict(api.clone(), pod));
     let results: Vec<_> = stream::iter(evictions).buffer_unordered(CONCURRENCY).collect().await;
+
     for result in results {
         match result? {
             (pod, EvictionOutcome::Evicted) => report.evicted.push(pod),
@@ -77,24 +80,27 @@ pub async fn pass(api: &Api, node: &str, options: Options) -> Result<Pass, Drain
 }
 
 /// Checks all pods and cordons the node. Returns the pods that are skipped, and those to evict.
-pub(crate) async fn prepare(api: &Api, node: &str, options: Options) -> Result<(Pass, Vec<Value>), DrainError> {
+pub(crate) async fn prepare(api: &Api, node: &str, options: Options) -> Result<(Pass, Vec<Pod>), DrainError> {
     let pods = pods(api, node).await?;
     let mut report = Pass::default();
     let mut to_evict = Vec::new();
     let mut refused: Vec<(Reason, Vec<String>)> = Vec::new();
+
     for pod in pods {
         match classify(&pod, options) {
             Verdict::Evict => to_evict.push(pod),
             Verdict::Skip(why) => report.skipped.push((name(&pod), why.to_owned())),
-            Verdict::Reject(reason) => match refused.iter_mut().find(|(known, _)| *known == reason) {
+            Verdict::Reject(reason) => match refused.iter_mut().find(|(listed, _)| *listed == reason) {
                 Some((_, names)) => names.push(name(&pod)),
                 None => refused.push((reason, vec![name(&pod)])),
             },
         }
     }
+
     if !refused.is_empty() {
         return Err(DrainError::Refused(refused));
     }
+
     cordon(api, node).await?;
     Ok((report, to_evict))
 }
@@ -106,12 +112,13 @@ enum EvictionOutcome {
     Gone,
 }
 
-async fn pods(api: &Api, node: &str) -> Result<Vec<Value>, DrainError> {
+async fn pods(api: &Api, node: &str) -> Result<Vec<Pod>, DrainError> {
     let selector = format!("spec.nodeName={node}");
     let listed = api.list(&POD, "", &[("fieldSelector", &selector)]).await;
     let listed =
         listed.map_err(|source| DrainError::Api { what: format!("failed to list the pods of {node}"), source })?;
-    Ok(items(&listed, "/items").to_vec())
+
+    Ok(Pod::of_slice(items(&listed, "/items")).to_vec())
 }
 
 /// Marks the node unschedulable. A missing Node object is not an error.
@@ -125,18 +132,18 @@ async fn cordon(api: &Api, node: &str) -> Result<(), DrainError> {
     }
 }
 
-async fn evict(api: Api, pod: Value) -> Result<(String, EvictionOutcome), DrainError> {
+async fn evict(api: Api, pod: Pod) -> Result<(String, EvictionOutcome), DrainError> {
+    let metadata = pod.metadata();
     let eviction = json!({
         "apiVersion": "policy/v1",
         "kind": "Eviction",
-        "metadata": { "name": meta::name(&pod), "namespace": meta::namespace(&pod) },
+        "metadata": { "name": metadata.name(), "namespace": metadata.namespace() },
         // Do not evict a different pod of the same name.
-        "deleteOptions": { "preconditions": { "uid": meta::uid(&pod) } },
+        "deleteOptions": { "preconditions": { "uid": metadata.uid() } },
     });
-    let outcome = match api
-        .create_subresource(&POD, meta::namespace(&pod), meta::name(&pod), "eviction", &eviction)
-        .await
-    {
+
+    let response = api.create_subresource(&POD, metadata.namespace(), metadata.name(), "eviction", &eviction).await;
+    let outcome = match response {
         Ok(_) => EvictionOutcome::Evicted,
         Err(error) => match error.code() {
             404 => EvictionOutcome::Gone,
@@ -148,8 +155,8 @@ async fn evict(api: Api, pod: Value) -> Result<(String, EvictionOutcome), DrainE
     Ok((name(&pod), outcome))
 }
 
-fn name(pod: &Value) -> String {
-    format!("{}/{}", meta::namespace(pod), meta::name(pod))
+fn name(pod: &Pod) -> String {
+    format!("{}/{}", pod.metadata().namespace(), pod.metadata().name())
 }
 
 fn format_rejections(refused: &[(Reason, Vec<String>)]) -> String {

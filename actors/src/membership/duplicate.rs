@@ -12,8 +12,8 @@ use net_cluster::duplicate::{Duplicate, Search};
 use net_cluster::router::Topology;
 use tracing::error;
 
-use crate::context::Context;
 use crate::data_dir::{DUPLICATE, DataDir, DataDirError, MEMBERSHIP, Membership};
+use crate::handles::{LocalNode, Members, Reader};
 
 /// The most that a search delays a restart, or the recording of a new address.
 const SHORT_SEARCH: Duration = Duration::from_millis(500);
@@ -61,21 +61,26 @@ pub(crate) fn reject(data_dir: &DataDir, name: &str, duplicate: &Duplicate) -> D
 pub(crate) async fn find_at_start(
     endpoint: &Endpoint,
     listen: SocketAddr,
-    known: &Membership,
+    membership: &Membership,
     topology: &Topology,
 ) -> Option<Duplicate> {
-    let recorded = &known.members.iter().find(|member| member.id == endpoint.id())?.addresses;
+    let recorded = &membership.members.iter().find(|member| member.id == endpoint.id())?.addresses;
     let time_limit = start_time_limit(listen, recorded, net_cluster::host::is_local);
     endpoint.find_duplicate(Search { recorded, topology, is_announced: false, time_limit }).await
 }
 
 /// Searches for a duplicate before this node replaces the `recorded` control addresses.
-pub(crate) async fn find_before_move(context: &Context, recorded: &[SocketAddr]) -> Option<Duplicate> {
-    let feed = context.feed.borrow().clone()?;
-    let topology = context.joined_network.control(&feed, context.id(), &context.config.relay);
+pub(crate) async fn find_before_move(
+    node: &LocalNode,
+    members: &Members,
+    endpoint: &Endpoint,
+    recorded: &[SocketAddr],
+) -> Option<Duplicate> {
+    let feed = members.feed.get()?;
+    let topology = node.joined_network.control(&feed, members.local_id, &node.config.relay);
 
     let search = Search { recorded, topology: &topology, is_announced: true, time_limit: SHORT_SEARCH };
-    context.endpoint.find_duplicate(search).await
+    endpoint.find_duplicate(search).await
 }
 
 fn start_time_limit(listen: SocketAddr, recorded: &[SocketAddr], is_local: impl Fn(IpAddr) -> bool) -> Duration {
@@ -88,13 +93,13 @@ fn start_time_limit(listen: SocketAddr, recorded: &[SocketAddr], is_local: impl 
 }
 
 /// Returns once this running node has given way to another machine with its identity.
-pub async fn wait_for_rejection(context: &Context) -> DuplicateError {
-    let mut found = context.duplicate.subscribe();
-    let duplicate = found.wait_for(Option::is_some).await.ok().and_then(|duplicate| duplicate.clone());
-    // The context keeps the sender alive.
+pub async fn wait_for_rejection(node: &LocalNode, duplicate: &Reader<Option<Duplicate>>) -> DuplicateError {
+    let mut changes = duplicate.subscribe();
+    let duplicate = changes.wait_for(Option::is_some).await.ok().and_then(|duplicate| duplicate.clone());
+    // The reader keeps the channel open.
     let Some(duplicate) = duplicate else { return std::future::pending().await };
 
-    reject(&context.data_dir, &context.name, &duplicate)
+    reject(&node.data_dir, &node.name, &duplicate)
 }
 
 #[cfg(test)]

@@ -8,21 +8,20 @@ mod legacy;
 pub(crate) mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use membership::Role;
 use net_cluster::liveness::SMALL_CLUSTER_MAX;
-use net_cluster::{Dial, NodeId, Peers, Protocol, calls};
+use net_cluster::{Dial, Endpoint, NodeId, Peers, calls};
 use reports::Subscriptions;
 use supervisor::Error;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::context::Context;
-use crate::membership::ping;
+use crate::handles::Members;
+use crate::membership::{ping, requests};
 
 /// A response to a probe, or on a voter any contact, shows for this long that a member is alive.
 const FRESH: Duration = Duration::from_secs(2);
@@ -107,11 +106,12 @@ struct ProbeResult {
 }
 
 /// Updates the node's `Liveness` until it is dropped.
-pub(crate) async fn follow(context: Arc<Context>) {
-    let mut responsive = context.endpoint.liveness().responsive();
-    let mut members = context.peers.changes();
+pub(crate) async fn follow(members: Members, endpoint: Endpoint) {
+    let mut responsive = endpoint.liveness().responsive();
+    let mut peer_changes = members.peers.changes();
     let mut detector = FailureDetector {
-        context,
+        members,
+        endpoint,
         suspects: BTreeMap::new(),
         probes: JoinSet::new(),
         subscriptions: Subscriptions::default(),
@@ -124,13 +124,13 @@ pub(crate) async fn follow(context: Arc<Context>) {
         let is_settled = detector.scan(&current, Instant::now());
 
         // A scan covers all members, and hundreds may join or respond at once.
-        sleep(detector.context.scan_pause()).await;
+        sleep(detector.members.scan_pause()).await;
 
         // The detector keeps all senders alive.
         tokio::select! {
             Some(Ok(result)) = detector.probes.join_next() => detector.on_probe_result(&result),
             _ = responsive.changed() => {}
-            _ = members.changed() => {}
+            _ = peer_changes.changed() => {}
             _ = reports.changed() => {}
             () = clock::tick(PERIOD), if !is_settled => {}
         }
@@ -141,7 +141,8 @@ pub(crate) async fn follow(context: Arc<Context>) {
 }
 
 struct FailureDetector {
-    context: Arc<Context>,
+    members: Members,
+    endpoint: Endpoint,
     suspects: BTreeMap<NodeId, Suspect>,
     probes: JoinSet<ProbeResult>,
     subscriptions: Subscriptions,
@@ -152,30 +153,29 @@ struct FailureDetector {
 impl FailureDetector {
     /// Starts the probes that are due and publishes the live members. Returns whether the next scan can wait for a change.
     fn scan(&mut self, responsive: &BTreeSet<NodeId>, now: Instant) -> bool {
-        let peers = self.context.peers.load();
-        let own = self.context.id();
-        let votes = is_voter(&peers, own);
-        let before = self.context.liveness.live().borrow().clone();
+        let peers = self.members.peers.load();
+        let local_id = self.members.local_id;
+        let votes = is_voter(&peers, local_id);
+        let live_before = self.members.liveness.live().borrow().clone();
 
         let reports = self.subscriptions.reports.borrow().clone();
         let lacks_report = !votes && reports.is_empty();
-        self.unreported_since = lacks_report.then(|| self.unreported_since.unwrap_or(now));
-        let awaits_report = self.unreported_since.is_some_and(|since| now < since + REPORT_GRACE);
-        let watches_all = votes || lacks_report && !awaits_report && !is_large(&peers);
+        let awaits_report = self.awaits_report(lacks_report, now);
+        let watches_all = votes || (lacks_report && !awaits_report && !is_large(&peers));
 
         let mut earlier = std::mem::take(&mut self.suspects);
-        let mut live = BTreeSet::from([own]);
-        for id in peers.ids().filter(|id| *id != own) {
+        let mut live = BTreeSet::from([local_id]);
+        for id in peers.ids().filter(|id| *id != local_id) {
             let is_watched = watches_all || is_voter(&peers, id);
             let is_live = if is_watched && responsive.contains(&id) {
                 true
             } else if is_watched {
                 // A non-voter stops sending its clients to a late voter without waiting for the probe.
-                let stays_live = before.contains(&id) && (votes || !is_voter(&peers, id));
+                let stays_live = live_before.contains(&id) && (votes || !is_voter(&peers, id));
                 let suspect = earlier.remove(&id).unwrap_or_else(|| Suspect::new(stays_live, now));
                 self.check(&peers, id, suspect, now)
             } else if awaits_report {
-                before.contains(&id)
+                live_before.contains(&id)
             } else {
                 reports.values().any(|unreachable| !unreachable.contains(&id))
             };
@@ -185,27 +185,39 @@ impl FailureDetector {
         }
 
         let reporters = peers.voters().map(|voter| voter.id).filter(|voter| !votes && live.contains(voter));
-        self.subscriptions.set(&self.context, &reporters.collect());
+        self.subscriptions.set(&self.members, &self.endpoint, &reporters.collect());
 
         // An outage is dated from the start of the probe that confirmed it.
-        let probed_at = before.difference(&live).filter_map(|id| self.suspects.get(id)?.probed_at).max();
-        self.context.liveness.set_live(live, probed_at.unwrap_or(now));
+        let probed_at = live_before.difference(&live).filter_map(|id| self.suspects.get(id)?.probed_at).max();
+        self.members.liveness.set_live(live, probed_at.unwrap_or(now));
 
         self.suspects.is_empty() && !awaits_report
+    }
+
+    /// Tracks how long no voter has reported, and returns whether that is still within [`REPORT_GRACE`].
+    fn awaits_report(&mut self, lacks_report: bool, now: Instant) -> bool {
+        if !lacks_report {
+            self.unreported_since = None;
+            return false;
+        }
+
+        now < *self.unreported_since.get_or_insert(now) + REPORT_GRACE
     }
 
     /// Probes a suspect if that is due, and returns whether it counts as alive. A probe also opens the connection that
     /// heartbeats need.
     fn check(&mut self, peers: &Peers, member: NodeId, mut suspect: Suspect, now: Instant) -> bool {
-        let votes = is_voter(peers, self.context.id());
-        let last_contact = self.context.endpoint.liveness().last_contact(member);
+        let votes = is_voter(peers, self.members.local_id);
+        let last_contact = self.endpoint.liveness().last_contact(member);
         let is_fresh = votes && suspect.is_live && last_contact.is_some_and(|at| now < at + FRESH);
         let retry_pause = self.retry_pause(peers, member, now - suspect.since);
 
         if !is_fresh && self.probes.len() < MAX_PROBES && suspect.start_probe(retry_pause, now) {
-            let context = self.context.clone();
+            let members = self.members.clone();
+            let endpoint = self.endpoint.clone();
             self.probes.spawn(async move {
-                let responded = if votes { probe(&context, member).await } else { responds(&context, member).await };
+                let responded =
+                    if votes { probe(&members, &endpoint, member).await } else { responds(&endpoint, member).await };
                 ProbeResult { member, started: now, responded }
             });
         }
@@ -214,7 +226,7 @@ impl FailureDetector {
     }
 
     fn retry_pause(&self, peers: &Peers, member: NodeId, outage: Duration) -> Duration {
-        let pause = self.context.endpoint.pace(member).retry_pause(outage);
+        let pause = self.endpoint.pace(member).retry_pause(outage);
         if is_large(peers) && !is_voter(peers, member) {
             return pause.max(LARGE_CLUSTER_INTERVAL);
         }
@@ -224,19 +236,20 @@ impl FailureDetector {
 
     fn on_probe_result(&mut self, result: &ProbeResult) {
         if let Some(suspect) = self.suspects.get_mut(&result.member) {
-            suspect.finish_probe(result, self.context.endpoint.liveness().last_contact(result.member));
+            suspect.finish_probe(result, self.endpoint.liveness().last_contact(result.member));
         }
     }
 }
 
 /// Returns whether a member responds to this node or to another voter.
-async fn probe(context: &Context, id: NodeId) -> bool {
-    let own = responds(context, id);
-    let peers = context.peers.load();
-    let voters = peers.voters().filter(|peer| ![id, context.id()].contains(&peer.id));
-    let others = async {
+async fn probe(members: &Members, endpoint: &Endpoint, id: NodeId) -> bool {
+    let peers = members.peers.load();
+    let voters = peers.voters().filter(|peer| peer.id != id && peer.id != members.local_id);
+
+    let direct = responds(endpoint, id);
+    let indirect = async {
         sleep(INDIRECT_PROBE_DELAY).await;
-        let mut probes: FuturesUnordered<_> = voters.map(|voter| probe_via_voter(context, voter.id, id)).collect();
+        let mut probes: FuturesUnordered<_> = voters.map(|voter| probe_via_voter(endpoint, voter.id, id)).collect();
         while let Some(response) = probes.next().await {
             if matches!(response, Ok(true)) {
                 return true;
@@ -244,33 +257,28 @@ async fn probe(context: &Context, id: NodeId) -> bool {
         }
         false
     };
-    tokio::pin!(own, others);
+
+    tokio::pin!(direct, indirect);
     tokio::select! {
-        responds = &mut own => responds || others.await,
-        responds = &mut others => responds || own.await,
+        responds = &mut direct => responds || indirect.await,
+        responds = &mut indirect => responds || direct.await,
     }
 }
 
-async fn probe_via_voter(context: &Context, voter: NodeId, about: NodeId) -> Result<bool, Error> {
-    let exchange = async {
-        let mut channel = context.endpoint.open(voter, Protocol::Rpc, calls::INDIRECT_PROBE).await?;
-        channel.send(&serde_json::to_vec(&about)?).await?;
-        channel.finish().await?;
-        let response = channel.receive().await?.ok_or("the voter sent no response")?;
-        Ok(serde_json::from_slice(&response)?)
-    };
-    timeout(PROBE_TIMEOUT * 2, exchange).await?
+async fn probe_via_voter(endpoint: &Endpoint, voter: NodeId, about: NodeId) -> Result<bool, Error> {
+    let request = serde_json::to_vec(&about)?;
+    timeout(PROBE_TIMEOUT * 2, requests::call(endpoint, voter, calls::INDIRECT_PROBE, &request)).await?
 }
 
 /// Returns whether a member responds to this node. Also handles [`net_cluster::calls::INDIRECT_PROBE`].
-pub(crate) async fn responds(context: &Context, member: NodeId) -> bool {
-    ping::ping(context, member, PROBE_TIMEOUT).await.is_ok()
+pub(crate) async fn responds(endpoint: &Endpoint, member: NodeId) -> bool {
+    ping::ping(endpoint, member, PROBE_TIMEOUT).await.is_ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::context::liveness::Liveness;
+    use crate::handles::liveness::Liveness;
 
     #[test]
     fn member_is_unreachable_since_last_contact() {

@@ -3,7 +3,6 @@
 //! One task watches the store for all of them. A watch per member would replay every write since that member's last
 //! request.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -14,8 +13,8 @@ use supervisor::Error;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::context::Context;
-use crate::context::feed::{affects_feed, feed_scopes};
+use crate::handles::feed::{affects_feed, feed_scopes};
+use crate::handles::{Members, Store};
 
 /// How long a request waits for a change.
 pub(crate) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,34 +39,46 @@ const BATCH_DELAY_MAX: Duration = Duration::from_secs(4);
 const REWATCH_PAUSE: Duration = Duration::from_millis(200);
 
 /// Lets requests wait for a change of the membership feed.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct MembershipFeed {
+    store: Store,
+    members: Members,
     /// Revision of the last change that affects the membership feed.
     changed: watch::Sender<Revision>,
 }
 
 impl MembershipFeed {
+    pub(crate) fn new(store: Store, members: Members) -> Self {
+        Self { store, members, changed: watch::Sender::default() }
+    }
+
     /// Watches this node's state whenever there is a leader.
-    pub(crate) async fn follow(self, context: Arc<Context>) {
-        let mut leadership = context.raft.leadership();
+    pub(crate) async fn follow(self) {
+        let mut leadership = self.store.raft.leadership();
         loop {
             // Treat anything that may have been missed as a change, even while there is no leader.
-            context.view().await.iter().for_each(|view| self.mark_changed(view.revision()));
-            if leadership.wait_for(|now| now.leader.is_some()).await.is_err() {
+            if let Ok(view) = self.store.view().await {
+                self.mark_changed(view.revision());
+            }
+
+            if leadership.wait_for(|leadership| leadership.leader.is_some()).await.is_err() {
                 return;
             }
-            let _ = self.watch(&context).await;
+            let _ = self.watch().await;
             sleep(REWATCH_PAUSE).await;
         }
     }
 
-    async fn watch(&self, context: &Context) -> Result<(), Error> {
-        let now = context.view().await?.revision();
-        let watches = feed_scopes().into_iter().map(|scope| context.raft.watch(scope, now));
+    async fn watch(&self) -> Result<(), Error> {
+        let revision = self.store.view().await?.revision();
+        let watches = feed_scopes().into_iter().map(|scope| self.store.raft.watch(scope, revision));
         let mut batches = select_all(watches.collect::<Result<Vec<_>, _>>()?);
-        self.mark_changed(now);
+        self.mark_changed(revision);
+
         while let Some(batch) = batches.next().await {
-            batch?.iter().filter(|event| affects_feed(event)).for_each(|event| self.mark_changed(event.revision));
+            for event in batch?.iter().filter(|event| affects_feed(event)) {
+                self.mark_changed(event.revision);
+            }
         }
         Ok(())
     }
@@ -77,40 +88,36 @@ impl MembershipFeed {
     }
 
     /// Returns a view once the feed has changed after revision `seen`, or after the long-poll timeout.
-    pub(crate) async fn wait_for_change(
-        &self,
-        context: &Context,
-        caller: NodeId,
-        seen: Revision,
-    ) -> Result<View, Error> {
+    pub(crate) async fn wait_for_change(&self, caller: NodeId, seen: Revision) -> Result<View, Error> {
         // A node without a feed cannot start, so respond immediately.
         if seen == Revision(0) {
-            return context.view().await;
+            return self.store.view().await;
         }
 
         let waits_long =
-            context.feed.borrow().as_ref().is_some_and(|feed| feed.supports(caller, features::LONG_FEED_POLL));
+            self.members.feed.borrow().as_ref().is_some_and(|feed| feed.supports(caller, features::LONG_FEED_POLL));
         let limit = if waits_long { LONG_POLL_TIMEOUT } else { LEGACY_POLL_TIMEOUT };
 
         let mut changes = self.changed.subscribe();
         let changed = async { changes.wait_for(|changed| *changed > seen).await.map(|changed| *changed) };
         if let Ok(changed) = timeout(limit, changed).await {
             // Watches are notified before views are updated.
-            context.raft.read(Freshness::AtLeast(changed?)).await?;
-            wait_for_batch(context, seen).await?;
+            self.store.raft.read(Freshness::AtLeast(changed?)).await?;
+            self.wait_for_batch(seen).await?;
         }
-        context.view().await
+        self.store.view().await
     }
-}
 
-/// Waits to batch changes, so that hundreds of joins do not each cause an update.
-async fn wait_for_batch(context: &Context, seen: Revision) -> Result<(), Error> {
-    let [first, burst_delay] = batch_delays(context.peers.load().count());
-    sleep(first).await;
-    if member::count_changed(&context.view().await?, seen) > BURST_THRESHOLD {
-        sleep(burst_delay).await;
+    /// Waits to batch changes, so that hundreds of joins do not each cause an update.
+    async fn wait_for_batch(&self, seen: Revision) -> Result<(), Error> {
+        let [first, burst_delay] = batch_delays(self.members.peers.load().count());
+        sleep(first).await;
+
+        if member::count_changed(&self.store.view().await?, seen) > BURST_THRESHOLD {
+            sleep(burst_delay).await;
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// Returns the batching delay for a cluster of this size, and the extra delay during a burst.

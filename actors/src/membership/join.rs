@@ -1,28 +1,29 @@
 //! Handles join requests. On a voter, [`membership::admit`] makes the decision, and this module commits it. Other
 //! members forward them.
 
+mod admitter;
 mod arrival;
 mod audit;
 mod ranges;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver::saved_nodes::{self, SavedNode};
 use futures::future::BoxFuture;
-use membership::reachability::Reachability;
-use membership::{AdmissionError, Candidate, Member, NodeId, Role, VoterPreference, features, member};
+use membership::{Member, NodeId, Role, member};
 use net_cluster::admit::{self, Arrival, Decision};
 use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse, WIRE};
-use net_cluster::{Peer, Removed};
-use store::{Freshness, Outcome, Storage, View};
-use tokio::sync::Mutex;
+use net_cluster::{Endpoint, Peer, Removed};
+use store::View;
+use supervisor::Mailbox;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::context::feed::{Feed, dns_addresses};
-use crate::context::{Context, request_id, unix_now};
+use self::admitter::{Admit, Attempt};
+pub(crate) use self::admitter::{Admitter, DEADLINE};
+use crate::audit::Auditor;
+use crate::handles::feed::Feed;
+use crate::handles::{ClusterKey, Members, Store};
 use crate::pki::secrets::Secrets;
 
 /// Attempts before giving up when other voters' admissions keep winning the race.
@@ -36,11 +37,13 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(8);
 const BUSY: JoinRejection = JoinRejection::Busy { retry_after_ms: 500 };
 
 /// Admits nodes on behalf of the cluster.
-pub struct Admission {
-    /// The node's shared state.
-    pub context: Arc<Context>,
-    /// Serializes admissions from decision to commit, because all but one of several concurrent ones would conflict.
-    pub lock: Mutex<()>,
+pub(crate) struct Admission {
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) cluster_key: ClusterKey,
+    pub(crate) auditor: Auditor,
+    pub(crate) admitter: Mailbox<Admitter>,
 }
 
 impl net_cluster::Admission for Admission {
@@ -49,8 +52,9 @@ impl net_cluster::Admission for Admission {
             let may_forward = entry.is_none() && arrival.details.is_some();
             match self.secrets().await {
                 Ok(secrets) => {
-                    let decision = self.decide(&secrets, &request, &arrival, entry.unwrap_or(self.context.id())).await;
-                    crate::audit::record(&self.context, audit::action(&request, &arrival, &decision)).await;
+                    let decision =
+                        self.decide(&secrets, &request, &arrival, entry.unwrap_or(self.members.local_id)).await;
+                    self.auditor.record(audit::action(&request, &arrival, &decision)).await;
                     decision
                 }
                 Err(rejection) if may_forward => self.forward(request, &arrival).await.unwrap_or(Err(rejection)),
@@ -63,8 +67,8 @@ impl net_cluster::Admission for Admission {
 impl Admission {
     /// Carries a request to a voter, which the joining node may be unable to dial.
     async fn forward(&self, request: JoinRequest, arrival: &Arrival) -> Option<Decision> {
-        for voter in self.context.nearest_voters() {
-            if let Some(decision) = admit::forward(&self.context.endpoint, voter, request.clone(), arrival).await {
+        for voter in self.members.nearest_voters(&self.endpoint) {
+            if let Some(decision) = admit::forward(&self.endpoint, voter, request.clone(), arrival).await {
                 return Some(decision);
             }
         }
@@ -73,56 +77,22 @@ impl Admission {
 
     /// Decides about a request that arrived at the member `entry`.
     async fn decide(&self, secrets: &Secrets, request: &JoinRequest, arrival: &Arrival, entry: NodeId) -> Decision {
-        let mut unreachable = None;
-        for _ in 0..MAX_ATTEMPTS {
-            let guard = self.lock.lock().await;
-            let view = self.context.raft.read(Freshness::Linearizable).await.map_err(|_| BUSY)?;
-            let cluster = member::cluster(&view).ok_or(BUSY)?;
-            if let Some(theirs) = request.cluster.clone().filter(|theirs| *theirs != cluster.id) {
-                return Err(JoinRejection::OtherCluster { ours: cluster.id, theirs });
-            }
-            let lacking = features::lacking(&view, features::RELAYS);
-            let reachability = match arrival::barrier(request, arrival) {
-                Some(barrier) if !lacking.is_empty() => {
-                    warn!(
-                        node = request.name,
-                        ?lacking,
-                        "a node joins from behind {barrier}, but cannot use relays until these members are upgraded"
-                    );
-                    Reachability::default()
-                }
-                barrier => Reachability { barrier, ..Reachability::default() },
-            };
-            let candidate = candidate(request, arrival, reachability);
-            let admission = membership::admit(&view, &candidate, unix_now(), request_id());
-            match admission.map_err(|refused| to_rejection(&refused, request))? {
-                membership::Admission::AlreadyMember(member) => {
-                    drop(guard);
-                    return self.response(secrets, request, &member, true).await;
-                }
-                membership::Admission::Admit { retired: Some(old), .. } if unreachable != Some(old) => {
-                    drop(guard);
-                    if self.is_alive(old).await {
-                        return Err(alive(&candidate.name));
-                    }
-                    unreachable = Some(old);
-                }
-                membership::Admission::Admit { member, mut command, .. } => {
-                    check_saved_labels(&view, &member)?;
-                    let feed = self.context.feed_of(&view).ok_or(BUSY)?;
-                    let networks = arrival.details.as_ref().map_or(&[][..], |details| &details.networks);
-                    ranges::check(&feed.reserved_ranges(), &dns_addresses(&cluster), &member.addresses, networks)?;
+        let mut replaceable = None;
 
-                    arrival::record(&view, &mut command, &member, arrival, lacking.is_empty().then_some(entry));
-                    match self.context.raft.propose(command).await {
-                        Ok(Outcome::Applied { .. }) => {
-                            drop(guard);
-                            return self.response(secrets, request, &member, false).await;
-                        }
-                        Ok(Outcome::Refused(_)) => {}
-                        Err(_) => return Err(BUSY),
+        for _ in 0..MAX_ATTEMPTS {
+            let admit = Admit { request: request.clone(), arrival: arrival.clone(), entry, replaceable };
+            let attempt = self.admitter.request(admit).await.unwrap_or(Err(BUSY))?;
+
+            match attempt {
+                Attempt::Admitted(member) => return self.response(secrets, request, &member, false).await,
+                Attempt::AlreadyMember(member) => return self.response(secrets, request, &member, true).await,
+                Attempt::WouldReplace(old) => {
+                    if self.is_alive(old).await {
+                        return Err(holder_is_alive(&request.name));
                     }
+                    replaceable = Some(old);
                 }
+                Attempt::Conflict => {}
             }
         }
         Err(BUSY)
@@ -130,9 +100,9 @@ impl Admission {
 
     /// Returns whether the member stays reachable, in which case it must not be replaced.
     async fn is_alive(&self, holder: NodeId) -> bool {
-        let mut changes = self.context.liveness.live();
+        let mut changes = self.members.liveness.live();
         let unreachable = async {
-            while holder == self.context.id() || self.context.liveness.unreachable_for(holder).is_none() {
+            while holder == self.members.local_id || self.members.liveness.unreachable_for(holder).is_none() {
                 // The sender lives as long as this node.
                 let _ = changes.changed().await;
             }
@@ -141,12 +111,15 @@ impl Admission {
     }
 
     async fn secrets(&self) -> Result<Secrets, JoinRejection> {
-        let view = self.context.view().await.map_err(|_| BUSY)?;
+        let view = self.store.view().await.map_err(|_| BUSY)?;
+
         // A former voter still has the key, so check the role too.
-        let votes = member::member(&view, self.context.id()).is_some_and(|member| member.role == Role::Voter);
-        let Some(key) = self.context.cluster_key.borrow().clone().filter(|_| votes) else {
-            return Err(elsewhere(&view));
+        let votes = member::member(&view, self.members.local_id).is_some_and(|member| member.role == Role::Voter);
+        let key = match self.cluster_key.get() {
+            Some(key) if votes => key,
+            _ => return Err(redirect_to_voters(&view)),
         };
+
         Secrets::open(&view, &key).map_err(|error| {
             warn!(%error, "cannot admit a node");
             BUSY
@@ -154,9 +127,10 @@ impl Admission {
     }
 
     async fn response(&self, secrets: &Secrets, request: &JoinRequest, member: &Member, already: bool) -> Decision {
-        let view = self.context.view().await.map_err(|_| BUSY)?;
-        let feed = self.context.feed_of(&view).ok_or(BUSY)?;
+        let view = self.store.view().await.map_err(|_| BUSY)?;
+        let feed = self.members.feed_of(&view).ok_or(BUSY)?;
         let cluster = feed.cluster.as_ref().ok_or(BUSY)?;
+
         let certificate = secrets.node_certificate(&cluster.id, member.id, &member.name, &request.csr);
         let response = JoinResponse {
             wire: WIRE.newest,
@@ -170,8 +144,10 @@ impl Admission {
             members: peers(&feed.members),
             removed: removed(&feed),
         };
+
         let special = feed.members.iter().filter(|member| !member.reachability.is_default());
-        Ok((response, special.map(|member| (member.id, member.reachability.clone())).collect()))
+        let reachabilities = special.map(|member| (member.id, member.reachability.clone())).collect();
+        Ok((response, reachabilities))
     }
 }
 
@@ -196,74 +172,14 @@ pub(crate) fn removed(feed: &Feed) -> Vec<Removed> {
     feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect()
 }
 
-fn candidate(request: &JoinRequest, arrival: &Arrival, reachability: Reachability) -> Candidate {
-    let Arrival { key, from, .. } = *arrival;
-    let reachable = |addresses: &[SocketAddr]| addresses.iter().map(|address| specified(*address, from)).collect();
-    Candidate {
-        id: request.node,
-        key,
-        name: request.name.clone(),
-        addresses: reachable(&request.addresses),
-        api_addresses: reachable(&request.api_addresses),
-        voter: request.voter,
-        zone: request.zone.clone().unwrap_or_default(),
-        labels: request.labels.clone(),
-        reachability,
-        replace: request.replace,
-        token_id: request.token.to_string(),
-        token_hash: request.secret.hash(request.token).to_string(),
-    }
-}
-
-/// Replaces an unspecified address with the IP that the request came from.
-fn specified(mut address: SocketAddr, from: SocketAddr) -> SocketAddr {
-    if address.ip().is_unspecified() {
-        address.set_ip(from.ip());
-    }
-    address
-}
-
-/// A worker token cannot replace a member that may vote, so it does not get that member's labels after a restore either.
-fn check_saved_labels(view: &View, joining: &Member) -> Result<(), JoinRejection> {
-    if joining.voter != VoterPreference::Barred {
-        return Ok(());
-    }
-
-    let Some(record) = view.get(&saved_nodes::key(&joining.name)) else { return Ok(()) };
-    if member::decode::<SavedNode>(record).is_some_and(|saved| saved.admits_worker_token()) {
-        return Ok(());
-    }
-
-    Err(JoinRejection::Invalid(format!(
-        "the token is for workers only, and the name {} has the labels of a former member that could vote: choose \
-         another --name, or use a token from `mesh token create` without --worker",
-        joining.name
-    )))
-}
-
-fn alive(name: &str) -> JoinRejection {
+fn holder_is_alive(name: &str) -> JoinRejection {
     JoinRejection::Invalid(format!(
         "node {name} is alive and is not replaced: choose another --name, or first run `mesh leave` on it or \
          stop it"
     ))
 }
 
-fn elsewhere(view: &View) -> JoinRejection {
+fn redirect_to_voters(view: &View) -> JoinRejection {
     let voters = member::members(view).into_iter().filter(|member| member.role == Role::Voter);
     JoinRejection::redirect(&voters.flat_map(|voter| voter.addresses).collect::<Vec<_>>())
-}
-
-fn to_rejection(refused: &AdmissionError, request: &JoinRequest) -> JoinRejection {
-    match refused {
-        AdmissionError::UnknownToken => JoinRejection::UnknownToken(request.token),
-        AdmissionError::WrongSecret => JoinRejection::WrongSecret(request.token),
-        AdmissionError::Expired => JoinRejection::ExpiredToken(request.token),
-        AdmissionError::Used(_) => JoinRejection::UsedToken(request.token),
-        AdmissionError::NameTaken { name, holder } => JoinRejection::NameTaken { name: name.clone(), holder: *holder },
-        AdmissionError::Removed(id) => JoinRejection::Removed(*id),
-        AdmissionError::NoPodRange(_) | AdmissionError::Address(_) | AdmissionError::WorkerOnly(_) => {
-            JoinRejection::Invalid(refused.to_string())
-        }
-        AdmissionError::NotReady => BUSY,
-    }
 }

@@ -4,23 +4,25 @@ use std::collections::BTreeMap;
 
 use membership::reachability::Barrier;
 use membership::{Member, NodeId};
+use net_cluster::Endpoint;
 use net_cluster::router::{Path, Via};
 use net_pod::dataplane::{DataplaneCommand, Report};
 
-use crate::context::Context;
+use crate::config::Config;
 
 /// Returns the control path to each member that is not dialed plainly and has had recent traffic.
-pub fn control(context: &Context) -> BTreeMap<NodeId, Path> {
-    context.endpoint.router().paths()
+pub fn control(endpoint: &Endpoint) -> BTreeMap<NodeId, Path> {
+    endpoint.router().paths()
 }
 
 /// Like [`control`], for pod traffic. It is empty if no data plane responds.
-pub async fn pods(context: &Context) -> BTreeMap<NodeId, Path> {
+pub async fn pods(config: &Config) -> BTreeMap<NodeId, Path> {
     let query = async {
-        let mut link = net_pod::dataplane::connect(&context.config.state_dir, crate::build_id::build()).await?;
+        let mut link = net_pod::dataplane::connect(&config.state_dir, crate::build_id::build()).await?;
         link.request(DataplaneCommand::ObserveRoutes).await
     };
-    if context.config.pods
+
+    if config.pods
         && let Ok(Report::Routes(routes)) = query.await
     {
         return routes.into_iter().collect();
@@ -28,18 +30,21 @@ pub async fn pods(context: &Context) -> BTreeMap<NodeId, Path> {
     BTreeMap::new()
 }
 
-/// Explains why the path from `own` to `peer` is relayed or uses TCP. Returns `None` for a direct path.
-pub fn why_not_direct(own: &Member, peer: &Member, path: &Path) -> Option<String> {
+/// Explains why the path from `local` to `peer` is relayed or uses TCP. Returns `None` for a direct path.
+pub fn why_not_direct(local: &Member, peer: &Member, path: &Path) -> Option<String> {
     let behind = |barrier: Barrier| {
-        let member = [own, peer].into_iter().find(|member| member.reachability.barrier == Some(barrier));
+        let member = [local, peer].into_iter().find(|member| member.reachability.barrier == Some(barrier));
         member.map(|member| format!("{} is behind {barrier}", member.name))
     };
-    Some(match path.via {
+
+    let reason = match path.via {
         Via::Direct(_) => return None,
         Via::Tcp(_) => behind(Barrier::UdpBlocked).unwrap_or_else(|| "UDP gets no response".into()),
-        Via::Relay(_) => behind(Barrier::UdpBlocked).or_else(|| behind(Barrier::StrictNat)).unwrap_or_else(|| {
-            let failed = "hole punching failed; one of the NATs is probably strict";
-            if path.punch_failed { failed } else { "hole punching is in progress" }.into()
-        }),
-    })
+        Via::Relay(_) => match behind(Barrier::UdpBlocked).or_else(|| behind(Barrier::StrictNat)) {
+            Some(reason) => reason,
+            None if path.punch_failed => "hole punching failed; one of the NATs is probably strict".into(),
+            None => "hole punching is in progress".into(),
+        },
+    };
+    Some(reason)
 }

@@ -6,23 +6,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use membership::{Role, features};
+use membership::features;
 use net_cluster::calls::{MEMBERS, MEMBERS_SINCE, SETTINGS};
-use net_cluster::{Dial, Method, NodeId, Protocol};
+use net_cluster::{Endpoint, Method, NodeId};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use store::{Revision, Storage};
-use supervisor::{Error, Next, Rules, Work};
+use supervisor::{Error, Mailbox, Next, Rules, Work};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::context::Context;
-use crate::context::feed::{Feed, FeedUpdate};
 use crate::data_dir::FEED;
+use crate::handles::feed::{Feed, FeedUpdate};
+use crate::handles::{LocalNode, Members, Store};
 use crate::membership::feed_server::LONG_POLL_TIMEOUT;
 use crate::membership::join::{peer, peers, removed};
+use crate::membership::requests::{self, RequestError};
 use crate::membership::settings::{Settings, update_settings};
-use crate::pki::certificate;
+use crate::pki::certificate::Certificates;
+use crate::store_lifecycle::{Lifecycle, SetRole};
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -53,14 +56,35 @@ pub fn rules() -> Rules<()> {
     Rules { name: "peers", deadline: REQUEST_TIMEOUT * 3, resync: Some((PERIOD, vec![()])) }
 }
 
-/// Tells the Raft node whether it belongs to the group, which its own log may not show.
-pub(crate) fn report_role(raft: &consensus::Node, feed: &Feed) {
-    raft.set_in_group(feed.member(raft.id()).is_some_and(|member| member.role != Role::Worker), feed.revision);
+/// Why a voter did not provide the feed or record this node's settings.
+#[derive(Debug, thiserror::Error)]
+enum VoterError {
+    #[error("{0} does not know about the recovery yet")]
+    BeforeRecovery(NodeId),
+    #[error("{0} is behind this node")]
+    Behind(NodeId),
+    #[error("{0} did not respond")]
+    Timeout(NodeId),
+    #[error("{0} did not confirm the update")]
+    Unconfirmed(NodeId),
+}
+
+/// The handles of [`Peers`].
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) certificates: Certificates,
+    pub(crate) store_lifecycle: Mailbox<Lifecycle>,
+    pub(crate) feed_sender: watch::Sender<Option<Arc<Feed>>>,
 }
 
 /// The actor that follows the membership feed.
 pub struct Peers {
-    context: Arc<Context>,
+    handles: Handles,
+    /// Revision of the last feed that was received, even if nothing in it had changed. Zero before the first.
     seen: Mutex<Revision>,
     /// Time and revision of the last write to disk.
     written: Mutex<Option<(Instant, Revision)>>,
@@ -69,53 +93,79 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Creates the actor.
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context, seen: Mutex::default(), written: Mutex::default(), sync_failed: AtomicBool::default() }
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, seen: Mutex::default(), written: Mutex::default(), sync_failed: AtomicBool::default() }
     }
 
     async fn refresh(&self) -> Result<Next, Error> {
-        let (view, is_first) = (self.context.view().await?, *self.seen.lock() == Revision(0));
-        let own = self.holds_log().then(|| self.context.feed_of(&view)).flatten();
-        let feed = if let Some(feed) = own.filter(|feed| feed.incarnation >= self.incarnation()) {
-            let feed = self.newer_than(&feed).unwrap_or_else(|| self.publish(feed));
-            let remaining = self.write(&feed)?;
-            let synced = self.sync_settings(&feed).await & self.renew_certificate(&feed).await;
-            // Only the voters know if this node was demoted while it was off, or left behind by a recovery.
-            let behind = self.context.raft.behind();
-            if behind.is_none_or(|age| age < LEFT_BEHIND) {
-                let recheck = (is_first || behind.is_some()).then_some(LEFT_BEHIND);
-                let pauses = [remaining, recheck, (!synced).then_some(RETRY_DELAY)];
-                return Ok(pauses.into_iter().flatten().min().map_or(Next::Done, Next::After));
-            }
-            let fetched = tokio::select! {
-                fetched = self.fetch(feed.revision) => fetched,
-                () = self.leader_is_back() => return Ok(Next::After(Duration::ZERO)),
-            };
-            match fetched {
-                Ok(feed) => feed,
-                // Expected while there is no quorum.
-                Err(_) => return Ok(Next::After(LEFT_BEHIND)),
-            }
-        } else {
-            tokio::select! {
-                fetched = self.fetch(Revision(0)) => fetched?,
-                Some(feed) = self.sync_retry_is_due() => feed,
-                Err(error) = self.finish_deferred_write(), if !is_first => return Err(error),
-            }
+        let view = self.handles.store.view().await?;
+        let is_first = *self.seen.lock() == Revision(0);
+
+        if self.holds_log()
+            && let Some(feed) = self.handles.members.feed_of(&view)
+            && feed.incarnation >= self.incarnation()
+        {
+            return self.follow_local_state(feed, is_first).await;
+        }
+
+        let feed = tokio::select! {
+            fetched = self.fetch(Revision(0)) => fetched?,
+            Some(feed) = self.sync_retry_is_due() => feed,
+            Err(error) = self.finish_deferred_write(), if !is_first => return Err(error),
         };
-        let feed = self.publish(feed);
+        self.adopt_fetched(feed).await
+    }
+
+    /// Adopts the feed of this node's own state, and queries the voters only if no leader has contacted this node.
+    async fn follow_local_state(&self, local: Feed, is_first: bool) -> Result<Next, Error> {
+        let feed = match self.newer_than(&local) {
+            Some(published) => published,
+            None => self.publish(local).await?,
+        };
+        let write_delay = self.write(&feed)?;
+        let is_synced = self.sync(&feed).await;
+
+        let behind = self.handles.store.raft.behind();
+        if behind.is_none_or(|age| age < LEFT_BEHIND) {
+            let mut delays = Vec::from_iter(write_delay);
+            if is_first || behind.is_some() {
+                delays.push(LEFT_BEHIND);
+            }
+            if !is_synced {
+                delays.push(RETRY_DELAY);
+            }
+            return Ok(delays.into_iter().min().map_or(Next::Done, Next::After));
+        }
+
+        // Only the voters know if this node was demoted while it was off, or left behind by a recovery.
+        let fetched = tokio::select! {
+            fetched = self.fetch(feed.revision) => fetched,
+            () = self.leader_is_back() => return Ok(Next::After(Duration::ZERO)),
+        };
+        match fetched {
+            Ok(feed) => self.adopt_fetched(feed).await,
+            // Expected while there is no quorum.
+            Err(_) => Ok(Next::After(LEFT_BEHIND)),
+        }
+    }
+
+    /// Adopts a voter's feed, and schedules the next long poll.
+    async fn adopt_fetched(&self, feed: Feed) -> Result<Next, Error> {
+        let feed = self.publish(feed).await?;
         self.write(&feed)?;
-        let synced = self.sync_settings(&feed).await & self.renew_certificate(&feed).await;
-        self.sync_failed.store(!synced, Ordering::Relaxed);
-        Ok(Next::After(if synced { Duration::ZERO } else { RETRY_DELAY }))
+
+        let is_synced = self.sync(&feed).await;
+        self.sync_failed.store(!is_synced, Ordering::Relaxed);
+        Ok(Next::After(if is_synced { Duration::ZERO } else { RETRY_DELAY }))
     }
 
     /// Returns the known feed if it is newer than this node's own state, because the node is catching up or no longer
     /// receives the log.
-    fn newer_than(&self, own: &Feed) -> Option<Arc<Feed>> {
-        let is_newer = |known: &Arc<Feed>| known.incarnation == own.incarnation && known.revision > own.revision;
-        self.context.feed.borrow().clone().filter(|known| is_newer(known) && self.context.leading().is_none())
+    fn newer_than(&self, local: &Feed) -> Option<Arc<Feed>> {
+        let published = self.handles.members.feed.get()?;
+        let is_newer = published.incarnation == local.incarnation && published.revision > local.revision;
+
+        (is_newer && self.handles.store.leading().is_none()).then_some(published)
     }
 
     /// After a failed update of the settings or the certificate, returns the same feed sooner than a long poll would.
@@ -126,99 +176,108 @@ impl Peers {
 
         sleep(SYNC_RETRY_DELAY).await;
         let revision = *self.seen.lock();
-        self.context.feed.borrow().as_deref().map(|feed| Feed { revision, ..feed.clone() })
+        self.handles.members.feed.borrow().as_deref().map(|feed| Feed { revision, ..feed.clone() })
     }
 
     async fn leader_is_back(&self) {
-        while self.context.raft.behind().is_some() {
+        while self.handles.store.raft.behind().is_some() {
             sleep(RETRY_DELAY).await;
         }
     }
 
     /// Returns the latest known cluster incarnation; see `mesh recover`.
     fn incarnation(&self) -> u64 {
-        self.context.feed.borrow().as_ref().map_or(0, |feed| feed.incarnation)
+        self.handles.members.feed.borrow().as_ref().map_or(0, |feed| feed.incarnation)
     }
 
     /// Returns whether this node receives the Raft log, so that its own state is current.
     fn holds_log(&self) -> bool {
-        let status = self.context.raft.status();
-        let id = self.context.id();
+        let status = self.handles.store.raft.status();
+        let id = self.handles.members.local_id;
         status.voters.contains(&id) || status.learners.contains(&id)
     }
 
     /// Queries the voters in turn until one returns a feed of at least this revision.
     async fn fetch(&self, at_least: Revision) -> Result<Feed, Error> {
-        let mut last = Error::from("no voter is known");
-        for voter in self.context.nearest_voters() {
-            match timeout(REQUEST_TIMEOUT, self.fetch_from(voter)).await {
-                Ok(Ok(feed)) if feed.incarnation < self.incarnation() => {
-                    last = format!("{voter} does not know about the recovery yet").into();
-                }
-                Ok(Ok(feed)) if feed.revision < at_least => last = format!("{voter} is behind this node").into(),
+        let mut last_error = Error::from(RequestError::NoVoter);
+
+        for voter in self.handles.members.nearest_voters(&self.handles.endpoint) {
+            last_error = match timeout(REQUEST_TIMEOUT, self.fetch_from(voter)).await {
+                Ok(Ok(feed)) if feed.incarnation < self.incarnation() => VoterError::BeforeRecovery(voter).into(),
+                Ok(Ok(feed)) if feed.revision < at_least => VoterError::Behind(voter).into(),
                 Ok(Ok(feed)) => return Ok(feed),
-                Ok(Err(error)) => last = error,
-                Err(_) => last = format!("{voter} did not respond").into(),
-            }
-            debug!(%voter, error = %last, "failed to fetch the membership feed");
+                Ok(Err(error)) => error,
+                Err(_) => VoterError::Timeout(voter).into(),
+            };
+            debug!(%voter, error = %last_error, "failed to fetch the membership feed");
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Requests an incremental update. Falls back to the full feed if there is no base, an update was missed, or the
     /// voter's release has no incremental updates.
     async fn fetch_from(&self, voter: NodeId) -> Result<Feed, Error> {
-        let (seen, known) = (*self.seen.lock(), self.context.feed.borrow().clone());
-        if let Some(known) = known.filter(|_| seen > Revision(0)) {
+        let seen = *self.seen.lock();
+
+        if seen > Revision(0)
+            && let Some(base) = self.handles.members.feed.get()
+        {
             let update: Result<FeedUpdate, Error> = self.request(voter, MEMBERS_SINCE, seen).await;
-            match update.map(|update| update.apply_to(&known)) {
+            match update.map(|update| update.apply_to(&base)) {
                 Ok(Some(feed)) => return Ok(feed),
                 Ok(None) => return self.request(voter, MEMBERS, Revision(0)).await,
                 Err(error) => debug!(%voter, %error, "failed to fetch an incremental membership update"),
             }
         }
+
         self.request(voter, MEMBERS, seen).await
     }
 
     async fn request<T: DeserializeOwned>(&self, voter: NodeId, method: Method, seen: Revision) -> Result<T, Error> {
-        let mut channel = self.context.endpoint.open(voter, Protocol::Rpc, method).await?;
-        channel.send(&serde_json::to_vec(&seen)?).await?;
-        channel.finish().await?;
-        let response = channel.receive().await?.ok_or("the voter sent no response")?;
-        Ok(serde_json::from_slice(&response)?)
+        requests::call(&self.handles.endpoint, voter, method, &serde_json::to_vec(&seen)?).await
     }
 
     /// Publishes the feed to the rest of the node if it changed, and returns the published feed.
-    fn publish(&self, mut feed: Feed) -> Arc<Feed> {
-        report_role(&self.context.raft, &feed);
+    async fn publish(&self, mut feed: Feed) -> Result<Arc<Feed>, Error> {
+        self.handles.store_lifecycle.request(SetRole::of(&feed, self.handles.node.id())).await?;
+
         let revision = feed.revision;
         let is_first = std::mem::replace(&mut *self.seen.lock(), revision) == Revision(0);
-        let known = self.context.feed.borrow().clone().filter(|_| !is_first);
-        feed.revision = known.as_ref().map_or(revision, |known| known.revision);
-        if let Some(known) = known.as_ref().filter(|known| ***known == feed) {
-            return known.clone();
+        let previous = if is_first { None } else { self.handles.members.feed.get() };
+
+        if let Some(previous) = &previous {
+            // A newer revision alone is not a change.
+            feed.revision = previous.revision;
+            if **previous == feed {
+                return Ok(previous.clone());
+            }
         }
+
         let feed = Arc::new(Feed { revision, ..feed });
-        let refused = match known.and_then(|known| feed.changed_since(&known)) {
-            Some(changed) => self.context.peers.amend(changed.into_iter().map(peer).collect()),
-            None => self.context.peers.replace(peers(&feed.members), &removed(&feed)),
+        self.update_transport(&feed, previous.as_deref());
+        self.handles.feed_sender.send_replace(Some(feed.clone()));
+        Ok(feed)
+    }
+
+    /// Updates the peer table and the router's topology.
+    fn update_transport(&self, feed: &Feed, previous: Option<&Feed>) {
+        let Handles { node, members, endpoint, .. } = &self.handles;
+
+        let rejected = match previous.and_then(|previous| feed.changed_since(previous)) {
+            Some(changed) => members.peers.amend(changed.into_iter().map(peer).collect()),
+            None => members.peers.replace(peers(&feed.members), &removed(feed)),
         };
-        for refused in refused {
+        for refused in rejected {
             warn!(%refused, "ignoring an invalid member");
         }
-        self.context.endpoint.router().set_topology(self.context.joined_network.control(
-            &feed,
-            self.context.id(),
-            &self.context.config.relay,
-        ));
-        self.context.feed.send_replace(Some(feed.clone()));
-        feed
+
+        endpoint.router().set_topology(node.joined_network.control(feed, node.id(), &node.config.relay));
     }
 
     /// Writes a feed that arrived too soon after the previous one. Otherwise it would wait for the next response, which
     /// never comes if the voters fail.
     async fn finish_deferred_write(&self) -> Result<(), Error> {
-        let Some(feed) = self.context.feed.borrow().clone() else { return Ok(()) };
+        let Some(feed) = self.handles.members.feed.get() else { return Ok(()) };
         while let Some(remaining) = self.write(&feed)? {
             sleep(remaining).await;
         }
@@ -227,44 +286,56 @@ impl Peers {
 
     /// Writes the feed to disk unless the last write was too recent. In that case, returns how long to wait.
     fn write(&self, feed: &Feed) -> Result<Option<Duration>, Error> {
-        if let Some((at, revision)) = *self.written.lock() {
+        if let Some((written_at, revision)) = *self.written.lock() {
             if revision == feed.revision {
                 return Ok(None);
             }
+
             let pace = WRITE_INTERVAL_PER_MEMBER * u32::try_from(feed.members.len()).unwrap_or(u32::MAX);
-            if let Some(remaining) = pace.checked_sub(at.elapsed()).filter(|remaining| !remaining.is_zero()) {
+            let remaining = pace.saturating_sub(written_at.elapsed());
+            if !remaining.is_zero() {
                 return Ok(Some(remaining));
             }
         }
-        let data_dir = &self.context.data_dir;
+
+        let data_dir = &self.handles.node.data_dir;
         data_dir.write(FEED, &serde_json::to_vec(feed)?)?;
-        if let Some(mut known) = data_dir.membership()? {
-            let before = known.clone();
-            (known.members, known.removed) = (peers(&feed.members), removed(feed));
-            known.incarnation = feed.incarnation;
-            if known != before {
-                data_dir.save_membership(&known)?;
+        if let Some(mut membership) = data_dir.membership()? {
+            let before = membership.clone();
+            membership.members = peers(&feed.members);
+            membership.removed = removed(feed);
+            membership.incarnation = feed.incarnation;
+            if membership != before {
+                data_dir.save_membership(&membership)?;
             }
         }
+
         *self.written.lock() = Some((Instant::now(), feed.revision));
         Ok(None)
     }
-}
 
-impl Peers {
+    /// Updates this node's settings and its certificate. Returns whether both are current.
+    async fn sync(&self, feed: &Feed) -> bool {
+        let has_settings = self.sync_settings(feed).await;
+        let has_certificate = self.renew_certificate(feed).await;
+        has_settings && has_certificate
+    }
+
     /// Publishes this node's settings if its member record differs, as after a restart with new settings or a new
     /// release. Returns whether the record is up to date. A failure is retried soon and must not block the membership
     /// feed.
     async fn sync_settings(&self, feed: &Feed) -> bool {
-        let id = self.context.id();
-        let Some(own) = feed.member(id) else { return true };
-        let config = &self.context.config;
+        let id = self.handles.members.local_id;
+        let Some(member) = feed.member(id) else { return true };
+
+        let config = &self.handles.node.config;
         let zone = Some(config.zone.clone()).filter(|zone| !zone.is_empty());
         let settings = Settings { zone, voter: config.voter, features: Some(features::NEWEST) };
-        let known = feed.features.contains(&(id, features::NEWEST));
-        if own.leaving || (known && settings.applied(own) == *own) {
+        let is_level_recorded = feed.features.contains(&(id, features::NEWEST));
+        if member.leaving || (is_level_recorded && settings.applied(member) == *member) {
             return true;
         }
+
         let result = timeout(SETTINGS_TIMEOUT, self.send_settings(&settings)).await;
         match &result {
             Ok(Ok(())) => info!(?settings, "updated this node's settings in the cluster"),
@@ -276,20 +347,22 @@ impl Peers {
 
     /// Renews the node certificate if needed. Returns whether it is current.
     async fn renew_certificate(&self, feed: &Feed) -> bool {
-        let renewed = certificate::renew(&self.context, feed).await;
+        let renewed = self.handles.certificates.renew(&self.handles.node, feed).await;
         renewed.inspect_err(|error| warn!(%error, "failed to renew this node's certificate; retrying")).is_ok()
     }
 
     async fn send_settings(&self, settings: &Settings) -> Result<(), Error> {
+        let Handles { store, members, endpoint, .. } = &self.handles;
+
         // Only voters may propose.
-        if self.context.raft.status().voters.contains(&self.context.id()) {
-            return update_settings(&self.context, self.context.id(), settings.clone()).await;
+        if store.raft.status().voters.contains(&store.id()) {
+            return update_settings(store, store.id(), settings.clone()).await;
         }
-        let voter = self.context.nearest_voters().into_iter().next().ok_or("no voter is known")?;
-        let mut channel = self.context.endpoint.open(voter, Protocol::Rpc, SETTINGS).await?;
-        channel.send(&serde_json::to_vec(settings)?).await?;
-        channel.finish().await?;
-        channel.receive().await?.map(drop).ok_or_else(|| format!("{voter} did not confirm the update").into())
+
+        let voter = *members.nearest_voters(endpoint).first().ok_or(RequestError::NoVoter)?;
+        let mut channel = requests::send(endpoint, voter, SETTINGS, &serde_json::to_vec(settings)?).await?;
+        channel.receive().await?.ok_or(VoterError::Unconfirmed(voter))?;
+        Ok(())
     }
 }
 

@@ -5,15 +5,24 @@ use std::time::{Duration, Instant};
 
 use membership::NodeId;
 use net_cluster::calls::ECHO;
-use net_cluster::{Dial, Protocol};
+use net_cluster::{Dial, Endpoint, Protocol};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::timeout;
 
-use crate::context::Context;
+use crate::handles::Store;
 
 /// Maximum response size, in bytes.
 const MAX_RESPONSE_BYTES: usize = 1 << 10;
+
+/// Why a ping has no result.
+#[derive(Debug, thiserror::Error)]
+enum PingError {
+    #[error("the peer closed the stream")]
+    Closed,
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+}
 
 /// The response. Sent as JSON, which may gain fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -43,8 +52,8 @@ pub struct PingResult {
 }
 
 /// Encodes this node's response.
-pub(crate) fn encode_response(context: &Context) -> Result<Vec<u8>, Error> {
-    let applied = Some(context.raft.status().last_applied);
+pub(crate) fn encode_response(store: &Store) -> Result<Vec<u8>, Error> {
+    let applied = Some(store.raft.status().last_applied);
     let doubts_clock = clock::timeline().is_in_doubt();
     Ok(serde_json::to_vec(&Echo { unix_millis: clock::unix_millis(), applied, doubts_clock })?)
 }
@@ -53,15 +62,19 @@ pub(crate) fn encode_response(context: &Context) -> Result<Vec<u8>, Error> {
 ///
 /// # Errors
 /// Fails if there is no response within `limit`.
-pub async fn ping(context: &Context, to: NodeId, limit: Duration) -> Result<PingResult, Error> {
-    let (started, started_unix_millis) = (Instant::now(), clock::unix_millis());
+pub async fn ping(endpoint: &Endpoint, to: NodeId, limit: Duration) -> Result<PingResult, Error> {
+    let started = Instant::now();
+    let started_unix_millis = clock::unix_millis();
+
     let exchange = async {
-        let mut channel = context.endpoint.open(to, Protocol::Rpc, ECHO).await?;
+        let mut channel = endpoint.open(to, Protocol::Rpc, ECHO).await?;
         channel.finish().await?;
-        let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the peer closed the stream")?;
+        let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or(PingError::Closed)?;
         Ok::<Echo, Error>(serde_json::from_slice(&response)?)
     };
-    let echo = timeout(limit, exchange).await.map_err(|_| format!("no response within {limit:?}"))??;
+    let echo = timeout(limit, exchange).await.map_err(|_| PingError::Timeout(limit))??;
+
+    // Assume that the peer read its clock halfway through the round trip.
     let round_trip = started.elapsed();
     let half = i64::try_from(round_trip.as_millis() / 2).unwrap_or(i64::MAX);
     let ahead_millis = echo.unix_millis.saturating_sub(started_unix_millis.saturating_add(half));

@@ -9,16 +9,16 @@ use net_pod::host_networks::is_lan;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::context::Context;
-use crate::context::feed::Feed;
-use crate::context::problems::Problem;
+use crate::handles::feed::Feed;
+use crate::handles::problems::{Problem, Problems};
+use crate::handles::{LocalNode, Members};
 use crate::host_networks;
 
 const CHECK: &str = "ranges";
 
 /// Runs until it is dropped.
-pub(crate) async fn run(context: Arc<Context>) {
-    if !context.config.pods || context.config.machine.is_some() {
+pub(crate) async fn run(node: LocalNode, members: Members, problems: Arc<Problems>) {
+    if !node.config.pods || node.config.machine.is_some() {
         return;
     }
 
@@ -27,17 +27,21 @@ pub(crate) async fn run(context: Arc<Context>) {
         Ok(networks) => drop(sender.send_replace(networks)),
         Err(error) => warn!(%error, "failed to list this machine's networks"),
     });
-    tokio::join!(follow, report(&context, receiver));
+    tokio::join!(follow, report(&node, &members, &problems, receiver));
 }
 
-async fn report(context: &Context, mut networks: watch::Receiver<Vec<HostNetwork>>) {
-    let mut feeds = context.feed.subscribe();
+async fn report(
+    node: &LocalNode,
+    members: &Members,
+    problems: &Problems,
+    mut networks: watch::Receiver<Vec<HostNetwork>>,
+) {
+    let mut feeds = members.feed.subscribe();
     loop {
         let feed = feeds.borrow_and_update().clone();
-        let found = feed.and_then(|feed| {
-            problem(&context.name, &feed.reserved_ranges(), &routed_ranges(&feed), &networks.borrow())
-        });
-        context.problems.set(CHECK, found);
+        let conflict = feed
+            .and_then(|feed| problem(&node.name, &feed.reserved_ranges(), &routed_ranges(&feed), &networks.borrow()));
+        problems.set(CHECK, conflict);
 
         // Both senders outlive this future.
         tokio::select! {
@@ -80,7 +84,7 @@ fn problem(node: &str, reserved: &[IpNet], routed: &[IpNet], networks: &[HostNet
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::context::problems::Severity;
+    use crate::handles::problems::Severity;
 
     #[test]
     fn fails_only_if_a_lan_is_in_a_routed_range() {

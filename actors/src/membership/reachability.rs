@@ -14,11 +14,14 @@ use location::Location;
 use membership::reachability::Reachability;
 use membership::{Member, NodeId, features, sites};
 use site::SiteDetector;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::context::Context;
-use crate::context::feed::Feed;
+use super::member_record::Handles;
+use crate::config::Config;
+use crate::handles::feed::Feed;
+use crate::handles::{LocalNode, Members};
 
 /// Interval between checks while nothing changes. A firewall can close at any time.
 const PERIOD: Duration = Duration::from_secs(600);
@@ -51,93 +54,119 @@ struct Measured<T> {
     is_complete: bool,
 }
 
-/// The inputs whose change makes a new check worthwhile: this node's record, the members that it would ask, the
-/// feature level, and whether it declines to relay.
-type Inputs = (Vec<SocketAddr>, Reachability, Vec<NodeId>, Vec<(NodeId, String)>, u32, bool);
+/// The inputs whose change makes a new check worthwhile.
+#[derive(PartialEq)]
+struct Inputs {
+    addresses: Vec<SocketAddr>,
+    reachability: Reachability,
+    /// The members that would dial this node.
+    checkers: Vec<NodeId>,
+    /// The members whose distance would be measured, each with its site.
+    anchors: Vec<(NodeId, String)>,
+    feature_level: u32,
+    declines_relaying: bool,
+}
 
-fn inputs(context: &Context, feed: &Feed) -> Option<Inputs> {
-    let own = feed.member(context.id())?;
-    let checkers = barrier::checkers(context, feed, own).iter().map(|member| member.id).collect();
-    let anchors =
-        site::anchors(context, feed, own).iter().map(|member| (member.id, member.site().to_owned())).collect();
-    Some((
-        own.addresses.clone(),
-        own.reachability.clone(),
-        checkers,
-        anchors,
-        feed.feature_level,
-        declines_relaying(context, feed, own),
-    ))
+impl Inputs {
+    /// Returns `None` if this node is not a member.
+    fn of(handles: &Handles, feed: &Feed) -> Option<Self> {
+        let local = feed.member(handles.members.local_id)?;
+        let checkers = barrier::checkers(&handles.members, &handles.endpoint, feed, local);
+        let anchors = site::anchors(&handles.members, feed, local);
+
+        Some(Self {
+            addresses: local.addresses.clone(),
+            reachability: local.reachability.clone(),
+            checkers: checkers.iter().map(|member| member.id).collect(),
+            anchors: anchors.iter().map(|member| (member.id, member.site().to_owned())).collect(),
+            feature_level: feed.feature_level,
+            declines_relaying: declines_relaying(&handles.node.config, feed, local),
+        })
+    }
 }
 
 /// A metered node relays only while no other member can.
-fn declines_relaying(context: &Context, feed: &Feed, own: &Member) -> bool {
-    let is_spared = context.config.metered && own.has_substitute_relay(feed.members.iter().map(AsRef::as_ref));
-    is_spared || !context.config.relay.enabled
+fn declines_relaying(config: &Config, feed: &Feed, local: &Member) -> bool {
+    let is_spared = config.metered && local.has_substitute_relay(feed.members.iter().map(AsRef::as_ref));
+    is_spared || !config.relay.enabled
 }
 
 /// Runs until it is dropped.
-pub(crate) async fn run(context: Arc<Context>) {
-    let mut feeds = context.feed.subscribe();
+pub(crate) async fn run(handles: Handles) {
+    let mut feeds = handles.members.feed.subscribe();
     let mut retry = RETRY;
     let mut last_error = None;
     let mut detector = SiteDetector::new();
+
     loop {
         let Ok(Some(feed)) = feeds.wait_for(Option::is_some).await.map(|feed| feed.clone()) else { return };
-        let before = inputs(&context, &feed);
-        let outcome = match feed.member(context.id()) {
-            Some(own) => check(&context, &feed, own, &mut detector).await,
+        let inputs = Inputs::of(&handles, &feed);
+        let outcome = match feed.member(handles.members.local_id) {
+            Some(local) => check(&handles, &feed, local, &mut detector).await,
             None => Ok(true),
         };
+
         let error = outcome.as_ref().err().map(ToString::to_string);
-        if let Some(error) = error.as_ref().filter(|error| last_error.as_ref() != Some(*error)) {
+        if error != last_error
+            && let Some(error) = &error
+        {
             warn!(error, "failed to record how this node is connected; retrying");
         }
         last_error = error;
 
-        let period = period(&context, &feed);
+        let period = period(&handles.node, &feed);
         let is_conclusive = matches!(outcome, Ok(true));
         let wait = if is_conclusive { period } else { retry };
         retry = if is_conclusive { RETRY } else { (retry * 2).min(period) };
 
-        let changed = async {
-            loop {
-                sleep(PAUSE.max(context.scan_pause() * 10)).await;
-                let feed = feeds.borrow_and_update().clone();
-                if feed.and_then(|feed| inputs(&context, &feed)) != before || feeds.changed().await.is_err() {
-                    return;
-                }
-            }
-        };
+        let changed = wait_for_new_inputs(&handles, &mut feeds, inputs);
         // An open node whose links use TCP has lost UDP. Its pods are unreachable until its record says so.
-        let is_open = feed.member(context.id()).is_some_and(|own| !own.is_closed());
+        let is_open = feed.member(handles.members.local_id).is_some_and(|local| !local.is_closed());
         tokio::select! {
             outcome = timeout(wait, changed) => if outcome.is_ok() {
                 retry = RETRY;
             },
-            () = sign_of_move(&context, &feed), if feed.feature_level >= features::RELAYS => {}
-            () = context.endpoint.router().moved_to_tcp(), if is_open => sleep(PAUSE).await,
+            () = sign_of_move(&handles, &feed), if feed.feature_level >= features::RELAYS => {}
+            () = handles.endpoint.router().moved_to_tcp(), if is_open => sleep(PAUSE).await,
         }
     }
 }
 
-fn period(context: &Context, feed: &Feed) -> Duration {
-    if context.config.metered {
+async fn wait_for_new_inputs(
+    handles: &Handles,
+    feeds: &mut watch::Receiver<Option<Arc<Feed>>>,
+    checked: Option<Inputs>,
+) {
+    loop {
+        sleep(PAUSE.max(handles.members.scan_pause() * 10)).await;
+
+        let feed = feeds.borrow_and_update().clone();
+        let current = feed.and_then(|feed| Inputs::of(handles, &feed));
+        if current != checked || feeds.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn period(node: &LocalNode, feed: &Feed) -> Duration {
+    if node.config.metered {
         return METERED_PERIOD;
     }
 
-    match feed.member(context.id()) {
-        Some(own) if own.is_closed() => CLOSED_PERIOD,
-        Some(own) if !own.reachability.public.is_empty() => MAPPED_PERIOD,
+    match feed.member(node.id()) {
+        Some(local) if local.is_closed() => CLOSED_PERIOD,
+        Some(local) if !local.reachability.public.is_empty() => MAPPED_PERIOD,
         _ => PERIOD,
     }
 }
 
 /// Returns when the machine has another router, or a member of another site turns out to be on its LAN.
-async fn sign_of_move(context: &Context, feed: &Feed) {
+async fn sign_of_move(handles: &Handles, feed: &Feed) {
     loop {
         sleep(LOCATION_INTERVAL).await;
-        if Location::current(context, feed).is_new(&context.data_dir) || site::has_foreign_neighbor(context, feed) {
+
+        let has_moved = Location::current(&handles.node, feed).is_new(&handles.node.data_dir);
+        if has_moved || site::has_foreign_neighbor(&handles.members, &handles.endpoint, feed) {
             return;
         }
     }
@@ -145,24 +174,27 @@ async fn sign_of_move(context: &Context, feed: &Feed) {
 
 /// Measures and records. Returns whether the measurements were complete.
 async fn check(
-    context: &Context,
+    handles: &Handles,
     feed: &Feed,
-    own: &Member,
+    local: &Member,
     detector: &mut SiteDetector,
 ) -> Result<bool, supervisor::Error> {
-    let location = Location::current(context, feed);
-    let has_moved = location.is_new(&context.data_dir);
-    let mut arrived = own.clone();
+    let location = Location::current(&handles.node, feed);
+    let has_moved = location.is_new(&handles.node.data_dir);
+    let mut arrived = local.clone();
     if has_moved {
         arrived.reachability.arrival = sites::next_arrival(feed.members.iter().map(AsRef::as_ref));
     }
 
-    let (dialed, site) =
-        tokio::join!(barrier::measure(context, feed, own), detector.measure(context, feed, &arrived, has_moved));
-    let (barrier, public) = dialed.value;
-    let metered = context.config.metered;
+    let (dialed, site) = tokio::join!(
+        barrier::measure(&handles.members, &handles.endpoint, feed, local),
+        detector.measure(handles, feed, &arrived, has_moved)
+    );
+
+    let barrier::Verdict { barrier, public } = dialed.value;
+    let metered = handles.node.config.metered;
     // Nothing is relayed below that level, and recording the setting would activate it.
-    let no_relay = declines_relaying(context, feed, own) && feed.feature_level >= features::RELAYS;
+    let no_relay = declines_relaying(&handles.node.config, feed, local) && feed.feature_level >= features::RELAYS;
     let mut measured = Reachability { barrier, public, no_relay, metered, site: site.value, arrival: 0 };
 
     // A move within one plain network is no reason to activate that level either.
@@ -171,19 +203,25 @@ async fn check(
         measured.arrival = arrived.reachability.arrival;
     }
 
-    if measured != own.reachability && !own.leaving {
-        record::request(context, &measured).await?;
-        info!(from = ?own.reachability, to = ?measured, "recorded how this node is connected");
+    if measured != local.reachability && !local.leaving {
+        record::request(handles, &measured).await?;
+        info!(from = ?local.reachability, to = ?measured, "recorded how this node is connected");
 
         // Once the location is saved, this node confirms its record to others, so that must be the new one.
-        let is_updated = |feed: &Arc<Feed>| feed.member(own.id).is_some_and(|now| now.reachability != own.reachability);
-        let _ = timeout(FEED_TIMEOUT, context.feed.subscribe().wait_for(|feed| feed.as_ref().is_some_and(is_updated)))
-            .await;
+        wait_for_new_record(&handles.members, local).await;
     }
 
     if !has_moved || records_arrival || site.is_complete {
-        let data_dir = context.data_dir.clone();
+        let data_dir = handles.node.data_dir.clone();
         tokio::task::spawn_blocking(move || location.save(&data_dir)).await??;
     }
     Ok(dialed.is_complete && site.is_complete)
+}
+
+/// Waits until the feed shows another reachability than that of `old`, or until [`FEED_TIMEOUT`].
+async fn wait_for_new_record(members: &Members, old: &Member) {
+    let is_updated = |feed: &Feed| feed.member(old.id).is_some_and(|member| member.reachability != old.reachability);
+
+    let mut feeds = members.feed.subscribe();
+    let _ = timeout(FEED_TIMEOUT, feeds.wait_for(|feed| feed.as_deref().is_some_and(is_updated))).await;
 }

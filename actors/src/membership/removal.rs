@@ -15,7 +15,8 @@ use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tracing::info;
 
-use crate::context::Context;
+use crate::config::Config;
+use crate::handles::{Members, Store};
 use crate::membership::voters::quorum;
 
 /// How long [`forget`] waits for the removal, which takes a voter change and a few writes.
@@ -70,55 +71,68 @@ pub enum RemoveError {
 ///
 /// # Errors
 /// Returns a [`RemoveError`] with the reason and a suggested fix.
-pub async fn remove(context: &Context, name_or_id: &str, force: bool) -> Result<Member, RemoveError> {
-    let read = context.raft.read(Freshness::Linearizable).await;
-    let view = read.map_err(|error| RemoveError::NoQuorum(error.into()))?;
-    let members = member::members(&view);
-    let found = members.iter().find(|member| member.name == name_or_id || member.id.to_string() == name_or_id);
-    let Some(leaver) = found else {
-        // Sort by name, because the order by ID means nothing to the user.
-        let mut known: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
-        known.sort_unstable();
-        return Err(RemoveError::Unknown { requested: name_or_id.to_owned(), known: known.join(", ") });
-    };
-    if leaver.id == context.id() {
+pub async fn remove(
+    config: &Config,
+    store: &Store,
+    members: &Members,
+    name_or_id: &str,
+    force: bool,
+) -> Result<Member, RemoveError> {
+    let view = store.raft.read(Freshness::Linearizable).await.map_err(|error| RemoveError::NoQuorum(error.into()))?;
+    let records = member::members(&view);
+
+    let leaver = find(&records, name_or_id)?;
+    if leaver.id == members.local_id {
         return Err(RemoveError::Itself(leaver.name.clone()));
     }
-    let unreachable = unreachable(context, &members);
+
+    let unreachable = unreachable(members, &records);
     if !force && !unreachable.contains(&leaver.id) {
         return Err(RemoveError::Alive(leaver.name.clone()));
     }
-    check_removable(
-        &members,
-        &quorum(&context.raft.status(), context.config.voter_placement),
-        &unreachable,
-        leaver,
-        context.config.max_voters,
-    )?;
+
+    let quorum = quorum(&store.raft.status(), config.voter_placement);
+    check_removable(&records, &quorum, &unreachable, leaver, config.max_voters)?;
+
     info!(node = leaver.name, id = %leaver.id, force, "removing a member");
     let waiting = |source| RemoveError::Waiting { name: leaver.name.clone(), source };
-    forget(context, leaver.id).await.map_err(waiting)?;
+    forget(store, leaver.id).await.map_err(waiting)?;
     Ok(leaver.clone())
 }
 
+fn find<'a>(members: &'a [Member], name_or_id: &str) -> Result<&'a Member, RemoveError> {
+    let is_requested = |member: &&Member| member.name == name_or_id || member.id.to_string() == name_or_id;
+    if let Some(member) = members.iter().find(is_requested) {
+        return Ok(member);
+    }
+
+    // Sort by name, because the order by ID means nothing to the user.
+    let mut names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
+    names.sort_unstable();
+    Err(RemoveError::Unknown { requested: name_or_id.to_owned(), known: names.join(", ") })
+}
+
 /// Returns the members that are currently unreachable.
-fn unreachable(context: &Context, members: &[Member]) -> BTreeSet<NodeId> {
-    let others = members.iter().map(|member| member.id).filter(|id| *id != context.id());
-    others.filter(|id| context.liveness.unreachable_for(*id).is_some()).collect()
+fn unreachable(members: &Members, records: &[Member]) -> BTreeSet<NodeId> {
+    let others = records.iter().map(|member| member.id).filter(|id| *id != members.local_id);
+    others.filter(|id| members.liveness.unreachable_for(*id).is_some()).collect()
 }
 
 /// Marks a member as leaving and waits until it is removed. Succeeds if it is already gone.
 ///
 /// # Errors
 /// Fails if there is no quorum or the voter set does not change in time. The member stays marked.
-pub async fn forget(context: &Context, id: NodeId) -> Result<(), Error> {
-    let view = context.view().await?;
+pub async fn forget(store: &Store, id: NodeId) -> Result<(), Error> {
+    let view = store.view().await?;
     let Some(member) = member::member(&view, id) else { return Ok(()) };
+
     let key = keys::member(id);
     let scope = Scope { prefix: key.clone(), index: None };
-    let mut changes = context.raft.watch(scope, view.revision())?;
+    let mut changes = store.raft.watch(scope, view.revision())?;
+
     let leaving = Member { leaving: true, ..member };
-    context.write(vec![Guard::Present(key.clone())], vec![member::put(key, &leaving)]).await?;
+    store.write(vec![Guard::Present(key.clone())], vec![member::put(key, &leaving)]).await?;
+
     let removed = async {
         while let Some(events) = changes.next().await {
             if events?.iter().any(|event| event.new.is_none()) {

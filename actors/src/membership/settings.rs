@@ -2,10 +2,10 @@
 
 use membership::{Member, NodeId, VoterPreference, features, keys, member};
 use serde::{Deserialize, Serialize};
-use store::Guard;
 use supervisor::Error;
 
-use crate::context::Context;
+use super::member_record::{self, RecordError};
+use crate::handles::Store;
 
 /// The settings that a member publishes with [`SETTINGS`]. Sent as JSON, which may gain fields. Absent fields are left
 /// unchanged.
@@ -34,22 +34,26 @@ impl Settings {
 ///
 /// # Errors
 /// Fails if there is no quorum, `id` is not a member, or the zone is not a valid label value.
-pub(crate) async fn update_settings(context: &Context, id: NodeId, settings: Settings) -> Result<(), Error> {
-    let view = context.view().await?;
-    let key = keys::member(id);
-    let record = view.get(&key).ok_or("no such member")?;
-    let member: Member = member::decode(record).ok_or("its record is unreadable")?;
-    let set = settings.applied(&member);
-    let new_level = settings.features.filter(|level| features::known(&view).get(&id) != Some(level));
-    let mut ops: Vec<_> = new_level.map(|level| features::report(id, level)).into_iter().collect();
-    if set != member {
-        ops.push(member::put(key.clone(), &set));
+pub(crate) async fn update_settings(store: &Store, id: NodeId, settings: Settings) -> Result<(), Error> {
+    let view = store.view().await?;
+    let (member, unchanged) = member_record::read(&view, id)?;
+    let updated = settings.applied(&member);
+
+    let mut ops = Vec::new();
+    if let Some(level) = settings.features
+        && features::known(&view).get(&id) != Some(&level)
+    {
+        ops.push(features::report(id, level));
+    }
+    if updated != member {
+        ops.push(member::put(keys::member(id), &updated));
     }
     if ops.is_empty() {
         return Ok(());
     }
-    if !api::names::label_value(&set.zone).is_empty() {
-        return Err(format!("the zone {:?} is not a valid label value", set.zone).into());
+
+    if !api::names::label_value(&updated.zone).is_empty() {
+        return Err(RecordError::InvalidZone(updated.zone).into());
     }
-    context.write(vec![Guard::Unchanged(key, record.modified)], ops).await
+    store.write(vec![unchanged], ops).await
 }

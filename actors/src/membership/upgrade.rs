@@ -7,13 +7,15 @@ use api::condition;
 use api::kinds::node::NODE;
 use api_client::{Api, ClusterBackend};
 use api_json::{Value, json};
+use api_views::Node;
 use apiserver::ApiError;
 use apiserver::client::{Client, PatchType};
 use auth::User;
 use membership::Role;
+use net_cluster::Endpoint;
 use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
+use crate::handles::{LocalApi, Members, Store};
 use crate::membership::drain::{self, Options, Pass};
 
 /// Precedes the Mesh release in a kubelet's version string.
@@ -59,66 +61,69 @@ pub struct MemberState {
 ///
 /// # Errors
 /// See [`UpgradeError`].
-pub async fn members(context: &Context) -> Result<Vec<MemberState>, UpgradeError> {
-    let client = client(context)?;
-    let reachable = context.liveness.live().borrow().clone();
-    let leader = context.raft.status().leader;
-    let mut members = Vec::new();
-    for peer in context.peers.load().iter() {
+pub async fn members(api: &LocalApi, store: &Store, members: &Members) -> Result<Vec<MemberState>, UpgradeError> {
+    let client = client(api)?;
+    let reachable = members.liveness.live().borrow().clone();
+    let leader = store.raft.status().leader;
+
+    let mut states = Vec::new();
+    for peer in members.peers.load().iter() {
         // A member that runs no pods has no Node object.
-        let node = found(client.get(&NODE, "", &peer.name).await)?;
-        members.push(MemberState {
+        let node = get_node(&client, &peer.name).await?;
+        states.push(MemberState {
             name: peer.name.clone(),
             address: peer.addresses.first().map(|address| address.ip().to_string()).unwrap_or_default(),
             role: peer.role,
             is_leader: leader == Some(peer.id),
-            is_reachable: peer.id == context.id() || reachable.contains(&peer.id),
+            is_reachable: peer.id == members.local_id || reachable.contains(&peer.id),
             release: node.as_ref().map(release),
-            ready: node.as_ref().map(|node| condition::holds(node, "Ready")),
+            ready: node.as_ref().map(|node| condition::holds(node.as_value(), "Ready")),
         });
     }
-    members.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(members)
+
+    states.sort_by(|left, right| left.name.cmp(&right.name));
+    Ok(states)
 }
 
 /// Runs one drain pass for another member, with that member's identity.
 ///
 /// # Errors
 /// See [`UpgradeError`].
-pub async fn drain(context: &Arc<Context>, node: String, options: Options) -> Result<Pass, UpgradeError> {
-    client(context)?;
-    let serving = context.clone();
-    let local = move || serving.api.borrow().as_ref().map(|serving| serving.server.client());
+pub async fn drain(api: &LocalApi, endpoint: &Endpoint, node: String, options: Options) -> Result<Pass, UpgradeError> {
+    if api.borrow().is_none() {
+        return Err(UpgradeError::NotServing);
+    }
+
+    let api = api.clone();
+    let local = move || api.client();
     // Do not fall back to other voters, which would treat the request as coming from this node.
-    let members =
-        ClusterBackend::new(node.clone(), Arc::new(local), Arc::new(context.endpoint.clone()), Arc::new(Vec::new));
-    Ok(drain::pass(&Api::new(Arc::new(members)), &node, options).await?)
+    let backend = ClusterBackend::new(node.clone(), Arc::new(local), Arc::new(endpoint.clone()), Arc::new(Vec::new));
+    Ok(drain::pass(&Api::new(Arc::new(backend)), &node, options).await?)
 }
 
 /// Marks a node as schedulable again.
 ///
 /// # Errors
 /// See [`UpgradeError`].
-pub async fn uncordon(context: &Context, node: &str) -> Result<Value, UpgradeError> {
+pub async fn uncordon(api: &LocalApi, node: &str) -> Result<Value, UpgradeError> {
     let patch = json!({ "spec": { "unschedulable": null } });
-    Ok(client(context)?.patch(&NODE, "", node, "", &patch, PatchType::MergePatch).await?)
+    Ok(client(api)?.patch(&NODE, "", node, "", &patch, PatchType::MergePatch).await?)
 }
 
-fn client(context: &Context) -> Result<Client, UpgradeError> {
-    let client = context.api.borrow().as_ref().map(|serving| serving.server.client());
-    let client = client.ok_or(UpgradeError::NotServing)?;
+fn client(api: &LocalApi) -> Result<Client, UpgradeError> {
+    let client = api.client().ok_or(UpgradeError::NotServing)?;
     Ok(client.as_user(User::new("mesh:upgrade", &["system:masters"]), "mesh"))
 }
 
-fn found(result: Result<Value, ApiError>) -> Result<Option<Value>, ApiError> {
-    match result {
-        Ok(object) => Ok(Some(object)),
+async fn get_node(client: &Client, name: &str) -> Result<Option<Node>, ApiError> {
+    match client.get(&NODE, "", name).await {
+        Ok(node) => Ok(Some(node.into())),
         Err(error) if error.code() == 404 => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-fn release(node: &Value) -> String {
-    let version = node["status"]["nodeInfo"]["kubeletVersion"].as_str().unwrap_or_default();
+fn release(node: &Node) -> String {
+    let version = node.status().node_info().kubelet_version();
     version.split_once(MARK).map_or(version, |(_, release)| release).to_owned()
 }

@@ -5,22 +5,22 @@
 //! decisions. Each run takes only one step, so that the next is based on its result.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use apiserver::AuditAction;
 use futures::future::BoxFuture;
 use membership::voters::{Placement, Quorum, Step, plan, successor};
 use membership::{Member, NodeId, features, former, keys, member, ranges};
-use net_cluster::{Dial, Protocol, calls};
+use net_cluster::{Endpoint, calls};
 use parking_lot::Mutex;
 use store::{Guard, View};
 use supervisor::{Error, Next, Rules, Work};
-use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::info;
 
-use crate::context::{Context, request_id};
+use super::requests;
+use crate::audit::Auditor;
+use crate::handles::{ClusterKey, LocalNode, Members, Store, request_id};
 
 /// Resync interval. It bounds how late a dead voter is noticed.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -38,49 +38,71 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Supervision settings for [`Voters`].
 pub const RULES: Rules<()> = Rules { name: "voters", deadline: Duration::from_secs(30), resync: None };
 
+/// Why a future voter did not get the cluster key.
+#[derive(Debug, thiserror::Error)]
+enum HandOverError {
+    #[error("this leader has no cluster key")]
+    NoKey,
+    #[error("{0} did not accept the cluster key")]
+    NotAccepted(NodeId),
+}
+
+/// The handles of [`Voters`].
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) cluster_key: ClusterKey,
+    pub(crate) auditor: Auditor,
+}
+
 /// The actor that promotes, demotes and removes members.
 pub struct Voters {
-    context: Arc<Context>,
-    live: watch::Receiver<BTreeSet<NodeId>>,
+    handles: Handles,
     unreachable_since: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Voters {
-    /// Creates the actor. `live` is the set of reachable members.
-    pub fn new(context: Arc<Context>, live: watch::Receiver<BTreeSet<NodeId>>) -> Self {
-        Self { context, live, unreachable_since: Mutex::default() }
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, unreachable_since: Mutex::default() }
     }
 
     async fn step(&self) -> Result<Next, Error> {
-        let Some(term) = self.context.leading() else {
+        let Some(term) = self.handles.store.leading() else {
             self.unreachable_since.lock().clear();
             return Ok(Next::Done);
         };
-        let view = self.context.view().await?;
+
+        let view = self.handles.store.view().await?;
         let members = member::members(&view);
-        let status = self.context.raft.status();
+        let status = self.handles.store.raft.status();
         if status.changing || members.is_empty() {
             return Ok(Next::After(CATCHING_UP));
         }
-        let quorum = quorum(&status, self.context.config.voter_placement);
+
+        let quorum = quorum(&status, self.handles.node.config.voter_placement);
         let dead = self.dead(&members);
-        let Some(step) = plan(&members, &quorum, &dead, self.context.config.max_voters) else {
+        let Some(step) = plan(&members, &quorum, &dead, self.handles.node.config.max_voters) else {
             if let Some(successor) = successor(&quorum, &dead) {
                 info!(%successor, "transferring leadership, because this node is no longer a voter");
-                self.context.raft.transfer_leader(successor).await?;
+                self.handles.store.raft.transfer_leader(successor).await?;
                 return Ok(Next::After(Duration::ZERO));
             }
+
             self.raise_features(&view, &members, term).await?;
             self.fold_former(&view, term).await?;
             self.complete_ranges(&view, &members, term).await?;
             return Ok(Next::After(self.pause(&quorum)));
         };
+
         info!(?step, "changing the voter set");
         let action = audit_action(&step, &members);
         self.execute(step, &view, &members, term).await?;
 
         if let Some(action) = action {
-            crate::audit::record_own(&self.context, action).await;
+            self.handles.auditor.record_own(action).await;
         }
         Ok(Next::After(Duration::ZERO))
     }
@@ -90,22 +112,25 @@ impl Voters {
         if !quorum.learners.is_subset(&quorum.caught_up) {
             return CATCHING_UP;
         }
+
         let is_healthy = quorum.voters.is_subset(&quorum.caught_up) && self.unreachable_since.lock().is_empty();
         clock::until_tick(if is_healthy { IDLE_PERIOD } else { PERIOD })
     }
 
     async fn raise_features(&self, view: &View, members: &[Member], term: u64) -> Result<(), Error> {
-        let (known, now) = (features::known(view), features::level(view));
-        let Some(level) = features::raise(members.iter().map(|member| member.id), &known, now) else { return Ok(()) };
-        info!(from = now, to = level, "raising the feature level");
+        let current = features::level(view);
+        let ids = members.iter().map(|member| member.id);
+        let Some(level) = features::raise(ids, &features::known(view), current) else { return Ok(()) };
+
+        info!(from = current, to = level, "raising the feature level");
         let (guard, op) = features::activate(view, level);
-        self.context.write(vec![Guard::Term(term), guard], vec![op]).await
+        self.handles.store.write(vec![Guard::Term(term), guard], vec![op]).await
     }
 
     async fn fold_former(&self, view: &View, term: u64) -> Result<(), Error> {
         let Some((mut guards, ops)) = former::fold(view) else { return Ok(()) };
         guards.push(Guard::Term(term));
-        self.context.write(guards, ops).await
+        self.handles.store.write(guards, ops).await
     }
 
     /// Assigns a pod range of the second IP family to members that joined before dual-stack was enabled.
@@ -113,30 +138,33 @@ impl Voters {
         let Some((mut guards, ops)) = ranges::assign_missing_ranges(view, members) else { return Ok(()) };
         info!("assigning pod ranges of the second IP family");
         guards.push(Guard::Term(term));
-        self.context.write(guards, ops).await
+        self.handles.store.write(guards, ops).await
     }
 
     /// Returns the members that have been unreachable for `voterFailureTimeout` while this node was the leader.
     fn dead(&self, members: &[Member]) -> BTreeSet<NodeId> {
-        let dead_after = Duration::from_secs(self.context.config.voter_dead_seconds);
-        let live = self.live.borrow().clone();
+        let dead_after = Duration::from_secs(self.handles.node.config.voter_dead_seconds);
+        let live = self.handles.members.liveness.live().borrow().clone();
+
         let mut unreachable = self.unreachable_since.lock();
         unreachable.retain(|id, _| !live.contains(id) && members.iter().any(|member| member.id == *id));
-        let missing = members.iter().filter(|member| !live.contains(&member.id) && member.id != self.context.id());
+        let missing =
+            members.iter().filter(|member| !live.contains(&member.id) && member.id != self.handles.members.local_id);
         for member in missing {
             unreachable.entry(member.id).or_insert_with(Instant::now);
         }
+
         unreachable.iter().filter(|(_, since)| since.elapsed() >= dead_after).map(|(id, _)| *id).collect()
     }
 
     async fn execute(&self, step: Step, view: &View, members: &[Member], term: u64) -> Result<(), Error> {
-        let raft = &self.context.raft;
+        let raft = &self.handles.store.raft;
         match step {
             Step::AddLearner(id) => Ok(raft.add_learner(id).await?),
             Step::DropLearner(id) => Ok(raft.remove(id).await?),
             Step::SetVoters(voters) => {
-                let now = raft.status().voters;
-                for id in voters.difference(&now) {
+                let current = raft.status().voters;
+                for id in voters.difference(&current) {
                     self.hand_over_key(*id).await?;
                 }
                 Ok(raft.change_voters(voters).await?)
@@ -147,26 +175,25 @@ impl Voters {
                 // The whole record is written back, so it must not undo what the member has just recorded.
                 let Some(record) = view.get(&key) else { return Ok(()) };
                 let guards = vec![Guard::Term(term), Guard::Unchanged(key.clone(), record.modified)];
-                self.context.write(guards, vec![member::put(key, &Member { role, ..member.clone() })]).await
+                self.handles.store.write(guards, vec![member::put(key, &Member { role, ..member.clone() })]).await
             }
             Step::Remove(id) => {
                 let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(()) };
                 let mut command = membership::remove(member, request_id());
                 command.guards.push(Guard::Term(term));
-                self.context.propose(command).await
+                self.handles.store.propose(command).await
             }
         }
     }
 
     /// Sends the cluster key to a node before it becomes a voter, so that it can decrypt the cluster's secrets.
     async fn hand_over_key(&self, to: NodeId) -> Result<(), Error> {
-        let key = self.context.cluster_key.borrow().clone().ok_or("this leader has no cluster key")?;
+        let key = self.handles.cluster_key.get().ok_or(HandOverError::NoKey)?;
+
         let hand_over = async {
-            let mut channel = self.context.endpoint.open(to, Protocol::Rpc, calls::TAKE_KEY).await?;
-            channel.send(&key.to_bytes()).await?;
-            channel.finish().await?;
-            let response = channel.receive().await?;
-            response.map(drop).ok_or_else(|| Error::from(format!("{to} did not accept the cluster key")))
+            let mut channel = requests::send(&self.handles.endpoint, to, calls::TAKE_KEY, &key.to_bytes()).await?;
+            channel.receive().await?.ok_or(HandOverError::NotAccepted(to))?;
+            Ok(())
         };
         timeout(HAND_OVER_TIMEOUT, hand_over).await?
     }

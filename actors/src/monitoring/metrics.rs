@@ -19,16 +19,28 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::watch;
 
-use crate::context::Context;
-use crate::context::problems::Problem;
+use super::process::{self, ProcessUsage};
+use crate::handles::counters::Counts;
+use crate::handles::problems::{Problem, Problems};
+use crate::handles::{Members, PodPaths, Store};
+
+/// The sources of the metrics.
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) paths: PodPaths,
+    pub(crate) counts: Arc<Counts>,
+    pub(crate) problems: Arc<Problems>,
+}
 
 /// Updates the counters until all watched channels close.
-pub(crate) async fn count(context: Arc<Context>, live: watch::Receiver<BTreeSet<NodeId>>) {
-    let counts = &context.counts;
+pub(crate) async fn count(handles: Handles) {
+    let counts = &handles.counts;
     tokio::join!(
-        tally(context.raft.leadership(), &counts.leader_changes, leader_changes),
-        tally(live, &counts.silences, became_unreachable),
-        tally(context.paths.subscribe(), &counts.paths_lost, paths_lost),
+        tally(handles.store.raft.leadership(), &counts.leader_changes, leader_changes),
+        tally(handles.members.liveness.live(), &counts.silences, became_unreachable),
+        tally(handles.paths.subscribe(), &counts.paths_lost, paths_lost),
     );
 }
 
@@ -62,6 +74,13 @@ fn number(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
+#[derive(Debug)]
+struct MemberSample {
+    name: String,
+    role: Role,
+    is_reachable: bool,
+}
+
 /// The metric values at one moment.
 #[derive(Debug, Default)]
 struct Sample {
@@ -71,50 +90,58 @@ struct Sample {
     applied: u64,
     /// On the leader: each other member's replication lag, in entries.
     lags: Vec<(String, u64)>,
-    /// Each member's name, role and reachability.
-    members: Vec<(String, Role, bool)>,
+    members: Vec<MemberSample>,
     leader: Option<String>,
-    reachable: u64,
-    reached: u64,
+    reachable_members: u64,
+    reachable_pod_networks: u64,
     leader_changes: u64,
-    silences: u64,
+    member_failures: u64,
     paths_lost: u64,
-    differing: u64,
-    /// Size of the stored objects and the quota, in bytes.
-    usage: (u64, u64),
-    /// Resident memory in bytes, and CPU time in hundredths of a second.
-    process: (u64, u64),
+    inconsistent_voters: u64,
+    stored_bytes: u64,
+    quota_bytes: u64,
+    process: ProcessUsage,
     timings: Timings,
     problems: Arc<Vec<Problem>>,
 }
 
 impl Sample {
-    fn of(context: &Context) -> Self {
-        let (status, peers) = (context.raft.status(), context.peers.load());
+    fn of(Handles { store, members, paths, counts, problems }: &Handles) -> Self {
+        let status = store.raft.status();
+        let (stored_bytes, quota_bytes) = store.raft.usage();
+
+        let peers = members.peers.load();
         let name = |id: NodeId| peers.get(id).map(|peer| peer.name.clone());
         let lags = status.followers.iter().filter_map(|follower| Some((name(follower.id)?, follower.lag)));
-        let paths = context.paths.borrow();
-        let is_reachable = |id: NodeId| id == context.id() || context.liveness.unreachable_for(id).is_none();
-        let others = peers.iter().filter(|peer| peer.id != context.id());
-        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+
+        let is_reachable = |id: NodeId| id == members.local_id || members.liveness.unreachable_for(id).is_none();
+        let member_samples = peers.iter().map(|peer| MemberSample {
+            name: peer.name.clone(),
+            role: peer.role,
+            is_reachable: is_reachable(peer.id),
+        });
+        let reachable_members = peers.ids().filter(|id| *id != members.local_id && is_reachable(*id)).count();
+        let reachable_pod_networks = paths.borrow().iter().flatten().filter(|(_, is_alive)| **is_alive).count();
+
         Self {
             has_leader: status.leader.is_some(),
-            is_leader: status.leader == Some(context.id()),
+            is_leader: status.leader == Some(members.local_id),
             term: status.term,
             applied: status.last_applied,
             lags: lags.collect(),
-            members: peers.iter().map(|peer| (peer.name.clone(), peer.role, is_reachable(peer.id))).collect(),
+            members: member_samples.collect(),
             leader: status.leader.and_then(name),
-            reachable: number(others.filter(|peer| context.liveness.unreachable_for(peer.id).is_none()).count()),
-            reached: number(paths.iter().flatten().filter(|(_, reached)| **reached).count()),
-            leader_changes: count(&context.counts.leader_changes),
-            silences: count(&context.counts.silences),
-            paths_lost: count(&context.counts.paths_lost),
-            differing: count(&context.counts.differing),
-            usage: context.raft.usage(),
-            process: super::process::usage().unwrap_or_default(),
-            timings: context.raft.timings().clone(),
-            problems: context.problems.listed.borrow().clone(),
+            reachable_members: number(reachable_members),
+            reachable_pod_networks: number(reachable_pod_networks),
+            leader_changes: counts.leader_changes.load(Ordering::Relaxed),
+            member_failures: counts.silences.load(Ordering::Relaxed),
+            paths_lost: counts.paths_lost.load(Ordering::Relaxed),
+            inconsistent_voters: counts.differing.load(Ordering::Relaxed),
+            stored_bytes,
+            quota_bytes,
+            process: process::usage().unwrap_or_default(),
+            timings: store.raft.timings().clone(),
+            problems: problems.listed.borrow().clone(),
         }
     }
 }
@@ -128,7 +155,7 @@ struct Metric {
     value: fn(&Sample) -> u64,
 }
 
-/// All metrics except [`CPU_SECONDS`], [`MEMBER`], [`LEADER`], [`LAG`], [`PROBLEMS`] and [`HISTOGRAMS`].
+/// The integer metrics without labels.
 const METRICS: &[Metric] = &[
     Metric {
         name: "etcd_server_has_leader",
@@ -158,19 +185,19 @@ const METRICS: &[Metric] = &[
         name: "etcd_mvcc_db_total_size_in_bytes",
         help: "Total size of the stored objects in bytes",
         kind: MetricType::Gauge,
-        value: |sample| sample.usage.0,
+        value: |sample| sample.stored_bytes,
     },
     Metric {
         name: "etcd_server_quota_backend_bytes",
         help: "Storage quota in bytes, above which writes are rejected",
         kind: MetricType::Gauge,
-        value: |sample| sample.usage.1,
+        value: |sample| sample.quota_bytes,
     },
     Metric {
         name: "process_resident_memory_bytes",
         help: "Resident memory size in bytes",
         kind: MetricType::Gauge,
-        value: |sample| sample.process.0,
+        value: |sample| sample.process.resident_bytes,
     },
     Metric {
         name: "mesh_consensus_term",
@@ -182,19 +209,19 @@ const METRICS: &[Metric] = &[
         name: "mesh_gossip_members_reachable",
         help: "Number of other members that are reachable",
         kind: MetricType::Gauge,
-        value: |sample| sample.reachable,
+        value: |sample| sample.reachable_members,
     },
     Metric {
         name: "mesh_gossip_member_failures",
         help: "Number of times that a member became unreachable",
         kind: MetricType::Counter,
-        value: |sample| sample.silences,
+        value: |sample| sample.member_failures,
     },
     Metric {
         name: "mesh_dataplane_peers_reachable",
         help: "Number of other members whose pods are reachable",
         kind: MetricType::Gauge,
-        value: |sample| sample.reached,
+        value: |sample| sample.reachable_pod_networks,
     },
     Metric {
         name: "mesh_dataplane_path_failures",
@@ -207,40 +234,40 @@ const METRICS: &[Metric] = &[
         name: "mesh_consensus_inconsistent_voters",
         help: "Number of voters whose state differs from the majority; alert if it is not 0",
         kind: MetricType::Gauge,
-        value: |sample| sample.differing,
+        value: |sample| sample.inconsistent_voters,
     },
 ];
 
-/// CPU time of the process. The text format appends `_total`.
-const CPU_SECONDS: (&str, &str) = ("process_cpu_seconds", "Total user and system CPU time in seconds");
-
-/// Replication lag of each other member. Exported only by the leader.
-const LAG: (&str, &str) =
-    ("mesh_consensus_lag_entries", "Number of log entries that a member is behind, as seen by the leader");
-
-/// The members, with their roles and reachability.
-const MEMBER: (&str, &str) = ("mesh_member_reachable", "Whether a member is reachable, by member and role");
-
-/// The current leader. Absent if there is none.
-const LEADER: (&str, &str) = ("mesh_consensus_leader", "1 for the member that is the leader");
-
-/// The cluster's list of problems. A healthy cluster has no series.
-const PROBLEMS: (&str, &str) = ("mesh_problems", "Number of problems in the cluster, by node, check and severity");
-
-/// A histogram without labels: name, help text and accessor.
-type HistogramMetric = (&'static str, &'static str, fn(&Timings) -> &Histogram);
+/// A histogram without labels.
+struct HistogramMetric {
+    name: &'static str,
+    help: &'static str,
+    value: fn(&Timings) -> &Histogram,
+}
 
 /// Disk and state machine latencies. The state is in memory, so the equivalent of etcd's backend commit is persisting a
 /// log entry.
 const HISTOGRAMS: &[HistogramMetric] = &[
-    ("etcd_disk_wal_fsync_duration_seconds", "Latency of one fsync of the Raft log", |timings| &timings.log_sync),
-    (
-        "etcd_disk_backend_commit_duration_seconds",
-        "Time from appending an entry until it is durable on this node",
-        |timings| &timings.log_commit,
-    ),
-    ("etcd_server_apply_duration_seconds", "Time to apply one batch of committed entries", |timings| &timings.apply),
-    ("etcd_debugging_snap_save_total_duration_seconds", "Time to write one snapshot", |timings| &timings.snapshot),
+    HistogramMetric {
+        name: "etcd_disk_wal_fsync_duration_seconds",
+        help: "Latency of one fsync of the Raft log",
+        value: |timings| &timings.log_sync,
+    },
+    HistogramMetric {
+        name: "etcd_disk_backend_commit_duration_seconds",
+        help: "Time from appending an entry until it is durable on this node",
+        value: |timings| &timings.log_commit,
+    },
+    HistogramMetric {
+        name: "etcd_server_apply_duration_seconds",
+        help: "Time to apply one batch of committed entries",
+        value: |timings| &timings.apply,
+    },
+    HistogramMetric {
+        name: "etcd_debugging_snap_save_total_duration_seconds",
+        help: "Time to write one snapshot",
+        value: |timings| &timings.snapshot,
+    },
 ];
 
 /// A collector that samples the values at each scrape.
@@ -253,47 +280,73 @@ impl fmt::Debug for NodeCollector {
 }
 
 /// Returns the collector of this node's metrics.
-pub(crate) fn collector(context: Arc<Context>) -> Box<dyn Collector> {
-    Box::new(NodeCollector(Box::new(move || Sample::of(&context))))
+pub(crate) fn collector(handles: Handles) -> Box<dyn Collector> {
+    Box::new(NodeCollector(Box::new(move || Sample::of(&handles))))
 }
 
 impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let sample = (self.0)();
-        for row in METRICS {
-            for name in all_names(row.name) {
-                let metric = encoder.encode_descriptor(name, row.help, None, row.kind)?;
-                match row.kind {
-                    MetricType::Counter => ConstCounter::new((row.value)(&sample)).encode(metric)?,
-                    _ => gauge((row.value)(&sample)).encode(metric)?,
-                }
-            }
-        }
-        let (name, help) = CPU_SECONDS;
-        let seconds = ConstCounter::new(sample.process.1 as f64 / 100.0);
-        seconds.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
-        for (name, help, of) in HISTOGRAMS {
-            of(&sample.timings).encode(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?)?;
-        }
-        for name in all_names(MEMBER.0) {
-            let mut family = encoder.encode_descriptor(name, MEMBER.1, None, MetricType::Gauge)?;
-            for (member, role, reachable) in &sample.members {
-                let labels = [("member", member.as_str()), ("role", role_label(*role))];
-                gauge((*reachable).into()).encode(family.encode_family(&labels)?)?;
-            }
-        }
-        let mut family = encoder.encode_descriptor(LEADER.0, LEADER.1, None, MetricType::Gauge)?;
-        if let Some(leader) = &sample.leader {
-            gauge(1).encode(family.encode_family(&[("member", leader.as_str())])?)?;
-        }
-        let mut family = encoder.encode_descriptor(LAG.0, LAG.1, None, MetricType::Gauge)?;
-        for (member, lag) in &sample.lags {
-            gauge(*lag).encode(family.encode_family(&[("member", member.as_str())])?)?;
-        }
+
+        encode_unlabeled(&sample, &mut encoder)?;
+        encode_members(&sample.members, &mut encoder)?;
+        encode_replication(&sample, &mut encoder)?;
         encode_problems(&sample.problems, &mut encoder)
     }
 }
 
+fn encode_unlabeled(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    for metric in METRICS {
+        let value = (metric.value)(sample);
+        for name in all_names(metric.name) {
+            let series = encoder.encode_descriptor(name, metric.help, None, metric.kind)?;
+            match metric.kind {
+                MetricType::Counter => ConstCounter::new(value).encode(series)?,
+                _ => gauge(value).encode(series)?,
+            }
+        }
+    }
+
+    let help = "Total user and system CPU time in seconds";
+    let series = encoder.encode_descriptor("process_cpu_seconds", help, None, MetricType::Counter)?;
+    ConstCounter::new(sample.process.cpu_seconds).encode(series)?;
+
+    for HistogramMetric { name, help, value } in HISTOGRAMS {
+        value(&sample.timings).encode(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?)?;
+    }
+    Ok(())
+}
+
+fn encode_members(members: &[MemberSample], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let help = "Whether a member is reachable, by member and role";
+
+    for name in all_names("mesh_member_reachable") {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for member in members {
+            let labels = [("member", member.name.as_str()), ("role", role_label(member.role))];
+            gauge(member.is_reachable.into()).encode(family.encode_family(&labels)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Encodes the leader if there is one, and on the leader each other member's lag.
+fn encode_replication(sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let help = "1 for the member that is the leader";
+    let mut family = encoder.encode_descriptor("mesh_consensus_leader", help, None, MetricType::Gauge)?;
+    if let Some(leader) = &sample.leader {
+        gauge(1).encode(family.encode_family(&[("member", leader.as_str())])?)?;
+    }
+
+    let help = "Number of log entries that a member is behind, as seen by the leader";
+    let mut family = encoder.encode_descriptor("mesh_consensus_lag_entries", help, None, MetricType::Gauge)?;
+    for (member, lag) in &sample.lags {
+        gauge(*lag).encode(family.encode_family(&[("member", member.as_str())])?)?;
+    }
+    Ok(())
+}
+
+/// A healthy cluster has no series.
 fn encode_problems(problems: &[Problem], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let mut counts = BTreeMap::new();
     for problem in problems {
@@ -301,7 +354,8 @@ fn encode_problems(problems: &[Problem], encoder: &mut DescriptorEncoder<'_>) ->
         *counts.entry(labels).or_default() += 1;
     }
 
-    let mut family = encoder.encode_descriptor(PROBLEMS.0, PROBLEMS.1, None, MetricType::Gauge)?;
+    let help = "Number of problems in the cluster, by node, check and severity";
+    let mut family = encoder.encode_descriptor("mesh_problems", help, None, MetricType::Gauge)?;
     for (labels, count) in counts {
         gauge(count).encode(family.encode_family(&labels)?)?;
     }
@@ -356,16 +410,20 @@ mod tests {
             term: 7,
             applied: 40,
             lags: lags.clone(),
-            members: vec![("node-1".into(), Role::Voter, true), ("node-4".into(), Role::Worker, false)],
+            members: vec![
+                MemberSample { name: "node-1".into(), role: Role::Voter, is_reachable: true },
+                MemberSample { name: "node-4".into(), role: Role::Worker, is_reachable: false },
+            ],
             leader: Some("node-1".into()),
-            reachable: 2,
-            reached: 1,
+            reachable_members: 2,
+            reachable_pod_networks: 1,
             leader_changes: 5,
-            silences: 6,
+            member_failures: 6,
             paths_lost: 8,
-            differing: 1,
-            usage: (9, 10),
-            process: (11, 250),
+            inconsistent_voters: 1,
+            stored_bytes: 9,
+            quota_bytes: 10,
+            process: ProcessUsage { resident_bytes: 11, cpu_seconds: 2.5 },
             timings: Timings::default(),
             problems: Arc::new(vec![Problem::warn("routes", "", "").on("node-2"); 2]),
         };

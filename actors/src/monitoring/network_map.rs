@@ -14,13 +14,13 @@ use membership::reachability::Barrier;
 use membership::{Member, NodeId, Role};
 use net_cluster::calls::PATHS;
 use net_cluster::router::{Path, Via};
-use net_cluster::{Channel, Dial, Protocol};
+use net_cluster::{Channel, Dial, Endpoint, Protocol};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::context::Context;
+use crate::handles::{LocalNode, Members, Store};
 use crate::membership::{paths, ping};
 
 /// How long a map is reused, so that the number of viewers does not affect the number of calls.
@@ -48,6 +48,14 @@ const REPORT_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum number of members that a warning names.
 const NAMED_MAX: usize = 5;
+
+/// The handles for measuring this node's paths and requesting those of other members.
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+}
 
 /// How a path carries its traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,16 +87,20 @@ pub struct PathSummary {
 }
 
 impl PathSummary {
-    /// Describes the path from `own` to `peer`. `find` looks up the relay.
-    pub fn of<'a>(own: &Member, peer: &Member, path: &Path, find: impl Fn(NodeId) -> Option<&'a Member>) -> Self {
+    /// Describes the path from `local` to `peer`. `find` looks up the relay.
+    pub fn of<'a>(local: &Member, peer: &Member, path: &Path, find: impl Fn(NodeId) -> Option<&'a Member>) -> Self {
         let Some(round_trip) = path.round_trip else { return Self { via: PathKind::Down, ..Self::default() } };
+
         let (via, relay) = match path.via {
             Via::Direct(_) => (PathKind::Direct, None),
             Via::Tcp(_) => (PathKind::Tcp, None),
-            Via::Relay(id) => (PathKind::Relay, Some(find(id).map_or_else(|| id.to_string(), |one| one.name.clone()))),
+            Via::Relay(id) => {
+                (PathKind::Relay, Some(find(id).map_or_else(|| id.to_string(), |relay| relay.name.clone())))
+            }
         };
+
         let round_trip_micros = Some(u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX));
-        Self { via, relay, round_trip_micros, reason: paths::why_not_direct(own, peer, path) }
+        Self { via, relay, round_trip_micros, reason: paths::why_not_direct(local, peer, path) }
     }
 }
 
@@ -136,20 +148,20 @@ struct MapPath<'a> {
 }
 
 /// The members, sorted by ID, and those of them that are reachable.
-struct Members {
+struct MemberList {
     all: Vec<Arc<Member>>,
     live: BTreeSet<NodeId>,
 }
 
-impl Members {
-    fn of(context: &Context) -> Self {
-        let all = context.feed.borrow().as_ref().map(|feed| feed.members.clone()).unwrap_or_default();
-        let live = context.liveness.live().borrow().clone();
+impl MemberList {
+    fn of(members: &Members) -> Self {
+        let all = members.feed.borrow().as_ref().map(|feed| feed.members.clone()).unwrap_or_default();
+        let live = members.liveness.live().borrow().clone();
         Self { all, live }
     }
 
     fn find(&self, id: NodeId) -> Option<&Member> {
-        self.all.binary_search_by_key(&id, |member| member.id).ok().map(|at| &*self.all[at])
+        self.all.binary_search_by_key(&id, |member| member.id).ok().map(|index| &*self.all[index])
     }
 
     fn reachable(&self) -> impl Iterator<Item = &Member> {
@@ -171,22 +183,29 @@ impl Members {
         sources.iter().map(|member| member.id).collect()
     }
 
-    /// Builds the map from the responses of the [`Members::sources`] that responded.
+    /// Builds the map from the responses of the [`Self::sources`] that responded.
     fn map(&self, leader: Option<NodeId>, mut reports: BTreeMap<NodeId, Vec<ReportedPath>>) -> NetworkMap<'_> {
         let share = REPORT_PATHS_MAX.min(PATHS_MAX / reports.len().max(1));
-        let (mut paths, mut missing, mut truncated) = (Vec::new(), Vec::new(), Vec::new());
+        let mut paths = Vec::new();
+        let mut missing = Vec::new();
+        let mut truncated = Vec::new();
+
         for from in self.sources().into_iter().filter_map(|id| self.find(id)) {
             let Some(report) = reports.remove(&from.id) else {
                 missing.push(from.name.as_str());
                 continue;
             };
-            truncated.extend((report.len() > share).then_some(from.name.as_str()));
-            paths.extend(report.into_iter().take(share).filter_map(|ReportedPath { to, traffic, path }| {
-                let to = self.find(to)?;
+            if report.len() > share {
+                truncated.push(from.name.as_str());
+            }
+
+            for ReportedPath { to, traffic, path } in report.into_iter().take(share) {
+                let Some(to) = self.find(to) else { continue };
                 let summary = PathSummary::of(from, to, &path, |id| self.find(id));
-                Some(MapPath { from: &from.name, to: &to.name, traffic, summary })
-            }));
+                paths.push(MapPath { from: &from.name, to: &to.name, traffic, summary });
+            }
         }
+
         let members = self.all.iter().map(|member| MapMember {
             name: &member.name,
             site: member.site(),
@@ -206,9 +225,13 @@ impl Members {
 }
 
 fn warning(problem: &str, names: &[&str]) -> Option<String> {
+    if names.is_empty() {
+        return None;
+    }
+
     let (named, rest) = names.split_at(names.len().min(NAMED_MAX));
     let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
-    (!names.is_empty()).then(|| format!("the paths of {}{more} {problem}", named.join(", ")))
+    Some(format!("the paths of {}{more} {problem}", named.join(", ")))
 }
 
 /// The latest map as JSON, and when it was built.
@@ -217,36 +240,44 @@ pub(crate) struct MapCache(Mutex<Option<(Instant, Bytes)>>);
 
 impl MapCache {
     /// Returns a recent map. Concurrent callers wait for the same one.
-    pub(crate) async fn get(&self, context: &Context) -> Bytes {
+    pub(crate) async fn get(&self, handles: &Handles, store: &Store) -> Bytes {
         let mut cached = self.0.lock().await;
         if let Some((_, json)) = cached.as_ref().filter(|(built, _)| built.elapsed() < CACHE_TIME) {
             return json.clone();
         }
-        let members = Members::of(context);
-        let reports = gather(context, members.sources()).await;
-        let map = members.map(context.raft.status().leader, reports);
+
+        let members = MemberList::of(&handles.members);
+        let reports = gather(handles, members.sources()).await;
+        let map = members.map(store.raft.status().leader, reports);
         let json = Bytes::from(serde_json::to_vec(&map).expect("the map has string keys and finite numbers"));
-        cached.insert((Instant::now(), json)).1.clone()
+
+        *cached = Some((Instant::now(), json.clone()));
+        json
     }
 }
 
 /// Returns the paths of the members that respond in time.
-async fn gather(context: &Context, sources: Vec<NodeId>) -> BTreeMap<NodeId, Vec<ReportedPath>> {
+async fn gather(handles: &Handles, sources: Vec<NodeId>) -> BTreeMap<NodeId, Vec<ReportedPath>> {
     let deadline = Instant::now() + GATHER_TIMEOUT;
-    let call = |id| async move { (id, request(context, id).await) }.boxed();
+    let call = |id| async move { (id, request(handles, id).await) }.boxed();
     let calls: Vec<BoxFuture<'_, _>> = sources.into_iter().take(MEMBERS_MAX).map(call).collect();
-    let (mut responses, mut reports) = (stream::iter(calls).buffer_unordered(CONCURRENCY), BTreeMap::new());
+    let mut responses = stream::iter(calls).buffer_unordered(CONCURRENCY);
+
+    let mut reports = BTreeMap::new();
     while let Ok(Some((id, response))) = timeout_at(deadline, responses.next()).await {
-        reports.extend(response.ok().map(|report| (id, report)));
+        if let Ok(report) = response {
+            reports.insert(id, report);
+        }
     }
     reports
 }
 
-async fn request(context: &Context, member: NodeId) -> Result<Vec<ReportedPath>, Error> {
-    if member == context.id() {
-        return Ok(own_paths(context).await);
+async fn request(handles: &Handles, member: NodeId) -> Result<Vec<ReportedPath>, Error> {
+    if member == handles.members.local_id {
+        return Ok(local_paths(handles).await);
     }
-    let mut channel = context.endpoint.open(member, Protocol::Rpc, PATHS).await?;
+
+    let mut channel = handles.endpoint.open(member, Protocol::Rpc, PATHS).await?;
     channel.finish().await?;
     let response = channel.receive_within(REPORT_BYTES_MAX).await?.ok_or("the member closed the stream")?;
     Ok(serde_json::from_slice(&response)?)
@@ -256,35 +287,44 @@ async fn request(context: &Context, member: NodeId) -> Result<Vec<ReportedPath>,
 ///
 /// # Errors
 /// Fails if the channel fails.
-pub(crate) async fn serve(context: &Context, mut channel: Channel) -> Result<(), Error> {
-    channel.send(&serde_json::to_vec(&own_paths(context).await)?).await?;
+pub(crate) async fn serve(handles: &Handles, mut channel: Channel) -> Result<(), Error> {
+    channel.send(&serde_json::to_vec(&local_paths(handles).await)?).await?;
     Ok(channel.finish().await?)
 }
 
 /// Returns this node's paths, indirect ones first, so that truncation drops the least interesting.
-async fn own_paths(context: &Context) -> Vec<ReportedPath> {
-    let members = Members::of(context);
-    let (pods, plain) = tokio::join!(timeout(MEASURE_TIMEOUT, paths::pods(context)), ping_sites(context, &members));
-    let control = paths::control(context);
-    let plain: Vec<_> = plain.into_iter().filter(|(id, _)| !control.contains_key(id)).collect();
-    let control =
-        plain.into_iter().chain(control).map(|(to, path)| ReportedPath { to, traffic: Traffic::Control, path });
-    let pods = pods.unwrap_or_default().into_iter().map(|(to, path)| ReportedPath { to, traffic: Traffic::Pods, path });
-    let mut all: Vec<_> = control.chain(pods).collect();
-    all.sort_by_key(|one| matches!(one.path.via, Via::Direct(_)) && one.path.round_trip.is_some());
+async fn local_paths(handles: &Handles) -> Vec<ReportedPath> {
+    let members = MemberList::of(&handles.members);
+    let (pods, mut pinged) = tokio::join!(
+        timeout(MEASURE_TIMEOUT, paths::pods(&handles.node.config)),
+        ping_sites(&handles.endpoint, &members)
+    );
+    let routed = paths::control(&handles.endpoint);
+    pinged.retain(|(id, _)| !routed.contains_key(id));
+
+    let mut report = Vec::new();
+    for (to, path) in pinged.into_iter().chain(routed) {
+        report.push(ReportedPath { to, traffic: Traffic::Control, path });
+    }
+    for (to, path) in pods.unwrap_or_default() {
+        report.push(ReportedPath { to, traffic: Traffic::Pods, path });
+    }
+    report.sort_by_key(|ReportedPath { path, .. }| matches!(path.via, Via::Direct(_)) && path.round_trip.is_some());
+
     // One more than the voter keeps, so that it notices the truncation.
-    all.truncate(REPORT_PATHS_MAX + 1);
-    all
+    report.truncate(REPORT_PATHS_MAX + 1);
+    report
 }
 
 /// Measures the paths from an open member to the other sites. The router has no entries for members that are dialed at
 /// their recorded addresses.
-async fn ping_sites(context: &Context, members: &Members) -> Vec<(NodeId, Path)> {
-    let Some(own) = members.find(context.id()).filter(|own| !own.is_closed()) else { return Vec::new() };
+async fn ping_sites(endpoint: &Endpoint, members: &MemberList) -> Vec<(NodeId, Path)> {
+    let Some(local) = members.find(endpoint.id()).filter(|local| !local.is_closed()) else { return Vec::new() };
+
     let mut pings = Vec::new();
-    for peer in members.representatives().into_iter().filter(|peer| peer.site() != own.site()).take(PINGS_MAX) {
+    for peer in members.representatives().into_iter().filter(|peer| peer.site() != local.site()).take(PINGS_MAX) {
         pings.push(async move {
-            let round_trip = Some(ping::ping(context, peer.id, MEASURE_TIMEOUT).await.ok()?.round_trip);
+            let round_trip = Some(ping::ping(endpoint, peer.id, MEASURE_TIMEOUT).await.ok()?.round_trip);
             Some((peer.id, Path { via: Via::Direct(*peer.addresses.first()?), round_trip, punch_failed: false }))
         });
     }
@@ -298,7 +338,7 @@ mod tests {
     use super::*;
 
     /// Members named `n1`, `n2` and so on, all reachable.
-    fn members(reachabilities: &[Value]) -> Members {
+    fn members(reachabilities: &[Value]) -> MemberList {
         let member = |(reachability, id): (&Value, u64)| {
             let record = json!({
                 "id": NodeId(id), "name": format!("n{id}"), "key": "00".repeat(32), "role": "worker", "addresses": [],
@@ -307,7 +347,7 @@ mod tests {
             Arc::new(api_json::from_value::<Member>(record).unwrap())
         };
         let all: Vec<_> = reachabilities.iter().zip(1..).map(member).collect();
-        Members { live: all.iter().map(|member| member.id).collect(), all }
+        MemberList { live: all.iter().map(|member| member.id).collect(), all }
     }
 
     fn relayed(to: u64) -> ReportedPath {

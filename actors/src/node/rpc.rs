@@ -1,219 +1,181 @@
-//! Dispatches RPCs between members other than Raft's own, such as the membership feed, leaving and the cluster key. The
-//! caller table in `net-cluster` decides who may call each method.
+//! Routes calls from other members to their handlers, and gives each handler only the handles that it needs. The caller
+//! table in `net-cluster` decides who may call each method.
+
+mod unary;
 
 use std::sync::Arc;
 
-use apiserver::AuditAction;
-use auth::User;
+use container_runtime::ContainerRuntime;
 use futures::future::BoxFuture;
+use kubelet::pull_records::PullRecords;
 use net_cluster::calls::{
-    ANNOUNCE, API_UNREACHABLE, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, GOSSIP, HINTS, IMAGE_PART,
-    INDIRECT_PROBE, LEAVE, MEMBERS, MEMBERS_SINCE, PATHS, POD_REFERENCES, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES,
-    SET_ADDRESSES, SET_REACHABILITY, SETTINGS, SITE, TAKE_KEY, UNREACHABLE_MEMBERS, WHOSE,
+    API_UNREACHABLE, FIND_IMAGE, GOSSIP, HINTS, IMAGE_PART, PATHS, POD_REFERENCES, RECORDS, REMOVE_VOLUME, ROUTES,
+    UNREACHABLE_MEMBERS,
 };
 use net_cluster::gossip::Link;
 use net_cluster::hints::legacy_exchange;
-use net_cluster::seal::SealKey;
-use net_cluster::{Caller, Channel, Method, Serve};
+use net_cluster::pipe::PipeServer;
+use net_cluster::{Caller, Channel, Endpoint, Gossip, Method, Protocol, Serve};
 use supervisor::Error;
-use tracing::{debug, info};
+use tracing::{Instrument, debug, info_span};
 
-use crate::context::Context;
-use crate::context::feed::FeedUpdate;
-use crate::controllers::local_volumes;
-use crate::data_dir::KeyBytes;
+use self::unary::UnaryCalls;
+use super::tree::Started;
+use super::wiring::{Wiring, wire};
+use crate::api::PipeAcceptor;
+use crate::controllers::local_volumes::VolumeRemover;
 use crate::dataplane::address_survey;
-use crate::kubelet::{images, streams};
-use crate::membership::addresses::record;
-use crate::membership::feed_server::MembershipFeed;
-use crate::membership::settings::update_settings;
-use crate::membership::{api_access, failure_detector, ping, reachability, removal};
+use crate::handles::pod_streams::LocalStreams;
+use crate::handles::{LocalNode, Members, Store};
+use crate::images;
+use crate::kubelet::streams;
+use crate::membership::join::Admission;
+use crate::membership::{api_access, failure_detector, member_record};
 use crate::monitoring::{history, network_map};
-use crate::pki::secrets::Secrets;
-use crate::pki::{certificate, cluster_key, rotation};
-use crate::proxy::routes;
+use crate::proxy::routes::RouteServer;
+use crate::volumes::{self, Evacuator, TaskRunner};
 
-/// Whether the audit log records a call. It must if the call hands out credentials or changes the membership.
-#[derive(Clone, Copy)]
-enum Audit {
-    Skip,
-    Record { verb: &'static str, resource: &'static str },
+/// Starts serving joins, Raft, calls and relayed API connections.
+pub(super) fn serve(wiring: &Wiring, started: &Started, evacuator: &Evacuator) {
+    let admission = wire!(
+        wiring,
+        Admission {
+            store,
+            members,
+            endpoint,
+            cluster_key,
+            auditor: wiring.auditor(),
+            admitter: started.membership.admitter.clone()
+        }
+    );
+    let pipe_acceptor = wire!(wiring, PipeAcceptor { api, members });
+
+    wiring.endpoint.admit(Arc::new(admission));
+    wiring.endpoint.serve(Protocol::Raft, wiring.store.raft.raft_service());
+    wiring.endpoint.serve(Protocol::Rpc, Arc::new(Router::new(wiring, started, evacuator)));
+    wiring.endpoint.serve(Protocol::Pipe, PipeServer::new(Arc::new(pipe_acceptor)));
 }
 
-/// The unary methods that [`Rpc::handle`] serves.
-const UNARY_METHODS: &[(Method, Audit)] = &[
-    (SET_REACHABILITY, Audit::Skip),
-    (SITE, Audit::Skip),
-    (MEMBERS, Audit::Skip),
-    (MEMBERS_SINCE, Audit::Skip),
-    (LEAVE, Audit::Record { verb: "leave", resource: "members" }),
-    (ANNOUNCE, Audit::Skip),
-    (SET_ADDRESSES, Audit::Skip),
-    (SETTINGS, Audit::Skip),
-    // The leader records the promotion that the key is for.
-    (TAKE_KEY, Audit::Skip),
-    (CERTIFY, Audit::Record { verb: "create", resource: "nodecertificates" }),
-    (CERTIFY_KUBELET, Audit::Record { verb: "create", resource: "kubeletcertificates" }),
-    (WHOSE, Audit::Skip),
-    (INDIRECT_PROBE, Audit::Skip),
-    (GIVE_KEY, Audit::Record { verb: "get", resource: "clusterkeys" }),
-    (ROTATION, Audit::Skip),
-    (ECHO, Audit::Skip),
-];
-
-/// The error for a state without a cluster record.
-const NO_CLUSTER: &str = "this node has no cluster record";
-
-/// Maximum request size, in bytes.
-const MAX_REQUEST_BYTES: usize = 4 << 10;
-
-/// Serves [`net_cluster::Protocol::Rpc`], and passes unknown methods to Raft.
-pub struct Rpc {
-    /// The node's shared state.
-    pub context: Arc<Context>,
-    /// Serves long polls of the membership feed.
-    pub(crate) membership_feed: MembershipFeed,
-    /// Serves members' API requests.
-    pub api: api_client::Server,
-    /// Raft's RPC service.
-    pub raft: Arc<dyn Serve>,
+/// Serves [`Protocol::Rpc`], and passes unknown methods to Raft.
+struct Router {
+    node: LocalNode,
+    store: Store,
+    members: Members,
+    endpoint: Endpoint,
+    gossip: Arc<Gossip>,
+    runtime: Option<Arc<dyn ContainerRuntime>>,
+    pulled: Arc<PullRecords>,
+    streams: Arc<LocalStreams>,
+    images: images::Handles,
+    local_history: history::LocalHistory,
+    network_map: network_map::Handles,
+    route_server: RouteServer,
+    volume_remover: VolumeRemover,
+    task_runner: TaskRunner,
+    evacuator: Evacuator,
+    unary: UnaryCalls,
+    api_server: api_client::Server,
+    raft_service: Arc<dyn Serve>,
 }
 
-impl Serve for Rpc {
+impl Router {
+    fn new(wiring: &Wiring, started: &Started, evacuator: &Evacuator) -> Self {
+        let unary_calls = wire!(
+            wiring,
+            UnaryCalls {
+                api,
+                cluster_key,
+                records: wire!(wiring, member_record::Handles { node, store, members, endpoint }),
+                membership_feed: started.membership.feed.clone(),
+                certificates: wiring.certificates(),
+                key_keeper: started.keys.key_keeper.clone(),
+                auditor: wiring.auditor()
+            }
+        );
+
+        let api = wiring.api.clone();
+        let peers = wiring.members.peers.clone();
+        let name_of = move |id| peers.load().get(id).map(|peer| peer.name.clone());
+
+        wire!(
+            wiring,
+            Self {
+                node,
+                store,
+                members,
+                endpoint,
+                gossip,
+                runtime,
+                pulled,
+                streams,
+                images: wiring.images(),
+                local_history: wiring.local_history(),
+                network_map: wire!(wiring, network_map::Handles { node, members, endpoint }),
+                route_server: wire!(
+                    wiring,
+                    RouteServer { store, api, routes, gateway_evaluator: wiring.gateway_evaluator() }
+                ),
+                volume_remover: wiring.volume_remover(),
+                task_runner: started.task_runner.clone(),
+                evacuator: evacuator.clone(),
+                unary: unary_calls,
+                api_server: api_client::Server::new(Arc::new(move || api.client()), Arc::new(name_of)),
+                raft_service: wiring.store.raft.rpc_service()
+            }
+        )
+    }
+}
+
+impl Serve for Router {
     fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
         if api_client::Server::serves(method) {
-            return self.api.serve(caller, method, channel);
+            return self.api_server.serve(caller, method, channel);
         }
+
         // The caller table admits only members to this protocol.
         let Caller::Member(id, _) = caller else { return Box::pin(async {}) };
-        let context = self.context.clone();
+
         // Each handler is boxed separately, so that a call allocates only its own state.
         let handler: BoxFuture<'static, Result<(), Error>> = match method {
-            FIND_IMAGE | IMAGE_PART => Box::pin(async move { images::serve(&context, method, channel).await }),
-            PATHS => Box::pin(async move { network_map::serve(&context, channel).await }),
-            RECORDS => Box::pin(async move { history::serve(&context, channel).await }),
-            UNREACHABLE_MEMBERS => Box::pin(async move { failure_detector::reports::serve(&context, channel).await }),
-            GOSSIP => Box::pin(async move { Ok(Link::serve(context.gossip.clone(), id, channel).await?) }),
-            HINTS => Box::pin(async move { Ok(legacy_exchange::serve(&context.endpoint, id, channel).await?) }),
-            API_UNREACHABLE => return Box::pin(async move { api_access::serve(&context, caller, channel).await }),
-            POD_REFERENCES => Box::pin(async move { address_survey::serve(&context, id, channel).await }),
-            ROUTES => Box::pin(async move { routes::serve(&context, caller, channel).await }),
-            REMOVE_VOLUME => Box::pin(async move { local_volumes::serve(&context, channel).await }),
+            FIND_IMAGE | IMAGE_PART => Box::pin(async move {
+                crate::kubelet::images::serve(self.runtime.as_deref(), &self.pulled, method, channel).await
+            }),
+            PATHS => Box::pin(async move { network_map::serve(&self.network_map, channel).await }),
+            RECORDS => Box::pin(async move { history::serve(&self.local_history, channel).await }),
+            UNREACHABLE_MEMBERS => {
+                Box::pin(async move { failure_detector::reports::serve(&self.members, channel).await })
+            }
+            GOSSIP => Box::pin(async move { Ok(Link::serve(self.gossip.clone(), id, channel).await?) }),
+            HINTS => Box::pin(async move { Ok(legacy_exchange::serve(&self.endpoint, id, channel).await?) }),
+            API_UNREACHABLE => Box::pin(async move {
+                api_access::serve(&self.store, &self.members, &self.endpoint, caller, channel).await;
+                Ok(())
+            }),
+            POD_REFERENCES => Box::pin(async move {
+                address_survey::serve(&self.node, &self.members, self.runtime.is_some(), id, channel).await
+            }),
+            ROUTES => Box::pin(async move { self.route_server.serve(caller, channel).await }),
+            REMOVE_VOLUME => Box::pin(async move { self.volume_remover.serve(channel).await }),
             _ if streams::METHODS.contains(&method.0) => {
-                Box::pin(async move { streams::serve(&context.streams, method, channel).await })
+                Box::pin(async move { streams::serve(&self.streams, method, channel).await })
             }
-            _ if crate::images::METHODS.contains(&method) => {
-                Box::pin(async move { crate::images::serve(&context, id, method, channel).await })
+            _ if images::METHODS.contains(&method) => {
+                Box::pin(async move { images::serve(&self.images, self.runtime.as_deref(), id, method, channel).await })
             }
-            _ if crate::volumes::METHODS.contains(&method) => {
-                Box::pin(crate::volumes::serve(context, id, method, channel))
+            _ if volumes::METHODS.contains(&method) => {
+                Box::pin(async move { volumes::serve(&self.task_runner, &self.evacuator, id, method, channel).await })
             }
-            _ => match UNARY_METHODS.iter().find(|(unary, _)| *unary == method) {
-                Some(&(_, audit)) => Box::pin(async move { self.handle(caller, method, audit, channel).await }),
-                None => return self.raft.clone().serve(caller, method, channel),
+            _ => match unary::audit_of(method) {
+                Some(audit) => Box::pin(async move { self.unary.serve(id, method, audit, channel).await }),
+                None => return self.raft_service.clone().serve(caller, method, channel),
             },
         };
+
+        let span = info_span!(parent: None, "rpc", method = method.0, caller = %id);
         Box::pin(async move {
-            if let Err(error) = handler.await {
+            if let Err(error) = handler.instrument(span).await {
                 debug!(?caller, ?method, %error, "failed to handle a call");
             }
         })
-    }
-}
-
-impl Rpc {
-    async fn handle(&self, caller: Caller, method: Method, audit: Audit, mut channel: Channel) -> Result<(), Error> {
-        let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
-
-        // The caller's name is unknown once it has left.
-        let action = self.audit_action(caller, audit);
-        let response = self.respond(caller, method, &request).await;
-        if let Some(action) = action {
-            Box::pin(crate::audit::record(&self.context, action.with_success(response.is_ok()))).await;
-        }
-
-        channel.send(&response?).await?;
-        Ok(channel.finish().await?)
-    }
-
-    fn audit_action(&self, caller: Caller, audit: Audit) -> Option<AuditAction> {
-        let Audit::Record { verb, resource } = audit else { return None };
-        let Caller::Member(id, _) = caller else { return None };
-
-        let peers = self.context.peers.load();
-        let name = peers.iter().find(|peer| peer.id == id).map_or_else(|| id.to_string(), |peer| peer.name.clone());
-        Some(AuditAction::new(verb, resource, &name).by(User::node(&name)))
-    }
-
-    async fn respond(&self, caller: Caller, method: Method, request: &[u8]) -> Result<Vec<u8>, Error> {
-        Ok(match (method, caller) {
-            (TAKE_KEY, _) => self.take_key(request)?,
-            (CERTIFY, Caller::Member(id, _)) => {
-                serde_json::to_vec(&certificate::sign(&self.context, id, request).await?)?
-            }
-            (CERTIFY_KUBELET, Caller::Member(id, _)) => {
-                serde_json::to_vec(&certificate::sign_kubelet(&self.context, id, request).await?)?
-            }
-            (WHOSE, _) => serde_json::to_vec(&certificate::authenticate_locally(&self.context, request).await?)?,
-            (GIVE_KEY, _) => {
-                let held = self.context.cluster_key.borrow().clone().ok_or("this node has no cluster key")?;
-                let key = Secrets::key_of(&self.context.view().await?, &held)
-                    .ok_or("this node's cluster key is out of date")?;
-                key.to_bytes().to_vec()
-            }
-            (ROTATION, _) => serde_json::to_vec(&rotation::VoterStatus::local(&self.context))?,
-            (INDIRECT_PROBE, _) => {
-                let about = serde_json::from_slice(request)?;
-                serde_json::to_vec(&failure_detector::responds(&self.context, about).await)?
-            }
-            (ECHO, _) => ping::encode_response(&self.context)?,
-            (LEAVE, Caller::Member(id, _)) => {
-                removal::forget(&self.context, id).await?;
-                Vec::new()
-            }
-            (SETTINGS, Caller::Member(id, _)) => {
-                update_settings(&self.context, id, serde_json::from_slice(request)?).await?;
-                Vec::new()
-            }
-            (ANNOUNCE, Caller::Member(id, _)) => {
-                record::set_pods(&self.context, id, serde_json::from_slice(request)?).await?;
-                Vec::new()
-            }
-            (SET_ADDRESSES, Caller::Member(id, _)) => {
-                serde_json::to_vec(&record::set(&self.context, id, serde_json::from_slice(request)?).await?)?
-            }
-            (SITE, _) => serde_json::to_vec(&reachability::site::current_record(&self.context))?,
-            (SET_REACHABILITY, Caller::Member(id, _)) => serde_json::to_vec(
-                &reachability::record::set(&self.context, id, serde_json::from_slice(request)?).await?,
-            )?,
-            (MEMBERS, Caller::Member(id, _)) => {
-                let view =
-                    self.membership_feed.wait_for_change(&self.context, id, serde_json::from_slice(request)?).await?;
-                serde_json::to_vec(&self.context.feed_of(&view).ok_or(NO_CLUSTER)?)?
-            }
-            (MEMBERS_SINCE, Caller::Member(id, _)) => {
-                let seen = serde_json::from_slice(request)?;
-                serde_json::to_vec(
-                    &FeedUpdate::of(&self.membership_feed.wait_for_change(&self.context, id, seen).await?, seen)
-                        .ok_or(NO_CLUSTER)?,
-                )?
-            }
-            _ => return Err("unknown method".into()),
-        })
-    }
-
-    fn take_key(&self, key: &[u8]) -> Result<Vec<u8>, Error> {
-        let key: KeyBytes = key.try_into()?;
-        let ours = self.context.cluster_key.borrow().as_ref().map(SealKey::to_bytes);
-        if ours == Some(key) {
-            return Ok(Vec::new());
-        }
-        // A key from an earlier time as a voter may have been rotated since, or the caller's may be about to be. Save
-        // both; whichever decrypts the secrets is kept later.
-        let key = SealKey::from_bytes(key).succeeded_by(ours);
-        cluster_key::save(&self.context.data_dir, &key)?;
-        self.context.cluster_key.send_replace(Some(key));
-        info!("received the cluster key before promotion to voter");
-        Ok(Vec::new())
     }
 }

@@ -5,17 +5,19 @@
 //! neither key. It requests the key from another voter, which authenticates it by its node key and role.
 
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use membership::keys;
 use net_cluster::seal::SealKey;
-use net_cluster::{Dial, Protocol, calls};
+use net_cluster::{Dial, Endpoint, NodeId, Protocol, calls};
 use store::View;
-use supervisor::Error;
+use supervisor::{Error, Mailbox, Respond};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
-use crate::context::Context;
 use crate::data_dir::{CLUSTER_KEY, DataDir, DataDirError, KeyBytes};
+use crate::handles::{ClusterKey, LocalNode, Members, Store};
 use crate::pki::secrets::{NEXT, Secrets};
 
 /// File name of the next key.
@@ -25,7 +27,84 @@ const SUCCESSOR: &str = "cluster.key.next";
 pub(crate) const SECRET: &str = "cluster-key";
 
 /// Timeout of a request to another voter.
-const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time limit of a request to the [`Keeper`], which syncs up to two files.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Why there is no usable cluster key.
+#[derive(Debug, thiserror::Error)]
+enum ClusterKeyError {
+    #[error("this node has no cluster key")]
+    Missing,
+    #[error("this node's cluster key is out of date")]
+    Outdated,
+    #[error("the next cluster key has an invalid length")]
+    InvalidSuccessor,
+    #[error(
+        "this voter's cluster key no longer decrypts the cluster's secrets, and no other voter has provided the \
+         current one"
+    )]
+    NotProvided,
+}
+
+/// The actor that owns the cluster key. It saves each key before it publishes it.
+#[derive(Clone)]
+pub(crate) struct Keeper {
+    pub(crate) node: LocalNode,
+    pub(crate) cluster_key_sender: watch::Sender<Option<SealKey>>,
+}
+
+/// Replaces the key with one that is known to decrypt the secrets.
+struct ReplaceKey(SealKey);
+
+/// Adopts the key that the leader sends before it promotes this node.
+struct TakeKey(KeyBytes);
+
+impl Keeper {
+    fn replace(&self, key: SealKey) -> Result<(), DataDirError> {
+        save(&self.node.data_dir, &key)?;
+        self.cluster_key_sender.send_replace(Some(key));
+        Ok(())
+    }
+}
+
+impl Respond<ReplaceKey> for Keeper {
+    type Response = Result<(), DataDirError>;
+
+    async fn respond(&mut self, ReplaceKey(key): ReplaceKey) -> Self::Response {
+        self.replace(key)
+    }
+}
+
+impl Respond<TakeKey> for Keeper {
+    type Response = Result<(), DataDirError>;
+
+    async fn respond(&mut self, TakeKey(key): TakeKey) -> Self::Response {
+        let held = self.cluster_key_sender.borrow().as_ref().map(SealKey::to_bytes);
+        if held == Some(key) {
+            return Ok(());
+        }
+
+        // A key from an earlier time as a voter may have been rotated since, or the caller's may be about to be. Save
+        // both; whichever decrypts the secrets is kept later.
+        self.replace(SealKey::from_bytes(key).succeeded_by(held))?;
+        info!("received the cluster key before promotion to voter");
+        Ok(())
+    }
+}
+
+/// Handles [`calls::TAKE_KEY`].
+pub(crate) async fn take_key(keeper: &Mailbox<Keeper>, key: &[u8]) -> Result<(), Error> {
+    Ok(keeper.request(TakeKey(key.try_into()?)).await??)
+}
+
+/// Handles [`calls::GIVE_KEY`].
+pub(crate) async fn give_key(store: &Store, cluster_key: &ClusterKey) -> Result<Vec<u8>, Error> {
+    let held = cluster_key.get().ok_or(ClusterKeyError::Missing)?;
+    let key = Secrets::key_of(&store.view().await?, &held).ok_or(ClusterKeyError::Outdated)?;
+    Ok(key.to_bytes().to_vec())
+}
 
 /// Loads the cluster key and its successor from disk.
 ///
@@ -41,6 +120,7 @@ pub(crate) fn save(data_dir: &DataDir, key: &SealKey) -> Result<(), DataDirError
     if data_dir.key(CLUSTER_KEY)? != Some(key.to_bytes()) {
         data_dir.save_key(CLUSTER_KEY, &key.to_bytes())?;
     }
+
     let Some(successor) = key.successor() else {
         let path = data_dir.path(SUCCESSOR);
         return match std::fs::remove_file(&path) {
@@ -55,15 +135,21 @@ pub(crate) fn save(data_dir: &DataDir, key: &SealKey) -> Result<(), DataDirError
 ///
 /// # Errors
 /// Fails if no local key decrypts the secrets and no other voter provides one that does.
-pub(crate) async fn sync(context: &Context, view: &View, held: SealKey) -> Result<SealKey, Error> {
+pub(crate) async fn sync(
+    keeper: &Mailbox<Keeper>,
+    members: &Members,
+    endpoint: &Endpoint,
+    view: &View,
+    held: SealKey,
+) -> Result<SealKey, Error> {
     let key = match Secrets::key_of(view, &held) {
         Some(key) => key,
-        None => fetch(context, view).await?,
+        None => fetch(members, endpoint, view).await?,
     };
+
     let updated = key.succeeded_by(successor(view, &key)?);
     if updated != held {
-        save(&context.data_dir, &updated)?;
-        context.cluster_key.send_replace(Some(updated.clone()));
+        keeper.request(ReplaceKey(updated.clone())).await??;
         info!(
             replaced = updated.to_bytes() != held.to_bytes(),
             successor = updated.successor().is_some(),
@@ -74,32 +160,35 @@ pub(crate) async fn sync(context: &Context, view: &View, held: SealKey) -> Resul
 }
 
 fn successor(view: &View, key: &SealKey) -> Result<Option<KeyBytes>, Error> {
-    let at = keys::secret(&format!("{NEXT}{SECRET}"));
-    let Some(record) = view.get(&at) else { return Ok(None) };
-    let bytes = key.open(&at, &record.body.head)?;
-    Ok(Some(bytes.try_into().map_err(|_| "the next cluster key has an invalid length")?))
+    let store_key = keys::secret(&format!("{NEXT}{SECRET}"));
+    let Some(record) = view.get(&store_key) else { return Ok(None) };
+
+    let bytes = key.open(&store_key, &record.body.head)?;
+    Ok(Some(bytes.try_into().map_err(|_| ClusterKeyError::InvalidSuccessor)?))
 }
 
 /// Fetches the key from another voter, and checks that it decrypts the local secrets.
-async fn fetch(context: &Context, view: &View) -> Result<SealKey, Error> {
-    let peers = context.peers.load();
-    for voter in peers.voters().filter(|peer| peer.id != context.id()) {
-        let attempt = async {
-            let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, calls::GIVE_KEY).await?;
-            channel.finish().await?;
-            let key = channel.receive().await?.ok_or("the voter sent no key")?;
-            Ok::<_, Error>(SealKey::from_bytes(key.as_ref().try_into()?))
-        };
-        match timeout(REQUEST_TIMEOUT, attempt).await {
+async fn fetch(members: &Members, endpoint: &Endpoint, view: &View) -> Result<SealKey, ClusterKeyError> {
+    let peers = members.peers.load();
+    for voter in peers.voters().filter(|peer| peer.id != members.local_id) {
+        match timeout(REQUEST_TIMEOUT, fetch_from(endpoint, voter.id)).await {
             Ok(Ok(key)) if Secrets::key_of(view, &key).is_some() => return Ok(key),
             result => {
-                debug!(voter = voter.name, error = ?result.map(|result| result.err()), "failed to fetch the cluster key from this voter")
+                let error = result.map(Result::err);
+                debug!(voter = voter.name, ?error, "failed to fetch the cluster key from this voter");
             }
         }
     }
-    Err("this voter's cluster key no longer decrypts the cluster's secrets, and no other voter has provided the \
-     current one"
-        .into())
+
+    Err(ClusterKeyError::NotProvided)
+}
+
+async fn fetch_from(endpoint: &Endpoint, voter: NodeId) -> Result<SealKey, Error> {
+    let mut channel = endpoint.open(voter, Protocol::Rpc, calls::GIVE_KEY).await?;
+    channel.finish().await?;
+
+    let key = channel.receive().await?.ok_or("the voter sent no key")?;
+    Ok(SealKey::from_bytes(key.as_ref().try_into()?))
 }
 
 #[cfg(test)]

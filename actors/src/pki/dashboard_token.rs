@@ -7,11 +7,12 @@ use api::kinds::Kind;
 use api::kinds::rbac::CLUSTER_ROLE_BINDING;
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api_json::{Value, json};
+use api_views::TokenRequest;
 use apiserver::ApiError;
 use apiserver::client::Client;
 use auth::User;
 
-use crate::context::Context;
+use crate::handles::LocalApi;
 
 const NAMESPACE: &str = "kube-system";
 
@@ -33,20 +34,23 @@ pub enum SignInError {
 ///
 /// # Errors
 /// See [`SignInError`].
-pub async fn token(context: &Context, seconds: i64) -> Result<String, SignInError> {
-    let client = context.api.borrow().as_ref().map(|serving| serving.server.client());
-    let client = client.ok_or(SignInError::NotServing)?.as_user(User::new("mesh:ui", &["system:masters"]), "mesh");
+pub async fn token(api: &LocalApi, seconds: i64) -> Result<String, SignInError> {
+    let client = api.client().ok_or(SignInError::NotServing)?;
+    let client = client.as_user(User::new("mesh:ui", &["system:masters"]), "mesh");
+
     let account = json!({ "metadata": { "name": NAME } });
     ensure(&client, &SERVICE_ACCOUNT, NAMESPACE, &account).await?;
+
     let binding = json!({
         "metadata": { "name": NAME },
         "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin" },
         "subjects": [{ "kind": "ServiceAccount", "name": NAME, "namespace": NAMESPACE }],
     });
     ensure(&client, &CLUSTER_ROLE_BINDING, "", &binding).await?;
+
     let request = json!({ "spec": { "expirationSeconds": seconds } });
     let response = client.create_subresource(&SERVICE_ACCOUNT, NAMESPACE, NAME, "token", &request).await?;
-    Ok(response["status"]["token"].as_str().unwrap_or_default().to_owned())
+    Ok(TokenRequest::of(&response).status().token().to_owned())
 }
 
 /// Creates the object unless it exists. An existing one is left unchanged, because an administrator may have reduced

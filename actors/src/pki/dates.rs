@@ -18,8 +18,8 @@ use tracing::warn;
 use super::revocation::BACKDATED;
 use super::rotation::unchanged_at;
 use super::secrets::{Secrets, sealed};
-use crate::context::Context;
-use crate::context::problems::Problem;
+use crate::handles::problems::{Problem, Problems};
+use crate::handles::{ClusterKey, Store};
 
 const NAME: &str = "certificates";
 
@@ -40,7 +40,12 @@ pub(crate) fn rules() -> Rules<()> {
 }
 
 /// The actor that checks the dates.
-pub(crate) struct Dates(pub(crate) Arc<Context>);
+#[derive(Clone)]
+pub(crate) struct Dates {
+    pub(crate) store: Store,
+    pub(crate) cluster_key: ClusterKey,
+    pub(crate) problems: Arc<Problems>,
+}
 
 impl Dates {
     async fn check(&self) -> Result<Next, Error> {
@@ -50,14 +55,15 @@ impl Dates {
         }
 
         // A clock in doubt is a problem of its own, and says nothing about the certificates.
-        let may_check = self.0.leading().is_some() && !timeline.is_in_doubt();
-        let Some(key) = self.0.cluster_key.borrow().clone().filter(|_| may_check) else {
-            self.0.problems.set(NAME, None);
+        let may_check = self.store.leading().is_some() && !timeline.is_in_doubt();
+        let key = if may_check { self.cluster_key.get() } else { None };
+        let Some(key) = key else {
+            self.problems.set(NAME, None);
             return Ok(Next::Done);
         };
 
         let now = timeline.now().as_second();
-        let view = self.0.view().await?;
+        let view = self.store.view().await?;
         let secrets = Secrets::open(&view, &key)?;
 
         let mut problems = Vec::new();
@@ -77,7 +83,7 @@ impl Dates {
 
         let revoked = trust::revoked_users(&view);
         problems.extend(revoked.iter().filter_map(|(user, before)| revocation_problem(user, before + BACKDATED, now)));
-        self.0.problems.set(NAME, problems);
+        self.problems.set(NAME, problems);
 
         self.redate_rotation(&view, now).await?;
         Ok(Next::Done)
@@ -91,7 +97,7 @@ impl Dates {
             guards.push(unchanged_at(view, &keys::secret(name)));
             ops.push(trust::put_secret(name, sealed(key, name, &renewed.to_bytes())));
         }
-        self.0.write(guards, ops).await?;
+        self.store.write(guards, ops).await?;
 
         warn!("renewed CAs that had expired or were not yet valid; run `mesh kubeconfig` for a new kubeconfig");
         Ok(())
@@ -101,12 +107,12 @@ impl Dates {
     async fn redate_rotation(&self, view: &View, now: i64) -> Result<(), Error> {
         if trust::rotation(view).is_some_and(|rotation| rotation.started_at > now + SKEW_SECONDS) {
             let put = member::put(keys::ROTATION.into(), &Rotation { started_at: now });
-            self.0.write(vec![unchanged_at(view, keys::ROTATION)], vec![put]).await?;
+            self.store.write(vec![unchanged_at(view, keys::ROTATION)], vec![put]).await?;
         }
 
         if let Some(finished) = trust::authorities(view).filter(|finished| finished.since > now + SKEW_SECONDS) {
             let put = member::put(keys::AUTHORITIES.into(), &Authorities { since: now, ..finished });
-            self.0.write(vec![unchanged_at(view, keys::AUTHORITIES)], vec![put]).await?;
+            self.store.write(vec![unchanged_at(view, keys::AUTHORITIES)], vec![put]).await?;
         }
 
         Ok(())

@@ -10,6 +10,8 @@ mod record;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use api::kinds::event::CORE_EVENT;
 use api::meta;
 use api_json::json;
@@ -18,7 +20,7 @@ use membership::member;
 use net_cluster::seal::SealKey;
 use serde::{Deserialize, Serialize};
 use store::View;
-use supervisor::Error;
+use supervisor::{Error, Mailbox, Respond};
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 use volume_data::key::RecoveryKey;
@@ -26,11 +28,14 @@ use volume_data::key::RecoveryKey;
 pub(crate) use self::files::remove_files;
 pub use self::files::{FILE, preserve_file};
 use self::plan::{KeyError, Keyring, Order, Voter};
-use crate::context::{Context, WriteRejected};
+use crate::handles::{ClusterKey, LocalApi, LocalNode, Members, Store, WriteRejected};
 use crate::pki::secrets::Secrets;
 
 /// Attempts to update the records. Each of the other four voters can get ahead of this one twice.
 const MAX_ATTEMPTS: usize = 10;
+
+/// Time limit of a request to [`RecoveryKeys`]. It allows for [`MAX_ATTEMPTS`] slow writes.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(300);
 
 /// The generations of a cluster's keys.
 #[derive(Debug, Serialize, Deserialize)]
@@ -87,16 +92,16 @@ pub(crate) fn open(view: &View, cluster_key: &SealKey) -> Option<RecoveryKey> {
 }
 
 /// Returns the fingerprints of the keys that this voter can decrypt without its files.
-pub(crate) fn stored_fingerprints(context: &Context, view: &View) -> Vec<String> {
-    let Some(cluster_key) = cluster_key(context, view) else { return Vec::new() };
+pub(crate) fn stored_fingerprints(cluster_key: &ClusterKey, view: &View) -> Vec<String> {
+    let Some(cluster_key) = current_cluster_key(cluster_key, view) else { return Vec::new() };
 
     let records = record::read_all(view).unwrap_or_default();
     let keys = records.iter().filter_map(|record| record::decrypt(&record.sealed, &cluster_key));
     keys.map(|key| key.fingerprint()).collect()
 }
 
-fn cluster_key(context: &Context, view: &View) -> Option<SealKey> {
-    context.cluster_key.borrow().as_ref().and_then(|held| Secrets::key_of(view, held))
+fn current_cluster_key(cluster_key: &ClusterKey, view: &View) -> Option<SealKey> {
+    cluster_key.borrow().as_ref().and_then(|held| Secrets::key_of(view, held))
 }
 
 /// Returns the current key, and creates it on first use. With `is_export`, records that an operator has it.
@@ -105,9 +110,9 @@ fn cluster_key(context: &Context, view: &View) -> Option<SealKey> {
 ///
 /// # Errors
 /// Fails on members other than voters, and if the key cannot be decrypted or stored.
-pub async fn load(context: &Context, is_export: bool) -> Result<RecoveryKey, Error> {
+pub async fn load(recovery_keys: &Mailbox<RecoveryKeys>, is_export: bool) -> Result<RecoveryKey, Error> {
     let order = if is_export { Order::Export } else { Order::Load };
-    let keyring = reconcile(context, &order).await?;
+    let keyring = recovery_keys.request(order).await??;
     Ok(keyring.key(keyring.current())?)
 }
 
@@ -115,16 +120,17 @@ pub async fn load(context: &Context, is_export: bool) -> Result<RecoveryKey, Err
 ///
 /// # Errors
 /// As [`load`], and if the generation does not exist or is lost.
-pub async fn load_generation(context: &Context, generation: u32) -> Result<RecoveryKey, Error> {
-    Ok(reconcile(context, &Order::Load).await?.key(generation)?)
+pub async fn load_generation(recovery_keys: &Mailbox<RecoveryKeys>, generation: u32) -> Result<RecoveryKey, Error> {
+    let keyring = recovery_keys.request(Order::Load).await??;
+    Ok(keyring.key(generation)?)
 }
 
 /// Starts the next generation, and returns its number.
 ///
 /// # Errors
 /// Fails on members other than voters, and if the key cannot be stored.
-pub async fn start_generation(context: &Context) -> Result<u32, Error> {
-    let generation = reconcile(context, &Order::StartGeneration).await?.current();
+pub async fn start_generation(recovery_keys: &Mailbox<RecoveryKeys>) -> Result<u32, Error> {
+    let generation = recovery_keys.request(Order::StartGeneration).await??.current();
     info!(generation, "created a new recovery key");
     Ok(generation)
 }
@@ -133,57 +139,71 @@ pub async fn start_generation(context: &Context) -> Result<u32, Error> {
 ///
 /// # Errors
 /// As [`start_generation`], and if the key is not one of this cluster's.
-pub async fn import(context: &Context, key: RecoveryKey) -> Result<u32, Error> {
-    let generation = reconcile(context, &Order::Import(key.clone())).await?.generation_of(&key)?;
+pub async fn import(recovery_keys: &Mailbox<RecoveryKeys>, key: RecoveryKey) -> Result<u32, Error> {
+    let generation = recovery_keys.request(Order::Import(key.clone())).await??.generation_of(&key)?;
     info!(generation, "imported a recovery key");
     Ok(generation)
 }
 
-/// Carries out an order, and retries if another voter changes the records first.
-async fn reconcile(context: &Context, order: &Order) -> Result<Keyring, Error> {
-    let _guard = context.volumes.loading_key.lock().await;
-
-    for _ in 1..MAX_ATTEMPTS {
-        match reconcile_once(context, order).await {
-            Err(error) if error.is::<WriteRejected>() => {}
-            result => return result,
-        }
-    }
-    reconcile_once(context, order).await
+/// The actor that owns this voter's key files, and updates the records.
+#[derive(Clone, Debug)]
+pub struct RecoveryKeys {
+    pub(crate) node: LocalNode,
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) api: LocalApi,
+    pub(crate) cluster_key: ClusterKey,
 }
 
-async fn reconcile_once(context: &Context, order: &Order) -> Result<Keyring, Error> {
-    let view = context.view().await?;
-    let data_dir = context.data_dir.clone();
-    let voter = Voter {
-        id: context.id(),
-        cluster: member::cluster(&view).ok_or(KeyError::NotVoter)?.id,
-        cluster_key: cluster_key(context, &view).ok_or(KeyError::NotVoter)?,
-        members: context.members(&view),
-        files: spawn_blocking(move || files::read(&data_dir)).await??,
-    };
+impl Respond<Order> for RecoveryKeys {
+    type Response = Result<Keyring, Error>;
 
-    let stored = record::read_all(&view)?;
-    let keyring = plan::plan(&stored, &voter, order)?;
-    let records = keyring.records();
-    if records != stored {
-        context.write(record::guards(&view), record::changes(&stored, &records)).await?;
+    /// Carries out an order, and retries if another voter changes the records first.
+    async fn respond(&mut self, order: Order) -> Self::Response {
+        for _ in 1..MAX_ATTEMPTS {
+            match self.reconcile(&order).await {
+                Err(error) if error.is::<WriteRejected>() => {}
+                result => return result,
+            }
+        }
+        self.reconcile(&order).await
     }
+}
 
-    if let Some(lost) = keyring.replaced {
-        announce_replacement(context, lost).await;
+impl RecoveryKeys {
+    async fn reconcile(&self, order: &Order) -> Result<Keyring, Error> {
+        let view = self.store.view().await?;
+        let data_dir = self.node.data_dir.clone();
+        let voter = Voter {
+            id: self.members.local_id,
+            cluster: member::cluster(&view).ok_or(KeyError::NotVoter)?.id,
+            cluster_key: current_cluster_key(&self.cluster_key, &view).ok_or(KeyError::NotVoter)?,
+            members: self.members.in_view(&view),
+            files: spawn_blocking(move || files::read(&data_dir)).await??,
+        };
+
+        let stored = record::read_all(&view)?;
+        let keyring = plan::plan(&stored, &voter, order)?;
+        let records = keyring.records();
+        if records != stored {
+            self.store.write(record::guards(&view), record::changes(&stored, &records)).await?;
+        }
+
+        if let Some(lost) = keyring.replaced {
+            announce_replacement(&self.api, &self.node, lost).await;
+        }
+
+        let data_dir = self.node.data_dir.clone();
+        let keys = keyring.keys();
+        let current = keyring.key(keyring.current()).ok();
+        spawn_blocking(move || files::save(&data_dir, &keys, current.as_ref())).await??;
+
+        Ok(keyring)
     }
-
-    let data_dir = context.data_dir.clone();
-    let keys = keyring.keys();
-    let current = keyring.key(keyring.current()).ok();
-    spawn_blocking(move || files::save(&data_dir, &keys, current.as_ref())).await??;
-
-    Ok(keyring)
 }
 
 /// Reports in the log and in an Event that a lost key was replaced.
-async fn announce_replacement(context: &Context, lost: u32) {
+async fn announce_replacement(api: &LocalApi, node: &LocalNode, lost: u32) {
     const COMPONENT: &str = "recovery-key";
     const NAMESPACE: &str = "kube-system";
 
@@ -194,14 +214,14 @@ async fn announce_replacement(context: &Context, lost: u32) {
     warn!(generation = lost, "{message}");
 
     // A recorder would need the leader, but the last voter to miss the key can be any of them.
-    let Some(serving) = context.api.borrow().clone() else { return };
-    let client = serving.server.client().as_user(User::new("system:mesh:recovery-key", &["system:masters"]), COMPONENT);
+    let Some(client) = api.client() else { return };
+    let client = client.as_user(User::new("system:mesh:recovery-key", &["system:masters"]), COMPONENT);
 
     let now = meta::time(clock::now());
     let event = json!({
         "metadata": { "generateName": "recovery-key-" },
         "involvedObject": { "apiVersion": "v1", "kind": "Namespace", "namespace": NAMESPACE, "name": NAMESPACE },
-        "source": { "component": COMPONENT, "host": context.name },
+        "source": { "component": COMPONENT, "host": node.name },
         "type": "Warning",
         "reason": "RecoveryKeyLost",
         "message": message,

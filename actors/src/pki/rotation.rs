@@ -10,9 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use api::kinds::pod::POD;
-use api::kinds::read::{items, text};
 use api::meta;
-use api_json::Value;
+use api_views::{ObjectMeta, Pod};
 use apiserver::credentials::client_certificates::CredentialUsage;
 use apiserver::object;
 use auth::token::Signer;
@@ -20,17 +19,18 @@ use futures::future::join_all;
 use membership::trust::{Authorities, Rotation, put_secret};
 use membership::{NodeId, features, keys, member, token, trust};
 use net_cluster::seal::SealKey;
-use net_cluster::{Dial, Protocol, calls};
+use net_cluster::{Dial, Endpoint, Protocol, calls};
 use serde::{Deserialize, Serialize};
 use store::{Guard, Op, View};
 use supervisor::Error;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use crate::context::{Context, unix_now};
+use crate::handles::{ClusterKey, LocalApi, Members, Store, unix_now};
+use crate::membership::requests::RequestError;
 use crate::pki::cluster_key::SECRET;
 use crate::pki::secrets::{NAMES, NEXT, Secrets, sealed};
-use crate::pki::token_secrets;
+use crate::pki::{Unavailable, token_secrets};
 
 /// Time allowed for new CAs to propagate, in seconds. API servers check every 10 s, and kubelets renew tokens and files
 /// within a minute.
@@ -68,30 +68,52 @@ pub enum RotationError {
     Cluster(#[from] Error),
 }
 
+/// Why the next cluster key is not on enough disks.
+#[derive(Debug, thiserror::Error)]
+enum NextKeyError {
+    #[error("this voter has not saved the next cluster key: see its log")]
+    NotSaved,
+    #[error("a majority of the voters does not have the next cluster key yet: start them first")]
+    NoMajority,
+}
+
+/// The handles for the steps of a rotation.
+#[derive(Clone)]
+pub struct Handles {
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) api: LocalApi,
+    pub(crate) cluster_key: ClusterKey,
+}
+
 fn list(blockers: &[String]) -> String {
-    blockers.iter().map(|need| format!("- {need}")).collect::<Vec<_>>().join("\n")
+    blockers.iter().map(|blocker| format!("- {blocker}")).collect::<Vec<_>>().join("\n")
 }
 
 /// Adds new CAs and keys next to the old ones.
 ///
 /// # Errors
 /// See [`RotationError`].
-pub async fn begin(context: &Context) -> Result<(), RotationError> {
-    let (view, key) = view_and_key(context).await?;
+pub async fn begin(handles: &Handles) -> Result<(), RotationError> {
+    let (view, key) = view_and_key(handles).await?;
     if features::level(&view) < features::TRUST {
         return Err(RotationError::Level);
     }
     if trust::rotation(&view).is_some() {
         return Err(RotationError::InProgress);
     }
-    let cluster = member::cluster(&view).ok_or_else(|| Error::from("this node has no cluster record"))?;
+
+    let cluster = member::cluster(&view).ok_or_else(|| Error::from(Unavailable::ClusterRecord))?;
     let next = Secrets::create(&cluster.id, clock::system()).map_err(Error::from)?;
     let successor = SealKey::random(&mut rand::rng()).to_bytes();
+
     let mut ops = vec![member::put(keys::ROTATION.into(), &Rotation { started_at: unix_now() })];
     ops.extend(next.seal_as_next(&key).into_iter().map(|(name, sealed)| put_secret(&name, sealed)));
     let name = format!("{NEXT}{SECRET}");
     ops.push(put_secret(&name, sealed(&key, &name, &successor)));
-    context.write(vec![Guard::Absent(keys::ROTATION.into()), unchanged(&view)], ops).await?;
+
+    handles.store.write(vec![Guard::Absent(keys::ROTATION.into()), unchanged(&view)], ops).await?;
     info!("CA rotation started: the old and new CAs are both trusted");
     Ok(())
 }
@@ -100,33 +122,38 @@ pub async fn begin(context: &Context) -> Result<(), RotationError> {
 ///
 /// # Errors
 /// See [`RotationError`].
-pub async fn finish(context: &Context, force: bool) -> Result<(), RotationError> {
-    let blockers = blockers(context).await?.ok_or(RotationError::NotStarted)?;
+pub async fn finish(handles: &Handles, force: bool) -> Result<(), RotationError> {
+    let blockers = blockers(handles).await?.ok_or(RotationError::NotStarted)?;
     if !force && !blockers.is_empty() {
         return Err(RotationError::StillInUse(blockers));
     }
-    wait_for_next_key(context).await?;
-    let (view, key) = view_and_key(context).await?;
+    wait_for_next_key(handles).await?;
+
+    let (view, key) = view_and_key(handles).await?;
     let next = Secrets::open(&view, &key).map_err(Error::from)?.next.ok_or(RotationError::NotStarted)?;
     let successor = key.successor().ok_or(RotationError::NotStarted)?;
-    let now = Authorities { node: next.secrets.node.fingerprint(), since: next.started };
-    let mut ops = vec![Op::Delete(keys::ROTATION.into()), member::put(keys::AUTHORITIES.into(), &now)];
+
+    let authorities = Authorities { node: next.secrets.node.fingerprint(), since: next.started };
+    let mut ops = vec![Op::Delete(keys::ROTATION.into()), member::put(keys::AUTHORITIES.into(), &authorities)];
     ops.extend(next.secrets.seal(&successor).into_iter().map(|(name, sealed)| put_secret(name, sealed)));
     ops.extend(without_next());
     // Join tokens pin the old CA, so they are no longer usable.
     ops.extend(token::tokens(&view).into_iter().map(|token| Op::Delete(keys::token(&token.id))));
-    context.write(vec![unchanged_at(&view, keys::ROTATION), unchanged(&view)], ops).await?;
+
+    handles.store.write(vec![unchanged_at(&view, keys::ROTATION), unchanged(&view)], ops).await?;
     info!(force, "CA rotation finished: the old CAs were removed");
     Ok(())
 }
 
 /// Waits until this voter and a majority have saved the next cluster key, which each does shortly after [`begin`]. If
 /// only a few disks held the key, losing them would lose the secrets.
-async fn wait_for_next_key(context: &Context) -> Result<(), Error> {
+async fn wait_for_next_key(handles: &Handles) -> Result<(), Error> {
     let deadline = Instant::now() + KEY_TIMEOUT;
     loop {
-        let others = query_voters(context).await;
-        match next_key_is_durable(&VoterStatus::local(context), &others) {
+        let others = query_voters(&handles.members, &handles.endpoint).await;
+        let local = VoterStatus::local(&handles.api, &handles.cluster_key);
+
+        match next_key_is_durable(&local, &others) {
             Err(_) if Instant::now() < deadline => sleep(KEY_POLL_INTERVAL).await,
             result => return Ok(result?),
         }
@@ -136,13 +163,14 @@ async fn wait_for_next_key(context: &Context) -> Result<(), Error> {
 fn next_key_is_durable(
     local: &VoterStatus,
     others: &BTreeMap<NodeId, Option<VoterStatus>>,
-) -> Result<(), &'static str> {
+) -> Result<(), NextKeyError> {
     if !local.has_successor {
-        return Err("this voter has not saved the next cluster key: see its log");
+        return Err(NextKeyError::NotSaved);
     }
+
     let holders = 1 + others.values().flatten().filter(|status| status.has_successor).count();
     if holders * 2 <= others.len() + 1 {
-        return Err("a majority of the voters does not have the next cluster key yet: start them first");
+        return Err(NextKeyError::NoMajority);
     }
     Ok(())
 }
@@ -156,67 +184,93 @@ pub(crate) fn without_next() -> impl Iterator<Item = Op> {
 ///
 /// # Errors
 /// Fails if this node's state cannot be read.
-pub async fn blockers(context: &Context) -> Result<Option<Vec<String>>, Error> {
-    let view = context.view().await?;
+pub async fn blockers(handles: &Handles) -> Result<Option<Vec<String>>, Error> {
+    let view = handles.store.view().await?;
     let Some(rotation) = trust::rotation(&view) else { return Ok(None) };
-    let mut statuses = query_voters(context).await;
-    statuses.insert(context.id(), Some(VoterStatus::local(context)));
+
+    let mut statuses = query_voters(&handles.members, &handles.endpoint).await;
+    statuses.insert(handles.members.local_id, Some(VoterStatus::local(&handles.api, &handles.cluster_key)));
+    let usage_by_user = merged(statuses.values().flatten());
+
     let now = unix_now();
     let mut blockers = Vec::new();
     let left = rotation.started_at + PROPAGATION_SECONDS - now;
     if left > 0 {
         blockers.push(format!("the new CAs are still propagating to nodes and pods: {left} s more"));
     }
+
     let tokens = token::tokens(&view).into_iter().filter(|token| token.usable(now)).map(|token| token.id);
     blockers.extend(named("join tokens pin the old node CA (`mesh token revoke`)", tokens));
-    let seen = merged(statuses.values().flatten());
-    let behind = seen.iter().filter(|(_, seen)| seen.old > seen.new).map(|(user, _)| user.clone());
+
+    let behind = usage_by_user.iter().filter(|(_, usage)| usage.old > usage.new).map(|(user, _)| user.clone());
     blockers.extend(named("users last connected with old credentials (`mesh kubeconfig` creates new ones)", behind));
+
     blockers.extend(named(
         "Secrets hold tokens signed with the old key (re-signed within a minute; recreate immutable ones)",
-        old_tokens(context, &view)?.into_iter(),
+        old_tokens(&handles.cluster_key, &view)?.into_iter(),
     ));
-    let users = seen.keys().map(String::as_str).collect();
-    let pods = object::prefix(&POD, "");
-    let pods = view.range(&pods, None).map(|record| object::decode(record));
-    let pods = pods.filter(|pod| reads_old_authority(pod, &users, rotation.started_at));
-    let pods = pods.map(|pod| format!("{}/{}", meta::namespace(&pod), meta::name(&pod)));
+
+    let users = usage_by_user.keys().map(String::as_str).collect();
     blockers.extend(named(
         "pods use the API and started before the new CA was published (`kubectl rollout restart`)",
-        pods,
+        pods_to_restart(&view, &users, rotation.started_at).into_iter(),
     ));
     Ok(Some(blockers))
 }
 
 /// Returns the Secrets whose tokens are signed with the old key.
-fn old_tokens(context: &Context, view: &View) -> Result<Vec<String>, Error> {
-    let key = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
+fn old_tokens(cluster_key: &ClusterKey, view: &View) -> Result<Vec<String>, Error> {
+    let key = cluster_key.get().ok_or(Unavailable::ClusterKey)?;
     let Some(next) = Secrets::open(view, &key)?.next else { return Ok(Vec::new()) };
+
     let signer = Signer::from_pem(&next.secrets.tokens.to_pem(), "")?;
     let secrets = token_secrets::signed_by_others(view, &signer);
-    Ok(secrets.iter().map(|secret| format!("{}/{}", meta::namespace(secret), meta::name(secret))).collect())
+    Ok(secrets.iter().map(|secret| qualified_name(secret.metadata())).collect())
 }
 
+fn pods_to_restart(view: &View, users: &BTreeSet<&str>, started: i64) -> Vec<String> {
+    let prefix = object::prefix(&POD, "");
+    let pods = view.range(&prefix, None).map(|record| Pod::from(object::decode(record)));
+
+    pods.filter(|pod| reads_old_authority(pod, users, started)).map(|pod| qualified_name(pod.metadata())).collect()
+}
+
+fn qualified_name(metadata: &ObjectMeta) -> String {
+    format!("{}/{}", metadata.namespace(), metadata.name())
+}
+
+/// Describes a blocker with its first few names. Returns `None` if there are none.
 fn named(what: &str, names: impl Iterator<Item = String>) -> Option<String> {
     let names: Vec<String> = names.collect();
-    let more = names.len().saturating_sub(MAX_NAMES);
-    let listed = names[..names.len() - more].join(", ");
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    (!names.is_empty()).then(|| format!("{what}: {listed}{more}"))
+    if names.is_empty() {
+        return None;
+    }
+
+    let (listed, rest) = names.split_at(names.len().min(MAX_NAMES));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    Some(format!("{what}: {}{more}", listed.join(", ")))
 }
 
 /// Returns whether the pod runs as one of `users` and has a container that started before its CA bundle included the
 /// new CA. Most clients read the bundle only once.
-fn reads_old_authority(pod: &Value, users: &BTreeSet<&str>, started: i64) -> bool {
-    let account = Some(text(pod, "/spec/serviceAccountName")).filter(|name| !name.is_empty()).unwrap_or("default");
-    let user = auth::user::service_account_name(meta::namespace(pod), account);
-    let before = |time: &str, limit: i64| meta::parse_time(time).is_some_and(|at| at.as_second() < limit);
-    let began = |status: &Value| text(status, "/state/running/startedAt").to_owned();
-    users.contains(user.as_str())
-        && before(text(pod, "/metadata/creationTimestamp"), started + 1)
-        && items(pod, "/status/containerStatuses")
-            .iter()
-            .any(|status| before(&began(status), started + PROPAGATION_SECONDS / 2))
+fn reads_old_authority(pod: &Pod, users: &BTreeSet<&str>, started: i64) -> bool {
+    let account = match pod.spec().service_account_name() {
+        "" => "default",
+        name => name,
+    };
+    let user = auth::user::service_account_name(pod.metadata().namespace(), account);
+    if !users.contains(user.as_str()) {
+        return false;
+    }
+
+    let is_before = |time: &str, limit: i64| meta::parse_time(time).is_some_and(|time| time.as_second() < limit);
+    if !is_before(pod.metadata().creation_timestamp(), started + 1) {
+        return false;
+    }
+
+    let bundle_updated = started + PROPAGATION_SECONDS / 2;
+    let containers = pod.status().container_statuses();
+    containers.iter().any(|container| is_before(container.state().running().started_at(), bundle_updated))
 }
 
 /// One voter's view of a rotation in progress. Sent as JSON, which may gain fields.
@@ -230,48 +284,51 @@ pub(crate) struct VoterStatus {
 }
 
 impl VoterStatus {
-    pub(crate) fn local(context: &Context) -> Self {
-        let seen = context.api.borrow().as_ref().map(|serving| serving.server.credential_usage()).unwrap_or_default();
+    pub(crate) fn local(api: &LocalApi, cluster_key: &ClusterKey) -> Self {
+        let usages = api.borrow().as_ref().map(|serving| serving.server.credential_usage()).unwrap_or_default();
         Self {
-            has_successor: context.cluster_key.borrow().as_ref().is_some_and(|key| key.successor().is_some()),
-            seen: seen.into_iter().map(|(user, seen)| (user, (seen.old, seen.new))).collect(),
+            has_successor: cluster_key.borrow().as_ref().is_some_and(|key| key.successor().is_some()),
+            seen: usages.into_iter().map(|(user, usage)| (user, (usage.old, usage.new))).collect(),
         }
     }
 }
 
 /// Merges the voters' records of each user's last use of old and new credentials.
 fn merged<'a>(statuses: impl Iterator<Item = &'a VoterStatus>) -> HashMap<String, CredentialUsage> {
-    let mut all: HashMap<String, CredentialUsage> = HashMap::new();
-    for (user, (old, new)) in statuses.flat_map(|known| &known.seen) {
-        let seen = all.entry(user.clone()).or_default();
-        *seen = CredentialUsage { old: seen.old.max(*old), new: seen.new.max(*new) };
+    let mut by_user: HashMap<String, CredentialUsage> = HashMap::new();
+    for (user, (old, new)) in statuses.flat_map(|status| &status.seen) {
+        let usage = by_user.entry(user.clone()).or_default();
+        *usage = CredentialUsage { old: usage.old.max(*old), new: usage.new.max(*new) };
     }
-    all
+    by_user
 }
 
 /// Queries the other voters. A voter that does not respond maps to `None`.
-async fn query_voters(context: &Context) -> BTreeMap<NodeId, Option<VoterStatus>> {
-    let peers = context.peers.load();
-    let voters = peers.voters().filter(|peer| peer.id != context.id());
+async fn query_voters(members: &Members, endpoint: &Endpoint) -> BTreeMap<NodeId, Option<VoterStatus>> {
+    let peers = members.peers.load();
+    let voters = peers.voters().filter(|peer| peer.id != members.local_id);
+
     let queries = voters.map(|voter| async {
-        let exchange = async {
-            let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, calls::ROTATION).await?;
-            channel.finish().await?;
-            let response = channel.receive().await?.ok_or("the voter sent no response")?;
-            Ok::<VoterStatus, Error>(serde_json::from_slice(&response)?)
-        };
-        let response = timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        let response = response.inspect_err(
-            |error| warn!(voter = voter.name, %error, "failed to query this voter for users of the old CAs"),
-        );
+        let response = timeout(REQUEST_TIMEOUT, query_voter(endpoint, voter.id)).await.map_err(Error::from).flatten();
+        if let Err(error) = &response {
+            warn!(voter = voter.name, %error, "failed to query this voter for users of the old CAs");
+        }
         (voter.id, response.ok())
     });
     join_all(queries).await.into_iter().collect()
 }
 
-async fn view_and_key(context: &Context) -> Result<(View, SealKey), Error> {
-    let view = context.view().await?;
-    let key = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
+async fn query_voter(endpoint: &Endpoint, voter: NodeId) -> Result<VoterStatus, Error> {
+    let mut channel = endpoint.open(voter, Protocol::Rpc, calls::ROTATION).await?;
+    channel.finish().await?;
+
+    let response = channel.receive().await?.ok_or(RequestError::NoResponse)?;
+    Ok(serde_json::from_slice(&response)?)
+}
+
+async fn view_and_key(handles: &Handles) -> Result<(View, SealKey), Error> {
+    let view = handles.store.view().await?;
+    let key = handles.cluster_key.get().ok_or(Unavailable::ClusterKey)?;
     Ok((view, key))
 }
 
@@ -321,8 +378,11 @@ mod tests {
             ("created after the rotation began", "1970-01-01T01:00:05Z", "1970-01-01T01:00:06Z", false),
         ];
         for (what, created, began, expected) in rows {
-            assert_eq!(reads_old_authority(&pod(created, began), &users, started), expected, "{what}");
-            assert!(!reads_old_authority(&pod(created, began), &BTreeSet::new(), started), "{what}, without the API");
+            assert_eq!(reads_old_authority(&pod(created, began).into(), &users, started), expected, "{what}");
+            assert!(
+                !reads_old_authority(&pod(created, began).into(), &BTreeSet::new(), started),
+                "{what}, without the API"
+            );
         }
     }
 

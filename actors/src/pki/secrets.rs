@@ -14,7 +14,7 @@ use rustls_pki_types::UnixTime;
 use store::View;
 
 mod kubeconfig;
-use crate::context::feed::SETTLED_SECONDS;
+use crate::handles::feed::SETTLED_SECONDS;
 
 /// Validity of certificates issued to API clients and servers. Server certificates are reissued at each start and after
 /// half this time.
@@ -133,10 +133,11 @@ impl Secrets {
 
     fn open_named(view: &View, key: &SealKey, prefix: &str) -> Result<Self, SecretsError> {
         let open = |name: &'static str| {
-            let at = keys::secret(&format!("{prefix}{name}"));
-            let record = view.get(&at).ok_or(SecretsError::Missing(name))?;
-            Ok::<_, SecretsError>(key.open(&at, &record.body.head)?)
+            let store_key = keys::secret(&format!("{prefix}{name}"));
+            let record = view.get(&store_key).ok_or(SecretsError::Missing(name))?;
+            Ok::<_, SecretsError>(key.open(&store_key, &record.body.head)?)
         };
+
         Ok(Self {
             node: Ca::from_bytes(&open(NODE)?)?,
             api: Ca::from_bytes(&open(API)?)?,
@@ -148,8 +149,8 @@ impl Secrets {
 
     /// Returns `key` or its successor, whichever decrypts the current secrets.
     pub fn key_of(view: &View, key: &SealKey) -> Option<SealKey> {
-        let at = keys::secret(NODE);
-        key.that_opens(&at, &view.get(&at)?.body.head)
+        let store_key = keys::secret(NODE);
+        key.that_opens(&store_key, &view.get(&store_key)?.body.head)
     }
 
     /// Returns the certificates, keys and trust roots for one API server.
@@ -167,17 +168,10 @@ impl Secrets {
         let mut parts = names.chunks(NAMES_PER_CERTIFICATE);
         let first = self.serving(name, [&addresses, parts.next().unwrap_or_default()].concat(), now)?;
         let more_serving = parts.map(|part| self.serving(name, part.to_vec(), now)).collect::<Result<_, _>>()?;
-        let authority = self.api.certificate();
+
+        let front_proxy = self.front_proxy_credentials(now)?;
         let (signer, other) = self.token_keys(now);
-        // Aggregated API servers load the new CA shortly. Until then they accept the old one.
-        let profile = Profile::FrontProxy { user: apiserver::bootstrap::FRONT_PROXY_USER.into() };
-        let proxy = self.front_proxy.issue(&profile, now, CERTIFICATE_VALIDITY)?;
-        let proxies = std::iter::once(&self.front_proxy).chain(self.next.iter().map(|next| &next.secrets.front_proxy));
-        let front_proxy = apiserver::FrontProxy {
-            chain: vec![proxy.certificate.into()],
-            key: rustls_pki_types::PrivatePkcs8KeyDer::from(proxy.key.to_pkcs8()).into(),
-            authority_pem: proxies.map(|ca| pem("CERTIFICATE", ca.certificate())).collect(),
-        };
+
         Ok(apiserver::Secrets {
             serving_chain: first.chain,
             serving_key: first.key,
@@ -186,17 +180,39 @@ impl Secrets {
             serving_ca_pem: self.api_authority_pem(),
             token_key_pem: signer.to_pem(),
             more_token_keys_pem: other.map(KeyPairP256::to_pem).into_iter().collect(),
-            retiring_root: self.next.as_ref().map(|_| authority.to_vec().into()),
+            retiring_root: self.next.is_some().then(|| self.api.certificate().to_vec().into()),
             revoked,
             front_proxy: Some(front_proxy),
+        })
+    }
+
+    fn front_proxy_credentials(&self, now: SystemTime) -> Result<apiserver::FrontProxy, SecretsError> {
+        // Aggregated API servers load the new CA shortly. Until then they accept the old one.
+        let profile = Profile::FrontProxy { user: apiserver::bootstrap::FRONT_PROXY_USER.into() };
+        let issued = self.front_proxy.issue(&profile, now, CERTIFICATE_VALIDITY)?;
+
+        let mut authority_pem = pem("CERTIFICATE", self.front_proxy.certificate());
+        if let Some(next) = &self.next {
+            authority_pem += &pem("CERTIFICATE", next.secrets.front_proxy.certificate());
+        }
+
+        Ok(apiserver::FrontProxy {
+            chain: vec![issued.certificate.into()],
+            key: rustls_pki_types::PrivatePkcs8KeyDer::from(issued.key.to_pkcs8()).into(),
+            authority_pem,
         })
     }
 
     /// Issues a serving certificate. It uses the old CA while that exists, because some clients do not trust the new
     /// one yet.
     fn serving(&self, name: &str, sans: Vec<San>, now: SystemTime) -> Result<apiserver::SniCertificate, SecretsError> {
-        let names = sans.iter().filter_map(|san| if let San::Dns(name) = san { Some(name.clone()) } else { None });
-        let names = names.collect();
+        let mut names = Vec::new();
+        for san in &sans {
+            if let San::Dns(name) = san {
+                names.push(name.clone());
+            }
+        }
+
         let issued = self.api.issue(&Profile::Server { name: name.into(), sans }, now, CERTIFICATE_VALIDITY)?;
         let chain = vec![issued.certificate.into(), self.api.certificate().to_vec().into()];
         Ok(apiserver::SniCertificate {
@@ -209,17 +225,19 @@ impl Secrets {
     /// Returns the fingerprints of the API CAs and the signing key. If they change, the API server must be
     /// reconfigured.
     pub(crate) fn fingerprints(&self, now: SystemTime) -> Vec<net_cluster::KeyFingerprint> {
-        let signer = self.token_keys(now).0.fingerprint();
-        self.api_authorities().map(Ca::fingerprint).chain([signer]).collect()
+        let (signer, _) = self.token_keys(now);
+        self.api_authorities().map(Ca::fingerprint).chain([signer.fingerprint()]).collect()
     }
 
     /// Returns the current token signing key, and the other key whose tokens are also valid.
     pub(crate) fn token_keys(&self, now: SystemTime) -> (&KeyPairP256, Option<&KeyPairP256>) {
         let Some(next) = &self.next else { return (&self.tokens, None) };
         let now = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
-        match now - next.started >= SETTLED_SECONDS {
-            true => (&next.secrets.tokens, Some(&self.tokens)),
-            false => (&self.tokens, Some(&next.secrets.tokens)),
+
+        if now - next.started >= SETTLED_SECONDS {
+            (&next.secrets.tokens, Some(&self.tokens))
+        } else {
+            (&self.tokens, Some(&next.secrets.tokens))
         }
     }
 
@@ -235,9 +253,12 @@ impl Secrets {
     pub(crate) fn verify_client(&self, certificate: &[u8], now: SystemTime) -> Result<Option<Certificate>, TlsError> {
         let roots: Vec<_> = self.api_authorities().map(|ca| ca.certificate().to_vec().into()).collect();
         let verifier = tls::signed_by(&roots)?;
+
         let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
-        let verified = verifier.verify_client_cert(&certificate.into(), &[], now);
-        Ok(verified.ok().and_then(|_| Certificate::read(certificate).ok()))
+        if verifier.verify_client_cert(&certificate.into(), &[], now).is_err() {
+            return Ok(None);
+        }
+        Ok(Certificate::read(certificate).ok())
     }
 
     /// Returns the trusted API CAs as a PEM bundle.

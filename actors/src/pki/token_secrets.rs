@@ -4,13 +4,12 @@
 //! The `service-account-token` controller handles Secrets that have no token yet. Immutable Secrets are left unchanged
 //! and reported as blockers of the rotation.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use api::kinds::read::is_true;
 use api::kinds::secret::{ACCOUNT_UID, SECRET, TOKEN, decoded};
 use api::meta;
-use api_json::{Value, json};
+use api_json::json;
+use api_views::Secret;
 use apiserver::{Client, object};
 use auth::User;
 use auth::token::Signer;
@@ -22,12 +21,14 @@ use store::View;
 use supervisor::{Error, Next, Rules, Work};
 use tracing::info;
 
-use crate::context::feed::SIGNED_SECONDS;
-use crate::context::{Context, unix_now};
+use crate::handles::feed::SIGNED_SECONDS;
+use crate::handles::{ClusterKey, LocalApi, Store, unix_now};
+use crate::pki::Unavailable;
 use crate::pki::secrets::Secrets;
 
 /// The service account of the controller that populates these Secrets, whose permissions apply.
-const ACCOUNT: (&str, &str) = ("kube-system", "service-account-token-controller");
+const ACCOUNT: &str = "service-account-token-controller";
+const ACCOUNT_NAMESPACE: &str = "kube-system";
 
 /// Field manager, the same as for the other controllers.
 const MANAGER: &str = "kube-controller-manager";
@@ -41,85 +42,102 @@ pub(crate) const RULES: Rules<()> = Rules { name: "secret-tokens", deadline: Dur
 
 /// The actor that re-signs ServiceAccount token Secrets.
 pub(crate) struct SecretTokens {
-    context: Arc<Context>,
+    store: Store,
+    api: LocalApi,
+    cluster_key: ClusterKey,
     /// The key that all tokens were found to be signed with, set once the rotation has finished.
     settled: Mutex<Option<KeyFingerprint>>,
 }
 
 impl SecretTokens {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context, settled: Mutex::default() }
+    pub(crate) fn new(store: Store, api: LocalApi, cluster_key: ClusterKey) -> Self {
+        Self { store, api, cluster_key, settled: Mutex::default() }
     }
 
     async fn renew(&self) -> Result<Next, Error> {
-        let Some(term) = self.context.leading() else {
+        let Some(term) = self.store.leading() else {
             *self.settled.lock() = None;
             return Ok(Next::Done);
         };
-        let view = self.context.view().await?;
+
+        let view = self.store.view().await?;
         let rotation = trust::rotation(&view);
         if rotation.is_none() && trust::authorities(&view).is_none() {
             return Ok(Next::Done); // The key has never been rotated.
         }
+
         // Until then, some API servers may reject tokens signed with the new key.
         let left = rotation.map_or(0, |rotation| rotation.started_at + SIGNED_SECONDS - unix_now());
-        if let Some(left) = u64::try_from(left).ok().filter(|left| *left > 0) {
-            return Ok(Next::After(Duration::from_secs(left).min(PERIOD)));
+        if left > 0 {
+            return Ok(Next::After(Duration::from_secs(left.unsigned_abs()).min(PERIOD)));
         }
-        let held = self.context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
-        let secrets = Secrets::open(&view, &held)?;
-        let key = secrets.token_keys(clock::system()).0;
+
+        let cluster_key = self.cluster_key.get().ok_or(Unavailable::ClusterKey)?;
+        let secrets = Secrets::open(&view, &cluster_key)?;
+        let (key, _) = secrets.token_keys(clock::system());
         if *self.settled.lock() == Some(key.fingerprint()) {
             return Ok(Next::Done);
         }
+
         let signer = Signer::from_pem(&key.to_pem(), "")?;
         self.sign(&signer, signed_by_others(&view, &signer), term).await?;
+
         *self.settled.lock() = rotation.is_none().then(|| key.fingerprint());
         Ok(if rotation.is_some() { Next::After(PERIOD) } else { Next::Done })
     }
 
     /// Re-signs all Secrets that can be. A failure does not block the others and is retried.
-    async fn sign(&self, signer: &Signer, secrets: Vec<Value>, term: u64) -> Result<(), Error> {
-        // A Secret without its ServiceAccount's UID is completed by the controller first.
-        let ready = |secret: &Value| {
-            let uid = meta::annotation(secret, ACCOUNT_UID).unwrap_or_default();
-            !uid.is_empty() && !is_true(secret, "/immutable") && !meta::is_being_deleted(secret)
-        };
-        let secrets: Vec<Value> = secrets.into_iter().filter(ready).collect();
+    async fn sign(&self, signer: &Signer, mut secrets: Vec<Secret>, term: u64) -> Result<(), Error> {
+        secrets.retain(can_sign);
         if secrets.is_empty() {
             return Ok(());
         }
-        let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
-        let client =
-            serving.server.client().as_user(User::service_account(ACCOUNT.0, ACCOUNT.1, ""), MANAGER).fenced(term);
-        let (all, mut failed) = (secrets.len(), None);
+
+        let client = self.api.client().ok_or(Unavailable::ApiServer)?;
+        let client = client.as_user(User::service_account(ACCOUNT_NAMESPACE, ACCOUNT, ""), MANAGER).fenced(term);
+
+        let count = secrets.len();
+        let mut last_error = None;
         for secret in secrets {
-            failed = sign_one(&client, signer, secret).await.err().or(failed);
+            if let Err(error) = sign_one(&client, signer, secret).await {
+                last_error = Some(error);
+            }
         }
-        if let Some(error) = failed {
+        if let Some(error) = last_error {
             return Err(error);
         }
-        info!(secrets = all, "re-signed the tokens in Secrets with the new key");
+
+        info!(secrets = count, "re-signed the tokens in Secrets with the new key");
         Ok(())
     }
 }
 
-async fn sign_one(client: &Client, signer: &Signer, mut secret: Value) -> Result<(), Error> {
-    secret["stringData"] = json!({ "token": signer.mint_for(&secret)? });
-    client.update(&SECRET, "", &secret).await?;
+fn can_sign(secret: &Secret) -> bool {
+    // A Secret without its ServiceAccount's UID is completed by the controller first.
+    let account_uid = meta::annotation(secret.as_value(), ACCOUNT_UID).unwrap_or_default();
+    !account_uid.is_empty() && !secret.immutable() && !meta::is_being_deleted(secret.as_value())
+}
+
+async fn sign_one(client: &Client, signer: &Signer, mut secret: Secret) -> Result<(), Error> {
+    let token = signer.mint_for(secret.as_value())?;
+    secret.set_string_data(json!({ "token": token }));
+
+    client.update(&SECRET, "", secret.as_value()).await?;
     Ok(())
 }
 
 /// Returns the Secrets whose ServiceAccount token was signed with another key. Values that are not JWTs are ignored.
-pub(crate) fn signed_by_others(view: &View, signer: &Signer) -> Vec<Value> {
+pub(crate) fn signed_by_others(view: &View, signer: &Signer) -> Vec<Secret> {
     let prefix = object::prefix(&SECRET, "");
     // Filter by the indexed field, because other Secrets may be numerous and large.
     let tokens = view.range(&prefix, None).filter(|record| record.fields.iter().any(|(_, value)| &**value == TOKEN));
-    let is_others = |secret: &Value| {
-        let token = String::from_utf8(decoded(secret, "token").unwrap_or_default()).unwrap_or_default();
-        token.split('.').count() == 3 && !signer.matches_key_id(&token)
+
+    let has_other_key = |secret: &Secret| {
+        let token = String::from_utf8(decoded(secret.as_value(), "token").unwrap_or_default()).unwrap_or_default();
+        let is_jwt = token.split('.').count() == 3;
+        is_jwt && !signer.matches_key_id(&token)
     };
-    tokens.map(|record| object::decode(record)).filter(is_others).collect()
+    tokens.map(|record| Secret::from(object::decode(record))).filter(has_other_key).collect()
 }
 
 impl Work for SecretTokens {
@@ -161,6 +179,6 @@ mod tests {
         add("other", "Opaque", Some(&old));
         add("odd", TOKEN, None);
         let found = signed_by_others(&state.view(), &new);
-        assert_eq!(found.iter().map(meta::name).collect::<Vec<_>>(), ["old"]);
+        assert_eq!(found.iter().map(|secret| secret.metadata().name()).collect::<Vec<_>>(), ["old"]);
     }
 }

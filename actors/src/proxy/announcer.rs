@@ -27,10 +27,21 @@ pub(crate) struct Announcer {
 
 struct Running {
     responder: Responder,
-    duties: Assignments,
+    assignments: Assignments,
     others: Vec<Candidate>,
     /// Unreachable nodes.
     unreachable: BTreeSet<NodeId>,
+}
+
+impl Running {
+    fn start() -> io::Result<Self> {
+        Ok(Self {
+            responder: Responder::start()?,
+            assignments: Assignments::default(),
+            others: Vec::new(),
+            unreachable: BTreeSet::new(),
+        })
+    }
 }
 
 impl Announcer {
@@ -51,33 +62,39 @@ impl Announcer {
         if running.is_none() && !(self.knows_reachability() && self.state.is_fresh()) {
             return Ok(());
         }
+
         let excluded: BTreeSet<String> =
             self.state.objects(ObjectKind::Excluded, "").into_iter().map(|(node, _)| node.name).collect();
-        let (others, links) = (self.others(&excluded), Link::all()?);
-        let addresses = match excluded.contains(&node.name) {
-            true => BTreeSet::new(),
-            false => assignments(requested, &links, &node.name, &others),
+        let others = self.others(&excluded);
+        let mut links = Link::all()?;
+        let addresses = if excluded.contains(&node.name) {
+            BTreeSet::new()
+        } else {
+            assignments(requested, &links, &node.name, &others)
         };
+        links.retain(|link| addresses.iter().any(|assigned| assigned.link == link.index));
+
         let running = match &mut *running {
             Some(running) => running,
-            none => {
-                let (responder, duties) = (Responder::start()?, Assignments::default());
-                none.insert(Running { responder, duties, others: Vec::new(), unreachable: BTreeSet::new() })
-            }
+            None => running.insert(Running::start()?),
         };
+        if running.assignments.addresses != addresses {
+            let formatted: Vec<String> = addresses.iter().map(|assigned| assigned.address.to_string()).collect();
+            info!(addresses = formatted.join(" "), "announcing load balancer addresses");
+        }
+
         // Announce again, because a node that left or joined may have announced the same addresses. That includes a
         // node that came back and failed again before it was counted in.
         let unreachable = self.unreachable();
-        let again = running.others != others || !unreachable.is_subset(&running.unreachable);
-        let round = running.duties.generation + u64::from(again);
-        let links = links.into_iter().filter(|link| addresses.iter().any(|duty| duty.link == link.index)).collect();
-        if running.duties.addresses != addresses {
-            let formatted: Vec<String> = addresses.iter().map(|duty| duty.address.to_string()).collect();
-            info!(addresses = formatted.join(" "), "announcing load balancer addresses");
+        let mut generation = running.assignments.generation;
+        if running.others != others || !unreachable.is_subset(&running.unreachable) {
+            generation += 1;
         }
-        (running.others, running.unreachable) = (others, unreachable);
-        running.duties = Assignments { links, addresses, generation: round };
-        running.responder.set_assignments(running.duties.clone());
+
+        running.others = others;
+        running.unreachable = unreachable;
+        running.assignments = Assignments { links, addresses, generation };
+        running.responder.set_assignments(running.assignments.clone());
         Ok(())
     }
 
@@ -85,10 +102,10 @@ impl Announcer {
     /// endpoints, so it could not forward traffic yet.
     fn knows_reachability(&self) -> bool {
         let paths = self.state.paths.borrow();
-        let is = |state| move |path: &PathState| *path == state;
-        self.state.peers().is_empty()
-            || paths.values().any(is(PathState::Alive))
-            || (!paths.is_empty() && !paths.values().any(is(PathState::Unknown)))
+        let reaches_any = paths.values().any(|path| *path == PathState::Alive);
+        let has_probed_all = !paths.is_empty() && paths.values().all(|path| *path != PathState::Unknown);
+
+        self.state.peers().is_empty() || reaches_any || has_probed_all
     }
 
     fn unreachable(&self) -> BTreeSet<NodeId> {
@@ -110,7 +127,7 @@ impl Announcer {
             }
 
             let is_separated = router.as_ref().is_some_and(|router| router.separates(peer.id));
-            let via = paths.get(&peer.id).filter(|_| is_separated).map(|path| path.via);
+            let via = if is_separated { paths.get(&peer.id).map(|path| path.via) } else { None };
             let addresses = link_addresses(&peer.addresses, via, remote.contains(&peer.id));
             candidates.push(Candidate { name: peer.name, addresses });
         }

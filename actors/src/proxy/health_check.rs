@@ -50,8 +50,11 @@ impl HealthChecks {
     pub(crate) fn synced(&self, node_ports: BTreeMap<u16, (ObjectKey, usize)>) {
         let ports: BTreeSet<u16> = node_ports.keys().copied().chain([HEALTH_PORT, STATUS_PORT]).collect();
         *self.state.lock() = ProxyState { synced_at: clock::now(), node_ports };
-        let (mut servers, mut unavailable) = (self.servers.lock(), self.unavailable.lock());
+
+        let mut servers = self.servers.lock();
         servers.retain(|port, _| ports.contains(port));
+
+        let mut unavailable = self.unavailable.lock();
         let logged = std::mem::take(&mut *unavailable);
         let missing: Vec<u16> = ports.into_iter().filter(|port| !servers.contains_key(port)).collect();
         for port in missing {
@@ -82,21 +85,28 @@ async fn accept(listener: TcpListener, port: u16, state: Arc<Mutex<ProxyState>>)
 impl ProxyState {
     fn respond(&self, port: u16, path: &str, now: Timestamp) -> Response<String> {
         let healthy = now.duration_since(self.synced_at) < SYNC_TIMEOUT;
-        match (self.node_ports.get(&port), port, path) {
-            (Some((service, endpoints)), ..) => {
+
+        if let Some((service, endpoints)) = self.node_ports.get(&port) {
+            let body = json!({
+                "service": { "namespace": service.namespace, "name": service.name },
+                "localEndpoints": endpoints,
+                "serviceProxyHealthy": healthy,
+            });
+            let mut response = health_response(healthy && *endpoints > 0, &body);
+            response.headers_mut().insert("x-load-balancing-endpoint-weight", (*endpoints).into());
+            return response;
+        }
+
+        match (port, path) {
+            (HEALTH_PORT, "/healthz" | "/livez") => {
                 let body = json!({
-                    "service": { "namespace": service.namespace, "name": service.name },
-                    "localEndpoints": endpoints, "serviceProxyHealthy": healthy,
+                    "lastUpdated": self.synced_at.to_string(),
+                    "currentTime": now.to_string(),
+                    "healthy": healthy,
                 });
-                let mut response = health_response(healthy && *endpoints > 0, &body);
-                response.headers_mut().insert("x-load-balancing-endpoint-weight", (*endpoints).into());
-                response
+                health_response(healthy, &body)
             }
-            (None, HEALTH_PORT, "/healthz" | "/livez") => {
-                let (last, now) = (self.synced_at.to_string(), now.to_string());
-                health_response(healthy, &json!({ "lastUpdated": last, "currentTime": now, "healthy": healthy }))
-            }
-            (None, STATUS_PORT, "/proxyMode") => response(StatusCode::OK, "text/plain", "nftables".into()),
+            (STATUS_PORT, "/proxyMode") => response(StatusCode::OK, "text/plain", "nftables".into()),
             _ => response(StatusCode::NOT_FOUND, "text/plain", "404 page not found\n".into()),
         }
     }

@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use cluster_addresses::ClusterAddresses;
 use futures::future::BoxFuture;
 use ingress_proxy::{Certificates, Observer, Proxy};
-use ingress_routes::{Name, Source, TableBuilder};
+use ingress_routes::{Name, Source, Table, TableBuilder};
 use ipnet::IpNet;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
@@ -25,7 +25,7 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::warn;
 
-use super::state::{DataPlaneState, Follower};
+use super::state::{DataPlaneState, Follower, replace};
 
 /// Interval between attempts to bind a port that is in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -55,7 +55,23 @@ struct ProxyConfig {
     pods: BTreeMap<ObjectRef, BTreeSet<u16>>,
     /// Ports that could not be bound at the last attempt.
     unavailable: Vec<(u16, String)>,
-    topology: (Topology, Vec<IpNet>),
+    reachability: Reachability,
+}
+
+/// What this node knows about the nodes of its backends.
+#[derive(Default, PartialEq)]
+struct Reachability {
+    topology: Topology,
+    /// The pod ranges of the nodes whose endpoints are withdrawn.
+    withdrawn_ranges: Vec<IpNet>,
+}
+
+/// The parts of a [`ProxyConfig`] that the proxy has yet to receive.
+#[derive(Default)]
+struct Changed {
+    routes: bool,
+    certificates: bool,
+    backends: bool,
 }
 
 impl Ingress {
@@ -79,105 +95,135 @@ impl Ingress {
         if !*self.state.synced.borrow() {
             return Ok(Next::Done);
         }
+
         let mut config = self.config.lock().await;
-        let config = &mut *config;
-        let (mut routes_changed, mut certificates_changed, mut backends_changed) = (false, false, false);
-        for (object, json) in self.state.take_changed(Follower::Ingress) {
-            config.cluster_addresses.update(&object, json.as_deref());
-            match object.kind {
-                ObjectKind::Route => {
-                    routes_changed = true;
-                    config.update_route(object, json);
-                }
-                ObjectKind::Certificate => {
-                    certificates_changed = true;
-                    config.update_certificate(&object, json);
-                }
-                ObjectKind::Service | ObjectKind::EndpointSlice => {
-                    backends_changed |= config.backends.update(&object, json.as_deref())
-                }
-                ObjectKind::Pod => routes_changed |= config.update_ports(object, json),
-                _ => {}
-            }
-        }
-        if certificates_changed {
+        let mut changed = config.update(self.state.take_changed(Follower::Ingress));
+        if changed.certificates {
             self.proxy.set_certificates(config.certificates.clone());
         }
-        let table = (routes_changed || !config.unavailable.is_empty()).then(|| config.sources.build());
-        if let Some(table) = &table {
-            backends_changed |= config.backends.set_services(table.services(), &self.state);
+
+        // Setting the table again retries the ports that could not be bound.
+        let mut new_table = None;
+        if changed.routes || !config.unavailable.is_empty() {
+            let table = config.sources.build();
+            changed.backends |= config.backends.set_services(table.services(), &self.state);
+            new_table = Some(table);
         }
-        if let Some(node) = self.state.node().filter(|_| !config.sources.is_empty()) {
+
+        let has_routes = !config.sources.is_empty();
+        if has_routes && let Some(node) = self.state.node() {
             self.proxy.set_network(config.cluster_addresses.network(node, &self.state));
         }
-        let topology = self.topology();
-        if backends_changed || (config.topology != topology && !config.sources.is_empty()) {
-            self.proxy.set_endpoints(config.backends.resolve(&topology.0), &topology.1);
-            config.topology = topology;
+
+        let reachability = self.reachability();
+        if changed.backends || (has_routes && config.reachability != reachability) {
+            self.proxy.set_endpoints(config.backends.resolve(&reachability.topology), &reachability.withdrawn_ranges);
+            config.reachability = reachability;
         }
+
         // Update the routes last, so that their backends are already known.
-        if let Some(table) = table {
-            let taken: BTreeSet<u16> = config.pods.values().flatten().copied().collect();
-            let lost = table.ports().filter(|(port, _)| taken.contains(port));
-            let lost: Vec<_> = lost.map(|(port, _)| (port, "a host-network pod uses this port".to_owned())).collect();
-            let unavailable = self.proxy.set_table(table, &taken).await;
-            config.unavailable =
-                unavailable.into_iter().map(|(port, error)| (port, error.to_string())).chain(lost).collect();
-            self.report_ports(&config.unavailable);
+        if let Some(table) = new_table {
+            self.set_table(&mut config, table).await;
         }
         Ok(if config.unavailable.is_empty() { Next::Done } else { Next::After(RETRY_INTERVAL) })
     }
 
-    /// Returns the node's topology and the pod ranges of unreachable nodes.
-    fn topology(&self) -> (Topology, Vec<IpNet>) {
-        let Some(node) = self.state.node() else { return Default::default() };
+    /// Serves a route table, and records which of its ports are unavailable.
+    async fn set_table(&self, config: &mut ProxyConfig, table: Table) {
+        let pod_ports: BTreeSet<u16> = config.pods.values().flatten().copied().collect();
+        let ceded: Vec<u16> = table.ports().map(|(port, _)| port).filter(|port| pod_ports.contains(port)).collect();
+        let failed = self.proxy.set_table(table, &pod_ports).await;
+
+        config.unavailable = failed.into_iter().map(|(port, error)| (port, error.to_string())).collect();
+        for port in ceded {
+            config.unavailable.push((port, "a host-network pod uses this port".to_owned()));
+        }
+        self.report_ports(&config.unavailable);
+    }
+
+    fn reachability(&self) -> Reachability {
+        let Some(node) = self.state.node() else { return Reachability::default() };
         let withdrawn = self.state.withdrawn.borrow().clone();
-        let dead: Vec<_> = self.state.peers().into_iter().filter(|peer| withdrawn.contains(&peer.id)).collect();
-        let names = self.state.unreachable_nodes();
-        let ranges = dead.into_iter().flat_map(|peer| peer.pod_ranges).collect();
         let remote = self.state.network().remote;
-        let peers = if remote.is_empty() { Vec::new() } else { self.state.peers() };
-        let distant = peers.into_iter().filter(|peer| remote.contains(&peer.id)).map(|peer| peer.name).collect();
-        (Topology { node: node.name, zone: node.zone, dead: names, distant }, ranges)
+
+        let mut withdrawn_ranges = Vec::new();
+        let mut distant = BTreeSet::new();
+        for peer in self.state.peers() {
+            if withdrawn.contains(&peer.id) {
+                withdrawn_ranges.extend(peer.pod_ranges);
+            }
+            if remote.contains(&peer.id) {
+                distant.insert(peer.name);
+            }
+        }
+
+        let topology = Topology { node: node.name, zone: node.zone, dead: self.state.unreachable_nodes(), distant };
+        Reachability { topology, withdrawn_ranges }
     }
 
     /// Logs and publishes the unavailable ports if they changed. The control process records an Event for them.
     fn report_ports(&self, unavailable: &[(u16, String)]) {
-        let changed = self.state.ports.send_if_modified(|reported| {
-            let changed = reported != unavailable;
-            *reported = unavailable.to_vec();
-            changed
-        });
-        if changed {
-            for (port, error) in unavailable {
-                warn!(port, error, "cannot accept ingress traffic on this port; retrying");
-            }
-            let message =
-                unavailable.iter().map(|(port, error)| format!("port {port}: {error}")).collect::<Vec<_>>().join(", ");
-            self.state.set_error("ingress", Some(message).filter(|message| !message.is_empty()));
+        let changed = self.state.ports.send_if_modified(|reported| replace(reported, unavailable.to_vec()));
+        if !changed {
+            return;
         }
+
+        let mut messages = Vec::new();
+        for (port, error) in unavailable {
+            warn!(port, error, "cannot accept ingress traffic on this port; retrying");
+            messages.push(format!("port {port}: {error}"));
+        }
+        self.state.set_error("ingress", if messages.is_empty() { None } else { Some(messages.join(", ")) });
     }
 }
 
 impl ProxyConfig {
+    /// Applies changed objects. An object without JSON was deleted.
+    fn update(&mut self, objects: Vec<(ObjectRef, Option<Vec<u8>>)>) -> Changed {
+        let mut changed = Changed::default();
+        for (object, json) in objects {
+            self.cluster_addresses.update(&object, json.as_deref());
+
+            match object.kind {
+                ObjectKind::Route => {
+                    changed.routes = true;
+                    self.update_route(object, json);
+                }
+                ObjectKind::Certificate => {
+                    changed.certificates = true;
+                    self.update_certificate(&object, json);
+                }
+                ObjectKind::Service | ObjectKind::EndpointSlice => {
+                    changed.backends |= self.backends.update(&object, json.as_deref());
+                }
+                ObjectKind::Pod => changed.routes |= self.update_ports(object, json),
+                _ => {}
+            }
+        }
+        changed
+    }
+
     /// Records the TCP ports of a host-network pod. Returns whether they changed.
     fn update_ports(&mut self, pod: ObjectRef, json: Option<Vec<u8>>) -> bool {
-        let requested = json
-            .and_then(|json| HostPorts::read(&json).ok().flatten())
-            .filter(|requested| requested.addresses.is_empty());
-        let ports =
-            requested.into_iter().flat_map(|requested| requested.ports).filter(|port| port.protocol == Protocol::Tcp);
-        let ports: BTreeSet<u16> = ports.map(|port| port.port).collect();
-        match ports.is_empty() {
-            true => self.pods.remove(&pod).is_some(),
-            false => self.pods.insert(pod, ports.clone()) != Some(ports),
+        let ports: BTreeSet<u16> = match json.and_then(|json| HostPorts::read(&json).ok().flatten()) {
+            // Only a host-network pod is sent without addresses.
+            Some(HostPorts { addresses, ports, .. }) if addresses.is_empty() => {
+                ports.iter().filter(|port| port.protocol == Protocol::Tcp).map(|port| port.port).collect()
+            }
+            _ => BTreeSet::new(),
+        };
+
+        if ports.is_empty() {
+            return self.pods.remove(&pod).is_some();
         }
+        self.pods.insert(pod, ports.clone()) != Some(ports)
     }
 
     fn update_route(&mut self, object: ObjectRef, json: Option<Vec<u8>>) {
-        let read = json.map(|json| Source::decode(&json)).transpose();
+        let decoded = json.map(|json| Source::decode(&json)).transpose();
         let name = format!("{}/{}", object.namespace, object.name);
-        match read {
+
+        match decoded {
             Ok(source) => self.sources.set(&name, source),
             Err(error) => {
                 // Probably written by a newer release. Do not serve it, because it may have access restrictions that
@@ -191,9 +237,12 @@ impl ProxyConfig {
     fn update_certificate(&mut self, object: &ObjectRef, json: Option<Vec<u8>>) {
         let secret = Name::new(&object.namespace, &object.name);
         let Some(json) = json else { return self.certificates.remove(&secret) };
+
         let value: Value = serde_json::from_slice(&json).unwrap_or_default();
-        let part = |name: &str| value.get(name).and_then(Value::as_str).and_then(|text| STANDARD.decode(text).ok());
-        let (certificate, key) = (part("tls.crt").unwrap_or_default(), part("tls.key").unwrap_or_default());
+        let field = |name: &str| value[name].as_str().and_then(|text| STANDARD.decode(text).ok()).unwrap_or_default();
+        let certificate = field("tls.crt");
+        let key = field("tls.key");
+
         if let Err(error) = self.certificates.put(secret, &certificate, &key) {
             warn!(%error, namespace = object.namespace, secret = object.name, "failed to load a TLS certificate; not serving it");
         }

@@ -54,7 +54,7 @@ impl LocalReadiness {
         let mut corrected = None;
         for (index, endpoint) in slice.endpoints().iter().enumerate() {
             let address = endpoint.addresses().first()?.as_str()?;
-            let owners = pods.iter().filter(|pod| pod.addresses.iter().any(|own| own == address));
+            let owners = pods.iter().filter(|pod| pod.addresses.iter().any(|pod_address| pod_address == address));
             let Some(is_serving) = owners.map(|pod| pod.is_ready).max() else { continue };
             if is_serving == endpoint.conditions().serving() {
                 continue;
@@ -78,7 +78,7 @@ fn may_list(object: &ObjectRef, json: &[u8], pod: &LocalPod) -> bool {
 }
 
 fn service_of(namespace: &str, slice: &EndpointSlice, objects: &Objects) -> Option<Service> {
-    let name = meta::label(slice, SERVICE_NAME)?.to_owned();
+    let name = meta::label(slice.as_value(), SERVICE_NAME)?.to_owned();
     let json = objects.get(&ObjectRef { kind: ObjectKind::Service, namespace: namespace.to_owned(), name })?;
 
     serde_json::from_slice::<Value>(json).ok().map(Service::from)

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::state::DataPlaneState;
+use super::state::{DataPlaneState, replace};
 use crate::data_dir::{DataDir, learned};
 
 /// Resync interval.
@@ -33,7 +33,7 @@ pub(crate) fn rules() -> Rules<()> {
 pub(crate) struct Tunnels {
     state: Arc<DataPlaneState>,
     data_dir: PathBuf,
-    carriage: TransportMode,
+    transport_mode: TransportMode,
     peers: watch::Sender<Vec<OverlayPeer>>,
     running: Mutex<Option<Running>>,
 }
@@ -58,8 +58,8 @@ struct Running {
 }
 
 impl Tunnels {
-    pub(crate) fn new(state: Arc<DataPlaneState>, data_dir: PathBuf, carriage: TransportMode) -> Self {
-        Self { state, data_dir, carriage, peers: watch::Sender::default(), running: Mutex::default() }
+    pub(crate) fn new(state: Arc<DataPlaneState>, data_dir: PathBuf, transport_mode: TransportMode) -> Self {
+        Self { state, data_dir, transport_mode, peers: watch::Sender::default(), running: Mutex::default() }
     }
 
     async fn reconcile(&self) -> Result<Next, Error> {
@@ -70,19 +70,18 @@ impl Tunnels {
         }
 
         let peers: Vec<_> = self.state.peers().iter().map(net_pod::dataplane::DataplanePeer::overlay).collect();
-        self.peers.send_if_modified(|before| {
-            let changed = *before != peers;
-            *before = peers;
-            changed
-        });
+        self.peers.send_if_modified(|before| replace(before, peers));
+
         if self.runs_for(&node).await {
             self.set_topology();
             self.route(node).await?;
             return Ok(Next::Done);
         }
+
         let started = self.start(&node).await;
         self.state.set_error("overlay", started.as_ref().err().map(|error| crate::errors::error_chain(error.as_ref())));
         started?;
+
         self.set_topology();
         Ok(Next::Done)
     }
@@ -102,6 +101,7 @@ impl Tunnels {
             *self.running.lock() = Some(running);
             return true;
         }
+
         warn!(ended, "restarting the overlay");
         if !ended {
             // The next overlay starts right away. Until then no packet may leave unencrypted.
@@ -114,12 +114,16 @@ impl Tunnels {
     async fn route(&self, node: DataplaneNode) -> Result<(), Error> {
         let before = self.running.lock().as_ref().map(|running| running.node.service_ranges.clone());
         let Some(before) = before.filter(|before| *before != node.service_ranges) else { return Ok(()) };
-        let (ranges, addresses) = (node.service_ranges.clone(), overlay_addresses(&node));
+
+        let ranges = node.service_ranges.clone();
+        let addresses = overlay_addresses(&node);
         let removed: Vec<IpNet> = before.into_iter().filter(|range| !ranges.contains(range)).collect();
         let change = move || {
-            host_routes::remove_service_routes(&removed).and_then(|()| host_routes::route_services(&ranges, &addresses))
+            host_routes::remove_service_routes(&removed)?;
+            host_routes::route_services(&ranges, &addresses)
         };
         tokio::task::spawn_blocking(change).await??;
+
         if let Some(running) = self.running.lock().as_mut() {
             running.node = node;
         }
@@ -127,24 +131,29 @@ impl Tunnels {
     }
 
     async fn start(&self, node: &DataplaneNode) -> Result<(), Error> {
-        let (data_dir, info, peers) = (self.data_dir.clone(), node.clone(), self.peers.subscribe());
-        let carriage = self.carriage;
+        let data_dir = self.data_dir.clone();
+        let info = node.clone();
+        let peers = self.peers.subscribe();
+        let mode = self.transport_mode;
         let fences = self.state.fences.clone();
+
         let start = move || -> Result<Overlay, Error> {
             let identity = Identity::load_or_create(&data_dir.join("identity"), &mut rand::rng())?;
             if identity.id() != info.id {
                 return Err(WrongNode { data_dir, ours: identity.id(), theirs: info.id }.into());
             }
+
             let config = OverlayConfig {
                 listen: info.listen,
                 identity: Arc::new(identity),
                 ranges: info.pod_ranges.clone(),
                 addresses: overlay_addresses(&info),
                 mtu: info.mtu,
-                mode: carriage,
+                mode,
                 fences,
             };
             let overlay = Overlay::start(config, peers)?;
+
             host_routes::route_services(&info.service_ranges, &overlay_addresses(&info))?;
             host_routes::add_ingress_addresses(&info.pod_ranges)?;
             Ok(overlay)
@@ -152,11 +161,13 @@ impl Tunnels {
         let overlay = tokio::task::spawn_blocking(start).await??;
         info!(listen = %node.listen, "the pod overlay is listening");
         *self.state.router.lock() = overlay.router();
+
         let mut tasks = JoinSet::new();
         if let Some(router) = overlay.router().upgrade() {
             tasks.spawn(learned::persist_paths(DataDir::open(&self.data_dir)?, learned::POD_PATHS, &router));
         }
         tasks.spawn(track_reachability(self.state.clone(), overlay.paths()));
+
         *self.running.lock() = Some(Running { node: node.clone(), overlay, _tasks: tasks });
         Ok(())
     }
@@ -173,9 +184,8 @@ impl Tunnels {
 }
 
 /// Returns whether two node descriptions have the same overlay settings.
-fn same_settings(one: &DataplaneNode, other: &DataplaneNode) -> bool {
-    let of = |node: &DataplaneNode| (node.listen, node.mtu, node.pod_ranges.clone(), node.id);
-    of(one) == of(other)
+fn same_settings(old: &DataplaneNode, new: &DataplaneNode) -> bool {
+    old.id == new.id && old.listen == new.listen && old.mtu == new.mtu && old.pod_ranges == new.pod_ranges
 }
 
 /// Returns this node's own addresses in its pod ranges.
@@ -185,26 +195,22 @@ pub(crate) fn overlay_addresses(node: &DataplaneNode) -> Vec<IpAddr> {
 
 /// Tracks peer reachability until the overlay stops.
 async fn track_reachability(state: Arc<DataPlaneState>, mut paths: Paths) {
-    let (started, mut reach) = (Instant::now(), PeerReachability::default());
+    let started = Instant::now();
+    let mut reachability = PeerReachability::default();
+
     loop {
         let states = paths.borrow_and_update().clone();
-        reach.remote = state.network().remote;
-        let again = reach.observe(&states, started.elapsed());
-        state.paths.send_if_modified(|before| {
-            let changed = *before != states;
-            *before = states;
-            changed
-        });
-        let withdrawn = reach.withdrawn();
-        state.withdrawn.send_if_modified(|before| {
-            let changed = *before != withdrawn;
-            if changed {
-                info!(?withdrawn, frozen = reach.is_frozen(), "the set of nodes whose endpoints are withdrawn changed");
-            }
-            *before = withdrawn;
-            changed
-        });
-        let ended = match again {
+        reachability.remote = state.network().remote;
+        let recheck_after = reachability.observe(&states, started.elapsed());
+        state.paths.send_if_modified(|before| replace(before, states));
+
+        let withdrawn = reachability.withdrawn();
+        if state.withdrawn.send_if_modified(|before| replace(before, withdrawn.clone())) {
+            let frozen = reachability.is_frozen();
+            info!(?withdrawn, frozen, "the set of nodes whose endpoints are withdrawn changed");
+        }
+
+        let ended = match recheck_after {
             Some(wait) => timeout(wait, paths.changed()).await.is_ok_and(|changed| changed.is_err()),
             None => paths.changed().await.is_err(),
         };

@@ -34,6 +34,7 @@ pub(crate) async fn serve(
     loop {
         let (stream, _, permit) = BUDGET.accept(&listener).await;
         let respond = respond.clone();
+
         connections.spawn(async move {
             let handler = service_fn(|request| {
                 let response = respond(request.uri().path());
@@ -47,6 +48,7 @@ pub(crate) async fn serve(
             // Ignore errors such as a client disconnecting.
             drop(permit.until_shed(connection).await);
         });
+
         while connections.try_join_next().is_some() {}
     }
 }

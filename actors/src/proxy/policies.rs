@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::policies::{Enforcer, Member, PodRules, Table};
-use net_pod::services::{Nft, ObjectKey};
+use net_pod::services::{Nft, NftError, ObjectKey};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::warn;
@@ -35,6 +35,20 @@ struct Enforcing {
     last_check: Instant,
 }
 
+impl Enforcing {
+    /// Writes the table's changes to the kernel.
+    async fn apply(&mut self) -> Result<(), NftError> {
+        // Use half the interval, so that every periodic resync checks even if changes triggered runs in between.
+        if self.last_check.elapsed() >= CHECK_INTERVAL / 2 {
+            self.last_check = Instant::now();
+            self.enforcer.verify().await?;
+        }
+
+        self.enforcer.sync().await?;
+        Ok(())
+    }
+}
+
 impl Policies {
     pub(crate) fn new(state: Arc<DataPlaneState>) -> Self {
         Self { state, enforcing: Mutex::default() }
@@ -43,28 +57,21 @@ impl Policies {
     /// Leaves the kernel's rules unchanged until the policies are fully synced, because the old rules may be stricter
     /// than a partial set.
     async fn sync(&self) -> Result<Next, Error> {
-        let Some(node) = self.state.node().filter(|_| *self.state.policies_synced.borrow()) else {
+        let Some(node) = self.state.node() else { return Ok(Next::Done) };
+        if !*self.state.policies_synced.borrow() {
             return Ok(Next::Done);
-        };
+        }
+
         let mut enforcing = self.enforcing.lock().await;
-        if enforcing.as_ref().is_none_or(|known| known.node != node) {
+        if enforcing.as_ref().is_none_or(|enforcing| enforcing.node != node) {
             self.state.mark_all_changed(Follower::Policies);
             let enforcer = Enforcer::new(Table::new(node_network(&node)), Nft::default());
             *enforcing = Some(Enforcing { node, enforcer, last_check: Instant::now() });
         }
-        let Some(Enforcing { enforcer, last_check, .. }) = enforcing.as_mut() else { return Ok(Next::Done) };
-        self.update_table(&mut enforcer.table);
-        // Use half the interval, so that every periodic resync checks even if changes triggered runs in between.
-        let outcome = if last_check.elapsed() >= CHECK_INTERVAL / 2 {
-            *last_check = Instant::now();
-            enforcer.verify().await
-        } else {
-            Ok(())
-        };
-        let outcome = match outcome {
-            Ok(()) => enforcer.sync().await.map(drop),
-            failed => failed,
-        };
+        let Some(enforcing) = enforcing.as_mut() else { return Ok(Next::Done) };
+
+        self.update_table(&mut enforcing.enforcer.table);
+        let outcome = enforcing.apply().await;
         self.state.set_error("policies", outcome.as_ref().err().map(|error| crate::errors::error_chain(error)));
         outcome?;
 
@@ -77,18 +84,20 @@ impl Policies {
         for (object, json) in self.state.take_changed(Follower::Policies) {
             let key = ObjectKey::new(&object.namespace, &object.name);
             let read = match object.kind {
+                // The rules without a name are the marker that policies exist.
                 ObjectKind::PodRules if object.name.is_empty() => {
                     table.set_enabled(json.is_some());
                     Ok(())
                 }
                 ObjectKind::PodRules => {
-                    json.map(|json| PodRules::read(&json)).transpose().map(|one| table.set_rules(key, one))
+                    json.map(|json| PodRules::read(&json)).transpose().map(|rules| table.set_rules(key, rules))
                 }
                 ObjectKind::PolicyMember => {
-                    json.map(|json| Member::read(&json)).transpose().map(|one| table.set_member(key, one))
+                    json.map(|json| Member::read(&json)).transpose().map(|member| table.set_member(key, member))
                 }
                 _ => Ok(()),
             };
+
             if let Err(error) = read {
                 warn!(%error, pod = %object.name, namespace = %object.namespace, "failed to parse a pod's policy rules; keeping the previous ones");
             }

@@ -39,7 +39,7 @@ pub(crate) fn collect(state: &PersistedState, ranges: &[IpNet], references: &mut
         match object.kind {
             ObjectKind::EndpointSlice => {
                 let Some(slice) = slice_of_pods(json) else { continue };
-                let service = meta::label(&slice, SERVICE_NAME).unwrap_or_default();
+                let service = meta::label(slice.as_value(), SERVICE_NAME).unwrap_or_default();
 
                 for endpoint in slice.endpoints() {
                     let addresses = endpoint.addresses().iter().filter_map(|address| address.as_str()?.parse().ok());

@@ -23,32 +23,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use claims::CLAIMS;
+pub(crate) use follow::Follower;
 use futures::future::BoxFuture;
 use imbl::ordmap::DiffItem;
 use ingress_routes::Source;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
+pub(crate) use publish::Publisher;
 use supervisor::{Error, Next, Rules, Work};
-pub use wire::serve;
+pub(crate) use wire::RouteServer;
 pub(crate) use workers::ExcludedNodes;
 
-use crate::context::{Context, Published};
-use crate::controllers::Queues;
+use crate::handles::{Published, PublishedRoutes};
 
-impl Context {
-    /// Returns the TCP ports on which Ingresses and Gateways are served at this node's addresses, and whether any Gateway
-    /// has a dedicated address.
-    #[must_use]
-    pub fn ingress_ports(&self) -> (BTreeSet<u16>, bool) {
-        let published = self.routes.borrow().clone().unwrap_or_default();
-        let routes = published.iter().filter(|(object, _)| object.kind == ObjectKind::Route);
-        let (mut ports, mut has_dedicated) = (BTreeSet::new(), false);
-        for source in routes.filter_map(|(_, json)| Source::decode(json).ok()) {
-            ports.extend(source.listeners.iter().map(|listener| listener.port));
-            has_dedicated |= !source.dedicated.is_empty();
-        }
-        (ports, has_dedicated)
+/// Returns the TCP ports on which Ingresses and Gateways are served at this node's addresses, and whether any Gateway
+/// has a dedicated address.
+#[must_use]
+pub fn ingress_ports(routes: &PublishedRoutes) -> (BTreeSet<u16>, bool) {
+    let published = routes.get().unwrap_or_default();
+    let routes = published.iter().filter(|(object, _)| object.kind == ObjectKind::Route);
+
+    let mut ports = BTreeSet::new();
+    let mut has_dedicated = false;
+    for source in routes.filter_map(|(_, json)| Source::decode(json).ok()) {
+        ports.extend(source.listeners.iter().map(|listener| listener.port));
+        has_dedicated |= !source.dedicated.is_empty();
     }
+    (ports, has_dedicated)
 }
 
 /// Returns the changes from `old` to `new`. A deleted object has no value.
@@ -69,7 +70,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// Returns the supervision settings for [`Routes`].
-pub fn rules() -> Rules<()> {
+pub(crate) fn rules() -> Rules<()> {
     Rules {
         name: "routes",
         deadline: RESYNC_INTERVAL + Duration::from_secs(60),
@@ -78,29 +79,31 @@ pub fn rules() -> Rules<()> {
 }
 
 /// The actor that computes or receives the routes.
-pub struct Routes {
-    context: Arc<Context>,
-    /// The controllers' queues, because the controllers write the objects' statuses.
-    queues: Queues,
+#[derive(Clone)]
+pub(crate) struct Routes {
+    /// Runs while this node serves the API.
+    pub(crate) publisher: Publisher,
+    /// Runs otherwise. A node that runs no pods has no proxy, and needs none.
+    pub(crate) follower: Option<Follower>,
+    pub(crate) routes_sender: RoutesSender,
 }
 
-impl Routes {
-    /// Creates the actor.
-    pub fn new(context: Arc<Context>, queues: Queues) -> Self {
-        Self { context, queues }
-    }
+type RoutesSender = tokio::sync::watch::Sender<Option<Arc<Published>>>;
 
+impl Routes {
     async fn run(&self) -> Result<Next, Error> {
-        let mut api = self.context.api.subscribe();
+        let mut api = self.publisher.api.subscribe();
         let serves = api.borrow_and_update().is_some();
         let task = async {
-            match serves {
-                true => publish::run(&self.context, &self.queues).await,
-                false if self.context.runtime.is_some() => follow::run(&self.context).await,
-                // This node runs no proxy, so it needs no routes.
-                false => std::future::pending().await,
+            if serves {
+                self.publisher.run(&self.routes_sender).await
+            } else if let Some(follower) = &self.follower {
+                follower.run(&self.routes_sender).await
+            } else {
+                std::future::pending().await
             }
         };
+
         tokio::select! {
             ended = task => ended.map(|()| Next::After(PAUSE)),
             _ = api.wait_for(|api| api.is_some() != serves) => Ok(Next::After(Duration::ZERO)),
@@ -117,6 +120,6 @@ impl Work for Routes {
     }
 
     fn runtime(&self) -> Option<tokio::runtime::Handle> {
-        self.context.leading().map(|_| crate::context::threads::bulk())
+        self.publisher.store.leading().map(|_| crate::handles::threads::bulk())
     }
 }

@@ -25,7 +25,7 @@ use tracing::{info, warn};
 use super::announcer::Announcer;
 use super::health_check::HealthChecks;
 use super::overlay::overlay_addresses;
-use super::state::{DataPlaneState, Follower};
+use super::state::{DataPlaneState, Follower, TableSize};
 use crate::proxy::routes::ExcludedNodes;
 
 /// Interval for checking that the table still exists. Other software may flush all rules.
@@ -48,7 +48,7 @@ pub(crate) struct Services {
     announcer: Announcer,
     conntrack_configured: Once,
     /// Whether the kernel supports `nft_socket`. Probed once.
-    knows_listeners: OnceCell<bool>,
+    supports_socket_match: OnceCell<bool>,
 }
 
 struct Serving {
@@ -66,14 +66,16 @@ impl Services {
             reset: Default::default(),
             health: HealthChecks::default(),
             conntrack_configured: Once::new(),
-            knows_listeners: OnceCell::new(),
+            supports_socket_match: OnceCell::new(),
         }
     }
 
     async fn sync(&self) -> Result<Next, Error> {
-        let Some(node) = self.state.node().filter(|_| *self.state.synced.borrow()) else {
+        let Some(node) = self.state.node() else { return Ok(Next::Done) };
+        if !*self.state.synced.borrow() {
             return Ok(Next::Done);
-        };
+        }
+
         let mut serving = self.proxy.lock().await;
         if self.state.is_suspended() {
             *serving = None;
@@ -83,33 +85,38 @@ impl Services {
         }
 
         let node_network = NodeNetwork {
-            supports_socket_match: self.knows_listeners().await,
+            supports_socket_match: self.supports_socket_match().await,
             pools: self.pools(),
             ..node_network(&node)
         };
-        if serving
-            .as_ref()
-            .is_none_or(|serving| serving.node != node || *serving.proxy.table.node_network() != node_network)
-        {
+        let is_current =
+            |serving: &Serving| serving.node == node && *serving.proxy.table.node_network() == node_network;
+        if !serving.as_ref().is_some_and(is_current) {
             self.state.mark_all_changed(Follower::Services);
             let table = Table::new(node_network, topology(&node));
             *serving = Some(Serving { node, proxy: Proxy::new(table, Nft::default()) });
         }
         let Some(Serving { proxy, node }) = serving.as_mut() else { return Ok(Next::Done) };
+
         self.update_table(&mut proxy.table);
         let outcome = self.apply(proxy).await;
-        *self.state.served.lock() = (proxy.table.services(), proxy.table.elements());
+        *self.state.table_size.lock() =
+            TableSize { services: proxy.table.services(), elements: proxy.table.elements() };
         self.state.set_error("services", outcome.as_ref().err().map(|error| crate::errors::error_chain(error)));
         outcome?;
+
         let announced = self.announcer.reconcile(node, &self.announced(node, &proxy.table));
         self.state.set_error("load balancers", announced.err().map(|error| error.to_string()));
+
         for pod in proxy.table.local_pods() {
-            match enable_route_localnet(pod) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
-                _ => {}
+            if let Err(error) = enable_route_localnet(pod)
+                && error.kind() != ErrorKind::NotFound
+            {
+                return Err(error.into());
             }
         }
         self.health.synced(proxy.table.health_checks());
+
         // The settings exist only once the table has made the kernel load conntrack.
         self.conntrack_configured.call_once(|| {
             if let Err(error) = conntrack::configure() {
@@ -122,10 +129,12 @@ impl Services {
 
     /// Returns the load balancer addresses, each with the nodes that can serve it.
     fn announced(&self, node: &DataplaneNode, table: &Table) -> Vec<ServiceAddress> {
-        let (mut requested, object) = (table.announced(), ExcludedNodes::object());
+        let mut requested = table.announced();
         if requested.is_empty() {
             return requested;
         }
+
+        let object = ExcludedNodes::object();
         if let Some((_, json)) = self.state.objects(object.kind, &object.namespace).pop() {
             let excluded: ExcludedNodes = serde_json::from_slice(&json).unwrap_or_default();
             let nodes = self.state.peers().into_iter().map(|peer| peer.name).chain([node.name.clone()]).collect();
@@ -134,28 +143,27 @@ impl Services {
         requested
     }
 
-    async fn knows_listeners(&self) -> bool {
+    async fn supports_socket_match(&self) -> bool {
         let probe = async || {
-            let knows = Nft::default().supports_socket_match().await;
-            if !knows {
+            let is_supported = Nft::default().supports_socket_match().await;
+            if !is_supported {
                 warn!(
                     "the kernel lacks nft_socket: a load balancer may take over ports that processes use on \
                      this node's own address"
                 );
             }
-            knows
+            is_supported
         };
-        *self.knows_listeners.get_or_init(probe).await
+        *self.supports_socket_match.get_or_init(probe).await
     }
 
     fn pools(&self) -> Pools {
-        let stored = self.state.objects(ObjectKind::Pools, "").pop();
-        let pools = stored.map(|(_, json)| Pools::read(&json)).transpose();
-        pools
-            .inspect_err(|error| warn!(%error, "failed to parse the address pools; serving no load balancer addresses"))
-            .ok()
-            .flatten()
-            .unwrap_or_default()
+        let Some((_, json)) = self.state.objects(ObjectKind::Pools, "").pop() else { return Pools::default() };
+
+        Pools::read(&json).unwrap_or_else(|error| {
+            warn!(%error, "failed to parse the address pools; serving no load balancer addresses");
+            Pools::default()
+        })
     }
 
     async fn apply(&self, proxy: &mut Proxy) -> Result<usize, NftError> {
@@ -165,6 +173,7 @@ impl Services {
             proxy.verify().await?;
             *self.last_check.lock() = Some(Instant::now());
         }
+
         proxy.sync().await
     }
 
@@ -176,6 +185,7 @@ impl Services {
         if new.is_empty() {
             return;
         }
+
         let dead = self.state.peers().into_iter().filter(|peer| new.contains(&peer.id));
         let ranges: Vec<IpNet> = dead.flat_map(|peer| peer.pod_ranges).collect();
         let reset = tokio::task::spawn_blocking(move || Conntrack::open()?.reset(&ranges)).await;
@@ -189,18 +199,19 @@ impl Services {
     fn update_table(&self, table: &mut Table) {
         for (object, json) in self.state.take_changed(Follower::Services) {
             let key = ObjectKey::new(&object.namespace, &object.name);
-            let read = match object.kind {
+            let parsed = match object.kind {
                 ObjectKind::Pools | ObjectKind::Excluded => continue,
                 ObjectKind::Route => {
                     table.set_shared_ports(shared_ports(json.as_deref()));
                     continue;
                 }
-                ObjectKind::Service => read(json, Service::read).map(|one| table.set_service(key, one)),
-                ObjectKind::EndpointSlice => read(json, Slice::read).map(|one| table.set_slice(key, one)),
-                ObjectKind::Pod => read(json, HostPorts::read).map(|one| table.set_pod(key, one)),
+                ObjectKind::Service => read(json, Service::read).map(|service| table.set_service(key, service)),
+                ObjectKind::EndpointSlice => read(json, Slice::read).map(|slice| table.set_slice(key, slice)),
+                ObjectKind::Pod => read(json, HostPorts::read).map(|ports| table.set_pod(key, ports)),
                 _ => continue,
             };
-            if let Err(error) = read {
+
+            if let Err(error) = parsed {
                 warn!(%error, object = %object.name, namespace = %object.namespace, "failed to parse an object; keeping its previous version");
             }
         }

@@ -31,9 +31,13 @@ impl Follower {
     /// Returns whether this part consumes an object.
     fn follows(self, object: &ObjectRef) -> bool {
         let kind = object.kind;
-        let (is_policy, is_route) = (ObjectKind::POLICIES.contains(&kind), ObjectKind::ROUTES.contains(&kind));
+        if kind == ObjectKind::Network {
+            return false;
+        }
+
+        let is_policy = ObjectKind::POLICIES.contains(&kind);
+        let is_route = ObjectKind::ROUTES.contains(&kind);
         match self {
-            _ if kind == ObjectKind::Network => false,
             Self::Policies => is_policy,
             Self::Ingress => !is_policy,
             // The routes without a namespace hold cluster-wide settings.
@@ -48,7 +52,15 @@ impl Follower {
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Objects that changed since each follower last read them.
-type ChangedObjects = [BTreeSet<ObjectRef>; 4];
+type ChangedObjects = [BTreeSet<ObjectRef>; Follower::ALL.len()];
+
+/// What the kernel's Services table holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TableSize {
+    pub(crate) services: usize,
+    /// The number of set elements.
+    pub(crate) elements: usize,
+}
 
 /// The shared state of the data plane. Locks are held only briefly, and taken in the order of the fields.
 #[derive(Debug)]
@@ -82,8 +94,7 @@ pub(crate) struct DataPlaneState {
     received_full_sync: AtomicBool,
     /// Number of connected control processes. It exceeds one only briefly.
     feeders: AtomicUsize,
-    /// Number of Services and of set elements programmed in the kernel.
-    pub(crate) served: Mutex<(usize, usize)>,
+    pub(crate) table_size: Mutex<TableSize>,
     /// Ingress ports that could not be bound, with the reason.
     pub(crate) ports: watch::Sender<Vec<(u16, String)>>,
     errors: Mutex<BTreeMap<&'static str, String>>,
@@ -95,11 +106,12 @@ impl DataPlaneState {
     pub(crate) fn new(persisted: Option<PersistedState>) -> Self {
         let synced = persisted.is_some();
         let persisted = persisted.unwrap_or_default();
-        let of = |follower: Follower| persisted.objects.keys().filter(move |object| follower.follows(object)).cloned();
-        let has_policies = of(Follower::Policies).next().is_some();
+        let followed_by =
+            |follower: Follower| persisted.objects.keys().filter(move |object| follower.follows(object)).cloned();
+        let has_policies = followed_by(Follower::Policies).next().is_some();
 
         Self {
-            changed: Mutex::new(Follower::ALL.map(|follower| of(follower).collect())),
+            changed: Mutex::new(Follower::ALL.map(|follower| followed_by(follower).collect())),
             policies_synced: watch::Sender::new(has_policies),
             policies_enforced: watch::Sender::new(synced && !has_policies),
             readiness_changed: watch::Sender::default(),
@@ -115,7 +127,7 @@ impl DataPlaneState {
             dns_port: watch::Sender::default(),
             received_full_sync: AtomicBool::new(false),
             feeders: AtomicUsize::new(0),
-            served: Mutex::default(),
+            table_size: Mutex::default(),
             ports: watch::Sender::default(),
             errors: Mutex::default(),
             started: Instant::now(),
@@ -165,15 +177,14 @@ impl DataPlaneState {
     /// Stores an object, or deletes it if `json` is `None`.
     pub(crate) fn set_object(&self, object: ObjectRef, json: Option<Vec<u8>>) {
         self.change(|persisted| {
-            let before = match json {
-                Some(json) if persisted.objects.get(&object) == Some(&json) => return false,
+            if persisted.objects.get(&object) == json.as_ref() {
+                return false;
+            }
+
+            match json {
                 Some(json) => persisted.objects.insert(object.clone(), json),
-                None => match persisted.objects.remove(&object) {
-                    None => return false,
-                    gone => gone,
-                },
+                None => persisted.objects.remove(&object),
             };
-            drop(before);
             self.mark_changed(&object);
             true
         });
@@ -190,7 +201,9 @@ impl DataPlaneState {
     pub(crate) fn set_local_pods(&self, pods: BTreeSet<LocalPod>) {
         let persisted = self.persisted.lock();
         let affected = self.local.lock().replace(pods, &persisted.objects);
-        affected.iter().for_each(|slice| self.mark_changed(slice));
+        for slice in &affected {
+            self.mark_changed(slice);
+        }
         drop(persisted);
 
         if !affected.is_empty() {
@@ -234,14 +247,20 @@ impl DataPlaneState {
     pub(crate) fn retain(&self, kinds: &[ObjectKind], named: &BTreeSet<ObjectRef>) {
         let is_gone = |object: &&ObjectRef| kinds.contains(&object.kind) && !named.contains(object);
         let gone: Vec<_> = self.persisted.lock().objects.keys().filter(is_gone).cloned().collect();
-        gone.into_iter().for_each(|object| self.set_object(object, None));
+        for object in gone {
+            self.set_object(object, None);
+        }
+
         if kinds.contains(&ObjectKind::Service) {
             self.received_full_sync.store(true, Ordering::Relaxed);
         }
-        for (synced, all) in [(&self.synced, &ObjectKind::SERVED[..]), (&self.policies_synced, &ObjectKind::POLICIES)] {
-            if all.iter().all(|kind| kinds.contains(kind)) {
-                synced.send_replace(true);
-            }
+
+        let covers = |required: &[ObjectKind]| required.iter().all(|kind| kinds.contains(kind));
+        if covers(&ObjectKind::SERVED) {
+            self.synced.send_replace(true);
+        }
+        if covers(&ObjectKind::POLICIES) {
+            self.policies_synced.send_replace(true);
         }
     }
 
@@ -293,7 +312,8 @@ impl DataPlaneState {
     pub(crate) fn status(&self) -> Status {
         let paths = self.paths.borrow().clone();
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        let (services, elements) = *self.served.lock();
+        let TableSize { services, elements } = *self.table_size.lock();
+
         Status {
             pid: std::process::id(),
             uptime_seconds: self.started.elapsed().as_secs(),
@@ -316,7 +336,8 @@ impl Drop for FeederGuard<'_> {
     }
 }
 
-fn replace<T: PartialEq>(old: &mut T, new: T) -> bool {
+/// Replaces a value, and returns whether it changed.
+pub(crate) fn replace<T: PartialEq>(old: &mut T, new: T) -> bool {
     let changed = *old != new;
     *old = new;
     changed

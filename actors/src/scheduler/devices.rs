@@ -1,11 +1,22 @@
 //! The [`Round`] methods for dynamic resource allocation: ResourceSlices, DeviceClasses and ResourceClaims.
 
 use api_json::Value;
+use api_views::{Pod, ResourceClaim};
 use scheduler::Grant;
 use supervisor::Error;
 
 use super::hints::Hint;
 use super::round::{Round, WriteResult};
+
+/// The upstream scheduler plugin that waits for devices.
+pub(super) const DYNAMIC_RESOURCES: &str = "DynamicResources";
+
+/// A failure to write a pod's ResourceClaims.
+pub(super) struct GrantFailure {
+    /// The claims whose assumed allocation was not written.
+    unwritten: Vec<String>,
+    error: Error,
+}
 
 /// Returns the key under which pods wait for a ResourceClaim, in the same index as PersistentVolumeClaims.
 pub(super) fn wait_key(claim: &str) -> String {
@@ -22,65 +33,60 @@ impl Round {
             "DeviceClass" => devices.set_class(key, object.as_ref()),
             _ => {
                 devices.set_claim(key, object);
-                self.reserved.waiting_for(&wait_key(key)).iter().for_each(|pod| self.bind_if_ready(pod));
+                self.bind_waiting_for(&wait_key(key));
             }
         }
     }
 
     /// Assumes the devices as allocated, and starts writing the claims' allocations and reservations.
-    pub(super) fn grant(&mut self, pod: &str, object: &Value, grants: Vec<Grant>) {
+    pub(super) fn grant(&mut self, key: &str, pod: Pod, grants: Vec<Grant>) {
         if grants.is_empty() {
             return;
         }
+
         let devices = &mut self.snapshot.devices;
-        grants.iter().for_each(|grant| devices.assume(grant));
-        let known = |grant: Grant| {
-            let made = grant.made.as_ref().map(|made| made.claim.as_ref());
-            let claim = made.or_else(|| devices.claim(&grant.claim))?.clone();
-            Some((claim, grant))
-        };
-        let todo: Vec<(Value, Grant)> = grants.into_iter().filter_map(known).collect();
-        let (client, key, pod) = (self.client.clone(), pod.to_owned(), object.clone());
+        let mut writes = Vec::new();
+        for grant in grants {
+            devices.assume(&grant);
+
+            let new_claim = grant.made.as_ref().map(|extended| extended.claim.as_ref());
+            if let Some(claim) = new_claim.or_else(|| devices.claim(&grant.claim)) {
+                writes.push((ResourceClaim::from(claim.clone()), grant));
+            }
+        }
+
+        let client = self.client.clone();
+        let key = key.to_owned();
         self.binds.spawn(async move {
-            for (at, (claim, grant)) in todo.iter().enumerate() {
+            for (index, (claim, grant)) in writes.iter().enumerate() {
                 if let Err(error) = client.grant(claim, grant, &pod).await {
-                    let lost = todo[at..].iter().map(|(_, grant)| grant.claim.clone()).collect();
-                    return WriteResult::Granted(key, Err((lost, error)));
+                    let unwritten = writes[index..].iter().map(|(_, grant)| grant.claim.clone()).collect();
+                    return WriteResult::Granted(key, Err(GrantFailure { unwritten, error }));
                 }
             }
             WriteResult::Granted(key, Ok(()))
         });
     }
 
-    pub(super) fn granted(&mut self, pod: &str, result: Result<(), (Vec<String>, Error)>) {
-        match result {
-            Ok(()) => self.bind_if_ready(pod),
-            Err((lost, error)) => {
-                lost.iter().for_each(|claim| self.snapshot.devices.forget(claim));
-                self.hints.insert(Hint::Devices);
-                self.unreserve(pod, "DynamicResources", &error.to_string());
-            }
-        }
-    }
+    pub(super) fn on_granted(&mut self, pod: &str, result: Result<(), GrantFailure>) {
+        let Err(GrantFailure { unwritten, error }) = result else { return self.bind_if_ready(pod) };
 
-    /// Returns whether the devices that a pod waits for are ready.
-    ///
-    /// # Errors
-    /// Fails if they can never become ready.
-    pub(super) fn has_devices(&self, pod: &str, claims: &[String]) -> Result<bool, String> {
-        for claim in claims {
-            if !self.snapshot.devices.is_ready(claim, pod)? {
-                return Ok(false);
-            }
+        for claim in &unwritten {
+            self.snapshot.devices.forget(claim);
         }
-        Ok(true)
+        self.hints.insert(Hint::Devices);
+        self.unreserve(pod, DYNAMIC_RESOURCES, &error.to_string());
     }
 
     /// Releases the claims that a pod will not use.
-    pub(super) fn free(&mut self, pod: &str, claims: &[String]) {
-        for claim in claims.iter().filter_map(|claim| self.snapshot.devices.claim(claim)).cloned().collect::<Vec<_>>() {
-            let (client, pod) = (self.client.clone(), pod.to_owned());
-            self.spawn_status_write(async move { client.free(&claim, &pod).await });
+    pub(super) fn free(&mut self, pod_uid: &str, claims: &[String]) {
+        for key in claims {
+            let Some(claim) = self.snapshot.devices.claim(key) else { continue };
+
+            let claim = ResourceClaim::from(claim.clone());
+            let client = self.client.clone();
+            let pod_uid = pod_uid.to_owned();
+            self.spawn_status_write(async move { client.free(&claim, &pod_uid).await });
         }
     }
 }

@@ -18,10 +18,10 @@ use api::kinds::resource_slice::RESOURCE_SLICE;
 use api::kinds::storage_class::STORAGE_CLASS;
 use apiserver::object;
 use futures::stream::{BoxStream, StreamExt, select_all};
-use store::{Record, Scope, Storage, View};
+use store::{Event, Record, Scope, Storage, View};
 use supervisor::Error;
 
-use crate::context::Context;
+use crate::handles::Store;
 
 /// The kinds that affect scheduling. Pods come last, so that their dependencies are already loaded.
 pub(super) const KINDS: [&Kind; 13] = [
@@ -52,6 +52,20 @@ pub(super) struct Change {
     pub(super) previous: Option<Arc<Record>>,
 }
 
+impl Change {
+    fn new(kind: &'static Kind, previous: Option<Arc<Record>>, record: Option<Arc<Record>>) -> Option<Self> {
+        let subject = record.as_ref().or(previous.as_ref())?;
+        let parts = api::key::parse(&subject.key)?;
+
+        let key = if kind.namespaced { format!("{}/{}", parts.namespace, parts.name) } else { parts.name.to_owned() };
+        Some(Self { kind, key, record, previous })
+    }
+
+    fn of_batch(kind: &'static Kind, events: &[Arc<Event>]) -> Vec<Self> {
+        events.iter().filter_map(|event| Self::new(kind, event.old.clone(), event.new.clone())).collect()
+    }
+}
+
 /// A stream of change batches.
 pub(super) struct ChangeStream(BoxStream<'static, Result<Vec<Change>, Error>>);
 
@@ -60,20 +74,14 @@ impl ChangeStream {
     ///
     /// # Errors
     /// Fails if the view's revision has been compacted.
-    pub(super) fn after(view: &View, context: &Context) -> Result<Self, Error> {
-        let mut all = Vec::new();
+    pub(super) fn after(view: &View, store: &Store) -> Result<Self, Error> {
+        let mut watches = Vec::new();
         for kind in KINDS {
             let scope = Scope { prefix: object::prefix(kind, ""), index: None };
-            let batches = context.raft.watch(scope, view.revision())?;
-            all.push(batches.map(move |batch| -> Result<Vec<Change>, Error> {
-                let change = |event: &Arc<store::Event>| {
-                    let subject = event.new.as_ref().or(event.old.as_ref())?;
-                    Some(Change { previous: event.old.clone(), ..change(kind, &subject.key, event.new.clone())? })
-                };
-                Ok(batch?.iter().filter_map(change).collect())
-            }));
+            let batches = store.raft.watch(scope, view.revision())?;
+            watches.push(batches.map(move |batch| Ok(Change::of_batch(kind, &batch?))));
         }
-        Ok(Self(select_all(all).boxed()))
+        Ok(Self(select_all(watches).boxed()))
     }
 
     /// Waits for the next batch.
@@ -86,16 +94,7 @@ impl ChangeStream {
 }
 
 /// Lists all objects of a kind.
-pub(super) fn list<'a>(view: &'a View, kind: &'static Kind) -> impl Iterator<Item = Change> + 'a {
+pub(super) fn list(view: &View, kind: &'static Kind) -> Vec<Change> {
     let prefix = object::prefix(kind, "");
-    view.range(&prefix, None)
-        .filter_map(move |record| change(kind, &record.key, Some(record.clone())))
-        .collect::<Vec<_>>()
-        .into_iter()
-}
-
-fn change(kind: &'static Kind, key: &str, record: Option<Arc<Record>>) -> Option<Change> {
-    let parts = api::key::parse(key)?;
-    let key = if kind.namespaced { format!("{}/{}", parts.namespace, parts.name) } else { parts.name.to_owned() };
-    Some(Change { kind, key, record, previous: None })
+    view.range(&prefix, None).filter_map(|record| Change::new(kind, None, Some(record.clone()))).collect()
 }

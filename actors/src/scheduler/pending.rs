@@ -10,7 +10,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api_json::Value;
 use scheduler::Pod;
 
 use super::hints::Hint;
@@ -34,7 +33,7 @@ pub(super) struct QueuedPod {
     /// The pod as the scheduling algorithm sees it.
     pub(super) pod: Arc<Pod>,
     /// The stored object.
-    pub(super) object: Arc<Value>,
+    pub(super) object: api_views::Pod,
 }
 
 /// A pod's state in the queue.
@@ -45,7 +44,7 @@ enum Stage {
     /// Backing off until the given time.
     Backoff(Duration),
     /// Unschedulable: no node fits.
-    Parked { since: Duration, refused_by: BTreeSet<&'static str> },
+    Parked { since: Duration, rejected_by: BTreeSet<&'static str> },
     /// Being scheduled or bound, or evicting its victims.
     InFlight,
 }
@@ -56,8 +55,8 @@ struct Entry {
     stage: Stage,
     attempts: u32,
     failed_at: Duration,
-    /// When the first and the latest attempt began.
-    attempted_at: Option<(Duration, Duration)>,
+    first_attempt_at: Option<Duration>,
+    last_attempt_at: Duration,
     /// Whether this scheduler has set or cleared the pod's nomination.
     has_decided_nomination: bool,
 }
@@ -81,7 +80,7 @@ pub(super) struct SchedulingQueue {
     /// Backing-off and parked pods, by the time of their unconditional retry.
     timed: BTreeSet<(Duration, String)>,
     parked: BTreeSet<String>,
-    next: u64,
+    next_sequence: u64,
     early_retries: EarlyRetries,
 }
 
@@ -108,20 +107,15 @@ impl SchedulingQueue {
     pub(super) fn set(&mut self, key: &str, waiting: QueuedPod) {
         let Some(entry) = self.pods.get_mut(key).filter(|entry| entry.waiting.pod.uid == waiting.pod.uid) else {
             self.remove(key);
-            let entry = Entry {
-                waiting,
-                stage: Stage::InFlight,
-                attempts: 0,
-                failed_at: Duration::ZERO,
-                attempted_at: None,
-                has_decided_nomination: false,
-            };
-            self.pods.insert(key.to_owned(), entry);
+            self.pods.insert(key.to_owned(), Entry::new(waiting));
             return self.make_ready(key);
         };
-        let differs = |field| entry.waiting.object.pointer(field) != waiting.object.pointer(field);
-        let changed = differs("/spec") || differs("/metadata/labels");
+
+        let old = &entry.waiting.object;
+        let new = &waiting.object;
+        let changed = old.spec() != new.spec() || old.metadata().labels() != new.metadata().labels();
         entry.waiting = waiting;
+
         if changed && !matches!(entry.stage, Stage::InFlight) {
             self.unqueue(key);
             self.make_ready(key);
@@ -160,18 +154,20 @@ impl SchedulingQueue {
 
     /// Pops the next pod to schedule.
     pub(super) fn take(&mut self, now: Duration) -> Option<(String, QueuedPod)> {
-        self.due(now);
+        self.promote_due(now);
         let (_, _, key) = self.ready.pop_first()?;
         let entry = self.pods.get_mut(&key)?;
+
         entry.stage = Stage::InFlight;
-        entry.attempted_at = Some((entry.attempted_at.map_or(now, |(first, _)| first), now));
+        entry.first_attempt_at.get_or_insert(now);
+        entry.last_attempt_at = now;
         Some((key, entry.waiting.clone()))
     }
 
     /// Returns a pod's latest attempt, until it has failed.
     pub(super) fn attempt(&self, key: &str) -> Option<Attempt> {
         let entry = self.pods.get(key).filter(|entry| matches!(entry.stage, Stage::InFlight))?;
-        entry.attempted_at.map(|(first_began, began)| Attempt { number: entry.attempts + 1, began, first_began })
+        Some(Attempt { number: entry.attempts + 1, began: entry.last_attempt_at, first_began: entry.first_attempt_at? })
     }
 
     /// Returns the numbers of ready, backing-off and parked pods.
@@ -180,10 +176,11 @@ impl SchedulingQueue {
     }
 
     /// Parks a pod that no node fits.
-    pub(super) fn park(&mut self, key: &str, now: Duration, refused_by: BTreeSet<&'static str>) {
+    pub(super) fn park(&mut self, key: &str, now: Duration, rejected_by: BTreeSet<&'static str>) {
         let Some(entry) = self.pods.get_mut(key) else { return };
         entry.fail(now);
-        entry.stage = Stage::Parked { since: now, refused_by };
+        entry.stage = Stage::Parked { since: now, rejected_by };
+
         self.timed.insert((now + PARKED_MAX, key.to_owned()));
         self.parked.insert(key.to_owned());
     }
@@ -193,6 +190,7 @@ impl SchedulingQueue {
         self.unqueue(key);
         let Some(entry) = self.pods.get_mut(key) else { return };
         entry.fail(now);
+
         let at = now + entry.backoff();
         entry.stage = Stage::Backoff(at);
         self.timed.insert((at, key.to_owned()));
@@ -209,8 +207,8 @@ impl SchedulingQueue {
     pub(super) fn wake(&mut self, now: Duration, hints: &BTreeSet<Hint>) {
         let mut woken = Vec::new();
         for key in &self.parked {
-            if let Some(Entry { waiting, stage: Stage::Parked { since, refused_by }, .. }) = self.pods.get(key)
-                && hints.iter().any(|hint| hint.may_help(refused_by))
+            if let Some(Entry { waiting, stage: Stage::Parked { since, rejected_by }, .. }) = self.pods.get(key)
+                && hints.iter().any(|hint| hint.may_help(rejected_by))
             {
                 woken.push((Reverse(waiting.pod.priority), *since, key.clone()));
             }
@@ -245,7 +243,7 @@ impl SchedulingQueue {
         !self.ready.is_empty()
     }
 
-    fn due(&mut self, now: Duration) {
+    fn promote_due(&mut self, now: Duration) {
         while let Some((_, key)) = self.timed.first().filter(|(at, _)| *at <= now).cloned() {
             self.unqueue(&key);
             self.make_ready(&key);
@@ -254,16 +252,18 @@ impl SchedulingQueue {
 
     fn make_ready(&mut self, key: &str) {
         let Some(entry) = self.pods.get_mut(key) else { return };
-        entry.stage = Stage::Ready(self.next);
-        self.ready.insert((Reverse(entry.waiting.pod.priority), self.next, key.to_owned()));
-        self.next += 1;
+        entry.stage = Stage::Ready(self.next_sequence);
+        self.ready.insert((Reverse(entry.waiting.pod.priority), self.next_sequence, key.to_owned()));
+        self.next_sequence += 1;
     }
 
     fn unqueue(&mut self, key: &str) {
         let Some(entry) = self.pods.get_mut(key) else { return };
         match std::mem::replace(&mut entry.stage, Stage::InFlight) {
             // The priority of a pod cannot change.
-            Stage::Ready(at) => _ = self.ready.remove(&(Reverse(entry.waiting.pod.priority), at, key.to_owned())),
+            Stage::Ready(sequence) => {
+                _ = self.ready.remove(&(Reverse(entry.waiting.pod.priority), sequence, key.to_owned()))
+            }
             Stage::Backoff(at) => _ = self.timed.remove(&(at, key.to_owned())),
             Stage::Parked { since, .. } => {
                 self.timed.remove(&(since + PARKED_MAX, key.to_owned()));
@@ -275,14 +275,26 @@ impl SchedulingQueue {
 }
 
 impl Entry {
+    fn new(waiting: QueuedPod) -> Self {
+        Self {
+            waiting,
+            stage: Stage::InFlight,
+            attempts: 0,
+            failed_at: Duration::ZERO,
+            first_attempt_at: None,
+            last_attempt_at: Duration::ZERO,
+            has_decided_nomination: false,
+        }
+    }
+
     fn fail(&mut self, now: Duration) {
         self.attempts += 1;
         self.failed_at = now;
     }
 
     fn backoff(&self) -> Duration {
-        let doublings = self.attempts.saturating_sub(1).min(16);
-        BACKOFF_INITIAL.saturating_mul(1 << doublings).min(BACKOFF_MAX)
+        let doublings = self.attempts.saturating_sub(1);
+        BACKOFF_INITIAL.saturating_mul(2_u32.saturating_pow(doublings)).min(BACKOFF_MAX)
     }
 }
 

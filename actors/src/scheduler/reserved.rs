@@ -52,16 +52,18 @@ impl Reservations {
         key: &str,
         waiting: QueuedPod,
         node: String,
-        (choices, devices): (Vec<Choice>, Vec<String>),
+        choices: Vec<Choice>,
+        devices: Vec<String>,
         now: Duration,
     ) {
         let until = now + BIND_TIMEOUT;
-        let pod = Reservation { waiting, node, choices, devices, until };
-        for claim in pod.claims() {
+        let reservation = Reservation { waiting, node, choices, devices, until };
+
+        for claim in reservation.claims() {
             self.by_claim.entry(claim).or_default().insert(key.to_owned());
         }
         self.timed.insert((until, key.to_owned()));
-        self.pods.insert(key.to_owned(), pod);
+        self.pods.insert(key.to_owned(), reservation);
     }
 
     /// Returns a pod's reservation.
@@ -73,6 +75,7 @@ impl Reservations {
     pub(super) fn remove(&mut self, key: &str) -> Option<Reservation> {
         let removed = self.pods.remove(key)?;
         self.timed.remove(&(removed.until, key.to_owned()));
+
         for claim in removed.claims() {
             let Some(pods) = self.by_claim.get_mut(&claim) else { continue };
             pods.remove(key);
@@ -111,9 +114,9 @@ mod tests {
     #[test]
     fn finds_pod_by_claim_until_removed_or_overdue() {
         let mut reserved = Reservations::default();
-        let waiting = QueuedPod { pod: Arc::new(Pod::default()), object: Arc::new(Value::Null) };
+        let waiting = QueuedPod { pod: Arc::new(Pod::default()), object: Value::Null.into() };
         let choices = ["n/c", "n/d"].map(|claim| Choice::Provision { claim: claim.into() });
-        reserved.add("n/p", waiting, "a".into(), (choices.into(), vec!["n/c".into()]), Duration::from_secs(1));
+        reserved.add("n/p", waiting, "a".into(), choices.into(), vec!["n/c".into()], Duration::from_secs(1));
         assert_eq!([reserved.waiting_for("n/d"), reserved.waiting_for(&wait_key("n/c"))], [["n/p"], ["n/p"]]);
         assert!(reserved.waiting_for(&wait_key("n/d")).is_empty());
         assert_eq!(reserved.next_due(), Some(Duration::from_secs(601)));

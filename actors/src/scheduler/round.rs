@@ -9,7 +9,7 @@ use api::kinds::pod::is_terminal;
 use api::meta;
 use api_json::Value;
 use apiserver::object;
-use scheduler::{Budget, Choice, ClusterSnapshot, Node, Placement, Pod, place};
+use scheduler::{Budget, ClusterSnapshot, Node, Placement, Pod, place};
 use store::Record;
 use supervisor::Error;
 use tokio::task::JoinSet;
@@ -17,11 +17,14 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 
 use super::client::{NAME, SchedulerClient};
+use super::devices::GrantFailure;
 use super::follow::{Change, ChangeStream, KINDS, list};
 use super::hints::Hint;
 use super::pending::{Attempt, QueuedPod, SchedulingQueue};
 use super::reserved::Reservations;
-use crate::context::scheduler_metrics::SchedulerMetrics;
+use crate::handles::Store;
+use crate::handles::counters::Counts;
+use crate::handles::scheduler_metrics::SchedulerMetrics;
 
 /// Concurrent bindings. They share commits but leave capacity for other writers.
 const MAX_BINDS: usize = 64;
@@ -38,6 +41,7 @@ const LIST_BATCH: usize = 256;
 /// The state of the scheduling loop.
 pub(super) struct Round {
     pub(super) client: SchedulerClient,
+    counts: Arc<Counts>,
     pub(super) snapshot: ClusterSnapshot,
     pub(super) pending: SchedulingQueue,
     pub(super) reserved: Reservations,
@@ -50,11 +54,11 @@ pub(super) struct Round {
 
 /// The result of a background write.
 pub(super) enum WriteResult {
-    BindResult(BindResult),
+    Bound(BindResult),
     /// The volume decisions for these claims were written.
     Chosen(Vec<String>, Result<(), Error>),
-    /// A pod's ResourceClaims were reserved. An error lists the claims whose assumed allocation was not written.
-    Granted(String, Result<(), (Vec<String>, Error)>),
+    /// A pod's ResourceClaims were reserved.
+    Granted(String, Result<(), GrantFailure>),
     /// The victims of this preemptor were evicted.
     Evicted(Arc<Pod>, Result<(), Error>),
     /// A pod's `nominatedNodeName` was written.
@@ -64,7 +68,7 @@ pub(super) enum WriteResult {
 /// The result of a binding.
 pub(super) struct BindResult {
     key: String,
-    object: Arc<Value>,
+    object: api_views::Pod,
     node: String,
     attempt: Option<Attempt>,
     result: Result<(), Error>,
@@ -78,12 +82,14 @@ impl Drop for Round {
 
 impl Round {
     /// Schedules pods until an error occurs.
-    pub(super) async fn run(client: SchedulerClient) -> Result<Infallible, Error> {
+    pub(super) async fn run(store: &Store, client: SchedulerClient, counts: Arc<Counts>) -> Result<Infallible, Error> {
         client.ready().await?;
-        let view = client.context.view().await?;
-        let mut updates = ChangeStream::after(&view, &client.context)?;
+        let view = store.view().await?;
+        let mut updates = ChangeStream::after(&view, store)?;
+
         let mut round = Self {
             client,
+            counts,
             snapshot: ClusterSnapshot::default(),
             pending: SchedulingQueue::default(),
             reserved: Reservations::default(),
@@ -92,15 +98,17 @@ impl Round {
             hints: BTreeSet::new(),
             started: Instant::now(),
         };
+
         for kind in KINDS {
-            for (at, change) in list(&view, kind).enumerate() {
+            for (index, change) in list(&view, kind).into_iter().enumerate() {
                 round.on_change(change);
-                if at % LIST_BATCH == LIST_BATCH - 1 {
+                if index % LIST_BATCH == LIST_BATCH - 1 {
                     tokio::task::yield_now().await;
                 }
             }
         }
         drop(view);
+
         loop {
             round.step(&mut updates).await?;
         }
@@ -111,6 +119,7 @@ impl Round {
         let due = [self.pending.next_due(), self.reserved.next_due()].into_iter().flatten().min();
         let due = due.map(|due| self.started + due);
         let may_place = self.pending.is_ready() && self.binds.len() < MAX_BINDS;
+
         tokio::select! {
             biased;
             changes = updates.next() => changes?.into_iter().for_each(|change| self.on_change(change)),
@@ -119,6 +128,7 @@ impl Round {
             () = tokio::task::yield_now(), if may_place => {}
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
         }
+
         self.expire();
         self.wake();
         self.schedule_batch();
@@ -127,7 +137,7 @@ impl Round {
     }
 
     pub(super) fn metrics(&self) -> &SchedulerMetrics {
-        &self.client.context.counts.scheduler
+        &self.counts.scheduler
     }
 
     pub(super) fn observe_attempt(&self, attempt: Option<Attempt>, result: &'static str) {
@@ -180,6 +190,7 @@ impl Round {
             self.hints.insert(Hint::Node);
             return self.snapshot.remove_node(name);
         };
+
         match Node::read(object) {
             Ok(node) => {
                 if self.snapshot.set_node(node) {
@@ -197,6 +208,7 @@ impl Round {
         if is_terminal(&object) || (!is_bound && spec.scheduler_name() != NAME) {
             return self.forget_pod(key);
         }
+
         if is_bound && previous.and_then(object::cached).is_some_and(|old| Pod::is_unchanged(&old, &object)) {
             return;
         }
@@ -225,7 +237,7 @@ impl Round {
 
     fn on_pending_pod(&mut self, key: &str, pod: Arc<Pod>, object: Value) {
         // Other pods are filtered against a nominee's labels and requests.
-        let differs = |known: &QueuedPod| known.pod.labels != pod.labels || known.pod.requests != pod.requests;
+        let differs = |queued: &QueuedPod| queued.pod.labels != pod.labels || queued.pod.requests != pod.requests;
         if self.snapshot.nominated(key).is_some() && self.pending.get(key).is_some_and(differs) {
             self.hints.insert(Hint::ResourcesFreed);
         }
@@ -258,9 +270,11 @@ impl Round {
                 return;
             }
             let Some((key, waiting)) = self.pending.take(self.now()) else { return };
+
             let began = Instant::now();
             let placed = place(&waiting.pod, &self.snapshot);
             self.metrics().algorithm_duration.observe(began.elapsed().as_secs_f64());
+
             match placed {
                 Ok(placement) => self.bind(key, waiting, placement),
                 Err(why) => self.on_unschedulable(&key, &waiting, *why),
@@ -274,48 +288,39 @@ impl Round {
     fn bind(&mut self, key: String, waiting: QueuedPod, placement: Placement) {
         let Placement { node, score, feasible, choices, grants } = placement;
         debug!(pod = key, node, score, feasible, "selected a node for a pod");
+
         self.end_nomination(&key, &node);
         self.snapshot.assume(waiting.pod.clone(), &node);
         if choices.is_empty() && grants.is_empty() {
             return self.bind_to(key, waiting.object, node);
         }
-        let (object, devices) = (waiting.object.clone(), grants.iter().map(|grant| grant.claim.clone()).collect());
-        self.reserved.add(&key, waiting, node.clone(), (choices.clone(), devices), self.now());
-        self.grant(&key, &object, grants);
+
+        let object = waiting.object.clone();
+        let devices = grants.iter().map(|grant| grant.claim.clone()).collect();
+        self.reserved.add(&key, waiting, node.clone(), choices.clone(), devices, self.now());
+
+        self.grant(&key, object, grants);
         if !choices.is_empty() {
-            self.choose(node, &choices);
+            self.bind_volumes(node, &choices);
         }
     }
 
-    pub(super) fn bind_to(&mut self, key: String, object: Arc<Value>, node: String) {
+    pub(super) fn bind_to(&mut self, key: String, object: api_views::Pod, node: String) {
         // The pod can leave the queue before the binding returns.
-        let (client, attempt) = (self.client.clone(), self.pending.attempt(&key));
-        self.binds.spawn(async move {
-            let result = client.bind(&object, &node).await;
-            WriteResult::BindResult(BindResult { key, object, node, attempt, result })
-        });
-    }
+        let attempt = self.pending.attempt(&key);
 
-    /// Starts writing the volume decisions for a pod's claims. The pod is bound once the claims are.
-    fn choose(&mut self, node: String, choices: &[Choice]) {
-        let todo = self.assume_volumes(choices, &node);
-        let claims = choices.iter().map(|choice| choice.claim().to_owned()).collect();
         let client = self.client.clone();
         self.binds.spawn(async move {
-            for (claim, volume) in &todo {
-                if let Err(error) = client.bind_claim(claim, volume.as_ref(), &node).await {
-                    return WriteResult::Chosen(claims, Err(error));
-                }
-            }
-            WriteResult::Chosen(claims, Ok(()))
+            let result = client.bind(&object, &node).await;
+            WriteResult::Bound(BindResult { key, object, node, attempt, result })
         });
     }
 
     fn on_write_result(&mut self, ended: WriteResult) {
         match ended {
-            WriteResult::BindResult(bound) => self.bound(bound),
-            WriteResult::Chosen(claims, result) => self.chosen(&claims, &result),
-            WriteResult::Granted(pod, result) => self.granted(&pod, result),
+            WriteResult::Bound(result) => self.on_bind_result(result),
+            WriteResult::Chosen(claims, result) => self.on_volumes_chosen(&claims, &result),
+            WriteResult::Granted(pod, result) => self.on_granted(&pod, result),
             WriteResult::Evicted(preemptor, result) => self.on_evicted(&preemptor, result),
             WriteResult::Nominated(key, result) => self.on_nomination_written(&key, result),
         }
@@ -329,15 +334,18 @@ impl Round {
         self.pending.failed(key, self.now());
         self.hints.insert(Hint::ResourcesFreed);
         self.free(&reservation.waiting.pod.uid, &reservation.devices);
+
         let binding = if reservation.choices.is_empty() { "" } else { "binding volumes: " };
         let message = format!("running PreBind plugin {plugin:?}: {binding}{why}");
-        let (client, object) = (self.client.clone(), reservation.waiting.object);
+        let client = self.client.clone();
+        let object = reservation.waiting.object;
         self.spawn_status_write(async move { client.report_failed(&object, "SchedulerError", &message).await });
     }
 
-    fn bound(&mut self, bound: BindResult) {
+    fn on_bind_result(&mut self, bound: BindResult) {
         let BindResult { key, object, node, attempt, result } = bound;
         self.observe_attempt(attempt, if result.is_ok() { "scheduled" } else { "error" });
+
         match result {
             Ok(()) => {
                 if let Some(attempt) = attempt {
@@ -348,7 +356,7 @@ impl Round {
             Err(error) => {
                 debug!(%error, pod = key, node, "failed to bind a pod");
                 // The name may belong to a new pod by now.
-                if !self.pending.contains(&key, meta::uid(&object)) {
+                if !self.pending.contains(&key, object.metadata().uid()) {
                     return;
                 }
 

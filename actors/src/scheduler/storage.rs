@@ -3,18 +3,26 @@
 use std::collections::BTreeSet;
 
 use api::kinds::persistent_volume_claim::SELECTED_NODE;
-use api::kinds::read::text;
 use api::meta;
 use api_json::Value;
+use api_views::{PersistentVolume, PersistentVolumeClaim};
 use scheduler::{Choice, reaches};
 use supervisor::Error;
 
+use super::devices::DYNAMIC_RESOURCES;
 use super::hints::Hint;
 use super::reserved::Reservation;
-use super::round::Round;
+use super::round::{Round, WriteResult};
 
 /// The upstream scheduler plugin that waits for volumes.
-const STORAGE: &str = "VolumeBinding";
+const VOLUME_BINDING: &str = "VolumeBinding";
+
+/// A decision about a claim that has yet to be written.
+struct VolumeBinding {
+    claim: PersistentVolumeClaim,
+    /// `None` if a volume must be provisioned.
+    volume: Option<PersistentVolume>,
+}
 
 impl Round {
     pub(super) fn on_class_change(&mut self, name: &str, object: Option<&Value>) {
@@ -29,53 +37,83 @@ impl Round {
 
     /// A volume's change may arrive before or after its claim's.
     pub(super) fn on_volume_change(&mut self, name: &str, object: Option<Value>) {
-        let reference = |field: &str| object.as_ref().map_or("", |one| text(one, &format!("/spec/claimRef/{field}")));
-        let claim = format!("{}/{}", reference("namespace"), reference("name"));
+        let claim_ref = object.as_ref().map(|volume| PersistentVolume::of(volume).spec().claim_ref());
+        let claim_key = claim_ref.map(|claim| format!("{}/{}", claim.namespace(), claim.name()));
         self.snapshot.storage.set_volume(name, object);
         self.hints.insert(Hint::Storage);
-        self.reserved.waiting_for(&claim).iter().for_each(|pod| self.bind_if_ready(pod));
-    }
 
-    pub(super) fn on_claim_change(&mut self, key: &str, object: Option<Value>) {
-        let selected = |claim: Option<&Value>| claim.is_some_and(|one| meta::annotation(one, SELECTED_NODE).is_some());
-        let before = selected(self.snapshot.storage.claim(key).map(|claim| &**claim));
-        let given_back = before && !selected(object.as_ref());
-        self.snapshot.storage.set_claim(key, object);
-        self.hints.insert(Hint::Storage);
-        let name = key.rsplit('/').next().unwrap_or_default();
-        for pod in self.reserved.waiting_for(key) {
-            match given_back {
-                // The pod may get another node. The message is upstream's.
-                true => self.unreserve(&pod, STORAGE, &format!("provisioning failed for PVC {name:?}")),
-                false => self.bind_if_ready(&pod),
-            }
+        if let Some(claim_key) = claim_key {
+            self.bind_waiting_for(&claim_key);
         }
     }
 
-    /// Assumes the volume decisions, so that other pods cannot take them. Returns those that no other pod is already
-    /// writing: each claim with its volume, if it has one.
-    pub(super) fn assume_volumes(&mut self, choices: &[Choice], node: &str) -> Vec<(Value, Option<Value>)> {
+    pub(super) fn on_claim_change(&mut self, key: &str, object: Option<Value>) {
+        let has_selected_node = |claim: &Value| meta::annotation(claim, SELECTED_NODE).is_some();
+        let was_selected = self.snapshot.storage.claim(key).is_some_and(|claim| has_selected_node(claim.as_value()));
+        let is_selected = object.as_ref().is_some_and(has_selected_node);
+        self.snapshot.storage.set_claim(key, object);
+        self.hints.insert(Hint::Storage);
+
+        // A provisioner removes the annotation if it cannot use that node.
+        let has_provisioning_failed = was_selected && !is_selected;
+        if !has_provisioning_failed {
+            return self.bind_waiting_for(key);
+        }
+
+        let name = key.rsplit('/').next().unwrap_or_default();
+        for pod in self.reserved.waiting_for(key) {
+            // The pod may get another node. The message is upstream's.
+            self.unreserve(&pod, VOLUME_BINDING, &format!("provisioning failed for PVC {name:?}"));
+        }
+    }
+
+    /// Starts writing the volume decisions for a pod's claims. The pod is bound once the claims are.
+    pub(super) fn bind_volumes(&mut self, node: String, choices: &[Choice]) {
+        let bindings: Vec<_> = choices.iter().filter_map(|choice| self.assume_volume(choice, &node)).collect();
+        let claims = choices.iter().map(|choice| choice.claim().to_owned()).collect();
+
+        let client = self.client.clone();
+        self.binds.spawn(async move {
+            for VolumeBinding { claim, volume } in &bindings {
+                if let Err(error) = client.bind_claim(claim, volume.as_ref(), &node).await {
+                    return WriteResult::Chosen(claims, Err(error));
+                }
+            }
+            WriteResult::Chosen(claims, Ok(()))
+        });
+    }
+
+    /// Assumes a volume decision, so that other pods cannot take the volume. Returns `None` if the decision is already
+    /// being written for another pod.
+    fn assume_volume(&mut self, choice: &Choice, node: &str) -> Option<VolumeBinding> {
         let storage = &mut self.snapshot.storage;
-        let unwritten: Vec<&Choice> = choices.iter().filter(|choice| storage.assume(choice, node)).collect();
-        let chosen = |choice: &Choice| {
-            let volume = match choice {
-                Choice::Bind { volume, .. } => Some(storage.volume(volume)?.clone()),
-                Choice::Provision { .. } => None,
-            };
-            Some((storage.claim(choice.claim())?.to_value(), volume))
+        if !storage.assume(choice, node) {
+            return None;
+        }
+
+        let volume = match choice {
+            Choice::Bind { volume, .. } => Some(storage.volume(volume)?.clone().into()),
+            Choice::Provision { .. } => None,
         };
-        unwritten.into_iter().filter_map(chosen).collect()
+        Some(VolumeBinding { claim: storage.claim(choice.claim())?.clone(), volume })
     }
 
     /// Handles the result of writing volume decisions. After a failure, every pod that waits for one of the claims is
     /// unreserved.
-    pub(super) fn chosen(&mut self, claims: &[String], result: &Result<(), Error>) {
+    pub(super) fn on_volumes_chosen(&mut self, claims: &[String], result: &Result<(), Error>) {
         let waiting: BTreeSet<String> = claims.iter().flat_map(|claim| self.reserved.waiting_for(claim)).collect();
         for pod in waiting {
             match result {
                 Ok(()) => self.bind_if_ready(&pod),
-                Err(error) => self.unreserve(&pod, STORAGE, &error.to_string()),
+                Err(error) => self.unreserve(&pod, VOLUME_BINDING, &error.to_string()),
             }
+        }
+    }
+
+    /// Binds those of a claim's pods that wait for nothing else.
+    pub(super) fn bind_waiting_for(&mut self, claim: &str) {
+        for pod in self.reserved.waiting_for(claim) {
+            self.bind_if_ready(&pod);
         }
     }
 
@@ -87,13 +125,17 @@ impl Round {
             return;
         }
         if !reaches(&pod.waiting.pod, &pod.node, &self.snapshot) {
-            return self.unreserve(key, STORAGE, "its claims were bound to volumes that the node cannot access");
+            return self.unreserve(key, VOLUME_BINDING, "its claims were bound to volumes that the node cannot access");
         }
-        match self.has_devices(&pod.waiting.pod.uid, &pod.devices) {
-            Ok(true) => {}
-            Ok(false) => return,
-            Err(why) => return self.unreserve(key, "DynamicResources", &why),
+
+        for claim in &pod.devices {
+            match self.snapshot.devices.is_ready(claim, &pod.waiting.pod.uid) {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(error) => return self.unreserve(key, DYNAMIC_RESOURCES, &error.to_string()),
+            }
         }
+
         if let Some(pod) = self.release(key) {
             self.bind_to(key.to_owned(), pod.waiting.object, pod.node);
         }
@@ -102,7 +144,10 @@ impl Round {
     /// Removes a pod's reservation and its assumed volumes.
     pub(super) fn release(&mut self, key: &str) -> Option<Reservation> {
         let reservation = self.reserved.remove(key)?;
-        reservation.choices.iter().for_each(|choice| self.snapshot.storage.forget(choice));
+        for choice in &reservation.choices {
+            self.snapshot.storage.forget(choice);
+        }
+
         self.hints.insert(Hint::Storage);
         Some(reservation)
     }
@@ -111,9 +156,10 @@ impl Round {
     pub(super) fn expire(&mut self) {
         for key in self.reserved.overdue(self.now()) {
             let waits_for_devices = self.reserved.get(&key).is_some_and(|pod| pod.choices.is_empty());
-            match waits_for_devices {
-                true => self.unreserve(&key, "DynamicResources", "device binding timeout"),
-                false => self.unreserve(&key, STORAGE, "timed out waiting for the condition"),
+            if waits_for_devices {
+                self.unreserve(&key, DYNAMIC_RESOURCES, "device binding timeout");
+            } else {
+                self.unreserve(&key, VOLUME_BINDING, "timed out waiting for the condition");
             }
         }
     }

@@ -3,14 +3,13 @@
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::access_review::SUBJECT_ACCESS_REVIEW;
-use api::kinds::read::{is_true, text};
 use api::kinds::token::TOKEN_REVIEW;
 use api_client::Api;
-use api_json::{Value, json};
+use api_json::json;
+use api_views::{SubjectAccessReview, TokenReview, UserInfo};
 use apiserver::ApiError;
 use apiserver::http::body::ReplyBody;
 use apiserver::http::connection::Peer;
@@ -20,8 +19,8 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
 
-use crate::context::Context;
-use crate::pki::certificate;
+use crate::handles::LocalNode;
+use crate::pki::certificate::Certificates;
 
 /// How long a successful authorization is cached.
 const CACHE_TTL: Duration = Duration::from_secs(60);
@@ -29,8 +28,13 @@ const CACHE_TTL: Duration = Duration::from_secs(60);
 /// Maximum cached authorizations. The cache is cleared when it is full.
 const CACHE_MAX: usize = 1024;
 
-/// A credential's digest, a verb and what it applies to.
-type CacheKey = ([u8; 32], &'static str, Attributes);
+/// A permission that a credential was found to have.
+#[derive(PartialEq, Eq, Hash)]
+struct CacheKey {
+    credential_digest: [u8; 32],
+    verb: &'static str,
+    attributes: Attributes,
+}
 
 /// What a request needs permission for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -51,14 +55,16 @@ impl Attributes {
 /// A delegating authenticator and authorizer.
 pub(crate) struct DelegatingAuthorizer {
     api: Api,
-    context: Arc<Context>,
+    node: LocalNode,
+    certificates: Certificates,
+    /// When each cached authorization expires.
     cache: Mutex<HashMap<CacheKey, Instant>>,
 }
 
 impl DelegatingAuthorizer {
     /// Creates an authorizer that sends its reviews with the node's identity.
-    pub(crate) fn new(api: Api, context: Arc<Context>) -> Self {
-        Self { api, context, cache: Mutex::default() }
+    pub(crate) fn new(api: Api, node: LocalNode, certificates: Certificates) -> Self {
+        Self { api, node, certificates, cache: Mutex::default() }
     }
 
     /// Authorizes a request by client certificate or bearer token. Any of the `required` permissions is sufficient.
@@ -89,26 +95,26 @@ impl DelegatingAuthorizer {
         credential: Credential<'_>,
     ) -> Result<(), Response<ReplyBody>> {
         let verb = verb(request.method());
-        let mut key = [0; 32];
-        key.copy_from_slice(digest(&SHA256, credential.bytes()).as_ref());
+        let credential_digest = credential.digest();
+        let key = |attributes: &Attributes| CacheKey { credential_digest, verb, attributes: *attributes };
+
         let now = Instant::now();
-        if required.iter().any(|one| self.cache.lock().get(&(key, verb, *one)).is_some_and(|until| now < *until)) {
+        if required.iter().any(|attributes| self.is_cached(&key(attributes), now)) {
             return Ok(());
         }
+
         let internal_error = |error: ApiError| super::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
         let unauthorized = || super::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
         let user = self.authenticate(credential).await.map_err(internal_error)?.ok_or_else(unauthorized)?;
+
         for attributes in required {
             if self.allows(&user, verb, *attributes).await.map_err(internal_error)? {
-                let mut cache = self.cache.lock();
-                if cache.len() >= CACHE_MAX {
-                    cache.clear();
-                }
-                cache.insert((key, verb, *attributes), now + CACHE_TTL);
+                self.cache_until(key(attributes), now + CACHE_TTL);
                 return Ok(());
             }
         }
-        let name = text(&user, "/username");
+
+        let name = user.username();
         let denied = match required {
             [Attributes::Path(path)] => format!("path={path}"),
             _ => format!("resource=nodes, subresource(s)={:?}", subresources(request.uri().path())),
@@ -117,34 +123,56 @@ impl DelegatingAuthorizer {
         Err(super::text(StatusCode::FORBIDDEN, why))
     }
 
-    async fn authenticate(&self, credential: Credential<'_>) -> Result<Option<Value>, ApiError> {
-        let token = match credential {
-            Credential::Token(token) => token,
-            Credential::Certificate(certificate) => {
-                let review = certificate::authenticate(&self.context, certificate).await;
-                return review.map_err(|error| {
-                    ApiError::unavailable(format!("failed to verify the client certificate: {error}"))
-                });
-            }
-        };
-        let mut review = self.api.create(&TOKEN_REVIEW, "", &json!({ "spec": { "token": token } })).await?;
-        Ok(is_true(&review, "/status/authenticated").then(|| review["status"]["user"].take()))
+    fn is_cached(&self, key: &CacheKey, now: Instant) -> bool {
+        self.cache.lock().get(key).is_some_and(|expiry| now < *expiry)
     }
 
-    async fn allows(&self, user: &Value, verb: &str, attributes: Attributes) -> Result<bool, ApiError> {
+    fn cache_until(&self, key: CacheKey, expiry: Instant) {
+        let mut cache = self.cache.lock();
+        if cache.len() >= CACHE_MAX {
+            cache.clear();
+        }
+        cache.insert(key, expiry);
+    }
+
+    async fn authenticate(&self, credential: Credential<'_>) -> Result<Option<UserInfo>, ApiError> {
+        match credential {
+            Credential::Token(token) => {
+                let review = self.api.create(&TOKEN_REVIEW, "", &json!({ "spec": { "token": token } })).await?;
+                let status = TokenReview::of(&review).status();
+                Ok(status.authenticated().then(|| status.user().clone()))
+            }
+            Credential::Certificate(certificate) => match self.certificates.authenticate(certificate).await {
+                Ok(user) => Ok(user.map(UserInfo::from)),
+                Err(error) => Err(ApiError::unavailable(format!("failed to verify the client certificate: {error}"))),
+            },
+        }
+    }
+
+    async fn allows(&self, user: &UserInfo, verb: &str, attributes: Attributes) -> Result<bool, ApiError> {
         let (field, attributes) = match attributes {
             Attributes::Node(subresource) => (
                 "resourceAttributes",
-                json!({ "verb": verb, "version": "v1", "resource": "nodes", "subresource": subresource, "name": self.context.name }),
+                json!({
+                    "verb": verb,
+                    "version": "v1",
+                    "resource": "nodes",
+                    "subresource": subresource,
+                    "name": self.node.name,
+                }),
             ),
             Attributes::Path(path) => ("nonResourceAttributes", json!({ "verb": verb, "path": path })),
         };
         let spec = json!({
-            field: attributes, "user": user["username"], "uid": user["uid"], "groups": user["groups"],
-            "extra": user["extra"],
+            field: attributes,
+            "user": user.username_opt(),
+            "uid": user.uid_opt(),
+            "groups": user.groups(),
+            "extra": user.extra(),
         });
+
         let review = self.api.create(&SUBJECT_ACCESS_REVIEW, "", &json!({ "spec": spec })).await?;
-        Ok(is_true(&review, "/status/allowed"))
+        Ok(SubjectAccessReview::of(&review).status().allowed())
     }
 }
 
@@ -157,6 +185,12 @@ enum Credential<'a> {
 }
 
 impl Credential<'_> {
+    fn digest(&self) -> [u8; 32] {
+        let mut hash = [0; 32];
+        hash.copy_from_slice(digest(&SHA256, self.bytes()).as_ref());
+        hash
+    }
+
     fn bytes(&self) -> &[u8] {
         match self {
             Self::Token(token) => token.as_bytes(),
@@ -167,9 +201,18 @@ impl Credential<'_> {
 
 /// Returns a request's credentials in the order in which they are tried. A request without credentials is denied.
 fn credentials<'a, B>(request: &'a Request<B>, certificate: Option<&'a [u8]>) -> Vec<Credential<'a>> {
-    let certificate =
-        certificate.filter(|_| !origin::is_cross_site(request.method(), request.uri(), request.headers()));
-    certificate.map(Credential::Certificate).into_iter().chain(bearer(request).map(Credential::Token)).collect()
+    let mut credentials = Vec::new();
+
+    // A browser also presents its certificate for requests that another site causes.
+    if let Some(certificate) = certificate
+        && !origin::is_cross_site(request.method(), request.uri(), request.headers())
+    {
+        credentials.push(Credential::Certificate(certificate));
+    }
+    if let Some(token) = bearer(request) {
+        credentials.push(Credential::Token(token));
+    }
+    credentials
 }
 
 fn bearer<B>(request: &Request<B>) -> Option<&str> {

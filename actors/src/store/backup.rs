@@ -10,7 +10,7 @@ use membership::{Role, member};
 use net_cluster::seal::SealKey;
 use store::Snapshot;
 
-use crate::context::{Context, unix_now};
+use crate::handles::{ClusterKey, LocalNode, Members, Store, unix_now};
 use crate::pki::secrets::Secrets;
 
 pub mod archive;
@@ -57,16 +57,26 @@ impl Backup {
     ///
     /// # Errors
     /// See [`BackupError`].
-    pub async fn take(context: &Context) -> Result<Self, BackupError> {
+    pub async fn take(
+        node: &LocalNode,
+        store: &Store,
+        members: &Members,
+        cluster_key: &ClusterKey,
+    ) -> Result<Self, BackupError> {
         // Check the role first: the leader would reject a non-voter's request anyway.
-        let held = key(context).await?;
-        let state = context.raft.backup_snapshot().await?;
-        let cluster_key = Secrets::key_of(&state.view(), &held).ok_or(BackupError::KeyReplaced)?;
-        let view = context.view().await.map_err(|_| BackupError::NoCluster)?;
+        let Some(held_key) = voter_key(store, cluster_key).await? else {
+            let voters: Vec<_> = members.peers.load().voters().map(|peer| peer.name.clone()).collect();
+            return Err(BackupError::NotVoter { node: node.name.clone(), voters: voters.join(" or ") });
+        };
+
+        let state = store.raft.backup_snapshot().await?;
+        let cluster_key = Secrets::key_of(&state.view(), &held_key).ok_or(BackupError::KeyReplaced)?;
+        let view = store.view().await.map_err(|_| BackupError::NoCluster)?;
         let cluster = member::cluster(&view).ok_or(BackupError::NoCluster)?;
+
         let header = Header {
             cluster: cluster.id,
-            node: context.name.clone(),
+            node: node.name.clone(),
             release: env!("CARGO_PKG_VERSION").into(),
             created: unix_now(),
             revision: state.revision().0,
@@ -87,14 +97,9 @@ impl Backup {
     }
 }
 
-/// Returns the cluster key, which only voters hold.
-async fn key(context: &Context) -> Result<SealKey, BackupError> {
-    let view = context.view().await.map_err(|_| BackupError::NoCluster)?;
-    let votes = member::member(&view, context.id()).is_some_and(|member| member.role == Role::Voter);
-    if let (true, Some(key)) = (votes, context.cluster_key.borrow().clone()) {
-        return Ok(key);
-    }
-    let peers = context.peers.load();
-    let voters: Vec<_> = peers.voters().map(|peer| peer.name.clone()).collect();
-    Err(BackupError::NotVoter { node: context.name.clone(), voters: voters.join(" or ") })
+/// Returns the cluster key if this node is a voter.
+async fn voter_key(store: &Store, cluster_key: &ClusterKey) -> Result<Option<SealKey>, BackupError> {
+    let view = store.view().await.map_err(|_| BackupError::NoCluster)?;
+    let is_voter = member::member(&view, store.id()).is_some_and(|member| member.role == Role::Voter);
+    Ok(if is_voter { cluster_key.get() } else { None })
 }

@@ -13,7 +13,8 @@ use store::{Guard, Revision, Storage, View};
 use supervisor::{Error, Next, Rules, Work};
 use tracing::error;
 
-use crate::context::Context;
+use crate::handles::counters::Counts;
+use crate::handles::{Members, Store};
 
 /// Interval between rounds. Hashing 1 GB of state takes about one second of CPU time.
 const PERIOD: Duration = Duration::from_secs(300);
@@ -27,9 +28,18 @@ const TURN_MAX: Duration = Duration::from_secs(60);
 /// Supervision settings for [`ConsistencyCheck`].
 pub(crate) const RULES: Rules<()> = Rules { name: "audit", deadline: Duration::from_secs(120), resync: None };
 
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) counts: Arc<Counts>,
+}
+
 /// The actor that hashes the state, records the hash and reports mismatches.
 pub(crate) struct ConsistencyCheck {
-    context: Arc<Context>,
+    store: Store,
+    members: Members,
+    counts: Arc<Counts>,
     /// When this node started the last round or became the leader.
     since: Mutex<Option<Instant>>,
     /// Revision of the last round that was reported.
@@ -37,67 +47,76 @@ pub(crate) struct ConsistencyCheck {
 }
 
 impl ConsistencyCheck {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context, since: Mutex::default(), last_reported: Mutex::default() }
+    pub(crate) fn new(Handles { store, members, counts }: Handles) -> Self {
+        Self { store, members, counts, since: Mutex::default(), last_reported: Mutex::default() }
     }
 
     async fn step(&self) -> Result<Next, Error> {
-        let (id, voters) = (self.context.id(), self.context.raft.status().voters);
+        let id = self.store.id();
+        let voters = self.store.raft.status().voters;
         if !voters.contains(&id) || voters.len() < 2 {
-            self.context.counts.differing.store(0, Ordering::Relaxed);
+            self.counts.differing.store(0, Ordering::Relaxed);
             return Ok(Next::Done);
         }
-        if let Some(revision) = consistency_check::due(&self.context.view().await?, id) {
-            self.record_hash(revision, voters.range(..id).count()).await?;
+
+        if let Some(revision) = consistency_check::due(&self.store.view().await?, id) {
+            let rank = voters.range(..id).count();
+            self.record_hash(revision, rank).await?;
         }
-        self.report(&self.context.view().await?, &voters);
-        self.begin().await
+
+        self.report(&self.store.view().await?, &voters);
+        self.begin_round().await
     }
 
     /// `rank` is this node's position among the voters.
     async fn record_hash(&self, revision: Revision, rank: usize) -> Result<(), Error> {
         // Skip the round if its revision has left the history window. The next round covers this node.
-        let Some(view) = self.context.raft.as_of(revision) else { return Ok(()) };
-        tokio::time::sleep(turn(rank, view.bytes())).await;
+        let Some(view) = self.store.raft.as_of(revision) else { return Ok(()) };
+        tokio::time::sleep(hash_delay(rank, view.bytes())).await;
+
         let hash = tokio::task::spawn_blocking(move || hash(&view)).await?;
-        self.context.write(Vec::new(), vec![consistency_check::record_hash(self.context.id(), revision, hash)]).await
+        self.store.write(Vec::new(), vec![consistency_check::record_hash(self.store.id(), revision, hash)]).await
     }
 
     fn report(&self, view: &View, voters: &std::collections::BTreeSet<NodeId>) {
-        let Some(found) = consistency_check::compare(view, voters) else { return };
-        let differing = u64::try_from(found.others.len()).unwrap_or(u64::MAX);
-        self.context.counts.differing.store(differing, Ordering::Relaxed);
-        let is_new = std::mem::replace(&mut *self.last_reported.lock(), found.revision) != found.revision;
+        let Some(comparison) = consistency_check::compare(view, voters) else { return };
+        let differing = u64::try_from(comparison.others.len()).unwrap_or(u64::MAX);
+        self.counts.differing.store(differing, Ordering::Relaxed);
+
+        let is_new = std::mem::replace(&mut *self.last_reported.lock(), comparison.revision) != comparison.revision;
         if is_new && differing > 0 {
-            let peers = self.context.peers.load();
+            let peers = self.members.peers.load();
             let name = |id: &NodeId| peers.get(*id).map_or(id.to_string(), |peer| peer.name.clone());
-            let nodes: Vec<_> = found.others.iter().map(name).collect();
+            let nodes: Vec<_> = comparison.others.iter().map(name).collect();
             error!(
                 ?nodes,
-                revision = found.revision.0,
+                revision = comparison.revision.0,
                 "consistency check failed: the state of these voters differs from the other voters"
             );
         }
     }
 
     /// Starts the next round if this node is the leader and the round is due.
-    async fn begin(&self) -> Result<Next, Error> {
-        let Some(term) = self.context.leading() else {
+    async fn begin_round(&self) -> Result<Next, Error> {
+        let Some(term) = self.store.leading() else {
             *self.since.lock() = None;
             return Ok(Next::Done);
         };
+
         let since = *self.since.lock().get_or_insert_with(Instant::now);
-        if let Some(remaining) = PERIOD.checked_sub(since.elapsed()).filter(|remaining| !remaining.is_zero()) {
+        let remaining = PERIOD.saturating_sub(since.elapsed());
+        if !remaining.is_zero() {
             return Ok(Next::After(remaining));
         }
-        self.context.write(vec![Guard::Term(term)], vec![consistency_check::begin(rand::random())]).await?;
+
+        self.store.write(vec![Guard::Term(term)], vec![consistency_check::begin(rand::random())]).await?;
         *self.since.lock() = Some(Instant::now());
         Ok(Next::After(PERIOD))
     }
 }
 
 /// Returns how long a voter waits for those before it, so that they do not all hash at once.
-fn turn(rank: usize, state_bytes: u64) -> Duration {
+fn hash_delay(rank: usize, state_bytes: u64) -> Duration {
     Duration::from_secs_f64(rank as f64 * state_bytes as f64 / SLOW_HASH_BYTES_PER_SECOND).min(TURN_MAX)
 }
 

@@ -19,8 +19,8 @@ use store::{Incarnation, Op, RECOVERY_JUMP, State, View};
 use wal::{FileDisk, KeyRing};
 
 use crate::audit;
-use crate::context::{request_id, unix_now};
 use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, LOG, Membership};
+use crate::handles::{request_id, unix_now};
 use crate::membership::join::peer;
 use crate::pki::secrets::{Secrets, SecretsError};
 use crate::pki::{cluster_key, recovery_key, rotation};
@@ -81,7 +81,7 @@ pub enum RecoverError {
 pub struct Survivor {
     data_dir: DataDir,
     identity: Identity,
-    known: Membership,
+    membership: Membership,
     media: consensus::Media,
     recorded: consensus::RecordedState,
     recovery: Recovery,
@@ -90,7 +90,7 @@ pub struct Survivor {
 
 impl std::fmt::Debug for Survivor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Survivor").field("name", &self.known.name).finish_non_exhaustive()
+        f.debug_struct("Survivor").field("name", &self.membership.name).finish_non_exhaustive()
     }
 }
 
@@ -113,11 +113,14 @@ impl Survivor {
         if !data_dir.join(LOG).is_dir() {
             return Err(no_node());
         }
-        let home = DataDir::open(data_dir)?;
-        let known = home.membership()?.ok_or_else(no_node)?;
-        let identity = Identity::load_or_create(&home.path("identity"), &mut rand::rng())?;
-        let media = media(&home, LOG, &home.key(DISK_KEY)?.ok_or_else(no_node)?)?;
+
+        let opened_dir = DataDir::open(data_dir)?;
+        let membership = opened_dir.membership()?.ok_or_else(no_node)?;
+        let identity = Identity::load_or_create(&opened_dir.path("identity"), &mut rand::rng())?;
+        let disk_key = opened_dir.key(DISK_KEY)?.ok_or_else(no_node)?;
+        let media = media(&opened_dir, LOG, &disk_key)?;
         let recorded = consensus::RecordedState::read(&media)?;
+
         let view = recorded.state.view();
         let incarnation = next_incarnation(member::cluster(&view).map_or(0, |cluster| cluster.incarnation));
         let recovery = from_survivor(&view, identity.id(), &recorded.voters, incarnation, request_id());
@@ -125,13 +128,13 @@ impl Survivor {
         removed_nodes::save_settings(&view, &mut recovery);
 
         // A key that was rotated while this node was down no longer decrypts the secrets.
-        let key = cluster_key::load(&home)?.filter(|key| Secrets::key_of(&view, key).is_some());
-        Ok(Self { data_dir: home, identity, known, media, recorded, recovery, key })
+        let key = cluster_key::load(&opened_dir)?.filter(|key| Secrets::key_of(&view, key).is_some());
+        Ok(Self { data_dir: opened_dir, identity, membership, media, recorded, recovery, key })
     }
 
     /// Returns the node's name.
     pub fn name(&self) -> &str {
-        &self.known.name
+        &self.membership.name
     }
 
     /// Returns the planned recovery.
@@ -180,16 +183,17 @@ impl Survivor {
             self.renew_secrets()?;
         }
 
-        let Self { data_dir, identity, mut known, media: old, recorded, recovery, .. } = self;
+        let Self { data_dir, identity, mut membership, media: old_media, recorded, recovery, .. } = self;
         let disk_key = data_dir.key(DISK_KEY)?.ok_or_else(|| RecoverError::NoNode(data_dir.path("")))?;
         let state = write(&data_dir, &disk_key, recorded, identity.id(), &recovery)?;
+
         let old_dir = data_dir.path(&format!("{OLD_LOG}-{}", recovery.cluster.incarnation));
         swap(&data_dir.path(NEW_LOG), &data_dir.path(LOG))?;
         audit::spool::append(&data_dir.path(""), action);
 
-        drop(old);
-        moved(&data_dir.path(NEW_LOG), std::fs::rename(data_dir.path(NEW_LOG), &old_dir))?;
-        save_membership(&data_dir, &mut known, &state, recovery.cluster.incarnation)?;
+        drop(old_media);
+        with_path(&data_dir.path(NEW_LOG), std::fs::rename(data_dir.path(NEW_LOG), &old_dir))?;
+        save_membership(&data_dir, &mut membership, &state, recovery.cluster.incarnation)?;
         Ok(Recovered { revision: state.revision().0, old: old_dir })
     }
 
@@ -197,9 +201,10 @@ impl Survivor {
     fn renew_secrets(&mut self) -> Result<(), RecoverError> {
         let secrets = Secrets::create(&self.recovery.cluster.id, clock::system())?;
         let key = SealKey::random(&mut rand::rng());
+
         self.recovery.command.ops.extend(replace_secrets_ops(&secrets, &key, &self.recorded.state.view()));
-        self.known.certificate = certificate(&secrets, &self.recovery, &self.identity)?;
-        self.known.authority = secrets.node.certificate().to_vec();
+        self.membership.certificate = certificate(&secrets, &self.recovery, &self.identity)?;
+        self.membership.authority = secrets.node.certificate().to_vec();
         cluster_key::save(&self.data_dir, &key)?;
         Ok(())
     }
@@ -219,8 +224,8 @@ pub(crate) fn audit_action(verb: &'static str, recovery: &Recovery, has_new_auth
 /// Returns the operations that replace the cluster's secrets. Members then get new certificates, ServiceAccount tokens
 /// are renewed, and join tokens are deleted because they pin the old CA.
 pub(crate) fn replace_secrets_ops(secrets: &Secrets, key: &SealKey, view: &View) -> Vec<Op> {
-    let now = Authorities { node: secrets.node.fingerprint(), since: unix_now() };
-    let mut ops = vec![Op::Delete(keys::ROTATION.into()), member::put(keys::AUTHORITIES.into(), &now)];
+    let authorities = Authorities { node: secrets.node.fingerprint(), since: unix_now() };
+    let mut ops = vec![Op::Delete(keys::ROTATION.into()), member::put(keys::AUTHORITIES.into(), &authorities)];
     ops.extend(secrets.seal(key).into_iter().map(|(name, sealed)| put_secret(name, sealed)));
     ops.extend(rotation::without_next());
     ops.extend(token::tokens(view).into_iter().map(|token| Op::Delete(keys::token(&token.id))));
@@ -230,26 +235,33 @@ pub(crate) fn replace_secrets_ops(secrets: &Secrets, key: &SealKey, view: &View)
 /// Issues the surviving voter's certificate.
 pub(crate) fn certificate(
     secrets: &Secrets,
-    to: &Recovery,
+    recovery: &Recovery,
     identity: &Identity,
 ) -> Result<Vec<u8>, net_cluster::ca::CaError> {
-    let profile = Profile::Node { cluster: to.cluster.id.clone(), id: identity.id(), name: to.voter.name.clone() };
+    let profile =
+        Profile::Node { cluster: recovery.cluster.id.clone(), id: identity.id(), name: recovery.voter.name.clone() };
     secrets.node.issue_for(&profile, identity.key(), clock::system(), net_cluster::ca::CA_VALIDITY)
 }
 
 /// Returns an incarnation that is higher than `old` and has random low bits, to distinguish it from other recoveries
 /// from the same state.
 pub(crate) fn next_incarnation(old: u64) -> u64 {
-    (old >> u32::BITS).saturating_add(1) << u32::BITS | u64::from(rand::random::<u32>())
+    let recoveries = (old >> u32::BITS).saturating_add(1);
+    (recoveries << u32::BITS) | u64::from(rand::random::<u32>())
 }
 
 /// Returns how far a new history advances the revision. It starts at the current time in microseconds, so that
 /// restoring the same backup twice never reuses a revision: no cluster makes a million changes a second. If the clock
 /// is evidently wrong, `random` is used instead, which makes an overlap unlikely.
 fn revision_jump(revision: u64, unix_micros: u64, random: u16) -> u64 {
-    let ahead = unix_micros.checked_sub(revision).filter(|ahead| *ahead > 1 && unix_micros >= EARLIEST_MICROS);
+    let ahead = unix_micros.saturating_sub(revision);
+    let is_clock_wrong = ahead <= 1 || unix_micros < EARLIEST_MICROS;
+    if is_clock_wrong {
+        return RECOVERY_JUMP * (1 + u64::from(random));
+    }
+
     // The recovery's own command takes one revision.
-    ahead.map_or(RECOVERY_JUMP * (1 + u64::from(random)), |ahead| ahead - 1)
+    ahead - 1
 }
 
 /// Writes the new log and snapshot to the staging directory.
@@ -262,32 +274,35 @@ pub(crate) fn write(
 ) -> Result<State, RecoverError> {
     let path = data_dir.path(NEW_LOG);
     match std::fs::remove_dir_all(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => moved(&path, Err(error))?,
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => with_path(&path, Err(error))?,
         _ => {}
     }
+
     let media = media(data_dir, NEW_LOG, disk_key)?;
     let incarnation = Incarnation(recovery.cluster.incarnation.into());
-    let now = u64::try_from(clock::unix_millis()).unwrap_or_default().saturating_mul(1000);
-    recorded.revision_jump = revision_jump(recorded.state.revision().0, now, rand::random());
+    let unix_micros = u64::try_from(clock::unix_millis()).unwrap_or_default().saturating_mul(1000);
+    recorded.revision_jump = revision_jump(recorded.state.revision().0, unix_micros, rand::random());
+
     Ok(consensus::start_new_history(&media, recorded, voter, &recovery.command, incarnation)?)
 }
 
 /// Updates the files that the node reads before it opens its log.
 pub(crate) fn save_membership(
     data_dir: &DataDir,
-    known: &mut Membership,
+    membership: &mut Membership,
     state: &State,
     incarnation: u64,
 ) -> Result<(), RecoverError> {
     let view = state.view();
-    known.incarnation = incarnation;
-    known.members = member::members(&view).iter().map(peer).collect();
-    known.removed = membership::removed(&view).into_iter().map(|(id, key)| Removed { id, key }).collect();
-    data_dir.save_membership(known)?;
+    membership.incarnation = incarnation;
+    membership.members = member::members(&view).iter().map(peer).collect();
+    membership.removed = membership::removed(&view).into_iter().map(|(id, key)| Removed { id, key }).collect();
+    data_dir.save_membership(membership)?;
+
     // The feed is rebuilt from the log.
     let feed = data_dir.path(FEED);
     match std::fs::remove_file(&feed) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => moved(&feed, Err(error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => with_path(&feed, Err(error)),
         _ => Ok(()),
     }
 }
@@ -300,12 +315,13 @@ fn media(data_dir: &DataDir, name: &str, disk_key: &[u8; 32]) -> Result<consensu
 /// Atomically exchanges two directories.
 fn swap(new: &Path, old: &Path) -> Result<(), RecoverError> {
     let swapped = renameat2(AT_FDCWD, new, AT_FDCWD, old, RenameFlags::RENAME_EXCHANGE);
-    moved(old, swapped.map_err(Into::into))?;
+    with_path(old, swapped.map_err(Into::into))?;
+
     let dir = old.parent().unwrap_or(old);
-    moved(dir, std::fs::File::open(dir).and_then(|dir| dir.sync_all()))
+    with_path(dir, std::fs::File::open(dir).and_then(|dir| dir.sync_all()))
 }
 
-fn moved(path: &Path, done: std::io::Result<()>) -> Result<(), RecoverError> {
+fn with_path(path: &Path, done: std::io::Result<()>) -> Result<(), RecoverError> {
     done.map_err(|source| RecoverError::Move { path: path.into(), source })
 }
 

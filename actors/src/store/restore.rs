@@ -19,8 +19,8 @@ use store::State;
 use crate::boot::empty_dir::first_entry;
 use crate::boot::{StartError, first_member, former_node, node_name};
 use crate::config::Config;
-use crate::context::request_id;
 use crate::data_dir::{CLUSTER_KEY, DISK_KEY, DataDir, LOG, MEMBERSHIP, MEMBERSHIP_VERSION, Membership, UNFINISHED};
+use crate::handles::request_id;
 use crate::pki::recovery_key;
 use crate::pki::secrets::{Secrets, SecretsError};
 use crate::store::backup::Header;
@@ -130,16 +130,19 @@ impl Restore {
         if !former_node::is_present(into) {
             check_empty(into)?;
         }
+
         let name = node_name(config)?;
         let (header, state) = load(path, progress)?;
         let view = state.view();
         let rejected = |source| RestoreError::Refused { path: path.into(), source };
         let cluster = member::cluster(&view).ok_or_else(|| rejected(RecoveryError::NoCluster))?;
-        io(into, former_node::archive(into))?;
+        with_path(into, former_node::archive(into))?;
+
         // The next steps may fail for lack of disk space. In that case, leave only the empty directory.
         let data_dir = DataDir::open(&into.join(UNFINISHED)).inspect_err(|_| discard(into))?;
         let identity = Identity::load_or_create(&data_dir.path("identity"), &mut rand::rng());
         let identity = identity.inspect_err(|_| discard(into))?;
+
         let voter = first_member(config, &identity, &cluster, &name);
         let recovery = restore(&view, voter, next_incarnation(cluster.incarnation), request_id()).map_err(rejected);
         let mut recovery = recovery.inspect_err(|_| discard(into))?;
@@ -187,25 +190,26 @@ impl Restore {
         if let Some(key) = recovery_key::open(&state.view(), &SealKey::from_bytes(header.cluster_key)) {
             data_dir.write(recovery_key::FILE, format!("{}\n", key.expose()).as_bytes())?;
         }
-        let (key, secrets) = match new_authorities {
-            true => {
-                let key = SealKey::random(&mut rand::rng());
-                let secrets = Secrets::create(&recovery.cluster.id, clock::system())?;
-                recovery.command.ops.extend(replace_secrets_ops(&secrets, &key, &state.view()));
-                (key, secrets)
-            }
-            false => {
-                let key = SealKey::from_bytes(header.cluster_key);
-                let secrets = Secrets::open(&state.view(), &key)?;
-                (key, secrets)
-            }
+
+        let (key, secrets) = if new_authorities {
+            let key = SealKey::random(&mut rand::rng());
+            let secrets = Secrets::create(&recovery.cluster.id, clock::system())?;
+            recovery.command.ops.extend(replace_secrets_ops(&secrets, &key, &state.view()));
+            (key, secrets)
+        } else {
+            let key = SealKey::from_bytes(header.cluster_key);
+            let secrets = Secrets::open(&state.view(), &key)?;
+            (key, secrets)
         };
+
         data_dir.save_key(CLUSTER_KEY, &key.to_bytes())?;
         let disk_key = SealKey::random(&mut rand::rng()).to_bytes();
         data_dir.save_key(DISK_KEY, &disk_key)?;
+
         let recorded = consensus::RecordedState::of(state);
         let state = recover::write(&data_dir, &disk_key, recorded, identity.id(), &recovery)?;
-        let mut known = Membership {
+
+        let mut membership = Membership {
             version: MEMBERSHIP_VERSION,
             cluster: recovery.cluster.id.clone(),
             incarnation: recovery.cluster.incarnation,
@@ -215,7 +219,7 @@ impl Restore {
             members: Vec::new(),
             removed: Vec::new(),
         };
-        save_membership(&data_dir, &mut known, &state, recovery.cluster.incarnation)?;
+        save_membership(&data_dir, &mut membership, &state, recovery.cluster.incarnation)?;
         Ok(state.revision().0)
     }
 }
@@ -243,13 +247,14 @@ pub fn verify(path: &Path, progress: impl FnMut(u64)) -> Result<Verified, Restor
         return Err(RestoreError::Refused { path: path.into(), source: RecoveryError::NoCluster });
     }
     Secrets::open(&view, &SealKey::from_bytes(header.cluster_key))?;
+
     let members = member::members(&view).into_iter().map(|member| member.name).collect();
     let internal = [
         membership::keys::ALL,
         apiserver::saved_nodes::PREFIX,
         crate::proxy::routes::CLAIMS,
         crate::images::records::PREFIX,
-        crate::context::local_volumes::RECORDS,
+        crate::handles::local_volumes::RECORDS,
     ];
     let objects = view.len() - internal.iter().map(|prefix| view.count(prefix, None)).sum::<usize>();
     Ok(Verified { header, objects, members })
@@ -268,17 +273,21 @@ fn move_into_place(data_dir: &DataDir, into: &Path) -> Result<(), RestoreError> 
         (recover::NEW_LOG, LOG),
         (MEMBERSHIP, MEMBERSHIP),
     ];
-    for (from, to) in moves.into_iter().filter(|(from, _)| *from != recovery_key::FILE || data_dir.path(from).exists())
-    {
-        io(into, std::fs::rename(data_dir.path(from), into.join(to)))?;
+    for (from, to) in moves {
+        // Not every backup has a recovery key.
+        if from == recovery_key::FILE && !data_dir.path(from).exists() {
+            continue;
+        }
+        with_path(into, std::fs::rename(data_dir.path(from), into.join(to)))?;
     }
-    io(into, std::fs::remove_dir(data_dir.path("")))?;
-    io(into, File::open(into).and_then(|dir| dir.sync_all()))
+
+    with_path(into, std::fs::remove_dir(data_dir.path("")))?;
+    with_path(into, File::open(into).and_then(|dir| dir.sync_all()))
 }
 
 /// Rejects a data directory that holds anything except what a former node's pods left, such as volumes.
 fn check_empty(path: &Path) -> Result<(), RestoreError> {
-    match io(path, first_entry(path, former_node::is_inherited))? {
+    match with_path(path, first_entry(path, former_node::is_inherited))? {
         Some(found) => Err(RestoreError::NotEmpty { path: path.into(), found }),
         None => Ok(()),
     }
@@ -292,16 +301,20 @@ fn discard(into: &Path) {
 /// Reads the file twice: first to verify its checksum and feature level, then to load its content.
 fn load(path: &Path, progress: impl FnMut(u64)) -> Result<(Header, State), RestoreError> {
     let failed = |source| RestoreError::Archive { path: path.into(), source };
-    let mut source = ProgressReader { from: io(path, File::open(path))?, progress };
+    let mut source = ProgressReader { from: with_path(path, File::open(path))?, progress };
     let header = archive::read(BufReader::with_capacity(READ_BYTES, &mut source), |_| Ok(())).map_err(failed)?;
-    let (level, ours) = (header.feature_level, membership::features::NEWEST);
+
+    let level = header.feature_level;
+    let ours = membership::features::NEWEST;
     if level > ours {
         return Err(RestoreError::Level { path: path.into(), level, ours, release: header.release });
     }
-    io(path, source.from.rewind())?;
+
+    with_path(path, source.from.rewind())?;
     let mut state = store::Restore::default();
     let take = |chunk: &[u8]| state.push(chunk).map_err(|error| error.to_string());
     archive::read(BufReader::with_capacity(READ_BYTES, source), take).map_err(failed)?;
+
     let state = state.finish();
     let state = state.map_err(|error| failed(ArchiveError::Damaged { at: 0, why: error.to_string() }))?;
     Ok((header, state))
@@ -321,6 +334,6 @@ impl<F: FnMut(u64)> Read for ProgressReader<F> {
     }
 }
 
-fn io<T>(path: &Path, done: io::Result<T>) -> Result<T, RestoreError> {
-    done.map_err(|source| RestoreError::Io { path: path.into(), source })
+fn with_path<T>(path: &Path, result: io::Result<T>) -> Result<T, RestoreError> {
+    result.map_err(|source| RestoreError::Io { path: path.into(), source })
 }

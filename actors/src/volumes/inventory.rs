@@ -7,14 +7,14 @@ use api::kinds::node::{BACKUP_TARGET, NODE};
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::{CLAIM_INDEX, POD, claim_name, is_terminal};
-use api::kinds::read::{items, text};
 use api::kinds::secret::SECRET;
 use api::kinds::storage_class::{
     LOCAL, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LIMITED, LOCAL_NODE, LOCAL_SOURCE, STORAGE_CLASS,
 };
 use api::meta;
 use api::quantity::Quantity;
-use api_json::Value;
+use api_json::{Map, Value};
+use api_views::{PersistentVolume, PersistentVolumeClaim, StorageClass, Typed};
 use apiserver::object;
 use auth::backup_hook;
 use net_cluster::NodeId;
@@ -27,7 +27,8 @@ use volume_plan::{Cluster, Keys, Node, Pod, Record, STATE, Volume};
 
 use super::records::{self, Departures, Writer};
 use super::recovery::STATE_REPOSITORY;
-use crate::context::{Context, unix_now};
+use super::snapshots::{self, Content};
+use crate::handles::{LocalNode, Members, PodPaths, Store, unix_now};
 use crate::pki::recovery_key;
 
 /// Seconds after its last request for which a member counts as leaving.
@@ -39,25 +40,39 @@ pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Maximum bytes of a claim's name within a repository's name, which must fit a file name.
 const CLAIM_BYTES_MAX: usize = 63;
 
+/// Reads the state of all volumes from a voter's store.
+#[derive(Clone, Debug)]
+pub struct InventoryReader {
+    pub(crate) node: LocalNode,
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) paths: PodPaths,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("node {0} is not a member")]
+pub(super) struct NotAMember(String);
+
 /// The volumes, their records and the members at one revision.
 pub(super) struct Inventory<'a> {
-    pub(super) context: &'a Context,
+    pub(super) reader: &'a InventoryReader,
     pub(super) view: View,
     /// The planner's input.
     pub(super) cluster: Cluster,
     /// The records as they are stored, which may lag behind those in `cluster`.
     pub(super) stored: BTreeMap<String, Record>,
     /// The local PersistentVolumes by name.
-    pub(super) volumes: BTreeMap<String, Value>,
+    pub(super) volumes: BTreeMap<String, PersistentVolume>,
     /// The VolumeSnapshotContents of local volumes.
-    pub(super) contents: Vec<Value>,
+    pub(super) contents: Vec<Content>,
 }
 
 impl<'a> Inventory<'a> {
-    pub(super) fn load(context: &'a Context, view: View) -> Result<Self, Error> {
-        let volumes: BTreeMap<String, Value> = list(&view, &object::prefix(&PERSISTENT_VOLUME, ""))
-            .filter(|volume| text(volume, "/spec/csi/driver") == LOCAL)
-            .map(|volume| (meta::name(&volume).to_owned(), volume))
+    pub(super) fn load(reader: &'a InventoryReader, view: View) -> Result<Self, Error> {
+        let volumes: BTreeMap<String, PersistentVolume> = list(&view, &object::prefix(&PERSISTENT_VOLUME, ""))
+            .map(PersistentVolume::from)
+            .filter(|volume| volume.spec().csi().driver() == LOCAL)
+            .map(|volume| (volume.metadata().name().to_owned(), volume))
             .collect();
 
         let stored = records::all(&view)?;
@@ -81,13 +96,13 @@ impl<'a> Inventory<'a> {
             ownership: records::read(&view, records::OWNERSHIP)?,
             keys: keys(&view),
             total_loss_at: records::read(&view, records::TOTAL_LOSS)?,
-            nodes: nodes(context, &view, now)?,
+            nodes: nodes(&reader.members, &view, now)?,
             records,
             ..Cluster::default()
         };
 
-        let contents = super::snapshots::contents(&view);
-        let mut inventory = Self { context, view, cluster, stored, volumes, contents };
+        let contents = snapshots::contents(&view);
+        let mut inventory = Self { reader, view, cluster, stored, volumes, contents };
         inventory.add_volumes();
         inventory.cluster.refresh();
         Ok(inventory)
@@ -95,128 +110,154 @@ impl<'a> Inventory<'a> {
 
     fn add_volumes(&mut self) {
         let volumes = self.volumes.iter().map(|(name, object)| (name.clone(), self.volume(name, object)));
-        let state = Volume { node: self.context.name.clone(), is_initialized: true, ..Volume::default() };
+        let state = Volume { node: self.reader.node.name.clone(), is_initialized: true, ..Volume::default() };
         self.cluster.volumes = volumes.chain([(STATE.to_owned(), state)]).collect();
 
         self.cluster.pins = self.cluster.records.keys().map(|name| (name.clone(), self.pins(name))).collect();
     }
 
     pub(super) fn writer(&self) -> Writer<'_> {
-        Writer { context: self.context, view: &self.view, term: None }
+        Writer { store: &self.reader.store, view: &self.view, term: None }
     }
 
-    pub(super) fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Value> {
-        self.view.get(&object::key(kind, namespace, name)).map(|record| object::decode(record))
+    pub(super) fn get<T>(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Typed<T>> {
+        self.view.get(&object::key(kind, namespace, name)).map(|record| object::decode(record).into())
     }
 
-    pub(super) fn class(&self, volume: &Value) -> Option<Value> {
-        self.get(&STORAGE_CLASS, "", text(volume, "/spec/storageClassName"))
+    pub(super) fn node(&self, name: &str) -> Option<api_views::Node> {
+        self.get(&NODE, "", name)
+    }
+
+    pub(super) fn class(&self, volume: &PersistentVolume) -> Option<StorageClass> {
+        self.get(&STORAGE_CLASS, "", volume.spec().storage_class_name())
     }
 
     /// Returns the claim that a volume is bound to.
-    pub(super) fn claim(&self, volume: &Value) -> Option<Value> {
-        let claim = self.get(
-            &PERSISTENT_VOLUME_CLAIM,
-            text(volume, "/spec/claimRef/namespace"),
-            text(volume, "/spec/claimRef/name"),
-        );
-        claim.filter(|claim| meta::uid(claim) == text(volume, "/spec/claimRef/uid"))
+    pub(super) fn claim(&self, volume: &PersistentVolume) -> Option<PersistentVolumeClaim> {
+        let reference = volume.spec().claim_ref();
+        let claim: PersistentVolumeClaim =
+            self.get(&PERSISTENT_VOLUME_CLAIM, reference.namespace(), reference.name())?;
+        (claim.metadata().uid() == reference.uid()).then_some(claim)
     }
 
     /// Returns the name of a claim's volume, if it is a local one and is bound to that claim.
     pub(super) fn volume_of(&self, namespace: &str, claim: &str) -> Option<&str> {
-        let claim = self.get(&PERSISTENT_VOLUME_CLAIM, namespace, claim)?;
-        let (name, volume) = self.volumes.get_key_value(text(&claim, "/spec/volumeName"))?;
-        (text(volume, "/spec/claimRef/uid") == meta::uid(&claim)).then_some(name)
+        let claim: PersistentVolumeClaim = self.get(&PERSISTENT_VOLUME_CLAIM, namespace, claim)?;
+        let (name, volume) = self.volumes.get_key_value(claim.spec().volume_name())?;
+        (volume.spec().claim_ref().uid() == claim.metadata().uid()).then_some(name)
     }
 
     /// Returns the pods that use a volume or are waiting to.
-    pub(super) fn pods(&self, name: &str) -> Vec<Value> {
+    pub(super) fn pods(&self, name: &str) -> Vec<api_views::Pod> {
         let Some(claim) = self.volumes.get(name).and_then(|volume| self.claim(volume)) else { return Vec::new() };
         let prefix = object::prefix(&POD, "");
-        let index = format!("{}/{}", meta::namespace(&claim), meta::name(&claim));
+        let index = format!("{}/{}", claim.metadata().namespace(), claim.metadata().name());
 
         let pods = self.view.by_index_under(CLAIM_INDEX, &index, &prefix, None).map(|record| object::decode(record));
-        pods.filter(|pod| !is_terminal(pod)).collect()
+        pods.filter(|pod| !is_terminal(pod)).map(api_views::Pod::from).collect()
     }
 
-    fn volume(&self, name: &str, object: &Value) -> Volume {
+    fn volume(&self, name: &str, object: &PersistentVolume) -> Volume {
         let node = node_of(object);
         let claim = self.claim(object);
-        let capacity = bytes(object.pointer("/spec/capacity/storage"));
-        let namespace = text(object, "/spec/claimRef/namespace");
-        let is_released = matches!(text(object, "/status/phase"), "Released" | "Failed");
+        let owner = claim.as_ref().and_then(|claim| controller_of(claim.metadata()));
+        let capacity = storage_bytes(object.spec().capacity());
+        let is_released = matches!(object.status().phase(), "Released" | "Failed");
+
+        let annotation = |key| meta::annotation(object.as_value(), key);
+        let namespace = object.spec().claim_ref().namespace();
+        let source = annotation(LOCAL_SOURCE).map(|snapshot| self.origin(namespace, snapshot, capacity));
 
         Volume {
             node: node.to_owned(),
             lost_for: self.lost_for(node),
             capacity,
-            is_limited: meta::annotation(object, LOCAL_LIMITED) == Some("true"),
-            is_initialized: meta::annotation(object, LOCAL_INITIALIZED).is_some(),
-            is_ephemeral: claim.as_ref().and_then(meta::controller_of).is_some_and(|owner| owner["kind"] == "Pod"),
-            is_discarded: is_released && text(object, "/spec/persistentVolumeReclaimPolicy") == "Delete",
+            is_limited: annotation(LOCAL_LIMITED) == Some("true"),
+            is_initialized: annotation(LOCAL_INITIALIZED).is_some(),
+            is_ephemeral: owner.is_some_and(|owner| owner.kind() == "Pod"),
+            is_discarded: is_released && object.spec().persistent_volume_reclaim_policy() == "Delete",
             is_measurement_due: false,
-            hold: meta::annotation(object, LOCAL_HOLD).map(str::to_owned),
-            source: meta::annotation(object, LOCAL_SOURCE).map(|snapshot| self.origin(namespace, snapshot, capacity)),
-            class: self.class(object).as_ref().map(parameters),
-            claim: claim.as_ref().map(parameters),
+            hold: annotation(LOCAL_HOLD).map(str::to_owned),
+            source: source.map(|origin| origin.map_err(|error| error.to_string())),
+            class: self.class(object).map(|class| parameters(class.as_value())),
+            claim: claim.as_ref().map(|claim| parameters(claim.as_value())),
             pods: self.pods(name).iter().map(|pod| self.pod(pod)).collect(),
         }
     }
 
-    fn pod(&self, pod: &Value) -> Pod {
-        let persistent = items(pod, "/spec/volumes").iter().filter(|volume| volume.get("ephemeral").is_none());
-        let volumes = persistent.filter_map(|volume| self.volume_of(meta::namespace(pod), &claim_name(pod, volume)?));
+    fn pod(&self, pod: &api_views::Pod) -> Pod {
+        let persistent = pod.spec().volumes().iter().filter(|volume| volume.ephemeral().is_null());
+        let claims = persistent.filter_map(|volume| claim_name(pod.as_value(), volume.as_value()));
+        let volumes = claims.filter_map(|claim| self.volume_of(pod.metadata().namespace(), &claim));
 
         Pod {
-            name: meta::name(pod).to_owned(),
-            node: Some(text(pod, "/spec/nodeName")).filter(|node| !node.is_empty()).map(str::to_owned),
+            name: pod.metadata().name().to_owned(),
+            node: pod.spec().node_name_opt().filter(|node| !node.is_empty()).map(str::to_owned),
             volumes: volumes.map(str::to_owned).collect(),
-            has_controller: meta::controller_of(pod).is_some(),
-            has_hook: backup_hook::text(pod, backup_hook::PRE).is_some(),
+            has_controller: controller_of(pod.metadata()).is_some(),
+            has_hook: backup_hook::text(pod.as_value(), backup_hook::PRE).is_some(),
         }
     }
 
     fn lost_for(&self, node: &str) -> Option<i64> {
-        // Former members may be about to rejoin a restored cluster, so their time counts from this node's start.
-        let Some(id) = member_id(self.context, node) else {
-            return Some(self.context.volumes.running_for().as_secs().cast_signed());
+        // Former members may be about to rejoin a restored cluster, so their time counts from this node's start. That
+        // is monotonic time, because a wrong clock must not trigger a restore.
+        let Ok(id) = member_id(&self.reader.members, node) else {
+            return Some(self.reader.node.started_at.elapsed().as_secs().cast_signed());
         };
 
         // If the data plane responds, only the control process is down, and the pods are still writing.
-        let has_pods = self.context.paths.borrow().as_ref().is_some_and(|paths| paths.get(&id) == Some(&true));
-        self.cluster.node(node)?.down_for.filter(|_| !has_pods)
+        if self.reader.paths.borrow().as_ref().is_some_and(|paths| paths.get(&id) == Some(&true)) {
+            return None;
+        }
+        self.cluster.node(node)?.down_for
     }
 }
 
-pub(super) fn member_id(context: &Context, name: &str) -> Option<NodeId> {
-    context.peers.load().iter().find(|peer| peer.name == name).map(|peer| peer.id)
+pub(super) fn member_id(members: &Members, name: &str) -> Result<NodeId, NotAMember> {
+    let id = members.peers.load().iter().find(|peer| peer.name == name).map(|peer| peer.id);
+    id.ok_or_else(|| NotAMember(name.to_owned()))
+}
+
+pub(super) fn controller_of(metadata: &api_views::ObjectMeta) -> Option<&api_views::OwnerReference> {
+    metadata.owner_references().iter().find(|owner| owner.controller())
 }
 
 pub(super) fn list<'a>(view: &'a View, prefix: &'a str) -> impl Iterator<Item = Value> + 'a {
     view.range(prefix, None).map(|record| object::decode(record))
 }
 
-pub(super) fn bytes(quantity: Option<&Value>) -> u64 {
-    quantity.and_then(|quantity| u64::try_from(Quantity::from_json(quantity).ok()?.value()).ok()).unwrap_or(0)
+/// Returns the `storage` of a capacity or a request, or zero if it has none.
+pub(super) fn storage_bytes(resources: &Map) -> u64 {
+    let quantity = resources.get("storage").and_then(|quantity| Quantity::from_json(quantity).ok());
+    quantity.and_then(|quantity| u64::try_from(quantity.value()).ok()).unwrap_or(0)
 }
 
 /// Returns the node that has a volume's current copy.
-pub(super) fn node_of(volume: &Value) -> &str {
-    let terms = items(volume, "/spec/nodeAffinity/required/nodeSelectorTerms").iter();
-    let mut names = terms.flat_map(|term| items(term, "/matchExpressions")).filter(|one| one["key"] == HOSTNAME);
-    meta::annotation(volume, LOCAL_NODE).or_else(|| names.next()?["values"][0].as_str()).unwrap_or_default()
+pub(super) fn node_of(volume: &PersistentVolume) -> &str {
+    if let Some(node) = meta::annotation(volume.as_value(), LOCAL_NODE) {
+        return node;
+    }
+
+    let terms = volume.spec().node_affinity().required().node_selector_terms();
+    let hostname =
+        terms.iter().flat_map(|term| term.match_expressions()).find(|expression| expression.key() == HOSTNAME);
+    hostname.and_then(|expression| expression.values().first()?.as_str()).unwrap_or_default()
 }
 
 /// Copies the names from a volume. The repository keeps its first name.
-fn identify(record: &mut Record, volume: &Value) {
-    record.handle = text(volume, "/spec/csi/volumeHandle").to_owned();
-    if !text(volume, "/spec/claimRef/uid").is_empty() {
-        record.namespace = text(volume, "/spec/claimRef/namespace").to_owned();
-        record.claim = text(volume, "/spec/claimRef/name").to_owned();
+fn identify(record: &mut Record, volume: &PersistentVolume) {
+    record.handle = volume.spec().csi().volume_handle().to_owned();
+
+    let claim = volume.spec().claim_ref();
+    if !claim.uid().is_empty() {
+        record.namespace = claim.namespace().to_owned();
+        record.claim = claim.name().to_owned();
     }
+
     if record.targets.is_empty() {
-        let stem = format!("volumes/{}_{:.CLAIM_BYTES_MAX$}_{}", record.namespace, record.claim, meta::uid(volume));
+        let stem =
+            format!("volumes/{}_{:.CLAIM_BYTES_MAX$}_{}", record.namespace, record.claim, volume.metadata().uid());
         record.repository = Series::of(&record.repository).path(&stem);
     }
 }
@@ -228,26 +269,28 @@ fn keys(view: &View) -> Keys {
     Keys { generation, is_redundant: recovery_key::survives_machine_loss(view), lost }
 }
 
-fn nodes(context: &Context, view: &View, now: i64) -> Result<Vec<Node>, Error> {
+fn nodes(members: &Members, view: &View, now: i64) -> Result<Vec<Node>, Error> {
     let departures: Departures = records::read(view, records::LEAVING)?;
-    let label = |name: &str| {
-        // Most clusters do not use the label, and a record lists its labels without being decoded.
-        let record = view.get(&object::key(&NODE, "", name))?;
-        record.labels.iter().find(|(key, _)| &**key == BACKUP_TARGET).map(|(_, value)| &**value == "true")
-    };
-    let members = context.members(view);
-    let is_exclusive = members.iter().any(|member| label(&member.name) == Some(true));
-    let node = |member: &std::sync::Arc<membership::Member>| Node {
-        name: member.name.clone(),
-        site: member.site().to_owned(),
-        down_for: context
-            .liveness
-            .unreachable_for(member.id)
-            .filter(|_| member.id != context.id())
-            .map(|time| time.as_secs() as i64),
-        stores_backups: !member.leaving && label(&member.name).unwrap_or(!is_exclusive),
-        is_leaving: departures.get(&member.id.0).is_some_and(|at| at.abs_diff(now) < LEAVING_TIMEOUT),
-    };
+    let current = members.in_view(view);
+    // Once any node opts in, the nodes without the label store no backups.
+    let is_exclusive = current.iter().any(|member| backup_target_label(view, &member.name) == Some(true));
 
-    Ok(members.iter().map(node).collect())
+    let mut nodes = Vec::new();
+    for member in current {
+        let down_for = if member.id == members.local_id { None } else { members.liveness.unreachable_for(member.id) };
+        nodes.push(Node {
+            name: member.name.clone(),
+            site: member.site().to_owned(),
+            down_for: down_for.map(|time| time.as_secs().cast_signed()),
+            stores_backups: !member.leaving && backup_target_label(view, &member.name).unwrap_or(!is_exclusive),
+            is_leaving: departures.get(&member.id.0).is_some_and(|at| at.abs_diff(now) < LEAVING_TIMEOUT),
+        });
+    }
+    Ok(nodes)
+}
+
+fn backup_target_label(view: &View, node: &str) -> Option<bool> {
+    // Most clusters do not use the label, and a record lists its labels without being decoded.
+    let record = view.get(&object::key(&NODE, "", node))?;
+    record.labels.iter().find(|(key, _)| &**key == BACKUP_TARGET).map(|(_, value)| &**value == "true")
 }

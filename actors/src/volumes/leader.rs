@@ -6,7 +6,6 @@ mod objects;
 mod tasks;
 mod term;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::secret::SECRET;
@@ -15,18 +14,20 @@ use apiserver::object;
 use auth::User;
 use futures::future::BoxFuture;
 use store::Scope;
-use supervisor::{Error, Next, Rules, Work};
-use tokio::sync::Mutex;
+use supervisor::{Error, Mailbox, Next, Rules, Work};
+use tokio::sync::{Mutex, watch};
 use tracing::debug;
 use volume_plan::{Cluster, Phase, settings};
 
+pub(crate) use self::dispatch::Dispatcher;
 use self::objects::Objects;
 use self::term::{Progress, Term};
-use super::inventory::Inventory;
+use super::inventory::{Inventory, InventoryReader};
 pub(crate) use super::snapshots::scope as snapshots_scope;
-use crate::context::events::LeaderSink;
-use crate::context::{Context, WriteRejected};
-use crate::pki::recovery_key;
+use super::survey::SurveyClient;
+use crate::handles::events::LeaderSink;
+use crate::handles::{LocalApi, WriteRejected};
+use crate::pki::recovery_key::{self, RecoveryKeys};
 
 const COMPONENT: &str = "local-volume-controller";
 
@@ -34,6 +35,9 @@ const COMPONENT: &str = "local-volume-controller";
 const STOPPING_PERIOD: Duration = Duration::from_millis(200);
 const ACTIVE_PERIOD: Duration = Duration::from_secs(5);
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
+
+/// The delay before checking again whether the leader's API server has started.
+const API_WAIT: Duration = Duration::from_secs(1);
 
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "local-volumes", deadline: Duration::from_secs(600), resync: None }
@@ -48,43 +52,65 @@ fn user() -> User {
     User::new("system:mesh:local-volumes", &["system:masters"])
 }
 
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) api: LocalApi,
+    pub(crate) inventory: InventoryReader,
+    pub(crate) surveys: SurveyClient,
+    pub(crate) dispatcher: Dispatcher,
+    pub(crate) recovery_keys: Mailbox<RecoveryKeys>,
+    /// Notified when a task or a survey has ended, which must wake this actor.
+    pub(crate) task_ended_sender: watch::Sender<()>,
+}
+
 /// The actor.
 pub(crate) struct Coordinator {
-    context: Arc<Context>,
-    leadership: Mutex<Option<(Term, Recorder)>>,
+    handles: Handles,
+    leadership: Mutex<Option<Leadership>>,
+}
+
+/// The state that exists only while this node is the leader.
+struct Leadership {
+    term: Term,
+    recorder: Recorder,
 }
 
 impl Coordinator {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        // This starts the timer.
-        context.volumes.running_for();
-        Self { context, leadership: Mutex::default() }
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, leadership: Mutex::default() }
+    }
+
+    fn begin_term(&self, number: u64) -> Leadership {
+        let Handles { api, inventory, surveys, dispatcher, task_ended_sender, .. } = self.handles.clone();
+        let sink = LeaderSink { store: inventory.store, api, user: user(), manager: COMPONENT };
+
+        Leadership {
+            term: Term::new(number, dispatcher, surveys, task_ended_sender),
+            recorder: Recorder::counted(sink, &inventory.node.name),
+        }
     }
 
     async fn sync(&self) -> Result<Next, Error> {
-        let context = &self.context;
+        let store = &self.handles.inventory.store;
         let mut leadership = self.leadership.lock().await;
-        leadership.take_if(|(term, _)| context.leading() != Some(term.number));
+        leadership.take_if(|leadership| store.leading() != Some(leadership.term.number));
 
         // Every voter keeps the key. If it is unusable, backups fail with the reason.
-        let serving = context.api.borrow().clone();
+        let serving = self.handles.api.get();
         if serving.is_some()
-            && recovery_key::exists(&context.view().await?)
-            && let Err(error) = recovery_key::load(context, false).await
+            && recovery_key::exists(&store.view().await?)
+            && let Err(error) = recovery_key::load(&self.handles.recovery_keys, false).await
         {
             debug!(%error, "failed to load the recovery key");
         }
 
-        let Some(number) = context.leading() else { return Ok(Next::Done) };
-        let Some(serving) = serving else { return Ok(Next::After(Duration::from_secs(1))) };
-        let (term, recorder) = leadership.get_or_insert_with(|| {
-            let sink = LeaderSink { context: context.clone(), user: user(), manager: COMPONENT };
-            (Term::new(context.clone(), number), Recorder::counted(sink, &context.name))
-        });
+        let Some(number) = store.leading() else { return Ok(Next::Done) };
+        let Some(serving) = serving else { return Ok(Next::After(API_WAIT)) };
+        let Leadership { term, recorder } = leadership.get_or_insert_with(|| self.begin_term(number));
 
         let client = serving.server.client().as_user(user(), COMPONENT).fenced(number).without_replies();
         let objects = Objects { client, recorder: recorder.clone() };
-        let mut inventory = Inventory::load(context, context.view().await?)?;
+        let mut inventory = Inventory::load(&self.handles.inventory, store.view().await?)?;
         if let Err(error) = super::snapshots::sync(&inventory, &serving.server, &objects.client).await {
             debug!(%error, "failed to update a VolumeSnapshot");
         }
@@ -109,9 +135,12 @@ fn period(cluster: &Cluster) -> Duration {
         })
     });
 
+    // The cluster's state always has a record.
+    let has_volumes = cluster.records.len() > 1;
+
     if waits_for_pods {
         STOPPING_PERIOD
-    } else if cluster.records.len() > 1 {
+    } else if has_volumes {
         ACTIVE_PERIOD
     } else {
         IDLE_PERIOD

@@ -3,6 +3,7 @@
 mod freeze;
 mod hooks;
 mod host;
+mod kubelet_handles;
 pub(super) mod peer_store;
 mod pods;
 pub(super) mod transfer;
@@ -11,13 +12,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use kubelet::context::KubeletContext;
-use net_cluster::Channel;
+use net_cluster::{Channel, Endpoint};
 use supervisor::Error;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::{Instrument, Span};
 use volume_data::job::{self, Job};
 use volume_plan::deletion::Order;
 use volume_plan::survey::Survey;
@@ -25,76 +26,103 @@ use volume_plan::{Report, Task, VolumeRef};
 use volume_tasks::Request;
 use volume_tasks::disk::Disk;
 
+pub(crate) use self::freeze::thaw_leftovers;
+pub(crate) use self::kubelet_handles::KubeletHandles;
 use super::s3::Bridge;
+use super::span;
 use super::wire::{self, Grant, PartRef, TaskRequest};
-use crate::context::Context;
-
-/// Makes the kubelet available to tasks, and thaws any pods that a crash left frozen.
-pub(crate) fn start(context: &Context, kubelet: &Arc<KubeletContext>) {
-    // This is called only once.
-    let _ = context.volumes.kubelet.set(Arc::downgrade(kubelet));
-    freeze::thaw_leftovers(context);
-}
+use crate::handles::local_volumes::LocalVolumes;
+use crate::handles::{ClusterKey, LocalNode, Members, Store};
 
 /// Returns this node's data directory.
-pub(super) fn disk(context: &Context) -> Disk {
-    Disk(context.config.data_dir.clone())
+pub(super) fn disk(node: &LocalNode) -> Disk {
+    Disk(node.config.data_dir.clone())
 }
 
 /// Lists the volume data and the repositories on this node.
-pub(super) async fn survey(context: &Context) -> Result<Survey, Error> {
-    let disk = disk(context);
-    Ok(spawn_blocking(move || disk.survey()).await??)
+pub(super) async fn survey(node: &LocalNode) -> Result<Survey, Error> {
+    let disk = disk(node);
+    let span = Span::current();
+    Ok(spawn_blocking(move || span.in_scope(|| disk.survey())).await??)
 }
 
-/// Handles a voter's task.
-pub(super) async fn serve_task(context: Arc<Context>, mut channel: Channel) -> Result<(), Error> {
-    let request = wire::receive(&mut channel).await?;
-    let report = tokio::select! {
-        report = run(context, request) => report,
-        _ = channel.receive() => return Ok(()),
-    };
-    wire::send(&mut channel, &report).await?;
-    Ok(channel.finish().await?)
+/// Runs tasks on this node's disk.
+#[derive(Clone)]
+pub(crate) struct TaskRunner {
+    pub(crate) node: LocalNode,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) volumes: Arc<LocalVolumes>,
+    /// `None` if this node runs no pods.
+    pub(crate) kubelet: Option<KubeletHandles>,
+
+    // These are only for backups of the cluster's state.
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) cluster_key: ClusterKey,
 }
 
-/// Handles a voter's grant.
-pub(super) async fn serve_grant(context: &Context, mut channel: Channel) -> Result<(), Error> {
-    let Grant { member, access } = wire::receive(&mut channel).await?;
-    peer_store::prepare(context, &access).await?;
-    let _granted = context.volumes.grant(member, access);
-    wire::send(&mut channel, &()).await?;
-    channel.receive().await?;
-    Ok(())
-}
+impl TaskRunner {
+    /// Handles a voter's task.
+    pub(super) async fn serve_task(&self, mut channel: Channel) -> Result<(), Error> {
+        let request = wire::receive(&mut channel).await?;
+        let report = tokio::select! {
+            report = self.run(request) => report,
+            // The voter sends nothing more, so it has closed the stream.
+            _ = channel.receive() => return Ok(()),
+        };
 
-/// Runs a task. Dropping the future stops it.
-pub(super) async fn run(context: Arc<Context>, request: TaskRequest) -> Report {
-    let TaskRequest { task, first, others, permit, bytes_per_second } = request;
-
-    // A survey is about no volume, so it must not take over any.
-    if task == Task::Survey {
-        return survey(&context)
-            .await
-            .map_or_else(Report::failed, |survey| Report { survey: Some(survey), ..Report::default() });
+        wire::send(&mut channel, &report).await?;
+        Ok(channel.finish().await?)
     }
 
-    // The only deletion that a leader of release 0.2.0 sends to other nodes is the cleanup after a move.
-    let is_old_cleanup = first.subject.volume.name.is_empty() && matches!(task, Task::Clean(..));
-    let permit = permit.or_else(|| is_old_cleanup.then(|| Order::MoveInPreviousRelease.into()));
+    /// Handles a voter's grant.
+    pub(super) async fn serve_grant(&self, mut channel: Channel) -> Result<(), Error> {
+        let grant = wire::receive(&mut channel).await?;
+        let _granted = self.grant(grant).await?;
+        wire::send(&mut channel, &()).await?;
 
-    let parts: Vec<PartRef> = std::iter::once(first).chain(others).collect();
-    let request = Request { task, subjects: parts.iter().map(|part| part.subject.clone()).collect(), permit };
-    let work = move |worker: &Worker| Ok(volume_tasks::run(worker, &request));
+        // The grant lasts until the voter closes the stream.
+        channel.receive().await?;
+        Ok(())
+    }
 
-    Worker::spawn(context, parts, Job::new(bytes_per_second), CancellationToken::new(), work)
-        .await
-        .unwrap_or_else(Report::failed)
+    /// Gives a member access to this node's disk until the guard is dropped.
+    pub(super) async fn grant(&self, grant: Grant) -> Result<DropGuard, Error> {
+        peer_store::prepare(&self.node, &grant.access).await?;
+        Ok(self.volumes.grant(grant.member, grant.access))
+    }
+
+    /// Runs a task. Dropping the future stops it.
+    pub(super) async fn run(&self, request: TaskRequest) -> Report {
+        let span = span::of_task(&request.task, &request.first.subject.volume);
+        self.try_run(request).instrument(span).await.unwrap_or_else(Report::failed)
+    }
+
+    async fn try_run(&self, request: TaskRequest) -> Result<Report, Error> {
+        let TaskRequest { task, first, others, mut permit, bytes_per_second } = request;
+
+        // A survey is about no volume, so it must not take over any.
+        if task == Task::Survey {
+            return Ok(Report { survey: Some(survey(&self.node).await?), ..Report::default() });
+        }
+
+        // The only deletion that a leader of release 0.2.0 sends to other nodes is the cleanup after a move.
+        let is_old_cleanup = first.subject.volume.name.is_empty() && matches!(task, Task::Clean(..));
+        if is_old_cleanup && permit.is_none() {
+            permit = Some(Order::MoveInPreviousRelease.into());
+        }
+
+        let parts: Vec<PartRef> = std::iter::once(first).chain(others).collect();
+        let request = Request { task, subjects: parts.iter().map(|part| part.subject.clone()).collect(), permit };
+        let work = move |worker: &Worker| Ok(volume_tasks::run(worker, &request));
+
+        Ok(Worker::spawn(self.clone(), parts, Job::new(bytes_per_second), CancellationToken::new(), work).await?)
+    }
 }
 
 /// The blocking side of a task. It has its volumes to itself.
 struct Worker {
-    context: Arc<Context>,
+    runner: TaskRunner,
     /// There is at least one, and all claims are in one namespace.
     parts: Vec<PartRef>,
     job: Job,
@@ -113,7 +141,7 @@ impl Drop for CancelOnDrop {
 impl Worker {
     /// Runs `work` on its own thread, so that a slow disk delays neither the runtime nor a shutdown.
     async fn spawn<T: Send + 'static>(
-        context: Arc<Context>,
+        runner: TaskRunner,
         parts: Vec<PartRef>,
         job: Job,
         stop: CancellationToken,
@@ -123,17 +151,20 @@ impl Worker {
         let _cancel_on_drop = CancelOnDrop(job.clone());
 
         let running = async {
+            // Sorted, so that all tasks take their locks in the same order.
             let handles: BTreeSet<&String> = parts.iter().map(|part| &part.subject.volume.handle).collect();
             let mut locks = Vec::new();
             for handle in handles {
-                locks.push(context.volumes.take_over(handle, stop.clone()).await);
+                locks.push(runner.volumes.take_over(handle, stop.clone()).await);
             }
 
             let bridge = Bridge { runtime: Handle::current(), stop: stop.clone() };
-            let worker = Self { context, parts, job, bridge };
+            let worker = Self { runner, parts, job, bridge };
+            let span = Span::current();
             let (done, result) = oneshot::channel();
             std::thread::Builder::new().name("volume-task".into()).spawn(move || {
-                let result = job::run(|| work(&worker));
+                // The job has a thread of its own, so the span must be entered inside it.
+                let result = job::run(|| span.in_scope(|| work(&worker)));
                 drop(locks);
                 // The receiver is gone if the task was stopped.
                 let _ = done.send(result);

@@ -1,105 +1,171 @@
 //! Chooses the node that a volume moves to or is restored on.
 
 use api::kinds::job::JOB;
-use api::kinds::node::NODE;
-use api::kinds::read::{is_true, items, text};
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::stateful_set::STATEFUL_SET;
 use api::{condition, meta};
-use api_json::Value;
+use api_views::{Job, Node, Pod, ReplicaSet, StatefulSet, StorageClass, TopologySelectorLabelRequirement};
+use supervisor::Error;
 use volume_plan::Placement;
 
-use super::inventory::{Inventory, node_of};
+use super::inventory::{Inventory, controller_of, node_of};
+
+/// Why a volume cannot go to another node.
+#[derive(Debug, thiserror::Error)]
+enum PlacementError {
+    #[error("the template of pod {0} sets nodeName, so the pod cannot follow")]
+    Pinned(String),
+    #[error("node {node} {reason}")]
+    RequestedNode { node: String, reason: Unfit },
+    #[error("no other node can run its pods; for example, node {node} {reason}")]
+    AllNodes { node: String, reason: Unfit },
+    #[error("there is no other node")]
+    NoOtherNode,
+}
+
+/// Why a node cannot run a volume's pods. The message follows the node's name.
+#[derive(Debug, thiserror::Error)]
+enum Unfit {
+    #[error("is not a member")]
+    NotAMember,
+    #[error("runs no pods")]
+    RunsNoPods,
+    #[error("is not ready")]
+    NotReady,
+    #[error("is leaving")]
+    Leaving,
+    #[error("is cordoned")]
+    Cordoned,
+    #[error("is outside the allowedTopologies of the StorageClass")]
+    OutsideTopologies,
+    #[error("is invalid: {0}")]
+    Invalid(Error),
+    #[error("does not match the node selector, affinity or tolerations of pod {0}")]
+    RejectedByPod(String),
+}
+
+/// Orders the candidates for a volume. The least is the best, and earlier fields count more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank<'a> {
+    /// Whether the node has none of the other volumes of the volume's pods.
+    is_apart_from_group: bool,
+    is_at_other_site: bool,
+    volumes: usize,
+    node: &'a str,
+}
 
 impl Placement for Inventory<'_> {
-    /// Returns `requested` if the volume's pods can run there, and otherwise the reason. Without a request, prefers the
-    /// node of the pods' other volumes, then the same site, then the node with the fewest volumes.
     fn choose_node(&self, name: &str, requested: Option<&str>) -> Result<String, String> {
-        let group = self.cluster.group(name);
-        let current = self.volumes.get(name).map_or("", node_of);
-        let pods: Vec<Value> = group.iter().flat_map(|name| self.pods(name)).collect();
-        if let Some(pod) = pods.iter().find(|pod| self.is_pinned(pod)) {
-            return Err(format!("the template of pod {} sets nodeName, so the pod cannot follow", meta::name(pod)));
-        }
-
-        let check = |node: &str| self.check_node(node, name, &pods).map_err(|why| format!("node {node} {why}"));
-        if let Some(node) = requested {
-            return check(node).map(|()| node.to_owned());
-        }
-
-        let site = self.cluster.nodes.iter().find(|node| node.name == current).map(|node| &node.site);
-        let mut candidates: Vec<_> = self.cluster.nodes.iter().filter(|node| node.name != current).collect();
-        candidates.sort_by_cached_key(|node| {
-            let count = self.volumes.keys().filter(|name| self.destination(name) == node.name).count();
-            (
-                !group.iter().any(|name| self.destination(name) == node.name),
-                Some(&node.site) != site,
-                count,
-                node.name.clone(),
-            )
-        });
-        let mut first_reason = None;
-        for node in candidates {
-            match check(&node.name) {
-                Ok(()) => return Ok(node.name.clone()),
-                Err(why) => first_reason = first_reason.or(Some(why)),
-            }
-        }
-        Err(first_reason.map_or("there is no other node".into(), |why| {
-            format!("no other node can run its pods; for example, {why}")
-        }))
+        self.place(name, requested).map_err(|error| error.to_string())
     }
 }
 
 impl Inventory<'_> {
-    /// Returns where a volume will be once its operation is over.
-    fn destination(&self, name: &str) -> &str {
-        self.cluster.records[name]
-            .operation
-            .as_ref()
-            .map_or_else(|| self.volumes.get(name).map_or("", node_of), |operation| &operation.to)
+    /// Returns `requested`, or else the best other node, if the volume's pods can run there.
+    fn place(&self, name: &str, requested: Option<&str>) -> Result<String, PlacementError> {
+        let pods: Vec<Pod> = self.cluster.group(name).iter().flat_map(|name| self.pods(name)).collect();
+        if let Some(pod) = pods.iter().find(|pod| self.is_pinned(pod)) {
+            return Err(PlacementError::Pinned(pod.metadata().name().to_owned()));
+        }
+
+        if let Some(node) = requested {
+            return match self.check_node(node, name, &pods) {
+                Ok(()) => Ok(node.to_owned()),
+                Err(reason) => Err(PlacementError::RequestedNode { node: node.to_owned(), reason }),
+            };
+        }
+
+        let mut first_error = None;
+        for Rank { node, .. } in self.candidates(name) {
+            let Err(reason) = self.check_node(node, name, &pods) else { return Ok(node.to_owned()) };
+            first_error.get_or_insert_with(|| PlacementError::AllNodes { node: node.to_owned(), reason });
+        }
+        Err(first_error.unwrap_or(PlacementError::NoOtherNode))
     }
 
-    fn is_pinned(&self, pod: &Value) -> bool {
-        let Some(owner) = meta::controller_of(pod) else { return false };
-        let kind = [&REPLICA_SET, &STATEFUL_SET, &JOB].into_iter().find(|kind| owner["kind"] == kind.kind);
-        let owner = kind.and_then(|kind| self.get(kind, meta::namespace(pod), text(owner, "/name")));
-        owner.is_some_and(|owner| !text(&owner, "/spec/template/spec/nodeName").is_empty())
+    /// Returns the nodes other than the volume's, best first.
+    fn candidates(&self, name: &str) -> Vec<Rank<'_>> {
+        let group = self.cluster.group(name);
+        let current = self.volumes.get(name).map_or("", node_of);
+        let site = self.cluster.node(current).map(|node| &node.site);
+
+        let mut candidates = Vec::new();
+        for node in self.cluster.nodes.iter().filter(|node| node.name != current) {
+            candidates.push(Rank {
+                is_apart_from_group: !group.iter().any(|volume| self.destination(volume) == node.name),
+                is_at_other_site: Some(&node.site) != site,
+                volumes: self.volumes.keys().filter(|volume| self.destination(volume) == node.name).count(),
+                node: &node.name,
+            });
+        }
+
+        candidates.sort();
+        candidates
+    }
+
+    /// Returns where a volume will be once its operation is over.
+    fn destination(&self, name: &str) -> &str {
+        match &self.cluster.records[name].operation {
+            Some(operation) => &operation.to,
+            None => self.volumes.get(name).map_or("", node_of),
+        }
+    }
+
+    fn is_pinned(&self, pod: &Pod) -> bool {
+        let Some(owner) = controller_of(pod.metadata()) else { return false };
+        let namespace = pod.metadata().namespace();
+        let name = owner.name();
+
+        let template = match owner.kind() {
+            "ReplicaSet" => {
+                self.get(&REPLICA_SET, namespace, name).map(|set: ReplicaSet| set.spec().template().clone())
+            }
+            "StatefulSet" => {
+                self.get(&STATEFUL_SET, namespace, name).map(|set: StatefulSet| set.spec().template().clone())
+            }
+            "Job" => self.get(&JOB, namespace, name).map(|job: Job| job.spec().template().clone()),
+            _ => None,
+        };
+        template.is_some_and(|template| !template.spec().node_name().is_empty())
     }
 
     /// Checks the constraints that do not depend on other pods. Free CPU and memory are left to the scheduler.
-    fn check_node(&self, name: &str, volume: &str, pods: &[Value]) -> Result<(), String> {
-        let member = self.cluster.nodes.iter().find(|node| node.name == name).ok_or("is not a member")?;
-        let object = self.get(&NODE, "", name).ok_or("runs no pods")?;
-        if member.down_for.is_some() || !condition::holds(&object, "Ready") {
-            return Err("is not ready".into());
+    fn check_node(&self, name: &str, volume: &str, pods: &[Pod]) -> Result<(), Unfit> {
+        let member = self.cluster.node(name).ok_or(Unfit::NotAMember)?;
+        let node = self.node(name).ok_or(Unfit::RunsNoPods)?;
+        if member.down_for.is_some() || !condition::holds(node.as_value(), "Ready") {
+            return Err(Unfit::NotReady);
         }
         if member.is_leaving {
-            return Err("is leaving".into());
+            return Err(Unfit::Leaving);
         }
-        if is_true(&object, "/spec/unschedulable") {
-            return Err("is cordoned".into());
-        }
-
-        let class = self.volumes.get(volume).and_then(|volume| self.class(volume)).unwrap_or_default();
-        let has = |one: &Value| {
-            meta::label(&object, text(one, "/key"))
-                .is_some_and(|label| items(one, "/values").iter().any(|value| value == label))
-        };
-        let topologies = items(&class, "/allowedTopologies");
-        if !topologies.is_empty()
-            && !topologies.iter().any(|topology| items(topology, "/matchLabelExpressions").iter().all(has))
-        {
-            return Err("is outside the allowedTopologies of the StorageClass".into());
+        if node.spec().unschedulable() {
+            return Err(Unfit::Cordoned);
         }
 
-        let node = scheduler::Node::read(&object).map_err(|error| format!("is invalid: {error}"))?;
-        let fits = |pod: &Value| {
-            scheduler::Pod::read(pod).is_ok_and(|pod| pod.matches_node(&node) && pod.untolerated_taint(&node).is_none())
-        };
-        let unfit = pods.iter().find(|pod| !fits(pod));
-        unfit.map_or(Ok(()), |pod| {
-            Err(format!("does not match the node selector, affinity or tolerations of pod {}", meta::name(pod)))
-        })
+        let class = self.volumes.get(volume).and_then(|volume| self.class(volume));
+        if class.is_some_and(|class| !is_in_allowed_topologies(&node, &class)) {
+            return Err(Unfit::OutsideTopologies);
+        }
+
+        let node = scheduler::Node::read(node.as_value()).map_err(|error| Unfit::Invalid(error.into()))?;
+        for pod in pods {
+            let fits = scheduler::Pod::read(pod.as_value())
+                .is_ok_and(|pod| pod.matches_node(&node) && pod.untolerated_taint(&node).is_none());
+            if !fits {
+                return Err(Unfit::RejectedByPod(pod.metadata().name().to_owned()));
+            }
+        }
+        Ok(())
     }
+}
+
+fn is_in_allowed_topologies(node: &Node, class: &StorageClass) -> bool {
+    let is_met = |requirement: &TopologySelectorLabelRequirement| {
+        let label = meta::label(node.as_value(), requirement.key());
+        label.is_some_and(|label| requirement.values().iter().any(|value| value == label))
+    };
+
+    let topologies = class.allowed_topologies();
+    topologies.is_empty() || topologies.iter().any(|topology| topology.match_label_expressions().iter().all(is_met))
 }

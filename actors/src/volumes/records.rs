@@ -9,8 +9,8 @@ use store::{Guard, Key, Op, Scope, View};
 use supervisor::Error;
 use volume_plan::{Record, STATE, StoredRecord};
 
-use crate::context::Context;
-use crate::context::local_volumes::RECORDS;
+use crate::handles::Store;
+use crate::handles::local_volumes::RECORDS;
 
 /// The time at which the cluster was restored after losing all its machines.
 pub(super) const TOTAL_LOSS: &str = ".total-loss";
@@ -58,7 +58,7 @@ pub(super) fn put(name: &str, value: &impl Serialize) -> Op {
 
 /// Writes on the condition that what it replaces has not changed since `view`.
 pub(super) struct Writer<'a> {
-    pub(super) context: &'a Context,
+    pub(super) store: &'a Store,
     pub(super) view: &'a View,
     /// The leader's term, which must not be over either.
     pub(super) term: Option<u64>,
@@ -89,6 +89,6 @@ impl Writer<'_> {
             None => Guard::Absent(key),
         };
         let guards = names.into_iter().map(key).map(unchanged).chain(self.term.map(Guard::Term)).collect();
-        self.context.write(guards, ops).await
+        self.store.write(guards, ops).await
     }
 }

@@ -38,8 +38,14 @@ pub enum Source<'a> {
 /// A repository of the state that has backups.
 struct History {
     name: String,
-    /// The repository and its backups, oldest first. It is an error if it has another key.
-    content: io::Result<(Repository, Vec<Backup>)>,
+    /// An error if the repository has another key.
+    content: io::Result<Content>,
+}
+
+struct Content {
+    repository: Repository,
+    /// Oldest first.
+    backups: Vec<Backup>,
 }
 
 /// Writes the archive of a backup to `into`. `id` is the start of its ID, or empty for the newest. Blocks, so `runtime`
@@ -89,9 +95,8 @@ fn stores(
         }
         Source::S3(settings) => {
             let mut stores = Vec::new();
-            for path in
-                s3::repositories(settings, &format!("{}/{STATE_REPOSITORY}", key.cluster()), bridge.clone(), job)?
-            {
+            let prefix = format!("{}/{STATE_REPOSITORY}", key.cluster());
+            for path in s3::repositories(settings, &prefix, bridge.clone(), job)? {
                 if let Some(name) = name_of(Path::new(&path)) {
                     stores.push((name, s3::open(settings, &path, Outage::Long, bridge.clone(), job)?));
                 }
@@ -101,44 +106,53 @@ fn stores(
     }
 }
 
-fn open(store: Arc<dyn Store>, key: &RecoveryKey, name: &str, job: &Job) -> io::Result<(Repository, Vec<Backup>)> {
+fn open(store: Arc<dyn Store>, key: &RecoveryKey, name: &str, job: &Job) -> io::Result<Content> {
     let repository = Repository::open(store, &key.for_repository(name)?, job)?;
     let backups = volume_tasks::tags::decode(&repository.snapshots()?);
-    Ok((repository, backups))
+    Ok(Content { repository, backups })
 }
 
 fn select<'a>(histories: &'a [History], id: &str) -> io::Result<(&'a Repository, &'a Backup)> {
-    // Within one incarnation, the repository of a later key continues that of an earlier one.
-    let is_continued = |history: &History| {
-        let series = Series::of(&history.name);
-        histories
-            .iter()
-            .map(|other| Series::of(&other.name))
-            .any(|other| other.incarnation == series.incarnation && other.key > series.key)
-    };
-    let candidates: Vec<&History> =
-        histories.iter().filter(|history| !id.is_empty() || !is_continued(history)).collect();
+    let mut candidates: Vec<&History> = histories.iter().collect();
+    if id.is_empty() {
+        candidates.retain(|history| !is_continued(history, histories));
+    }
 
     let mut readable = candidates.iter().filter_map(|history| history.content.as_ref().ok());
-    let found = readable.find_map(|(repository, backups)| {
+    let newest_match = readable.find_map(|Content { repository, backups }| {
         Some((repository, backups.iter().rfind(|backup| backup.id.starts_with(id))?))
     });
+    let is_ambiguous = id.is_empty() && candidates.len() > 1;
+    if !is_ambiguous && let Some(selected) = newest_match {
+        return Ok(selected);
+    }
 
-    let problem = match (found, histories) {
-        (Some(found), _) if !id.is_empty() || candidates.len() == 1 => return Ok(found),
-        (_, [History { content: Err(error), .. }]) => return Err(io::Error::other(error.to_string())),
-        (Some(_), _) => "the cluster has been restored before, and each copy has its own backups".to_owned(),
-        (None, _) if id.is_empty() => "the newest backups cannot be read, and may need a later recovery key".to_owned(),
-        (None, _) => format!("there is no backup {id}"),
+    if let [History { content: Err(error), .. }] = histories {
+        return Err(io::Error::other(error.to_string()));
+    }
+
+    let problem = if newest_match.is_some() {
+        "the cluster has been restored before, and each copy has its own backups".to_owned()
+    } else if id.is_empty() {
+        "the newest backups cannot be read, and may need a later recovery key".to_owned()
+    } else {
+        format!("there is no backup {id}")
     };
 
     let choices: Vec<String> = histories.iter().map(describe).collect();
     Err(io::Error::other(format!("{problem}; choose a backup with --backup ID:\n{}", choices.join("\n"))))
 }
 
+/// Within one incarnation, the repository of a later key continues that of an earlier one.
+fn is_continued(history: &History, histories: &[History]) -> bool {
+    let series = Series::of(&history.name);
+    let mut others = histories.iter().map(|other| Series::of(&other.name));
+    others.any(|other| other.incarnation == series.incarnation && other.key > series.key)
+}
+
 fn describe(history: &History) -> String {
     let owner = if Series::of(&history.name).incarnation == 0 { "the original" } else { "a restored copy" };
-    let state = match history.content.as_ref().map(|(_, backups)| backups.last()) {
+    let state = match history.content.as_ref().map(|content| content.backups.last()) {
         Ok(Some(newest)) => {
             let time = jiff::Timestamp::from_second(newest.time).unwrap_or_default();
             format!("the newest backup is {:.8}, of {time}", newest.id)
@@ -153,7 +167,7 @@ fn describe(history: &History) -> String {
 /// Returns the write that makes a restored cluster restore every volume whose data is gone from S3.
 #[must_use]
 pub fn restore_volumes() -> Op {
-    records::put(records::TOTAL_LOSS, &crate::context::unix_now())
+    records::put(records::TOTAL_LOSS, &crate::handles::unix_now())
 }
 
 /// Returns the write that gives a new incarnation its own repositories, and makes all existing ones read-only to it.

@@ -6,7 +6,7 @@ mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use membership::{Role, member};
+use membership::{NodeId, Role, member};
 use serde::{Deserialize, Serialize};
 use store::{Freshness, Storage, View};
 use supervisor::Error;
@@ -14,11 +14,26 @@ use volume_plan::{Action, Changes, STATE};
 
 pub(crate) use self::status::problems_by_volume;
 pub use self::status::{Listing, Summary, VolumeStatus, list, summary};
-use super::inventory::{Inventory, node_of};
-use crate::context::{Context, WriteRejected};
+use super::inventory::{Inventory, InventoryReader, node_of};
+use crate::handles::WriteRejected;
 
 /// How often a request is tried if the leader changes a record at the same time.
 const ATTEMPTS: usize = 10;
+
+/// Why an operator's request cannot be served.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("node {node} is not a voter: run this on {}", voters.join(" or "))]
+    NotAVoter { node: String, voters: Vec<String> },
+    #[error("there are no local volumes on node {0:?}")]
+    NoVolumes(String),
+    #[error("namespace {namespace:?} has no claim {name:?} with a local volume; see `mesh volume list`")]
+    NoClaim { namespace: String, name: String },
+    #[error("node {node} has no unclaimed data at {path:?}; see `mesh volume list`")]
+    NoUnclaimedData { node: String, path: String },
+    #[error("the volume was deleted")]
+    Deleted,
+}
 
 /// Selects volumes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,8 +55,12 @@ pub enum Selector {
 ///
 /// # Errors
 /// Fails if this node is not a voter or the selector matches nothing. A rejection for one volume is in its status.
-pub async fn handle(context: &Context, selector: &Selector, action: &Action) -> Result<Vec<VolumeStatus>, Error> {
-    let inventory = load(context).await?;
+pub async fn handle(
+    reader: &InventoryReader,
+    selector: &Selector,
+    action: &Action,
+) -> Result<Vec<VolumeStatus>, Error> {
+    let inventory = load(reader).await?;
     let mut names = select(&inventory, selector)?;
     if matches!(action, Action::List) {
         return Ok(status::of_all(&inventory, &names));
@@ -54,7 +73,7 @@ pub async fn handle(context: &Context, selector: &Selector, action: &Action) -> 
             continue;
         }
 
-        match change(context, &|inventory| plan(inventory, name, action)).await {
+        match change(reader, &|inventory| plan(inventory, name, action)).await {
             Ok(changes) => affected.extend(involved(name, &changes)),
             Err(error) => drop(rejections.insert(name.clone(), error.to_string())),
         }
@@ -64,7 +83,7 @@ pub async fn handle(context: &Context, selector: &Selector, action: &Action) -> 
     affected.retain(|name| !names.contains(name));
     names.extend(affected);
 
-    let mut statuses = status::of_all(&load(context).await?, &names);
+    let mut statuses = status::of_all(&load(reader).await?, &names);
     for status in &mut statuses {
         status.rejection = rejections.remove(&status.name);
     }
@@ -78,7 +97,7 @@ fn involved(name: &str, changes: &Changes) -> Vec<String> {
 }
 
 fn plan(inventory: &Inventory<'_>, name: &str, action: &Action) -> Result<Changes, Error> {
-    let record = inventory.cluster.records.get(name).ok_or("the volume was deleted")?;
+    let record = inventory.cluster.records.get(name).ok_or(RequestError::Deleted)?;
 
     let mut action = action.clone();
     if let Action::Restore(options) = &mut action
@@ -93,10 +112,10 @@ fn plan(inventory: &Inventory<'_>, name: &str, action: &Action) -> Result<Change
 type Planner<'a> = dyn Fn(&Inventory<'_>) -> Result<Changes, Error> + Sync + 'a;
 
 /// Plans a change and stores it. Plans it again if a record has changed in between.
-async fn change(context: &Context, plan: &Planner<'_>) -> Result<Changes, Error> {
+async fn change(reader: &InventoryReader, plan: &Planner<'_>) -> Result<Changes, Error> {
     let mut attempt = 1;
     loop {
-        let inventory = load(context).await?;
+        let inventory = load(reader).await?;
         let changes = plan(&inventory)?;
 
         match inventory.writer().save(&changes.records).await {
@@ -106,20 +125,20 @@ async fn change(context: &Context, plan: &Planner<'_>) -> Result<Changes, Error>
     }
 }
 
-fn is_voter(context: &Context, view: &View) -> bool {
-    member::member(view, context.id()).is_some_and(|member| member.role == Role::Voter)
+fn is_voter(view: &View, id: NodeId) -> bool {
+    member::member(view, id).is_some_and(|member| member.role == Role::Voter)
 }
 
-async fn load(context: &Context) -> Result<Inventory<'_>, Error> {
-    if !is_voter(context, &context.view().await?) {
-        let voters: Vec<String> = context.peers.load().voters().map(|peer| peer.name.clone()).collect();
-        return Err(format!("node {} is not a voter: run this on {}", context.name, voters.join(" or ")).into());
+async fn load(reader: &InventoryReader) -> Result<Inventory<'_>, Error> {
+    if !is_voter(&reader.store.view().await?, reader.node.id()) {
+        let voters = reader.members.peers.load().voters().map(|peer| peer.name.clone()).collect();
+        return Err(RequestError::NotAVoter { node: reader.node.name.clone(), voters }.into());
     }
 
-    Inventory::load(context, context.raft.read(Freshness::Linearizable).await?)
+    Inventory::load(reader, reader.store.raft.read(Freshness::Linearizable).await?)
 }
 
-fn select(inventory: &Inventory<'_>, selector: &Selector) -> Result<Vec<String>, Error> {
+fn select(inventory: &Inventory<'_>, selector: &Selector) -> Result<Vec<String>, RequestError> {
     match selector {
         Selector::All => Ok(inventory.cluster.records.keys().filter(|name| *name != STATE).cloned().collect()),
         Selector::Cluster => Ok(vec![STATE.to_owned()]),
@@ -129,14 +148,14 @@ fn select(inventory: &Inventory<'_>, selector: &Selector) -> Result<Vec<String>,
             let on_node = inventory.volumes.iter().filter(|(_, volume)| node_of(volume) == node);
             let names: Vec<String> = on_node.map(|(name, _)| name.clone()).collect();
             if names.is_empty() {
-                return Err(format!("there are no local volumes on node {node:?}").into());
+                return Err(RequestError::NoVolumes(node.clone()));
             }
             Ok(names)
         }
     }
 }
 
-fn find(inventory: &Inventory<'_>, namespace: &str, name: &str) -> Result<String, Error> {
+fn find(inventory: &Inventory<'_>, namespace: &str, name: &str) -> Result<String, RequestError> {
     if let Some(volume) = inventory.volume_of(namespace, name) {
         return Ok(volume.to_owned());
     }
@@ -144,5 +163,5 @@ fn find(inventory: &Inventory<'_>, namespace: &str, name: &str) -> Result<String
         return Ok(name.to_owned());
     }
 
-    Err(format!("namespace {namespace:?} has no claim {name:?} with a local volume; see `mesh volume list`").into())
+    Err(RequestError::NoClaim { namespace: namespace.to_owned(), name: name.to_owned() })
 }

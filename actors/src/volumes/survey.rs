@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use net_cluster::calls::VOLUME_TASK;
-use net_cluster::{Dial, Protocol};
+use net_cluster::{Dial, Endpoint, NodeId, Protocol};
 use supervisor::Error;
 use tokio::time::timeout;
 use volume_plan::survey::Survey;
@@ -14,7 +14,7 @@ use volume_plan::{Report, Task};
 use super::inventory::member_id;
 use super::node;
 use super::wire::{self, PartRef, TaskRequest};
-use crate::context::Context;
+use crate::handles::{LocalNode, Members};
 
 /// A survey only lists a few directories, and `mesh volume list` waits for it.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,21 +25,32 @@ const CONCURRENCY: usize = 64;
 /// The result of a survey for each node's name.
 pub(super) type Surveys = BTreeMap<String, Result<Survey, Error>>;
 
-pub(super) async fn of_nodes(context: &Context, names: Vec<String>) -> Surveys {
-    let calls = stream::iter(names).map(|name| async move {
-        let survey = of_node(context, &name).await;
-        (name, survey)
-    });
-
-    calls.buffer_unordered(CONCURRENCY).collect().await
+/// Surveys the disk of any member, including this node's.
+#[derive(Clone, Debug)]
+pub struct SurveyClient {
+    pub(crate) node: LocalNode,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
 }
 
-pub(super) async fn of_node(context: &Context, name: &str) -> Result<Survey, Error> {
-    let id = member_id(context, name).ok_or_else(|| format!("node {name} is not a member"))?;
+impl SurveyClient {
+    pub(super) async fn of_nodes(&self, names: Vec<String>) -> Surveys {
+        let calls = stream::iter(names).map(|name| async move {
+            let survey = self.of_node(&name).await;
+            (name, survey)
+        });
 
-    let calling = async {
-        if id == context.id() {
-            return node::survey(context).await;
+        calls.buffer_unordered(CONCURRENCY).collect().await
+    }
+
+    pub(super) async fn of_node(&self, name: &str) -> Result<Survey, Error> {
+        let id = member_id(&self.members, name)?;
+        timeout(TIMEOUT, self.call(id)).await.map_err(|_| format!("node {name} did not respond"))?
+    }
+
+    async fn call(&self, id: NodeId) -> Result<Survey, Error> {
+        if id == self.node.id() {
+            return node::survey(&self.node).await;
         }
 
         let request = TaskRequest {
@@ -49,12 +60,10 @@ pub(super) async fn of_node(context: &Context, name: &str) -> Result<Survey, Err
             permit: None,
             bytes_per_second: 0,
         };
-        let mut channel = context.endpoint.open(id, Protocol::Rpc, VOLUME_TASK).await?;
+        let mut channel = self.endpoint.open(id, Protocol::Rpc, VOLUME_TASK).await?;
         wire::send(&mut channel, &request).await?;
 
         let report: Report = wire::receive(&mut channel).await?;
         report.survey.ok_or_else(|| report.error.unwrap_or_default().into())
-    };
-
-    timeout(TIMEOUT, calling).await.map_err(|_| format!("node {name} did not respond"))?
+    }
 }

@@ -9,7 +9,7 @@ use volume_plan::deletion::Permit;
 use volume_plan::settings::S3;
 use volume_plan::{Subject, Task};
 
-use crate::context::local_volumes::Access;
+use crate::handles::local_volumes::Access;
 
 /// Maximum size of a message, in bytes. The largest is a survey, which fits 200,000 backups.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
@@ -59,9 +59,8 @@ pub(super) async fn send(channel: &mut Channel, message: &impl Serialize) -> Res
 
 pub(super) async fn receive<T: DeserializeOwned>(channel: &mut Channel) -> Result<T, Error> {
     let frame = channel.receive_within(MESSAGE_BYTES_MAX).await?;
-    Ok(serde_json::from_slice(
-        &frame.ok_or("the node closed the connection; it may have restarted, or run an older release")?,
-    )?)
+    let frame = frame.ok_or("the node closed the connection; it may have restarted, or run an older release")?;
+    Ok(serde_json::from_slice(&frame)?)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) mod actor_tree;
 mod addresses;
 pub(crate) mod api_probe;
 mod audit;
@@ -186,6 +187,8 @@ pub(crate) enum Request {
     ProbePaths,
     /// Returns the cluster's problems.
     Problems,
+    /// Returns the actors of both processes.
+    Actors,
     /// Transfers Raft leadership.
     MoveLeader {
         /// The new leader's name or ID. Defaults to the most up-to-date voter.

@@ -83,6 +83,9 @@ pub(crate) enum Command {
         /// Wait up to this many seconds for the node to become ready (60 if no value is given). Exits with 1 on timeout
         #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "60")]
         wait: Option<u64>,
+        /// Show this node's actors instead, with their queue lengths and restarts
+        #[arg(long, conflicts_with = "wait")]
+        actors: bool,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -185,6 +188,9 @@ pub(crate) enum Command {
         /// Set when the control process starts and supervises the data plane
         #[arg(long, hide = true)]
         by_node: bool,
+        /// File through which tests inject faults. For test nodes only
+        #[arg(long, env = "MESH_CHAOS_HOOKS", value_name = "FILE", hide = true)]
+        chaos_hooks: Option<PathBuf>,
         /// Exit successfully. A running data plane uses this to test whether this binary can take the API socket back
         /// from it
         #[arg(long, hide = true)]

@@ -1,5 +1,6 @@
 //! The commands, one per module.
 
+mod actor_tree;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod chaos;
@@ -51,7 +52,8 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         }
         Command::Token(token) => cli_runtime()?.block_on(token::run(token)),
         Command::PodRange(command) => cli_runtime()?.block_on(pod_range::run(command)),
-        Command::Status { wait, client_args } => cli_runtime()?.block_on(status::run(wait, &client_args)),
+        Command::Status { actors: true, client_args, .. } => cli_runtime()?.block_on(actor_tree::run(&client_args)),
+        Command::Status { wait, client_args, .. } => cli_runtime()?.block_on(status::run(wait, &client_args)),
         Command::Kubeconfig { server, holder, client_args } => {
             cli_runtime()?.block_on(kubeconfig::run(server, holder, &client_args))
         }
@@ -71,8 +73,8 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Chaos(chaos) => cli_runtime()?.block_on(chaos::run(chaos)),
         Command::Down { output, here } => cli_runtime()?.block_on(down::run(output, here)),
         Command::Dataplane { takes_api: true, .. } => Ok(()),
-        Command::Dataplane { here, by_node, packets, legacy_packets, .. } => {
-            dataplane::run(here, by_node, dataplane::OverlayMode::choose(packets, legacy_packets)?)
+        Command::Dataplane { here, by_node, chaos_hooks, packets, legacy_packets, .. } => {
+            dataplane::run(here, by_node, chaos_hooks, dataplane::OverlayMode::choose(packets, legacy_packets)?)
         }
         Command::Remove { node, force, client_args } => cli_runtime()?.block_on(remove::run(node, force, &client_args)),
         Command::Recover { yes_lose_data, client_args } => recover::run(yes_lose_data, &client_args),

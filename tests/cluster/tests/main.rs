@@ -63,6 +63,7 @@ mod services;
 mod sets;
 mod storage;
 mod storage_drivers;
+mod supervision;
 mod throwaway;
 mod trust;
 mod tutorial;

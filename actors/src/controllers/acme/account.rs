@@ -3,6 +3,7 @@
 use api::kinds::secret::{SECRET, decoded};
 use api::meta;
 use api_json::json;
+use api_views::Secret;
 use apiserver::{Client, object};
 use http_client::{Route, Trust};
 use ingress_routes::acme::DIRECTORY;
@@ -21,36 +22,46 @@ pub(crate) const ACCOUNT: &str = "mesh-acme-account";
 pub(super) async fn load_or_register(client: &Client, view: &View, settings: &Settings) -> Result<Account, IssueError> {
     let trust = Trust::system_and(settings.authority.as_bytes());
     let trust = trust.map_err(|error| IssueError::new(format!("ca.crt: {error}")))?;
-    let http_client = || Box::new(AcmeHttpClient(http_client::Client::new(trust, Route::EnvironmentWithAllProxy)));
-
-    let secret = view.get(&object::key(&SECRET, NAMESPACE, ACCOUNT)).map(|record| object::decode(record));
-    let of_this = secret.as_ref().filter(|one| meta::annotation(one, DIRECTORY) == Some(&settings.directory));
-    let stored = of_this.and_then(|secret| serde_json::from_slice(&decoded(secret, "account")?).ok());
-    let named = |error| {
+    let transport = AcmeHttpClient(http_client::Client::new(trust, Route::EnvironmentWithAllProxy));
+    let builder = Account::builder_with_http(Box::new(transport));
+    let with_directory = |error| {
         let error = from_acme_error(&error);
         IssueError { message: format!("{}: {error}", settings.directory), ..error }
     };
-    if let Some(stored) = stored {
-        return Account::builder_with_http(http_client()).from_credentials(stored).await.map_err(named);
+
+    let secret = view.get(&object::key(&SECRET, NAMESPACE, ACCOUNT)).map(|record| Secret::from(object::decode(record)));
+    if let Some(credentials) = secret.as_ref().and_then(|secret| stored_credentials(secret, &settings.directory)) {
+        return builder.from_credentials(credentials).await.map_err(with_directory);
     }
+
     let mail = format!("mailto:{}", settings.email);
     let contact = if settings.email.is_empty() { Vec::new() } else { vec![mail.as_str()] };
-    let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-    let made = Account::builder_with_http(http_client()).create(&new, settings.directory.clone(), None).await;
-    let (account, credentials): (Account, AccountCredentials) = made.map_err(named)?;
+    let request = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
+    let (account, credentials) =
+        builder.create(&request, settings.directory.clone(), None).await.map_err(with_directory)?;
+
     let credentials = serde_json::to_string(&credentials).map_err(|error| IssueError::new(error.to_string()))?;
     let data = json!({ "account": credentials, "thumbprint": account.key_thumbprint() });
     let written = match secret {
         Some(mut secret) => {
-            secret["metadata"]["annotations"][DIRECTORY] = settings.directory.as_str().into();
-            secret["stringData"] = data;
-            client.update(&SECRET, "", &secret).await
+            secret.metadata_mut().as_value_mut()["annotations"][DIRECTORY] = settings.directory.as_str().into();
+            secret.set_string_data(data);
+            client.update(&SECRET, "", secret.as_value()).await
         }
         None => {
             let metadata = json!({ "name": ACCOUNT, "annotations": { DIRECTORY: settings.directory } });
             client.create(&SECRET, NAMESPACE, &json!({ "metadata": metadata, "stringData": data })).await
         }
     };
+
     written.map_err(|error| IssueError::new(format!("failed to write Secret {NAMESPACE}/{ACCOUNT}: {error}")))?;
     Ok(account)
+}
+
+/// Returns the credentials in the account's Secret, unless they belong to another CA.
+fn stored_credentials(secret: &Secret, directory: &str) -> Option<AccountCredentials> {
+    if meta::annotation(secret.as_value(), DIRECTORY) != Some(directory) {
+        return None;
+    }
+    serde_json::from_slice(&decoded(secret.as_value(), "account")?).ok()
 }

@@ -40,38 +40,42 @@ pub(super) struct IssuedCertificate {
 pub(super) async fn order(account: &Account, hosts: &BTreeSet<String>) -> Result<IssuedCertificate, IssueError> {
     let hosts: Vec<Identifier> = hosts.iter().cloned().map(Identifier::Dns).collect();
     let mut order = account.new_order(&NewOrder::new(&hosts)).await.map_err(|error| from_acme_error(&error))?;
+
     match complete(&mut order).await {
         Ok(issued) => Ok(issued),
         // A busy or unreachable CA gets no further requests.
         Err(error @ Error::Other(_)) => Err(from_acme_error(&error)),
         // The order only reports that it failed. The reason is in the per-host authorizations.
-        Err(error) => Err(first_challenge_error(&mut order)
-            .await
-            .map_or_else(|| from_acme_error(&error), |why| from_problem(&why))),
+        Err(error) => match first_challenge_error(&mut order).await {
+            Some(problem) => Err(from_problem(&problem)),
+            None => Err(from_acme_error(&error)),
+        },
     }
 }
 
 async fn complete(order: &mut Order) -> Result<IssuedCertificate, Error> {
-    let mut hosts = order.authorizations();
-    while let Some(host) = hosts.next().await {
-        let mut host = host?;
-        if host.status == AuthorizationStatus::Pending {
-            let mut challenge = host.challenge(ChallengeType::Http01).ok_or(Error::Unsupported("HTTP-01"))?;
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        let mut authorization = authorization?;
+        if authorization.status == AuthorizationStatus::Pending {
+            let mut challenge = authorization.challenge(ChallengeType::Http01).ok_or(Error::Unsupported("HTTP-01"))?;
             challenge.set_ready().await?;
         }
     }
+
     if order.poll_ready(&POLL_POLICY).await? != OrderStatus::Ready {
         return Err(Error::Str("the CA rejected the order"));
     }
+
     let key = order.finalize().await?;
     Ok(IssuedCertificate { certificate: order.poll_certificate(&POLL_POLICY).await?, key })
 }
 
 /// Returns the first challenge error among the order's authorizations.
 async fn first_challenge_error(order: &mut Order) -> Option<Problem> {
-    let mut hosts = order.authorizations();
-    while let Some(Ok(mut host)) = hosts.next().await {
-        let state = host.refresh().await.ok()?;
+    let mut authorizations = order.authorizations();
+    while let Some(Ok(mut authorization)) = authorizations.next().await {
+        let state = authorization.refresh().await.ok()?;
         if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone()) {
             return Some(problem);
         }
@@ -121,7 +125,7 @@ fn from_problem(problem: &Problem) -> IssueError {
 
     let mut details = vec![problem.detail.as_deref().unwrap_or("the CA rejected the request")];
     details.extend(problem.subproblems.iter().filter_map(|subproblem| subproblem.detail.as_deref()));
-    let remedy = REMEDIES.iter().find(|(known, _)| *known == kind).map(|(_, remedy)| format!(": {remedy}"));
+    let remedy = REMEDIES.iter().find(|(name, _)| *name == kind).map(|(_, remedy)| format!(": {remedy}"));
     let message = format!("{} ({kind}){}", details.join("; "), remedy.unwrap_or_default());
 
     let failure = match kind {

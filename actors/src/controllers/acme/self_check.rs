@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::condition;
 use api::kinds::node::NODE;
-use api::kinds::read::{items, text};
+use api_views::Node;
 use apiserver::object;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -40,42 +40,46 @@ pub(super) async fn wait_for_nodes(
     thumbprint: &str,
 ) -> Result<(), IssueError> {
     let host = request.hosts.first().map(String::as_str).unwrap_or_default();
-    let nodes = nodes(view, excluded).into_iter().map(|ip| SocketAddr::new(ip, HTTP));
+    let nodes = ready_node_addresses(view, excluded).into_iter().map(|ip| SocketAddr::new(ip, HTTP));
     let until = Instant::now() + PROPAGATION_TIMEOUT;
+
     let results = join_all(nodes.map(|node| serves_challenge(node, host, thumbprint, until))).await;
-    match results.contains(&true) {
-        true => Ok(()),
-        false => Err(IssueError {
-            message: format!(
-                "no node serves the ACME challenge on port {HTTP}: another process or a Service of type \
-                 LoadBalancer uses that port"
-            ),
-            failure: Failure::Unreachable,
-            retry_after: None,
-        }),
+    if results.contains(&true) {
+        return Ok(());
     }
+
+    let message = format!(
+        "no node serves the ACME challenge on port {HTTP}: another process or a Service of type LoadBalancer uses \
+         that port"
+    );
+    Err(IssueError { message, failure: Failure::Unreachable, retry_after: None })
 }
 
-fn nodes(view: &View, excluded: &OrdSet<String>) -> Vec<IpAddr> {
-    let prefix = object::prefix(&NODE, "");
-    let nodes = view.range(&prefix, None).map(|record| object::decode(record));
-    let ready = nodes.filter(|node| condition::holds(node, "Ready") && !excluded.contains(api::meta::name(node)));
-    let own = ready.flat_map(|node| {
-        let all = items(&node, "/status/addresses").iter().filter(|one| text(one, "/type") == "InternalIP");
-        all.filter_map(|one| text(one, "/address").parse().ok()).collect::<Vec<_>>()
-    });
-    own.collect()
+fn ready_node_addresses(view: &View, excluded: &OrdSet<String>) -> Vec<IpAddr> {
+    let mut addresses = Vec::new();
+    for record in view.range(&object::prefix(&NODE, ""), None) {
+        let node = Node::from(object::decode(record));
+        if !condition::holds(node.as_value(), "Ready") || excluded.contains(node.metadata().name()) {
+            continue;
+        }
+
+        let internal = node.status().addresses().iter().filter(|entry| entry.type_() == "InternalIP");
+        addresses.extend(internal.filter_map(|entry| entry.address().parse::<IpAddr>().ok()));
+    }
+    addresses
 }
 
 async fn serves_challenge(node: SocketAddr, host: &str, thumbprint: &str, until: Instant) -> bool {
     let token = format!("{:032x}", rand::random::<u128>());
-    let expect = format!("{token}.{thumbprint}");
+    let expected = format!("{token}.{thumbprint}");
+
     loop {
         if let Ok(Some(response)) = timeout(PROBE_TIMEOUT, fetch_challenge(node, host, &token)).await
-            && response == expect.as_bytes()
+            && response == expected.as_bytes()
         {
             return true;
         }
+
         if Instant::now() >= until {
             return false;
         }

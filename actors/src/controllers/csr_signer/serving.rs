@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use api::kinds::certificate_signing_request::Request;
 use ipnet::IpNet;
-use membership::{VoterPreference, member};
+use membership::{Member, VoterPreference, member};
 use store::View;
 
 /// The names of one member. Clients may reach the API server by any of them.
@@ -15,46 +15,73 @@ struct Names {
     is_worker: bool,
 }
 
-/// Checks the request of the user `requester`. The error is the message of the request's condition `Failed`.
-pub(super) fn check(view: &View, requester: &str, request: &Request) -> Result<(), String> {
-    let members = member::members(view).into_iter().map(|member| Names {
-        addresses: member
-            .addresses
-            .iter()
-            .chain(&member.api_addresses)
-            .chain(&member.reachability.public)
-            .map(|one| one.ip().to_canonical())
-            .collect(),
-        is_worker: member.voter == VoterPreference::Barred,
-        name: member.name,
-    });
-    let service_ranges = member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
-    check_names(&members.collect::<Vec<_>>(), &service_ranges, requester, request)
+impl From<Member> for Names {
+    fn from(member: Member) -> Self {
+        let addresses = member.addresses.iter().chain(&member.api_addresses).chain(&member.reachability.public);
+        Self {
+            addresses: addresses.map(|address| address.ip().to_canonical()).collect(),
+            is_worker: member.voter == VoterPreference::Barred,
+            name: member.name,
+        }
+    }
 }
 
-fn check_names(members: &[Names], service_ranges: &[IpNet], requester: &str, request: &Request) -> Result<(), String> {
-    let find = |user: &str| members.iter().find(|member| user.strip_prefix("system:node:") == Some(&member.name));
-    let subject = find(&request.name);
-    if let Some(worker) = subject.into_iter().chain(find(requester)).find(|member| member.is_worker) {
-        return Err(format!("node {} is a worker, and its certificate could pass for the API server's", worker.name));
+/// Why a certificate could pass for the API server's. It is the message of the request's condition `Failed`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Impersonation {
+    #[error("node {0} is a worker, and its certificate could pass for the API server's")]
+    Worker(String),
+    #[error("subjectAltName {0} is reserved for the API server")]
+    ReservedName(String),
+}
+
+/// Checks the request of the user `requester`.
+pub(super) fn check(view: &View, requester: &str, request: &Request) -> Result<(), Impersonation> {
+    let members: Vec<Names> = member::members(view).into_iter().map(Names::from).collect();
+    let service_ranges = member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
+    check_names(&members, &service_ranges, requester, request)
+}
+
+fn check_names(
+    members: &[Names],
+    service_ranges: &[IpNet],
+    requester: &str,
+    request: &Request,
+) -> Result<(), Impersonation> {
+    let member_of = |user: &str| members.iter().find(|member| user.strip_prefix("system:node:") == Some(&member.name));
+    let subject = member_of(&request.name);
+    if let Some(worker) = subject.into_iter().chain(member_of(requester)).find(|member| member.is_worker) {
+        return Err(Impersonation::Worker(worker.name.clone()));
     }
-    let hosts = request.hosts.iter().map(|host| host.trim_end_matches('.').to_ascii_lowercase());
-    let hosts = hosts.filter(|host| subject.is_none_or(|own| own.name != *host)).filter(|host| {
-        let first = host.split('.').next().unwrap_or_default();
-        first.contains('*')
-            || ["kubernetes", "localhost"].contains(&first)
-            || members.iter().any(|member| member.name == *host)
-    });
-    let addresses = super::addresses(request).map(|address| address.to_canonical());
-    let addresses = addresses.filter(|ip| subject.is_none_or(|own| !own.addresses.contains(ip))).filter(|ip| {
-        ip.is_loopback()
-            || service_ranges.iter().any(|range| range.contains(ip))
-            || members.iter().any(|member| member.addresses.contains(ip))
-    });
-    match hosts.chain(addresses.map(|ip| ip.to_string())).next() {
-        Some(name) => Err(format!("subjectAltName {name} is reserved for the API server")),
-        None => Ok(()),
+
+    for host in &request.hosts {
+        let host = host.trim_end_matches('.').to_ascii_lowercase();
+        let names_subject = subject.is_some_and(|subject| subject.name == host);
+        if !names_subject && is_reserved_host(members, &host) {
+            return Err(Impersonation::ReservedName(host));
+        }
     }
+
+    for ip in super::addresses(request).map(|address| address.to_canonical()) {
+        let names_subject = subject.is_some_and(|subject| subject.addresses.contains(&ip));
+        if !names_subject && is_reserved_address(members, service_ranges, ip) {
+            return Err(Impersonation::ReservedName(ip.to_string()));
+        }
+    }
+    Ok(())
+}
+
+fn is_reserved_host(members: &[Names], host: &str) -> bool {
+    let first_label = host.split('.').next().unwrap_or_default();
+    first_label.contains('*')
+        || matches!(first_label, "kubernetes" | "localhost")
+        || members.iter().any(|member| member.name == host)
+}
+
+fn is_reserved_address(members: &[Names], service_ranges: &[IpNet], ip: IpAddr) -> bool {
+    ip.is_loopback()
+        || service_ranges.iter().any(|range| range.contains(&ip))
+        || members.iter().any(|member| member.addresses.contains(&ip))
 }
 
 #[cfg(test)]

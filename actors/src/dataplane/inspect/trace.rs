@@ -29,7 +29,7 @@ pub(super) struct TraceInputs {
     pub(super) listeners: BTreeMap<ObjectKey, Pod>,
     pub(super) members: Vec<Arc<Member>>,
     /// The node that runs the trace. `paths` says which peers it reaches.
-    pub(super) own: NodeId,
+    pub(super) local_node: NodeId,
     pub(super) paths: BTreeMap<NodeId, bool>,
 }
 
@@ -79,27 +79,69 @@ impl Step {
     }
 }
 
-/// Traces a connection. The error says which object or port does not exist.
-pub(super) fn trace(inputs: &TraceInputs, from: &str, to: &str, protocol: &str) -> Result<ConnectionTrace, String> {
-    let from = named(from, "default");
-    let pod = inputs.pods.get(&from).ok_or_else(|| missing(inputs, &from))?;
-    let (what, port) =
-        to.rsplit_once(':').ok_or_else(|| format!("{to:?} has no port: use NAME:PORT or ADDRESS:PORT"))?;
-    let target = TargetPort { protocol: Protocol::read(&protocol.to_uppercase()), port };
-    let source = inputs.node_of(pod);
-    let ends = ends(inputs, (&from, pod), what, &target, source)?;
-    let paths = |ends| match ends {
-        Destinations::At { first, ends } => ends
-            .into_iter()
-            .map(|end| trace_path(inputs, (&from, pod), end, &target, first.clone()))
-            .collect::<Vec<_>>(),
-        Destinations::Unreachable(step) => {
-            vec![TracePath { destination: to.to_owned(), reached: false, steps: vec![step] }]
+/// Why a connection cannot be traced.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TraceError {
+    /// The source is not a pod with its own addresses.
+    #[error(transparent)]
+    Source(#[from] MissingPod),
+    /// The target is neither a Service nor a pod with its own addresses.
+    #[error("there is no Service {0}, and {1}")]
+    Target(ObjectKey, MissingPod),
+    /// The target was given without a port.
+    #[error("{0:?} has no port: use NAME:PORT or ADDRESS:PORT")]
+    NoPort(String),
+    /// A port was given by name, but the target is not a Service.
+    #[error("{0:?} is not a port number")]
+    InvalidPort(String),
+    /// The Service has no port with this name or number.
+    #[error("Service {0} has no port {1}")]
+    UnknownPort(ObjectKey, String),
+    /// The target shares no IP family with the source.
+    #[error("{0} has no address, or none of a family that the pod has")]
+    NoAddress(String),
+}
+
+/// Why a pod cannot be an end of a traced connection.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MissingPod {
+    #[error("pod {0} has terminated or uses the host network, where network policies do not apply")]
+    WithoutAddresses(ObjectKey),
+    #[error("there is no pod {0}: specify it as NAMESPACE/NAME")]
+    NotFound(ObjectKey),
+}
+
+/// Traces a connection from a pod to `NAME:PORT` or `ADDRESS:PORT`.
+pub(super) fn trace(inputs: &TraceInputs, from: &str, to: &str, protocol: &str) -> Result<ConnectionTrace, TraceError> {
+    let from = parse_key(from, "default");
+    let source = NamedPod { key: &from, pod: inputs.pod(&from)? };
+
+    let (host, port) = to.rsplit_once(':').ok_or_else(|| TraceError::NoPort(to.to_owned()))?;
+    let protocol = protocol.to_uppercase();
+    let target = TargetPort { protocol: Protocol::read(&protocol), port };
+
+    let mut paths = Vec::new();
+    for destinations in resolve(inputs, source, host, &target)? {
+        match destinations {
+            Destinations::At { steps, endpoints } => {
+                for endpoint in endpoints {
+                    paths.push(trace_path(inputs, source, endpoint, target.protocol, steps.clone()));
+                }
+            }
+            Destinations::Unreachable(step) => {
+                paths.push(TracePath { destination: to.to_owned(), reached: false, steps: vec![step] });
+            }
         }
-    };
-    let paths: Vec<TracePath> = ends.into_iter().flat_map(paths).collect();
+    }
+
     let reached = !paths.is_empty() && paths.iter().all(|path| path.reached);
-    Ok(ConnectionTrace { from: from.to_string(), to: format!("{to} over {}", protocol.to_uppercase()), reached, paths })
+    Ok(ConnectionTrace { from: from.to_string(), to: format!("{to} over {protocol}"), reached, paths })
+}
+
+#[derive(Clone, Copy)]
+struct NamedPod<'a> {
+    key: &'a ObjectKey,
+    pod: &'a Pod,
 }
 
 struct TargetPort<'a> {
@@ -108,8 +150,8 @@ struct TargetPort<'a> {
 }
 
 impl TargetPort<'_> {
-    fn number(&self) -> Result<u16, String> {
-        self.port.parse().map_err(|_| format!("{:?} is not a port number", self.port))
+    fn number(&self) -> Result<u16, TraceError> {
+        self.port.parse().map_err(|_| TraceError::InvalidPort(self.port.to_owned()))
     }
 
     fn transport(&self) -> services::Protocol {
@@ -123,23 +165,24 @@ impl TargetPort<'_> {
 
 /// The possible destinations of a connection.
 enum Destinations {
-    At { first: Vec<Step>, ends: Vec<SocketAddr> },
+    At { steps: Vec<Step>, endpoints: Vec<SocketAddr> },
     Unreachable(Step),
 }
 
-fn named(text: &str, namespace: &str) -> ObjectKey {
+fn parse_key(text: &str, namespace: &str) -> ObjectKey {
     let (namespace, name) = text.split_once('/').unwrap_or((namespace, text));
     ObjectKey::new(namespace, name)
 }
 
-fn missing(inputs: &TraceInputs, key: &ObjectKey) -> String {
-    match inputs.on_node.contains(key) {
-        true => format!("pod {key} has terminated or uses the host network, where network policies do not apply"),
-        false => format!("there is no pod {key}: specify it as NAMESPACE/NAME"),
-    }
-}
-
 impl TraceInputs {
+    fn pod(&self, key: &ObjectKey) -> Result<&Pod, MissingPod> {
+        match self.pods.get(key) {
+            Some(pod) => Ok(pod),
+            None if self.on_node.contains(key) => Err(MissingPod::WithoutAddresses(key.clone())),
+            None => Err(MissingPod::NotFound(key.clone())),
+        }
+    }
+
     fn node_of(&self, pod: &Pod) -> Option<&Member> {
         self.node_at(*pod.addresses.first()?)
     }
@@ -151,101 +194,127 @@ impl TraceInputs {
             .map(Arc::as_ref)
     }
 
-    fn listener_at(&self, address: SocketAddr) -> Option<(&ObjectKey, &Pod)> {
-        self.listeners.iter().find(|(_, pod)| {
+    fn listener_at(&self, address: SocketAddr) -> Option<NamedPod<'_>> {
+        let (key, pod) = self.listeners.iter().find(|(_, pod)| {
             pod.addresses.contains(&address.ip()) && pod.ports.iter().any(|port| port.number == address.port())
-        })
+        })?;
+        Some(NamedPod { key, pod })
     }
 
-    fn pod_at(&self, address: IpAddr) -> Option<(&ObjectKey, &Pod)> {
-        self.pods.iter().find(|(_, pod)| pod.addresses.contains(&address))
+    fn pod_at(&self, address: IpAddr) -> Option<NamedPod<'_>> {
+        let (key, pod) = self.pods.iter().find(|(_, pod)| pod.addresses.contains(&address))?;
+        Some(NamedPod { key, pod })
+    }
+
+    fn namespace_labels(&self, key: &ObjectKey) -> &[(String, String)] {
+        self.namespaces.get(&key.namespace).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    fn peer<'a>(&'a self, address: IpAddr, peer: Option<NamedPod<'a>>) -> ConnectionPeer<'a> {
+        let pod = peer.map(|NamedPod { key, pod }| (key.namespace.as_str(), self.namespace_labels(key), pod));
+        ConnectionPeer { address, pod }
+    }
+
+    /// Evaluates the policies that apply to `subject`.
+    fn evaluate(
+        &self,
+        subject: NamedPod<'_>,
+        direction: Direction,
+        peer: ConnectionPeer<'_>,
+        port: (Protocol, u16),
+    ) -> PolicyVerdict {
+        let policies = self.policies.iter().filter(|(key, _)| key.namespace == subject.key.namespace);
+        let policies = policies.map(|(key, policy)| (key.name.as_str(), policy));
+
+        let labels = self.namespace_labels(subject.key);
+        evaluate_connection(&self.cluster, policies, (labels, subject.pod), direction, peer, port)
     }
 }
 
 /// Returns those of `addresses` that are in an IP family that the pod has.
-fn within_reach(pod: &Pod, owner: &str, addresses: &[IpAddr]) -> Result<Vec<IpAddr>, String> {
-    let shares = |ip: &&IpAddr| pod.addresses.iter().any(|own| own.is_ipv4() == ip.is_ipv4());
-    let found: Vec<IpAddr> = addresses.iter().filter(shares).copied().collect();
-    if found.is_empty() {
-        Err(format!("{owner} has no address, or none of a family that the pod has"))
-    } else {
-        Ok(found)
+fn within_reach(pod: &Pod, owner: &str, addresses: &[IpAddr]) -> Result<Vec<IpAddr>, TraceError> {
+    let shares_family = |ip: &IpAddr| pod.addresses.iter().any(|pod_ip| pod_ip.is_ipv4() == ip.is_ipv4());
+    let reachable: Vec<IpAddr> = addresses.iter().copied().filter(shares_family).collect();
+
+    if reachable.is_empty() {
+        return Err(TraceError::NoAddress(owner.to_owned()));
     }
+    Ok(reachable)
 }
 
 /// Resolves the target to the destinations of each of its addresses. As in DNS, a Service takes precedence over a pod
 /// of the same name.
-fn ends(
+fn resolve(
     inputs: &TraceInputs,
-    (from, source_pod): (&ObjectKey, &Pod),
-    what: &str,
+    source: NamedPod<'_>,
+    host: &str,
     target: &TargetPort<'_>,
-    source: Option<&Member>,
-) -> Result<Vec<Destinations>, String> {
-    if let Ok(address) = what.trim_matches(['[', ']']).parse::<IpAddr>() {
-        let front = Frontend::new(address, target.transport(), target.number()?);
-        let found = inputs.services.iter().find(|(_, service)| service.cluster_ips.contains(&address));
-        return Ok(vec![match found {
-            Some((key, service)) => through_service(inputs, key, service, front, source),
-            None => Destinations::At { first: Vec::new(), ends: vec![SocketAddr::new(address, target.number()?)] },
-        }]);
+) -> Result<Vec<Destinations>, TraceError> {
+    let node = inputs.node_of(source.pod);
+
+    if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        let frontend = Frontend::new(address, target.transport(), target.number()?);
+        let destinations = match inputs.services.iter().find(|(_, service)| service.cluster_ips.contains(&address)) {
+            Some((key, service)) => through_service(inputs, key, service, frontend, node),
+            None => Destinations::At { steps: Vec::new(), endpoints: vec![SocketAddr::new(address, frontend.port)] },
+        };
+        return Ok(vec![destinations]);
     }
-    let key = named(what, &from.namespace);
+
+    let key = parse_key(host, &source.key.namespace);
     if let Some(service) = inputs.services.get(&key) {
         let port = service.ports.iter().find(|port| port.name == target.port || port.port.to_string() == target.port);
-        let number = port.map(|port| port.port).ok_or_else(|| format!("Service {key} has no port {}", target.port))?;
-        let front = |address| Frontend::new(address, target.transport(), number);
-        let addresses = within_reach(source_pod, &format!("Service {key}"), &service.cluster_ips)?;
-        return Ok(addresses.into_iter().map(|ip| through_service(inputs, &key, service, front(ip), source)).collect());
+        let port = port.ok_or_else(|| TraceError::UnknownPort(key.clone(), target.port.to_owned()))?;
+
+        let addresses = within_reach(source.pod, &format!("Service {key}"), &service.cluster_ips)?;
+        let frontends = addresses.into_iter().map(|address| Frontend::new(address, target.transport(), port.port));
+        return Ok(frontends.map(|frontend| through_service(inputs, &key, service, frontend, node)).collect());
     }
-    let pod =
-        inputs.pods.get(&key).ok_or_else(|| format!("there is no Service {key}, and {}", missing(inputs, &key)))?;
-    let (addresses, port) = (within_reach(source_pod, &format!("pod {key}"), &pod.addresses)?, target.number()?);
-    let ends = addresses.into_iter().map(|address| SocketAddr::new(address, port)).collect();
-    Ok(vec![Destinations::At { first: Vec::new(), ends }])
+
+    let pod = inputs.pod(&key).map_err(|missing| TraceError::Target(key.clone(), missing))?;
+    let addresses = within_reach(source.pod, &format!("pod {key}"), &pod.addresses)?;
+    let port = target.number()?;
+    let endpoints = addresses.into_iter().map(|address| SocketAddr::new(address, port)).collect();
+    Ok(vec![Destinations::At { steps: Vec::new(), endpoints }])
 }
 
 fn through_service(
     inputs: &TraceInputs,
     key: &ObjectKey,
     service: &Service,
-    front: Frontend,
+    frontend: Frontend,
     source: Option<&Member>,
 ) -> Destinations {
-    let slices =
-        inputs.slices.iter().filter(|(slice, one)| slice.namespace == key.namespace && one.service == key.name);
-    let slices: Vec<&Slice> = slices.map(|(_, slice)| slice).collect();
-    let topology =
-        source.map(|node| Topology { node: node.name.clone(), zone: node.zone.clone(), ..Topology::default() });
     let at = format!("Service {key}");
-    if inputs.pod_at(front.address).is_some() {
-        let first = vec![Step::new(&at, true, "every node serves it locally")];
-        return Destinations::At { first, ends: vec![SocketAddr::new(front.address, front.port)] };
+    let pass = |why: &str, endpoints| Destinations::At { steps: vec![Step::new(&at, true, why)], endpoints };
+    let fail = |why: &str| Destinations::Unreachable(Step::new(&at, false, why));
+
+    if inputs.pod_at(frontend.address).is_some() {
+        return pass("every node serves it locally", vec![SocketAddr::new(frontend.address, frontend.port)]);
     }
-    let mut fronts = match service.is_gateway {
-        true => to_proxy(service, &source.into_iter().flat_map(overlay_addresses).collect::<Vec<_>>()),
-        false => verdicts(service, &slices, &topology.unwrap_or_default()),
+
+    let mut frontends = if service.is_gateway {
+        let proxies: Vec<IpAddr> = source.into_iter().flat_map(overlay_addresses).collect();
+        to_proxy(service, &proxies)
+    } else {
+        let in_namespace = inputs.slices.iter().filter(|(slice_key, _)| slice_key.namespace == key.namespace);
+        let slices: Vec<&Slice> =
+            in_namespace.map(|(_, slice)| slice).filter(|slice| slice.service == key.name).collect();
+        let topology =
+            source.map(|node| Topology { node: node.name.clone(), zone: node.zone.clone(), ..Topology::default() });
+        verdicts(service, &slices, &topology.unwrap_or_default())
     };
-    match fronts.remove(&front) {
+
+    match frontends.remove(&frontend) {
         Some(Verdict::Serve { endpoints, .. }) if service.is_gateway => {
-            let why = "it belongs to a Gateway: the proxy on the pod's own node serves it";
-            Destinations::At { first: vec![Step::new(&at, true, why)], ends: endpoints }
+            pass("it belongs to a Gateway: the proxy on the pod's own node serves it", endpoints)
         }
         Some(Verdict::Serve { endpoints, .. }) => {
-            let why = format!("{} port {} has endpoints: {}", front.address, front.port, endpoints.len());
-            Destinations::At { first: vec![Step::new(&at, true, why)], ends: endpoints }
+            pass(&format!("{} port {} has endpoints: {}", frontend.address, frontend.port, endpoints.len()), endpoints)
         }
-        Some(Verdict::Refuse) => Destinations::Unreachable(Step::new(&at, false, "no endpoint is ready: refused")),
-        Some(Verdict::Drop) => Destinations::Unreachable(Step::new(
-            &at,
-            false,
-            "its traffic policy is Local and no endpoint is on this node: dropped",
-        )),
-        None => Destinations::Unreachable(Step::new(
-            &at,
-            false,
-            format!("it has no port {} over this protocol: refused", front.port),
-        )),
+        Some(Verdict::Refuse) => fail("no endpoint is ready: refused"),
+        Some(Verdict::Drop) => fail("its traffic policy is Local and no endpoint is on this node: dropped"),
+        None => fail(&format!("it has no port {} over this protocol: refused", frontend.port)),
     }
 }
 
@@ -256,41 +325,45 @@ fn overlay_addresses(node: &Member) -> impl Iterator<Item = IpAddr> {
 /// Traces one path: the source's egress policies, the tunnel, and the destination's ingress policies.
 fn trace_path(
     inputs: &TraceInputs,
-    (from, pod): (&ObjectKey, &Pod),
-    end: SocketAddr,
-    target: &TargetPort<'_>,
+    source: NamedPod<'_>,
+    endpoint: SocketAddr,
+    protocol: Protocol,
     mut steps: Vec<Step>,
 ) -> TracePath {
-    let other = inputs.pod_at(end.ip());
-    let label = other.map_or_else(|| end.to_string(), |(key, _)| format!("{end} ({key})"));
-    let port = (target.protocol, end.port());
-    let itself = other.is_some_and(|(key, _)| key == from);
-    let side = |subject: (&ObjectKey, &Pod), direction, (address, peer): (IpAddr, Option<(&ObjectKey, &Pod)>)| {
-        let labels = |key: &ObjectKey| inputs.namespaces.get(&key.namespace).map(Vec::as_slice).unwrap_or_default();
-        let peer = peer.map(|(key, pod)| (key.namespace.as_str(), labels(key), pod));
-        let policies = inputs.policies.iter().filter(|(key, _)| key.namespace == subject.0.namespace);
-        let policies = policies.map(|(key, policy)| (key.name.as_str(), policy));
-        let subject = (labels(subject.0), subject.1);
-        evaluate_connection(&inputs.cluster, policies, subject, direction, ConnectionPeer { address, pod: peer }, port)
-    };
-    if !itself {
-        let server = other.or_else(|| inputs.listener_at(end));
-        steps.push(policy_step(&format!("egress of {from}"), side((from, pod), Direction::Egress, (end.ip(), server))));
+    let server = inputs.pod_at(endpoint.ip());
+    let port = (protocol, endpoint.port());
+    let is_hairpin = server.is_some_and(|server| server.key == source.key);
+
+    if !is_hairpin {
+        let peer = inputs.peer(endpoint.ip(), server.or_else(|| inputs.listener_at(endpoint)));
+        let verdict = inputs.evaluate(source, Direction::Egress, peer, port);
+        steps.push(policy_step(&format!("egress of {}", source.key), verdict));
     }
+
     // No ingress policy applies to what the node serves itself.
-    if let Some((key, server)) = other.filter(|(_, server)| !itself && inputs.node_of(server).is_some()) {
-        steps.extend(tunnel(inputs, pod, server));
-        let source = pod.addresses.iter().find(|one| one.is_ipv4() == end.is_ipv4()).copied();
-        let source = source.unwrap_or(end.ip());
-        steps.push(policy_step(
-            &format!("ingress of {key}"),
-            side((key, server), Direction::Ingress, (source, Some((from, pod)))),
-        ));
+    if !is_hairpin
+        && let Some(server) = server
+        && inputs.node_of(server.pod).is_some()
+    {
+        steps.extend(tunnel(inputs, source.pod, server.pod));
+
+        let source_ip = source.pod.addresses.iter().copied().find(|ip| ip.is_ipv4() == endpoint.is_ipv4());
+        let peer = inputs.peer(source_ip.unwrap_or(endpoint.ip()), Some(source));
+        let verdict = inputs.evaluate(server, Direction::Ingress, peer, port);
+        steps.push(policy_step(&format!("ingress of {}", server.key), verdict));
     }
+
     // The path ends at the step that drops the packet.
-    let dropped = steps.iter().position(|step| !step.passes);
-    steps.truncate(dropped.map_or(steps.len(), |at| at + 1));
-    TracePath { destination: label, reached: dropped.is_none(), steps }
+    let dropped_at = steps.iter().position(|step| !step.passes);
+    if let Some(index) = dropped_at {
+        steps.truncate(index + 1);
+    }
+
+    let destination = match server {
+        Some(server) => format!("{endpoint} ({})", server.key),
+        None => endpoint.to_string(),
+    };
+    TracePath { destination, reached: dropped_at.is_none(), steps }
 }
 
 fn policy_step(at: &str, verdict: PolicyVerdict) -> Step {
@@ -306,15 +379,22 @@ fn policy_step(at: &str, verdict: PolicyVerdict) -> Step {
 
 /// Returns the tunnel step between two nodes, as far as this node knows its state.
 fn tunnel(inputs: &TraceInputs, from: &Pod, to: &Pod) -> Option<Step> {
-    let (here, there) = (inputs.node_of(from)?, inputs.node_of(to)?);
+    let here = inputs.node_of(from)?;
+    let there = inputs.node_of(to)?;
     if here.id == there.id {
         return None;
     }
+
+    let is_up = if here.id == inputs.local_node {
+        inputs.paths.get(&there.id)
+    } else if there.id == inputs.local_node {
+        inputs.paths.get(&here.id)
+    } else {
+        None
+    };
+
     let at = format!("tunnel {} to {}", here.name, there.name);
-    let far = [here.id, there.id].into_iter().find(|id| *id != inputs.own);
-    let is_ours = here.id == inputs.own || there.id == inputs.own;
-    let path = far.filter(|_| is_ours).and_then(|far| inputs.paths.get(&far));
-    Some(match path {
+    Some(match is_up {
         Some(true) => Step::new(&at, true, "up"),
         Some(false) => Step::new(&at, false, "down: no packet received for 2 s"),
         None => Step::new(&at, true, format!("assumed up: only {} and {} know its state", here.name, there.name)),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::ledger::ProblemId;
 use super::plan::Event;
-use crate::context::Context;
+use crate::handles::{LocalNode, Members};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,11 +39,17 @@ pub(super) fn parse_url(url: &[u8]) -> Result<Uri, DeliveryError> {
 }
 
 /// Sends one request. `listed` is the length of the list.
-pub(super) async fn send(context: &Context, url: &[u8], events: &[Event], listed: usize) -> Result<(), DeliveryError> {
-    let cluster = context.feed.borrow().as_ref().and_then(|feed| Some(feed.cluster.as_ref()?.id.clone()));
+pub(super) async fn send(
+    node: &LocalNode,
+    members: &Members,
+    url: &[u8],
+    events: &[Event],
+    listed: usize,
+) -> Result<(), DeliveryError> {
+    let cluster = members.feed.borrow().as_ref().and_then(|feed| Some(feed.cluster.as_ref()?.id.clone()));
     let body = json!({
         "cluster": cluster,
-        "sender": context.name,
+        "sender": node.name,
         "problemCount": listed,
         "text": events.iter().map(describe).collect::<Vec<_>>().join("\n"),
         "events": events.iter().map(encode).collect::<Vec<_>>(),

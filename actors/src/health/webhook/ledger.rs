@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use net_cluster::gossip::SECTION_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
-use crate::context::problems::{Problem, Severity};
+use crate::handles::problems::{Problem, Severity};
 
 /// The size of a ledger in bytes, which leaves room for the rest of its gossip section.
 const BYTES_MAX: usize = SECTION_BYTES_MAX - 100;
@@ -42,7 +42,7 @@ pub(super) struct Ledger(BTreeMap<ProblemId, u32>);
 impl Ledger {
     /// Returns whether the problem's beginning was sent, and its end was not.
     pub(super) fn is_open(&self, id: &ProblemId) -> bool {
-        self.0.get(id).is_some_and(|version| version % 2 == 1)
+        self.0.get(id).is_some_and(|version| is_beginning(*version))
     }
 
     pub(super) fn open(&self) -> impl Iterator<Item = &ProblemId> {
@@ -57,17 +57,19 @@ impl Ledger {
 
     pub(super) fn record(&mut self, id: &ProblemId, is_open: bool) {
         // Versions grow across all problems, so they also show which entry is the oldest.
-        let next = self.0.values().max().map_or(1, |highest| highest.saturating_add(1));
-        let has_right_parity = (next % 2 == 1) == is_open;
+        let mut version = self.0.values().max().map_or(1, |highest| highest.saturating_add(1));
+        if is_beginning(version) != is_open {
+            version = version.saturating_add(1);
+        }
 
-        self.0.insert(id.clone(), next.saturating_add(u32::from(!has_right_parity)));
+        self.0.insert(id.clone(), version);
         self.shrink();
     }
 
     pub(super) fn merge(&mut self, others: &[Self]) {
         for (id, version) in others.iter().flat_map(|other| &other.0) {
-            let own = self.0.entry(id.clone()).or_default();
-            *own = (*own).max(*version);
+            let merged = self.0.entry(id.clone()).or_default();
+            *merged = (*merged).max(*version);
         }
         self.shrink();
     }
@@ -77,11 +79,15 @@ impl Ledger {
         let mut bytes: usize = self.0.keys().map(ProblemId::entry_bytes).sum();
 
         while bytes > BYTES_MAX {
-            let oldest = self.0.iter().min_by_key(|(_, version)| (**version % 2, **version));
+            let oldest = self.0.iter().min_by_key(|(_, version)| (is_beginning(**version), **version));
             let Some(id) = oldest.map(|(id, _)| id.clone()) else { return };
 
             bytes -= id.entry_bytes();
             self.0.remove(&id);
         }
     }
+}
+
+fn is_beginning(version: u32) -> bool {
+    version % 2 == 1
 }

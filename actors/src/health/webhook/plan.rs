@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::CHECK;
 use super::ledger::{Ledger, ProblemId};
-use crate::context::problems::{CLUSTER, Problem};
+use crate::handles::problems::{CLUSTER, Problem};
 use crate::health::list::MemberHealth;
 use crate::health::summary::OMITTED;
 
@@ -170,12 +170,12 @@ fn may_be_hidden(id: &ProblemId, problems: &[Problem], members: &[MemberHealth])
     let is_cut_short =
         problems.iter().any(|problem| problem.subject == OMITTED && [node, CLUSTER].contains(&problem.node.as_str()));
     let lacks_quorum = problems.iter().any(|problem| problem.node == CLUSTER && problem.name == "quorum");
-    let is_silent = members.iter().any(|health| health.member.name == node && !health.is_running());
+    let is_down = members.iter().any(|health| health.member.name == node && !health.is_running());
 
     match check {
         "quorum" | "relays" => false,
-        "routes" | "backups" => is_silent || lacks_quorum || is_cut_short,
-        "api" => is_silent || lacks_quorum,
-        _ => is_silent,
+        "routes" | "backups" => is_down || lacks_quorum || is_cut_short,
+        "api" => is_down || lacks_quorum,
+        _ => is_down,
     }
 }

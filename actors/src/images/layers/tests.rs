@@ -118,7 +118,7 @@ impl World {
         let size = LAYER.len() as u64;
         let layer = MissingLayer { digest: digest.as_str(), size, origin: origin.boxed(), store: Box::new(store) };
         let peers = self.members.keys().copied().filter(|peer| *peer != own).collect();
-        let site = Site { own, peers, dial: &Caller(self.clone(), own), tracker: self.members[&own].1 };
+        let site = Site { local_id: own, peers, dial: &Caller(self.clone(), own), tracker: self.members[&own].1 };
         site.fetch(layer).await.unwrap();
         assert!(self.holders.lock().contains(&own));
     }

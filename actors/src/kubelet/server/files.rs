@@ -28,32 +28,32 @@ const NAMES_MAX: usize = 10_000;
 /// Serves a file or a directory listing. Only paths within the given directories are visible, and `path` is relative to
 /// the first.
 pub(super) async fn serve(dirs: &[PathBuf], path: &str) -> Response<ReplyBody> {
-    let found = match find(dirs, path).await {
-        Ok(found) => found,
+    let (file, metadata) = match find(dirs, path).await {
+        Ok(entry) => entry,
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             return text(StatusCode::FORBIDDEN, "403 Forbidden\n".to_owned());
         }
         Err(_) => return text(StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
     };
-    let served = match &found {
-        (dir, metadata) if metadata.is_dir() && !path.is_empty() && !path.ends_with('/') => {
-            // Without the trailing slash, the listing's relative links would be wrong.
-            let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            return redirect(&format!("{name}/"));
-        }
-        (dir, metadata) if metadata.is_dir() => list_dir(dir).await,
-        (file, metadata) => serve_file(file, metadata).await,
-    };
+
+    // Without the trailing slash, the listing's relative links would be wrong.
+    if metadata.is_dir() && !path.is_empty() && !path.ends_with('/') {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        return redirect(&format!("{name}/"));
+    }
+
+    let served = if metadata.is_dir() { list_dir(&file).await } else { serve_file(&file, &metadata).await };
     served.unwrap_or_else(|error| text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))
 }
 
 pub(super) async fn find(dirs: &[PathBuf], path: &str) -> io::Result<(PathBuf, Metadata)> {
     let first = dirs.first().ok_or(io::ErrorKind::NotFound)?;
-    let found = fs::canonicalize(first.join(path.trim_matches('/'))).await?;
+    let canonical = fs::canonicalize(first.join(path.trim_matches('/'))).await?;
+
     for dir in dirs {
-        if fs::canonicalize(dir).await.is_ok_and(|dir| found.starts_with(dir)) {
-            let metadata = fs::metadata(&found).await?;
-            return Ok((found, metadata));
+        if fs::canonicalize(dir).await.is_ok_and(|dir| canonical.starts_with(dir)) {
+            let metadata = fs::metadata(&canonical).await?;
+            return Ok((canonical, metadata));
         }
     }
     Err(io::ErrorKind::PermissionDenied.into())
@@ -70,11 +70,14 @@ fn redirect(to: &str) -> Response<ReplyBody> {
 async fn list_dir(dir: &Path) -> io::Result<Response<ReplyBody>> {
     let mut entries = fs::read_dir(dir).await?;
     let mut listing = Vec::new();
-    while let Some(entry) = entries.next_entry().await?.filter(|_| listing.len() < NAMES_MAX) {
-        let end = if entry.file_type().await?.is_dir() { "/" } else { "" };
-        listing.push(format!("{}{end}", entry.file_name().to_string_lossy()));
+    while let Some(entry) = entries.next_entry().await?
+        && listing.len() < NAMES_MAX
+    {
+        let suffix = if entry.file_type().await?.is_dir() { "/" } else { "" };
+        listing.push(format!("{}{suffix}", entry.file_name().to_string_lossy()));
     }
     listing.sort();
+
     let escape =
         |name: &str| name.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&#34;");
     let lines: String = listing.iter().map(|name| format!("<a href=\"{0}\">{0}</a>\n", escape(name))).collect();
@@ -86,12 +89,14 @@ async fn serve_file(file: &Path, metadata: &Metadata) -> io::Result<Response<Rep
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
+
     let bytes = ReaderStream::with_capacity(File::open(file).await?.take(metadata.len()), READ_BYTES);
     let mut response = Response::new(ReplyBody::Relayed(bytes.map(|part: io::Result<Bytes>| part).boxed()));
+
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_LENGTH, metadata.len().into());
-    let media =
-        if file.extension().is_some_and(|end| end == "gz") { "application/gzip" } else { "text/plain; charset=utf-8" };
+    let is_gzip = file.extension().is_some_and(|extension| extension == "gz");
+    let media = if is_gzip { "application/gzip" } else { "text/plain; charset=utf-8" };
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
     Ok(response)
 }

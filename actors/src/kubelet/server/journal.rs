@@ -40,7 +40,7 @@ const ERRORS_BYTES_MAX: u64 = 64 << 10;
 /// Serves a log query, or returns `None` if the request has no query and addresses a file by path. Only the given
 /// directories are visible.
 pub(super) async fn serve(
-    port: &KubeletServer,
+    server: &KubeletServer,
     dirs: &[PathBuf],
     path: &str,
     query: &Query,
@@ -49,18 +49,22 @@ pub(super) async fn serve(
         let code = StatusCode::from_u16(rejection.code).unwrap_or(StatusCode::BAD_REQUEST);
         Ok(Some(text(code, format!("{}\n", rejection.why))))
     };
+
     let log_query = match LogQuery::read(|name| query.all(name).map(str::to_owned).collect()) {
         Ok(None) => return Ok(None),
         Ok(Some(_)) if !path.is_empty() => {
-            return reject(QueryError { code: 406, why: "path not allowed in query mode".to_owned() });
+            let code = StatusCode::NOT_ACCEPTABLE.as_u16();
+            return reject(QueryError { code, why: "path not allowed in query mode".to_owned() });
         }
         Ok(Some(log_query)) => log_query,
         Err(rejection) => return reject(rejection),
     };
+
     match log_query {
         LogQuery::File(file) => Ok(Some(files::serve(dirs, file.trim_start_matches('/')).await)),
         LogQuery::Services { names, options } => {
-            let permit = port.stream_permits.clone().try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
+            let permit =
+                server.stream_permits.clone().try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
             Ok(Some(services(dirs.to_vec(), names, options, permit)))
         }
     }
@@ -78,6 +82,7 @@ fn services(
         // Ignore a client that disconnects. A slow client gets a truncated response.
         let _ = timeout(DEADLINE, write_logs(&mut to, &dirs, &names, &options)).await;
     });
+
     let bytes = ReaderStream::with_capacity(from, BUFFER_BYTES);
     let mut response = Response::new(ReplyBody::Relayed(bytes.map(|part: io::Result<Bytes>| part).boxed()));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain;charset=UTF-8"));
@@ -87,19 +92,21 @@ fn services(
 async fn write_logs(to: &mut DuplexStream, dirs: &[PathBuf], names: &[String], options: &Options) -> io::Result<()> {
     // Without a journal, look for all services among the files.
     let units = units().await.unwrap_or_default();
-    let (known, others) = split(names, &units);
-    if !known.is_empty()
-        && let Err(error) = journal(to, &options.arguments(&known)).await
+    let (in_journal, in_files) = split(names, &units);
+    if !in_journal.is_empty()
+        && let Err(error) = journal(to, &options.arguments(&in_journal)).await
     {
         to.write_all(format!("\nerror: journal output not available: {error}\n").as_bytes()).await?;
     }
-    if !others.is_empty() && *options != Options::default() {
+
+    if !in_files.is_empty() && *options != Options::default() {
         let why = format!(
-            "\noptions present and query resolved to log files for {others:?}\ntry without specifying options\n"
+            "\noptions present and query resolved to log files for {in_files:?}\ntry without specifying options\n"
         );
         return to.write_all(why.as_bytes()).await;
     }
-    for name in &others {
+
+    for name in &in_files {
         file(to, dirs, name).await?;
     }
     Ok(())
@@ -122,31 +129,32 @@ async fn units() -> io::Result<String> {
 
 async fn journal(to: &mut DuplexStream, arguments: &[String]) -> io::Result<()> {
     let mut child = journalctl(arguments).spawn()?;
-    let (output, errors) = (child.stdout.take(), child.stderr.take());
-    let errors = async {
-        let mut text_read = Vec::new();
-        if let Some(errors) = errors {
-            errors.take(ERRORS_BYTES_MAX).read_to_end(&mut text_read).await?;
+
+    let read_errors = async {
+        let mut errors = Vec::new();
+        if let Some(stderr) = child.stderr.take() {
+            stderr.take(ERRORS_BYTES_MAX).read_to_end(&mut errors).await?;
         }
-        io::Result::Ok(text_read)
+        io::Result::Ok(errors)
     };
-    let output = async {
-        match output {
-            Some(mut output) => tokio::io::copy(&mut output, to).await,
+    let copy_output = async {
+        match child.stdout.take() {
+            Some(mut stdout) => tokio::io::copy(&mut stdout, to).await,
             None => Ok(0),
         }
     };
-    let (_, text_read) = tokio::try_join!(output, errors)?;
-    to.write_all(&text_read).await
+
+    let (_, errors) = tokio::try_join!(copy_output, read_errors)?;
+    to.write_all(&errors).await
 }
 
 /// Copies the first of `NAME`, `NAME.log` and `NAME/NAME.log` that exists.
 async fn file(to: &mut DuplexStream, dirs: &[PathBuf], name: &str) -> io::Result<()> {
     for path in [name.to_owned(), format!("{name}.log"), format!("{name}/{name}.log")] {
-        if let Ok((found, known)) = files::find(dirs, &path).await
-            && known.is_file()
+        if let Ok((file, metadata)) = files::find(dirs, &path).await
+            && metadata.is_file()
         {
-            tokio::io::copy(&mut File::open(found).await?.take(known.len()), to).await?;
+            tokio::io::copy(&mut File::open(file).await?.take(metadata.len()), to).await?;
             return Ok(());
         }
     }

@@ -32,16 +32,19 @@ async fn open_stream(
 ) -> Result<Channel, StreamError> {
     let name = request.target.node.clone();
     let unreachable = |error: &dyn std::fmt::Display| StreamError::Unreachable(format!("node {name:?}: {error}"));
+
     let exchange = async {
         let opened = dial.open(node, Protocol::Rpc, method).await;
         let mut channel = opened.map_err(|error| unreachable(&error))?;
         let request = serde_json::to_vec(&request).map_err(|error| unreachable(&error))?;
         channel.send(&request).await.map_err(|error| unreachable(&error))?;
+
         let response = channel.receive().await.map_err(|error| unreachable(&error))?;
         let response = response.ok_or_else(|| unreachable(&"it does not serve streams"))?;
         let response: StreamResponse = serde_json::from_slice(&response).map_err(|error| unreachable(&error))?;
         response.map(|()| channel)
     };
+
     let result = timeout(RESPONSE_TIMEOUT, exchange).await;
     result.map_err(|_| unreachable(&format_args!("no response within {RESPONSE_TIMEOUT:?}")))?
 }
@@ -55,6 +58,7 @@ pub(super) async fn logs(
 ) -> Result<BoxStream<'static, Bytes>, StreamError> {
     let request = StreamRequest { target: target.clone(), log: options.clone(), ..StreamRequest::default() };
     let channel = open_stream(dial, node, LOGS, request).await?;
+
     // Keep both directions open: the node stops when our side closes.
     Ok(stream::unfold(channel, |mut channel| async move {
         let part = channel.receive_within(FRAME_BYTES_MAX).await.ok().flatten()?;
@@ -104,41 +108,44 @@ async fn run(
 ) -> Result<Process, StreamError> {
     let request = StreamRequest { target: target.clone(), command: command.clone(), ..StreamRequest::default() };
     let channel = open_stream(dial, node, method, request).await?;
+
     let (stdin, input) = tokio::io::duplex(STREAM_BYTES);
     let (stdout, output) = tokio::io::duplex(STREAM_BYTES);
     let (stderr, errors) = tokio::io::duplex(STREAM_BYTES);
     let (resize, sizes) = mpsc::channel(SIZES_MAX);
-    let (ended, exit) = oneshot::channel();
-    let stdin = command.stdin.then_some(stdin);
-    let has_input = stdin.is_some();
+    let (mut exit_sender, exit) = oneshot::channel();
+    let (stdin, input) = if command.stdin { (Some(stdin), Some(input)) } else { (None, None) };
+
     let (receiver, sender) = channel.split();
     tokio::spawn(async move {
-        let sending = send(sender, has_input.then_some(input), sizes);
-        let mut ended = ended;
+        let sending = send(sender, input, sizes);
         tokio::select! {
-            exit = receive(receiver, output, errors) => drop(ended.send(exit)),
+            exit = receive(receiver, output, errors) => drop(exit_sender.send(exit)),
             () = sending => {}
             // The caller no longer waits for the exit status.
-            () = ended.closed() => {}
+            () = exit_sender.closed() => {}
         }
     });
+
     Ok(Process {
         stdin: stdin.map(|stdin| Box::new(stdin) as _),
         stdout: Some(Box::new(stdout)),
         stderr: Some(Box::new(stderr)),
         resize,
-        exit: Box::pin(async move { exit.await.unwrap_or_else(|_| lost()) }),
+        exit: Box::pin(async move { exit.await.unwrap_or_else(|_| connection_lost()) }),
     })
 }
 
-fn lost() -> Exit {
+fn connection_lost() -> Exit {
     Exit::Failed("the connection to its node was lost".to_owned())
 }
 
 /// Sends stdin and resizes until the node stops accepting them. The end of stdin is sent as a frame, and the channel
 /// stays open.
-async fn send(mut to: net_cluster::channel::Sender, input: Option<DuplexStream>, mut sizes: mpsc::Receiver<Size>) {
-    let (mut input, mut buffer) = (input, vec![0; FRAME_BYTES_MAX - 1]);
+async fn send(mut to: net_cluster::channel::Sender, mut input: Option<DuplexStream>, mut sizes: mpsc::Receiver<Size>) {
+    // The frame's type takes one byte.
+    let mut buffer = vec![0; FRAME_BYTES_MAX - 1];
+
     loop {
         let frame = tokio::select! {
             read = read(&mut input, &mut buffer) => {
@@ -149,6 +156,7 @@ async fn send(mut to: net_cluster::channel::Sender, input: Option<DuplexStream>,
             }
             Some(size) = sizes.recv() => FrameType::Resize.frame(&serde_json::to_vec(&size).unwrap_or_default()),
         };
+
         if to.send(&frame).await.is_err() {
             // Keep receiving what the node has already sent.
             return std::future::pending().await;
@@ -170,9 +178,9 @@ async fn receive(mut from: net_cluster::channel::Receiver, mut output: DuplexStr
         match FrameType::of(&frame) {
             Some((FrameType::Stdout, bytes)) => drop(output.write_all(bytes).await),
             Some((FrameType::Stderr, bytes)) => drop(errors.write_all(bytes).await),
-            Some((FrameType::Exit, exit)) => return serde_json::from_slice(exit).unwrap_or_else(|_| lost()),
+            Some((FrameType::Exit, exit)) => return serde_json::from_slice(exit).unwrap_or_else(|_| connection_lost()),
             _ => {}
         }
     }
-    lost()
+    connection_lost()
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apiserver::streams::{Exit, Process, Size};
+use apiserver::streams::{Exit, Process, Size, StreamError};
 use futures::StreamExt;
 use net_cluster::calls::{ATTACH, EXEC, LOGS, PORT_FORWARD};
 use net_cluster::{Channel, Method};
@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::wire::{FRAME_BYTES_MAX, FrameType, MAX_REQUEST_BYTES, StreamRequest, StreamResponse};
-use crate::context::pod_streams::LocalStreams;
+use crate::handles::pod_streams::LocalStreams;
 
 /// Timeout for receiving the request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,14 +24,15 @@ const QUEUE: usize = 4;
 ///
 /// # Errors
 /// Fails if the channel fails or carries no valid request.
-pub async fn serve(local: &LocalStreams, method: Method, mut channel: Channel) -> Result<(), Error> {
+pub(crate) async fn serve(local: &LocalStreams, method: Method, mut channel: Channel) -> Result<(), Error> {
     let request = timeout(REQUEST_TIMEOUT, channel.receive_within(MAX_REQUEST_BYTES)).await??;
     let request: StreamRequest = serde_json::from_slice(&request.ok_or("no request received")?)?;
     let StreamRequest { target, log, command, port } = &request;
+
     match method {
         LOGS => match local.logs(target, log).await {
             Ok(log) => send_log(accept(channel).await?, log).await,
-            Err(error) => reject(channel, Err(error)).await,
+            Err(error) => reject(channel, error).await,
         },
         EXEC | ATTACH => {
             let started = match method {
@@ -40,7 +41,7 @@ pub async fn serve(local: &LocalStreams, method: Method, mut channel: Channel) -
             };
             match started {
                 Ok(process) => relay(accept(channel).await?, process).await,
-                Err(error) => reject(channel, Err(error)).await,
+                Err(error) => reject(channel, error).await,
             }
         }
         PORT_FORWARD => match local.port_forward(target, *port).await {
@@ -50,7 +51,7 @@ pub async fn serve(local: &LocalStreams, method: Method, mut channel: Channel) -
                 tokio::io::copy_bidirectional(&mut raw, &mut connection).await?;
                 Ok(())
             }
-            Err(error) => reject(channel, Err(error)).await,
+            Err(error) => reject(channel, error).await,
         },
         _ => Err("no such stream".into()),
     }
@@ -62,7 +63,8 @@ async fn accept(mut channel: Channel) -> Result<Channel, Error> {
     Ok(channel)
 }
 
-async fn reject(mut channel: Channel, response: StreamResponse) -> Result<(), Error> {
+async fn reject(mut channel: Channel, error: StreamError) -> Result<(), Error> {
+    let response: StreamResponse = Err(error);
     channel.send(&serde_json::to_vec(&response)?).await?;
     Ok(channel.finish().await?)
 }
@@ -77,6 +79,7 @@ async fn send_log(channel: Channel, mut log: futures::stream::BoxStream<'static,
         }
         Ok(sender.finish().await?)
     };
+
     tokio::select! {
         sent = sending => sent,
         // The client sends nothing more, so any result means that it has disconnected.
@@ -88,19 +91,22 @@ async fn send_log(channel: Channel, mut log: futures::stream::BoxStream<'static,
 async fn relay(channel: Channel, process: Process) -> Result<(), Error> {
     let Process { mut stdin, stdout, stderr, resize, exit } = process;
     let (mut receiver, mut sender) = channel.split();
-    let (frames, mut waiting) = mpsc::channel::<Vec<u8>>(QUEUE);
+    let (frames, mut queue) = mpsc::channel::<Vec<u8>>(QUEUE);
+
     let running = async {
         let (_, _, exit) =
             tokio::join!(copy(FrameType::Stdout, stdout, &frames), copy(FrameType::Stderr, stderr, &frames), exit);
         let _ = frames.send(FrameType::Exit.frame(&serde_json::to_vec::<Exit>(&exit).unwrap_or_default())).await;
         drop(frames);
     };
+
     let sending = async {
-        while let Some(frame) = waiting.recv().await {
+        while let Some(frame) = queue.recv().await {
             sender.send(&frame).await?;
         }
         Ok::<_, Error>(sender.finish().await?)
     };
+
     let receiving = async {
         while let Some(frame) = receiver.receive().await? {
             match FrameType::of(&frame) {
@@ -126,20 +132,22 @@ async fn relay(channel: Channel, process: Process) -> Result<(), Error> {
         }
         Ok::<_, Error>(())
     };
+
     tokio::select! {
         (sent, ()) = async { tokio::join!(sending, running) } => sent,
         result = receiving => result,
     }
 }
 
-async fn copy(part: FrameType, from: Option<Box<dyn AsyncRead + Send + Unpin>>, frames: &mpsc::Sender<Vec<u8>>) {
+async fn copy(frame_type: FrameType, from: Option<Box<dyn AsyncRead + Send + Unpin>>, frames: &mpsc::Sender<Vec<u8>>) {
     let Some(mut from) = from else { return };
     let mut buffer = vec![0; FRAME_BYTES_MAX];
+
     loop {
         match from.read(&mut buffer).await {
             Ok(0) | Err(_) => return,
             Ok(read) => {
-                if frames.send(part.frame(&buffer[..read])).await.is_err() {
+                if frames.send(frame_type.frame(&buffer[..read])).await.is_err() {
                     return;
                 }
             }

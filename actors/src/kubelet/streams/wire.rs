@@ -7,7 +7,7 @@ use apiserver::streams::{Command, LogOptions, PodTarget, StreamError};
 use serde::{Deserialize, Serialize};
 
 /// The RPC methods of this protocol.
-pub const METHODS: RangeInclusive<u16> = 0x200..=0x203;
+pub(crate) const METHODS: RangeInclusive<u16> = 0x200..=0x203;
 
 /// Maximum request size in bytes. A command may be as long as the system allows, with 128 KiB per argument.
 pub(super) const MAX_REQUEST_BYTES: usize = 2 << 20;

@@ -16,17 +16,22 @@ const ADDRESSES_MAX: usize = 16;
 
 /// An unreadable file counts as empty, so the node keeps its recorded address.
 pub(super) fn load(data_dir: &DataDir) -> Vec<IpAddr> {
-    data_dir.read(FILE).ok().flatten().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    let Ok(Some(bytes)) = data_dir.read(FILE) else { return Vec::new() };
+    serde_json::from_slice(&bytes).unwrap_or_default()
 }
 
 /// Adds addresses that are on an interface now. Blocks while it writes, which it does only for a new address.
 pub(super) fn add(data_dir: &DataDir, local: &[IpAddr]) -> Result<(), Error> {
-    let mut all = load(data_dir);
+    let mut history = load(data_dir);
+
     // After `mesh leave` the data directory must stay empty.
-    if local.iter().all(|ip| all.contains(ip)) || !data_dir.path(MEMBERSHIP).exists() {
+    if local.iter().all(|ip| history.contains(ip)) || !data_dir.path(MEMBERSHIP).exists() {
         return Ok(());
     }
-    all.retain(|ip| !local.contains(ip));
-    all.extend(local);
-    Ok(data_dir.write(FILE, &serde_json::to_vec(&all[all.len().saturating_sub(ADDRESSES_MAX)..])?)?)
+
+    history.retain(|ip| !local.contains(ip));
+    history.extend(local);
+
+    let newest = &history[history.len().saturating_sub(ADDRESSES_MAX)..];
+    Ok(data_dir.write(FILE, &serde_json::to_vec(newest)?)?)
 }

@@ -6,16 +6,16 @@ use std::time::Duration;
 use membership::addresses::{self, AddressError, Addresses};
 use membership::{Member, NodeId, keys, member};
 use net_cluster::calls::{ANNOUNCE, SET_ADDRESSES};
-use net_cluster::{Dial, Protocol};
-use store::{Freshness, Guard, Storage};
+use store::{Freshness, Storage};
 use supervisor::Error;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use super::OwnAddresses;
-use crate::context::Context;
 use crate::membership::duplicate;
+use crate::membership::member_record::{self, Handles, RecordError};
+use crate::membership::requests::{self, RequestError};
 
 /// How long one voter may take to verify the addresses and commit the record.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,57 +38,63 @@ const RESPONSE_MAX: usize = 4 << 10;
 pub(crate) type SetAddressesResponse = Result<(), String>;
 
 /// Updates this node's record whenever it differs from the node's addresses.
-pub(super) async fn keep_current(context: &Context, mut own: watch::Receiver<OwnAddresses>) {
-    let (mut failures, mut rejection) = (0, None);
-    loop {
-        let Ok(state) = own.wait_for(|own| own.current != own.recorded).await.map(|own| own.clone()) else { return };
+pub(super) async fn keep_current(handles: &super::Handles, mut addresses: watch::Receiver<OwnAddresses>) {
+    let super::Handles { node, store, members, endpoint, duplicate_sender, .. } = handles.clone();
+    let handles = Handles { node, store, members, endpoint };
+    let mut failures = 0;
+    let mut last_rejection = None;
 
-        if state.current.control != state.recorded.control
-            && let Some(found) = duplicate::find_before_move(context, &state.recorded.control).await
+    loop {
+        let outdated = addresses.wait_for(|state| state.current != state.recorded);
+        let Ok(state) = outdated.await.map(|state| state.clone()) else { return };
+
+        if state.has_moved()
+            && let Some(duplicate) =
+                duplicate::find_before_move(&handles.node, &handles.members, &handles.endpoint, &state.recorded.control)
+                    .await
         {
             // A replica that is catching up passes through old records.
-            if timeout(RECORD_SETTLE, own.changed()).await.is_ok() {
+            if timeout(RECORD_SETTLE, addresses.changed()).await.is_ok() {
                 continue;
             }
-            context.duplicate.send_replace(Some(found));
+            duplicate_sender.send_replace(Some(duplicate));
             return;
         }
 
         // Do not record addresses that the machine lost during the search.
-        if *own.borrow() != state {
+        if *addresses.borrow() != state {
             continue;
         }
 
-        match request(context, &state).await {
+        match request(&handles, &state).await {
             Ok(Ok(())) => {
                 info!(addresses = ?state.current, "recorded this node's addresses");
-                (failures, rejection) = (0, None);
-                let _ = timeout(FEED_DELAY, own.changed()).await;
+                failures = 0;
+                last_rejection = None;
+                let _ = timeout(FEED_DELAY, addresses.changed()).await;
                 continue;
             }
             Ok(Err(reason)) => {
-                if rejection.replace(reason.clone()).as_ref() != Some(&reason) {
+                if last_rejection.as_ref() != Some(&reason) {
                     warn!(reason, addresses = ?state.current, "the cluster rejected this node's addresses; retrying");
                 }
+                last_rejection = Some(reason);
             }
             Err(error) if failures == FAST_RETRIES => warn!(%error, "failed to record this node's addresses; retrying"),
             Err(error) => debug!(%error, "failed to record this node's addresses"),
         }
+
         failures = failures.saturating_add(1);
         sleep(if failures < FAST_RETRIES { RETRY_FAST } else { RETRY_SLOW }).await;
     }
 }
 
 /// Tries the voters in turn, this node first and unreachable ones last, until one of them accepts.
-async fn request(context: &Context, own: &OwnAddresses) -> Result<SetAddressesResponse, Error> {
-    let mut voters = context.nearest_voters();
-    if context.peers.load().voters().any(|voter| voter.id == context.id()) {
-        voters.insert(0, context.id());
-    }
+async fn request(handles: &Handles, addresses: &OwnAddresses) -> Result<SetAddressesResponse, Error> {
+    let mut last = Err(RequestError::NoVoter.into());
 
-    let mut last = Err("no voter is known".into());
-    for voter in voters {
-        let outcome = timeout(REQUEST_TIMEOUT, request_from(context, voter, own)).await;
+    for voter in member_record::voters_to_try(&handles.members, &handles.endpoint) {
+        let outcome = timeout(REQUEST_TIMEOUT, request_from(handles, voter, addresses)).await;
         match outcome.map_err(Error::from).flatten() {
             Ok(Ok(())) => return Ok(Ok(())),
             // A rejection is more informative than a later voter's timeout.
@@ -99,20 +105,24 @@ async fn request(context: &Context, own: &OwnAddresses) -> Result<SetAddressesRe
     last
 }
 
-async fn request_from(context: &Context, voter: NodeId, own: &OwnAddresses) -> Result<SetAddressesResponse, Error> {
-    let OwnAddresses { current, recorded } = own;
-    if voter == context.id() {
-        return set(context, voter, current.clone()).await;
+async fn request_from(
+    handles: &Handles,
+    voter: NodeId,
+    addresses: &OwnAddresses,
+) -> Result<SetAddressesResponse, Error> {
+    let OwnAddresses { current, recorded } = addresses;
+    if voter == handles.members.local_id {
+        return set(handles, voter, current.clone()).await;
     }
+
     // Every node that runs pods adds its overlay address after joining. Voters of the previous release know that call too.
     let only_pods = current.control == recorded.control && current.api == recorded.api;
-    let (method, body) = match only_pods {
-        true => (ANNOUNCE, serde_json::to_vec(&current.pods)?),
-        false => (SET_ADDRESSES, serde_json::to_vec(current)?),
+    let mut channel = if only_pods {
+        requests::send(&handles.endpoint, voter, ANNOUNCE, &serde_json::to_vec(&current.pods)?).await?
+    } else {
+        requests::send(&handles.endpoint, voter, SET_ADDRESSES, &serde_json::to_vec(current)?).await?
     };
-    let mut channel = context.endpoint.open(voter, Protocol::Rpc, method).await?;
-    channel.send(&body).await?;
-    channel.finish().await?;
+
     let response = channel.receive_within(RESPONSE_MAX).await?.ok_or("the voter did not record them")?;
     Ok(if only_pods { Ok(()) } else { serde_json::from_slice(&response)? })
 }
@@ -121,44 +131,47 @@ async fn request_from(context: &Context, voter: NodeId, own: &OwnAddresses) -> R
 ///
 /// # Errors
 /// If there is no quorum, or `id` is not a member.
-pub(crate) async fn set(context: &Context, id: NodeId, requested: Addresses) -> Result<SetAddressesResponse, Error> {
+pub(crate) async fn set(handles: &Handles, id: NodeId, requested: Addresses) -> Result<SetAddressesResponse, Error> {
     if requested.control.is_empty() {
         return Ok(Err("a member needs a control address".into()));
     }
-    update(context, id, |_| requested).await
+    update(handles, id, |_| requested).await
 }
 
 /// Handles [`ANNOUNCE`] on a voter.
 ///
 /// # Errors
 /// As [`set`], or if the addresses are rejected.
-pub(crate) async fn set_pods(context: &Context, id: NodeId, pods: Vec<SocketAddr>) -> Result<(), Error> {
-    Ok(update(context, id, |recorded| Addresses { pods, ..recorded }).await??)
+pub(crate) async fn set_pods(handles: &Handles, id: NodeId, pods: Vec<SocketAddr>) -> Result<(), Error> {
+    Ok(update(handles, id, |recorded| Addresses { pods, ..recorded }).await??)
 }
 
 async fn update(
-    context: &Context,
+    handles: &Handles,
     id: NodeId,
     change: impl FnOnce(Addresses) -> Addresses,
 ) -> Result<SetAddressesResponse, Error> {
-    let view = context.raft.read(Freshness::Linearizable).await?;
-    let key = keys::member(id);
-    let record = view.get(&key).ok_or("no such member")?;
-    let member: Member = member::decode(record).ok_or("its record is unreadable")?;
-    let feed = context.feed_of(&view).ok_or("the cluster does not exist yet")?;
+    let view = handles.store.raft.read(Freshness::Linearizable).await?;
+    let (member, unchanged) = member_record::read(&view, id)?;
+    let feed = handles.members.feed_of(&view).ok_or(RecordError::NoCluster)?;
     let others: Vec<&Member> = feed.members.iter().map(AsRef::as_ref).filter(|other| other.id != id).collect();
-    let (recorded, requested) = (Addresses::of(&member), change(Addresses::of(&member)));
+
+    let recorded = Addresses::of(&member);
+    let requested = change(recorded.clone());
     let (new, verdict) = match addresses::validate(&member, &requested, &others, &feed.reserved_ranges()) {
         Ok(()) => (requested, Ok(())),
+        // The member still releases the addresses that it has left, which another member may be waiting for.
         Err(error @ AddressError::Taken(..)) => (recorded.retained_in(&requested), Err(error.to_string())),
         Err(error) => return Ok(Err(error.to_string())),
     };
-    if let Err(reason) = context.endpoint.verify_addresses(id, &addresses::needing_proof(&member, &new)).await {
-        return Ok(Err(format!("voter {} cannot reach this node at its new address: {reason}", context.name)));
+
+    if let Err(reason) = handles.endpoint.verify_addresses(id, &addresses::needing_proof(&member, &new)).await {
+        return Ok(Err(format!("voter {} cannot reach this node at its new address: {reason}", handles.node.name)));
     }
+
     if new != recorded {
-        let put = member::put(key.clone(), &new.apply_to(&member));
-        context.write(vec![Guard::Unchanged(key, record.modified)], vec![put]).await?;
+        let put = member::put(keys::member(id), &new.apply_to(&member));
+        handles.store.write(vec![unchanged], vec![put]).await?;
     }
     Ok(verdict)
 }

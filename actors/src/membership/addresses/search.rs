@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
-use super::{OwnAddresses, legacy_hints};
-use crate::context::Context;
+use super::{Handles, OwnAddresses, legacy_hints};
+use crate::handles::Members;
 
 /// How long a majority must be unreachable before the search begins. A node that starts needs about a second.
 const GRACE: Duration = Duration::from_secs(2);
@@ -34,41 +34,41 @@ const LINK_TIME: Duration = Duration::from_secs(1);
 const CONCURRENCY: usize = 128;
 
 /// Runs until it is dropped.
-pub(super) async fn run(context: &Context, discovery: &Discovery, own: watch::Receiver<OwnAddresses>) {
-    tokio::join!(search_while_lost(context, discovery, own.clone()), report_moves(context, own));
+pub(super) async fn run(handles: &Handles, discovery: &Discovery, addresses: watch::Receiver<OwnAddresses>) {
+    tokio::join!(search_while_lost(handles, discovery, addresses.clone()), report_moves(handles, addresses));
 }
 
-async fn search_while_lost(context: &Context, discovery: &Discovery, mut own: watch::Receiver<OwnAddresses>) {
-    let mut live = context.liveness.live();
+async fn search_while_lost(handles: &Handles, discovery: &Discovery, mut addresses: watch::Receiver<OwnAddresses>) {
+    let mut live = handles.members.liveness.live();
     loop {
-        let state = own.borrow_and_update().clone();
-        let has_moved = state.current.control != state.recorded.control;
-        let is_lost = |live: &BTreeSet<NodeId>| has_moved || !reaches_majority(context, live);
+        let state = addresses.borrow_and_update().clone();
+        let has_moved = state.has_moved();
+        let is_lost = |live: &BTreeSet<NodeId>| has_moved || !reaches_majority(&handles.members, live);
         let was_lost = is_lost(&live.borrow());
         let delay = if has_moved { Duration::ZERO } else { GRACE };
 
         tokio::select! {
-            () = search(context, discovery, &state.current.control, delay), if was_lost => {}
+            () = search(handles, discovery, &state.current.control, delay), if was_lost => {}
             _ = live.wait_for(|live| is_lost(live) != was_lost) => {}
-            Ok(()) = own.changed() => {}
+            Ok(()) = addresses.changed() => {}
         }
     }
 }
 
-fn reaches_majority(context: &Context, live: &BTreeSet<NodeId>) -> bool {
-    let peers = context.peers.load();
-    let reached = peers.voters().filter(|voter| voter.id == context.id() || live.contains(&voter.id)).count();
+fn reaches_majority(members: &Members, live: &BTreeSet<NodeId>) -> bool {
+    let peers = members.peers.load();
+    let reached = peers.voters().filter(|voter| voter.id == members.local_id || live.contains(&voter.id)).count();
     reached * 2 > peers.voters().count()
 }
 
 /// Announces this node on its subnet until it is dropped.
-async fn search(context: &Context, discovery: &Discovery, addresses: &[SocketAddr], delay: Duration) {
+async fn search(handles: &Handles, discovery: &Discovery, addresses: &[SocketAddr], delay: Duration) {
     sleep(delay).await;
 
     let mut pause = PAUSE_FIRST;
     loop {
         discovery.announce(addresses);
-        legacy_hints::query(context, addresses).await;
+        legacy_hints::query(&handles.members, &handles.endpoint, addresses).await;
 
         sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
@@ -76,15 +76,15 @@ async fn search(context: &Context, discovery: &Discovery, addresses: &[SocketAdd
 }
 
 /// After each move, contacts the members that depend on this node. Their own gossip links may lead to its old address.
-async fn report_moves(context: &Context, mut own: watch::Receiver<OwnAddresses>) {
+async fn report_moves(handles: &Handles, mut addresses: watch::Receiver<OwnAddresses>) {
     loop {
-        let moved = own.wait_for(|own| own.current.control != own.recorded.control);
-        let Ok(OwnAddresses { current, recorded }) = moved.await.map(|own| own.clone()) else { return };
+        let moved = addresses.wait_for(OwnAddresses::has_moved);
+        let Ok(OwnAddresses { current, recorded }) = moved.await.map(|state| state.clone()) else { return };
         info!(from = ?recorded.control, to = ?current.control, "this node's address changed");
 
         let report = async {
-            let reports = dependants(context).into_iter().map(|id| report_move(context, id, &current.control).boxed());
-            let reports: Vec<_> = reports.collect();
+            let dependants = dependants(&handles.members).into_iter();
+            let reports: Vec<_> = dependants.map(|id| report_move(handles, id, &current.control).boxed()).collect();
             futures::stream::iter(reports).buffer_unordered(CONCURRENCY).count().await;
             std::future::pending().await
         };
@@ -92,38 +92,38 @@ async fn report_moves(context: &Context, mut own: watch::Receiver<OwnAddresses>)
         // Continue after the record has changed, because a sole voter changes it before any member can notice.
         tokio::select! {
             () = report => {}
-            _ = own.wait_for(|own| own.current.control != current.control) => {}
+            _ = addresses.wait_for(|state| state.current.control != current.control) => {}
         }
     }
 }
 
 /// The members that have connections to this node: the voters, and for a voter all others too.
-fn dependants(context: &Context) -> Vec<NodeId> {
-    let peers = context.peers.load();
-    let votes = peers.get(context.id()).is_some_and(|own| own.role == Role::Voter);
+fn dependants(members: &Members) -> Vec<NodeId> {
+    let peers = members.peers.load();
+    let votes = peers.get(members.local_id).is_some_and(|local| local.role == Role::Voter);
 
     let non_voters = peers.iter().filter(|peer| votes && peer.role != Role::Voter);
-    peers.voters().chain(non_voters).map(|peer| peer.id).filter(|id| *id != context.id()).collect()
+    peers.voters().chain(non_voters).map(|peer| peer.id).filter(|id| *id != members.local_id).collect()
 }
 
 /// Tries twice. A member that is unreachable now learns the address from this node's next connection to it.
-async fn report_move(context: &Context, member: NodeId, addresses: &[SocketAddr]) {
-    if contact(context, member, addresses).await.is_ok() {
+async fn report_move(handles: &Handles, member: NodeId, addresses: &[SocketAddr]) {
+    if contact(handles, member, addresses).await.is_ok() {
         return;
     }
 
     // QUIC connections follow this node to its new address. If one did not, the peer has probably moved too.
-    context.endpoint.disconnect_except(member, &[]);
-    if let Err(error) = contact(context, member, addresses).await {
+    handles.endpoint.disconnect_except(member, &[]);
+    if let Err(error) = contact(handles, member, addresses).await {
         debug!(%member, %error, "failed to report this node's new address");
     }
 }
 
-async fn contact(context: &Context, member: NodeId, addresses: &[SocketAddr]) -> Result<(), Error> {
-    if legacy_hints::is_needed_by(context, member) {
-        return Ok(legacy_hints::report_move(context, member, addresses).await?);
+async fn contact(handles: &Handles, member: NodeId, addresses: &[SocketAddr]) -> Result<(), Error> {
+    if legacy_hints::is_needed_by(&handles.members, member) {
+        return Ok(legacy_hints::report_move(&handles.endpoint, member, addresses).await?);
     }
 
-    let link = timeout(CONTACT_TIMEOUT, Link::connect(context.gossip.clone(), &context.endpoint, member)).await??;
+    let link = timeout(CONTACT_TIMEOUT, Link::connect(handles.gossip.clone(), &handles.endpoint, member)).await??;
     Ok(timeout(LINK_TIME, link.run()).await.unwrap_or(Ok(()))?)
 }

@@ -56,20 +56,40 @@ pub(super) fn addresses(
                 return addresses;
             }
         }
-        let old = list.first().or(recorded.control.first()).map(SocketAddr::ip);
-        let is_usable = |ip: &IpAddr| policy.check(SocketAddr::new(*ip, listen.port())).is_ok();
-        // Loopback was only the fallback of a machine without a network.
-        let is_current = |ip: IpAddr| !ip.is_loopback() && (host.is_local(ip) || !host.was_local(ip));
-        let retained = old.filter(|ip| !config.advertise.is_empty() || is_current(*ip));
-        let routed = || old.into_iter().chain([OUTSIDE]).filter_map(|to| host.source_towards(to)).find(is_usable);
-        retained.or_else(routed).or(old).map(|ip| SocketAddr::new(ip, listen.port())).into_iter().collect()
+
+        let recorded_ip = list.first().or(recorded.control.first()).map(SocketAddr::ip);
+        let ip = match recorded_ip {
+            Some(ip) if !config.advertise.is_empty() || is_current(ip, host) => Some(ip),
+            _ => routed_ip(recorded_ip, listen.port(), &policy, host).or(recorded_ip),
+        };
+        Vec::from_iter(ip.map(|ip| SocketAddr::new(ip, listen.port())))
     };
+
     let has_overlay = config.pods || !recorded.pods.is_empty();
     Addresses {
         control: select(config.listen, Config::addresses, &recorded.control),
         api: select(config.api_listen, Config::api_addresses, &recorded.api),
         pods: if has_overlay { select(config.pods_listen, Config::pod_addresses, &recorded.pods) } else { Vec::new() },
     }
+}
+
+/// Returns whether the machine still has a recorded address, or never had it.
+fn is_current(ip: IpAddr, host: &impl HostNetwork) -> bool {
+    // Loopback was only the fallback of a machine without a network.
+    !ip.is_loopback() && (host.is_local(ip) || !host.was_local(ip))
+}
+
+/// Returns a usable source address: that of the route to the `previous` address, or else that of the default route.
+fn routed_ip(
+    previous: Option<IpAddr>,
+    port: u16,
+    policy: &AddressPolicy<'_>,
+    host: &impl HostNetwork,
+) -> Option<IpAddr> {
+    let destinations = previous.into_iter().chain([OUTSIDE]);
+    let mut sources = destinations.filter_map(|destination| host.source_towards(destination));
+
+    sources.find(|ip| policy.check(SocketAddr::new(*ip, port)).is_ok())
 }
 
 #[cfg(test)]

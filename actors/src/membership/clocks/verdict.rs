@@ -2,7 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::context::problems::Problem;
+use crate::handles::problems::Problem;
 
 /// The largest harmless difference between clocks. Beyond it, one API server rejects another's new tokens.
 const SKEW_MAX: SignedDuration = SignedDuration::from_secs(60);

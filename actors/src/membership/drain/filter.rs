@@ -1,9 +1,8 @@
 //! Decides which pods a drain evicts, by the rules of `kubectl drain`.
 
 use api::kinds::pod::{MIRROR, is_terminal};
-use api::kinds::read::items;
 use api::meta;
-use api_json::Value;
+use api_views::Pod;
 use serde::{Deserialize, Serialize};
 
 /// The losses that a drain may cause.
@@ -39,29 +38,35 @@ pub enum Reason {
 }
 
 /// Classifies one pod of the node.
-pub(super) fn classify(pod: &Value, options: Options) -> Verdict {
-    if meta::annotation(pod, MIRROR).is_some() {
+pub(super) fn classify(pod: &Pod, options: Options) -> Verdict {
+    if meta::annotation(pod.as_value(), MIRROR).is_some() {
         return Verdict::Skip("it is a static pod");
     }
-    if is_terminal(pod) || meta::is_being_deleted(pod) {
+    if is_terminal(pod.as_value()) || meta::is_being_deleted(pod.as_value()) {
         return Verdict::Evict;
     }
-    let controller = items(pod, "/metadata/ownerReferences").iter().find(|owner| owner["controller"] == true);
-    match controller {
-        Some(owner) if owner["kind"] == "DaemonSet" => Verdict::Skip("it is managed by a DaemonSet"),
-        _ if !options.delete_emptydir_data && has_empty_dir(pod) => Verdict::Reject(Reason::LocalData),
-        None if !options.force => Verdict::Reject(Reason::Unreplicated),
-        _ => Verdict::Evict,
+
+    let controller = pod.metadata().owner_references().iter().find(|owner| owner.controller());
+    if controller.is_some_and(|owner| owner.kind() == "DaemonSet") {
+        return Verdict::Skip("it is managed by a DaemonSet");
     }
+
+    if has_empty_dir(pod) && !options.delete_emptydir_data {
+        return Verdict::Reject(Reason::LocalData);
+    }
+    if controller.is_none() && !options.force {
+        return Verdict::Reject(Reason::Unreplicated);
+    }
+    Verdict::Evict
 }
 
-fn has_empty_dir(pod: &Value) -> bool {
-    items(pod, "/spec/volumes").iter().any(|volume| volume.get("emptyDir").is_some_and(|source| !source.is_null()))
+fn has_empty_dir(pod: &Pod) -> bool {
+    pod.spec().volumes().iter().any(|volume| !volume.empty_dir().is_null())
 }
 
 #[cfg(test)]
 mod tests {
-    use api_json::json;
+    use api_json::{Value, json};
 
     use super::*;
 
@@ -71,7 +76,7 @@ mod tests {
             "spec": {}, "status": { "phase": "Running" },
         });
         api::patch::merge(&mut pod, change.to_string().as_bytes()).unwrap();
-        assert_eq!(classify(&pod, options), expect, "{change}");
+        assert_eq!(classify(Pod::of(&pod), options), expect, "{change}");
     }
 
     #[test]
@@ -109,7 +114,7 @@ mod tests {
         for change in [daemon, mirror] {
             let mut pod = json!({ "metadata": { "name": "p" }, "spec": { "volumes": [{ "emptyDir": {} }] } });
             api::patch::merge(&mut pod, change.to_string().as_bytes()).unwrap();
-            assert!(matches!(classify(&pod, Options::default()), Verdict::Skip(_)), "{change}");
+            assert!(matches!(classify(Pod::of(&pod), Options::default()), Verdict::Skip(_)), "{change}");
         }
     }
 }

@@ -2,19 +2,24 @@
 
 use std::time::Duration;
 
-use net_cluster::NodeId;
 use net_cluster::channel::Sender;
+use net_cluster::{Endpoint, NodeId};
 use supervisor::Error;
 
-use crate::context::Context;
+use crate::handles::Members;
 
 const SMALL_CLUSTER_INTERVAL: Duration = Duration::from_secs(1);
 const LARGE_CLUSTER_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Returns at once if the voter runs a later release.
-pub(super) async fn poll(context: &Context, voter: NodeId, requests: &mut Sender) -> Result<(), Error> {
-    while context.endpoint.liveness().is_legacy(voter) {
-        let is_large = super::is_large(&context.peers.load());
+pub(super) async fn poll(
+    members: &Members,
+    endpoint: &Endpoint,
+    voter: NodeId,
+    requests: &mut Sender,
+) -> Result<(), Error> {
+    while endpoint.liveness().is_legacy(voter) {
+        let is_large = super::is_large(&members.peers.load());
         clock::tick(if is_large { LARGE_CLUSTER_INTERVAL } else { SMALL_CLUSTER_INTERVAL }).await;
         requests.send(&[]).await?;
     }

@@ -1,11 +1,10 @@
 //! Streams each voter's list of unreachable members to the non-voters. Nothing is sent while the list stays the same.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use net_cluster::calls::UNREACHABLE_MEMBERS;
-use net_cluster::{Channel, Dial, NodeId, Protocol};
+use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::sync::watch;
@@ -14,7 +13,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::legacy;
-use crate::context::Context;
+use crate::handles::Members;
 
 /// The request for all future reports. Release 0.2.0 sends an empty frame for each report instead.
 const SUBSCRIBE: &[u8] = &[1];
@@ -48,7 +47,7 @@ pub(super) struct Subscriptions {
 
 impl Subscriptions {
     /// Subscribes to exactly these voters.
-    pub(super) fn set(&mut self, context: &Arc<Context>, voters: &BTreeSet<NodeId>) {
+    pub(super) fn set(&mut self, members: &Members, endpoint: &Endpoint, voters: &BTreeSet<NodeId>) {
         self.tasks.retain(|voter, _| voters.contains(voter));
         self.reports.send_if_modified(|reports| {
             let before = reports.len();
@@ -59,23 +58,28 @@ impl Subscriptions {
         for voter in voters {
             let task = self.tasks.entry(*voter).or_default();
             if task.is_empty() {
-                task.spawn(follow(context.clone(), *voter, self.reports.clone()));
+                task.spawn(follow(members.clone(), endpoint.clone(), *voter, self.reports.clone()));
             }
         }
     }
 }
 
-async fn follow(context: Arc<Context>, voter: NodeId, reports: watch::Sender<Reports>) {
+async fn follow(members: Members, endpoint: Endpoint, voter: NodeId, reports: watch::Sender<Reports>) {
     loop {
-        if let Err(error) = subscribe(&context, voter, &reports).await {
+        if let Err(error) = subscribe(&members, &endpoint, voter, &reports).await {
             debug!(%voter, %error, "lost a voter's reports of unreachable members");
         }
         sleep(RETRY_PAUSE).await;
     }
 }
 
-async fn subscribe(context: &Context, voter: NodeId, reports: &watch::Sender<Reports>) -> Result<(), Error> {
-    let (mut responses, mut requests) = context.endpoint.open(voter, Protocol::Rpc, UNREACHABLE_MEMBERS).await?.split();
+async fn subscribe(
+    members: &Members,
+    endpoint: &Endpoint,
+    voter: NodeId,
+    reports: &watch::Sender<Reports>,
+) -> Result<(), Error> {
+    let (mut responses, mut requests) = endpoint.open(voter, Protocol::Rpc, UNREACHABLE_MEMBERS).await?.split();
     requests.send(SUBSCRIBE).await?;
 
     let receive = async {
@@ -90,14 +94,14 @@ async fn subscribe(context: &Context, voter: NodeId, reports: &watch::Sender<Rep
 
     tokio::select! {
         outcome = receive => outcome,
-        Err(error) = legacy::poll(context, voter, &mut requests) => Err(error),
+        Err(error) = legacy::poll(members, endpoint, voter, &mut requests) => Err(error),
     }
 }
 
 /// Handles [`UNREACHABLE_MEMBERS`].
-pub(crate) async fn serve(context: &Context, mut channel: Channel) -> Result<(), Error> {
+pub(crate) async fn serve(members: &Members, mut channel: Channel) -> Result<(), Error> {
     let mut reporter =
-        Reporter { context, live: context.liveness.live(), members: context.peers.changes(), sent: None };
+        Reporter { members, live: members.liveness.live(), peer_changes: members.peers.changes(), sent: None };
 
     while let Some(request) = channel.receive_within(REQUEST_MAX).await? {
         if request == SUBSCRIBE {
@@ -110,9 +114,9 @@ pub(crate) async fn serve(context: &Context, mut channel: Channel) -> Result<(),
 
 /// The voter's side of one stream.
 struct Reporter<'a> {
-    context: &'a Context,
+    members: &'a Members,
     live: watch::Receiver<BTreeSet<NodeId>>,
-    members: watch::Receiver<u64>,
+    peer_changes: watch::Receiver<u64>,
     sent: Option<Report>,
 }
 
@@ -122,13 +126,13 @@ impl Reporter<'_> {
             if let Some(frame) = self.next_frame()? {
                 channel.send(&frame).await?;
             }
-            if super::is_large(&self.context.peers.load()) {
+            if super::is_large(&self.members.peers.load()) {
                 sleep(LARGE_CLUSTER_PAUSE).await;
             }
 
             tokio::select! {
                 changed = self.live.changed() => changed?,
-                changed = self.members.changed() => changed?,
+                changed = self.peer_changes.changed() => changed?,
                 // A subscriber sends nothing more, so this is the end of the stream.
                 _ = channel.receive_within(REQUEST_MAX) => return Ok(()),
             }
@@ -139,13 +143,13 @@ impl Reporter<'_> {
 
     /// Returns the encoded report, unless the caller already has it.
     fn next_frame(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        if self.sent.is_some() && !self.live.has_changed()? && !self.members.has_changed()? {
+        if self.sent.is_some() && !self.live.has_changed()? && !self.peer_changes.has_changed()? {
             return Ok(None);
         }
 
-        self.members.mark_unchanged();
+        self.peer_changes.mark_unchanged();
         let live = self.live.borrow_and_update();
-        let report = Report { unreachable: self.context.peers.load().ids().filter(|id| !live.contains(id)).collect() };
+        let report = Report { unreachable: self.members.peers.load().ids().filter(|id| !live.contains(id)).collect() };
         if self.sent.as_ref() == Some(&report) {
             return Ok(None);
         }

@@ -1,7 +1,6 @@
 //! Keeps open the gossip links that [`neighbors`] plans.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -14,8 +13,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
+use super::Handles;
 use super::neighbors::{self, Candidate, Plan, Slot};
-use crate::context::Context;
+use crate::handles::Members;
 
 /// How long a majority must be unreachable before non-voters are dialed. A node that starts needs about a second.
 const FALLBACK_DELAY: Duration = Duration::from_secs(2);
@@ -34,34 +34,34 @@ struct SlotTask {
 }
 
 impl SlotTask {
-    fn start(context: &Arc<Context>, slot: Slot, choices: Vec<NodeId>) -> Self {
+    fn start(handles: &Handles, slot: Slot, choices: Vec<NodeId>) -> Self {
         let choices = watch::Sender::new(choices);
         let mut task = JoinSet::new();
-        task.spawn(keep_linked(context.clone(), slot, choices.subscribe()));
+        task.spawn(keep_linked(handles.clone(), slot, choices.subscribe()));
         Self { choices, _task: task }
     }
 }
 
 /// Runs until it is dropped.
-pub(super) async fn maintain(context: &Arc<Context>) {
-    let mut feed = context.feed.subscribe();
-    let mut live = context.liveness.live();
+pub(super) async fn maintain(handles: &Handles) {
+    let mut feed = handles.members.feed.subscribe();
+    let mut live = handles.members.liveness.live();
     let mut tasks: BTreeMap<Slot, SlotTask> = BTreeMap::new();
 
     loop {
-        let plan = current_plan(context).unwrap_or_default();
+        let plan = current_plan(&handles.members).unwrap_or_default();
         tasks.retain(|slot, _| plan.contains_key(slot));
 
         for (slot, choices) in plan {
-            let task = tasks.entry(slot).or_insert_with(|| SlotTask::start(context, slot, choices.clone()));
+            let task = tasks.entry(slot).or_insert_with(|| SlotTask::start(handles, slot, choices.clone()));
             if *task.choices.borrow() != choices {
                 task.choices.send_replace(choices);
             }
         }
 
-        sleep(context.scan_pause()).await;
+        sleep(handles.members.scan_pause()).await;
 
-        // The context owns both senders.
+        // The handles keep both channels open.
         tokio::select! {
             _ = feed.changed() => {}
             _ = live.changed() => {}
@@ -69,9 +69,9 @@ pub(super) async fn maintain(context: &Arc<Context>) {
     }
 }
 
-fn current_plan(context: &Context) -> Option<Plan> {
-    let feed = context.feed.borrow().clone()?;
-    let live = context.liveness.live().borrow().clone();
+fn current_plan(members: &Members) -> Option<Plan> {
+    let feed = members.feed.get()?;
+    let live = members.liveness.live().borrow().clone();
 
     let candidates = feed.members.iter().map(|member| Candidate {
         id: member.id,
@@ -82,11 +82,11 @@ fn current_plan(context: &Context) -> Option<Plan> {
     });
     let candidates: Vec<_> = candidates.collect();
 
-    let own = candidates.iter().find(|member| member.id == context.id())?;
-    Some(neighbors::plan(own, &candidates))
+    let local = candidates.iter().find(|member| member.id == members.local_id)?;
+    Some(neighbors::plan(local, &candidates))
 }
 
-async fn keep_linked(context: Arc<Context>, slot: Slot, mut choices: watch::Receiver<Vec<NodeId>>) {
+async fn keep_linked(handles: Handles, slot: Slot, mut choices: watch::Receiver<Vec<NodeId>>) {
     if slot.is_fallback() {
         sleep(FALLBACK_DELAY).await;
     }
@@ -94,7 +94,7 @@ async fn keep_linked(context: Arc<Context>, slot: Slot, mut choices: watch::Rece
     let mut pause = RETRY_FIRST;
     loop {
         let members = choices.borrow_and_update().clone();
-        if let Some(link) = connect_first(&context, &members).await {
+        if let Some(link) = connect_first(&handles, &members).await {
             let member = link.peer();
             let opened = Instant::now();
 
@@ -112,19 +112,19 @@ async fn keep_linked(context: Arc<Context>, slot: Slot, mut choices: watch::Rece
             return;
         }
 
-        let longest = RETRY_MAX.max(context.endpoint.pace(context.id()).retry_pause(Duration::MAX));
+        let longest = RETRY_MAX.max(handles.endpoint.pace(handles.members.local_id).retry_pause(Duration::MAX));
         pause = (pause * 2).min(longest);
     }
 }
 
 /// Dials the members in order with staggered starts, and returns the first link that opens.
-async fn connect_first(context: &Context, members: &[NodeId]) -> Option<Link> {
+async fn connect_first(handles: &Handles, members: &[NodeId]) -> Option<Link> {
     let mut untried = members.iter();
     let mut attempts = FuturesUnordered::new();
 
     loop {
         if let Some(member) = untried.next() {
-            attempts.push(Link::connect(context.gossip.clone(), &context.endpoint, *member));
+            attempts.push(Link::connect(handles.gossip.clone(), &handles.endpoint, *member));
         }
 
         let Ok(finished) = timeout(NEXT_CHOICE_AFTER, attempts.next()).await else { continue };

@@ -42,35 +42,45 @@ impl Slot {
 /// The links to keep, each with the members that can be its other end, best first.
 pub(super) type Plan = BTreeMap<Slot, Vec<NodeId>>;
 
-/// Plans the links of `own`, which is one of `members`.
-pub(super) fn plan(own: &Candidate<'_>, members: &[Candidate<'_>]) -> Plan {
+/// Plans the links of `local`, which is one of `members`.
+pub(super) fn plan(local: &Candidate<'_>, members: &[Candidate<'_>]) -> Plan {
     let voters = || members.iter().filter(|member| member.is_voter);
-    let usable_voters = voters().filter(|voter| voter.id == own.id || voter.is_live && voter.gossips).count();
+    let usable_voters = voters().filter(|voter| voter.id == local.id || voter.is_live && voter.gossips).count();
     let has_majority = usable_voters * 2 > voters().count();
 
-    let slot_of = |member: &Candidate<'_>| {
-        if member.id == own.id || !member.gossips {
-            return None;
+    let mut choices = Vec::new();
+    for member in members {
+        if let Some(slot) = slot_for(local, member, has_majority) {
+            choices.push((slot, member));
         }
-        if member.is_voter {
-            return member.is_live.then_some(if own.is_voter { Slot::Voter(member.id) } else { Slot::AnyVoter });
-        }
-        if has_majority {
-            return None;
-        }
-        Some(if member.id < own.id { Slot::Lower { even_id: member.id.0.is_multiple_of(2) } } else { Slot::Higher })
-    };
-    let mut choices: Vec<_> = members.iter().filter_map(|member| Some((slot_of(member)?, member))).collect();
+    }
 
     // The hash spreads the links over the members, and keeps paths through the cluster short.
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
-    choices.sort_by_cached_key(|(_, member)| (member.site != own.site, hasher.hash_one((own.id, member.id))));
+    choices.sort_by_cached_key(|(_, member)| (member.site != local.site, hasher.hash_one((local.id, member.id))));
 
     let mut plan = Plan::new();
     for (slot, member) in choices {
         plan.entry(slot).or_default().push(member.id);
     }
     plan
+}
+
+/// Returns the link of `local` whose other end `member` can be.
+fn slot_for(local: &Candidate<'_>, member: &Candidate<'_>, has_majority: bool) -> Option<Slot> {
+    if member.id == local.id || !member.gossips {
+        return None;
+    }
+
+    if member.is_voter {
+        let slot = if local.is_voter { Slot::Voter(member.id) } else { Slot::AnyVoter };
+        return member.is_live.then_some(slot);
+    }
+
+    if has_majority {
+        return None;
+    }
+    Some(if member.id < local.id { Slot::Lower { even_id: member.id.0.is_multiple_of(2) } } else { Slot::Higher })
 }
 
 #[cfg(test)]

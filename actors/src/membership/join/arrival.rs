@@ -4,19 +4,26 @@ use membership::reachability::{Barrier, is_private};
 use membership::{Member, NodeId, features, keys, member};
 use net_cluster::admit::Arrival;
 use net_cluster::wire::JoinRequest;
-use store::{Command, Guard, View};
+use store::{Command, Guard, Revision, View};
 
 /// Returns what keeps members from dialing the joining node, if its request shows anything.
 pub(super) fn barrier(request: &JoinRequest, arrival: &Arrival) -> Option<Barrier> {
-    let (details, seen) = (arrival.details.as_ref()?, arrival.from.ip());
+    let details = arrival.details.as_ref()?;
+    let observed = arrival.from.ip();
+
     // On one machine, a forwarder or an overloaded member can have the same effects.
-    if seen.is_loopback() {
+    if observed.is_loopback() {
         return None;
     }
+    if arrival.over_tcp {
+        return Some(Barrier::UdpBlocked);
+    }
+
     // The operator may have advertised the address that the NAT maps.
-    let is_advertised = request.addresses.iter().any(|address| address.ip() == seen || address.ip().is_unspecified());
-    let is_translated = details.source.is_some_and(|source| source != seen) && !is_advertised;
-    if arrival.over_tcp { Some(Barrier::UdpBlocked) } else { is_translated.then_some(Barrier::Nat) }
+    let is_advertised =
+        request.addresses.iter().any(|address| address.ip() == observed || address.ip().is_unspecified());
+    let is_translated = details.source.is_some_and(|source| source != observed) && !is_advertised;
+    is_translated.then_some(Barrier::Nat)
 }
 
 /// Adds to the command that admits `joiner`: its feature level, the public address of the member `entry` that it
@@ -24,19 +31,30 @@ pub(super) fn barrier(request: &JoinRequest, arrival: &Arrival) -> Option<Barrie
 pub(super) fn record(view: &View, command: &mut Command, joiner: &Member, arrival: &Arrival, entry: Option<NodeId>) {
     let Some(details) = &arrival.details else { return };
     command.ops.push(features::report(joiner.id, details.features));
+
     // Only a node that could become a voter is trusted to name an address that all members will dial.
     let is_trusted = joiner.voter.may_vote() && !is_private(details.dialed.ip()) && details.dialed.port() != 0;
-    let entry = entry.filter(|_| is_trusted).and_then(|id| view.get(&keys::member(id)));
-    let entry = entry.and_then(|record| Some((record.modified, member::decode::<Member>(record)?)));
-    let entry = entry.filter(|(_, member)| member.public_addresses().is_empty() && !member.is_closed());
+    let entry = if is_trusted { entry.and_then(|id| without_public_address(view, id)) } else { None };
     if joiner.is_closed() || entry.is_some() {
         features::require(view, features::RELAYS, command);
     }
+
     if let Some((modified, mut member)) = entry {
         member.reachability.public = vec![details.dialed];
         command.guards.push(Guard::Unchanged(keys::member(member.id), modified));
         command.ops.push(member::put(keys::member(member.id), &member));
     }
+}
+
+/// Returns a member and its record's revision, if it accepts connections but has no public address yet.
+fn without_public_address(view: &View, id: NodeId) -> Option<(Revision, Member)> {
+    let record = view.get(&keys::member(id))?;
+    let member: Member = member::decode(record)?;
+
+    if member.is_closed() || !member.public_addresses().is_empty() {
+        return None;
+    }
+    Some((record.modified, member))
 }
 
 #[cfg(test)]

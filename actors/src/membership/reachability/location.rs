@@ -7,9 +7,9 @@ use std::net::{IpAddr, SocketAddr};
 use net_pod::host_networks::{self, Gateway};
 use serde::{Deserialize, Serialize};
 
-use crate::context::Context;
-use crate::context::feed::Feed;
 use crate::data_dir::{DataDir, DataDirError};
+use crate::handles::LocalNode;
+use crate::handles::feed::Feed;
 use crate::membership::addresses;
 
 /// File in the data directory with the [`Location`]. A laptop usually moves while it is off.
@@ -24,11 +24,11 @@ pub(super) struct Location {
 }
 
 impl Location {
-    pub(super) fn current(context: &Context, feed: &Feed) -> Self {
-        let own = addresses::current(context, feed).unwrap_or_default();
+    pub(super) fn current(node: &LocalNode, feed: &Feed) -> Self {
+        let addresses = addresses::current(node, feed).unwrap_or_default();
         Self {
             gateways: host_networks::gateways().unwrap_or_default(),
-            addresses: own.control.iter().map(SocketAddr::ip).collect(),
+            addresses: addresses.control.iter().map(SocketAddr::ip).collect(),
         }
     }
 

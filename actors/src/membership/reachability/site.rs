@@ -9,13 +9,13 @@ use membership::reachability::{Layout, Reachability, is_private};
 use membership::sites::{self, Distance, SiteChooser};
 use net_cluster::calls::SITE;
 use net_cluster::router::{Via, is_on_link};
-use net_cluster::{Dial, Protocol};
+use net_cluster::{Dial, Endpoint, Protocol};
 use tokio::time::{Instant, timeout};
 
-use super::Measured;
 use super::location::Location;
-use crate::context::Context;
-use crate::context::feed::Feed;
+use super::{Handles, Measured};
+use crate::handles::feed::Feed;
+use crate::handles::{LocalNode, Members};
 use crate::membership::ping::ping;
 
 /// The least of this many round trips counts, because a busy machine only ever adds to them.
@@ -26,16 +26,20 @@ const CLEARLY_FAR: Duration = Duration::from_millis(20);
 
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// A member that has been unreachable for this long is no longer measured.
+const ANCHOR_DOWN_AFTER: Duration = Duration::from_secs(30);
+
 /// Largest response to [`SITE`], in bytes.
 const RESPONSE_MAX: usize = 4 << 10;
 
 /// Returns the members to measure. While the cluster starts, all count as live.
-pub(super) fn anchors<'a>(context: &Context, feed: &'a Feed, own: &Member) -> Vec<&'a Member> {
-    let members: Vec<&Member> = feed.members.iter().map(AsRef::as_ref).collect();
-    let knows_liveness = context.liveness.live().borrow().len() > 1;
+pub(super) fn anchors<'a>(members: &Members, feed: &'a Feed, local: &Member) -> Vec<&'a Member> {
+    let knows_liveness = members.liveness.live().borrow().len() > 1;
     let is_down =
-        |id| knows_liveness && context.liveness.unreachable_for(id).is_some_and(|time| time > PING_TIMEOUT * 10);
-    sites::anchors(own, &members, |id| !is_down(id))
+        |id| knows_liveness && members.liveness.unreachable_for(id).is_some_and(|time| time > ANCHOR_DOWN_AFTER);
+
+    let candidates: Vec<&Member> = feed.members.iter().map(AsRef::as_ref).collect();
+    sites::anchors(local, &candidates, |id| !is_down(id))
 }
 
 /// Measures this node's site, and remembers what earlier measurements found.
@@ -51,31 +55,35 @@ impl SiteDetector {
 
     pub(super) async fn measure(
         &mut self,
-        context: &Context,
+        handles: &Handles,
         feed: &Feed,
-        own: &Member,
+        local: &Member,
         has_moved: bool,
     ) -> Measured<String> {
-        let anchors = anchors(context, feed, own);
+        let endpoint = &handles.endpoint;
+        let anchors = anchors(&handles.members, feed, local);
         let layout = feed.layout();
-        let has_stayed = !has_moved && Location::load(&context.data_dir).is_some();
+        let has_stayed = !has_moved && Location::load(&handles.node.data_dir).is_some();
+
         let measure =
-            async |anchor: &&Member| Some((anchor.id, distance(context, own, anchor, layout, has_stayed).await?));
+            async |anchor: &&Member| Some((anchor.id, distance(endpoint, local, anchor, layout, has_stayed).await?));
         let distances: BTreeMap<_, _> = join_all(anchors.iter().map(measure)).await.into_iter().flatten().collect();
 
-        let undecided = Measured { value: own.reachability.site.clone(), is_complete: false };
+        let undecided = Measured { value: local.reachability.site.clone(), is_complete: false };
         let members: Vec<&Member> = feed.members.iter().map(AsRef::as_ref).collect();
-        let Some(site) = self.chooser.choose(own, &members, &distances, self.started.elapsed()) else {
+        let Some(site) = self.chooser.choose(local, &members, &distances, self.started.elapsed()) else {
             return undecided;
         };
 
         // This node has stayed, so the change may come from an anchor that has moved and not yet recorded it.
-        if site != own.reachability.site && !has_moved {
-            let is_cause = |anchor: &&&Member| {
-                distances.contains_key(&anchor.id)
-                    && [&site, &own.reachability.site].contains(&&anchor.reachability.site)
-            };
-            let confirmations = anchors.iter().filter(is_cause).map(|anchor| confirms_record(context, anchor));
+        if site != local.reachability.site && !has_moved {
+            let mut confirmations = Vec::new();
+            for anchor in anchors.iter().filter(|anchor| distances.contains_key(&anchor.id)) {
+                if anchor.reachability.site == site || anchor.reachability.site == local.reachability.site {
+                    confirmations.push(confirms_record(endpoint, anchor));
+                }
+            }
+
             if join_all(confirmations).await.contains(&false) {
                 return undecided;
             }
@@ -86,18 +94,18 @@ impl SiteDetector {
 }
 
 /// Handles [`SITE`]: returns this node's record, unless the machine has moved since it was written.
-pub(crate) fn current_record(context: &Context) -> Option<Reachability> {
-    let feed = context.feed.borrow().clone()?;
-    let own = feed.member(context.id())?;
+pub(crate) fn current_record(node: &LocalNode, members: &Members) -> Option<Reachability> {
+    let feed = members.feed.get()?;
+    let local = feed.member(members.local_id)?;
 
-    let has_moved = Location::current(context, &feed).is_new(&context.data_dir);
-    (!has_moved).then(|| own.reachability.clone())
+    let has_moved = Location::current(node, &feed).is_new(&node.data_dir);
+    (!has_moved).then(|| local.reachability.clone())
 }
 
 /// Returns whether a member is still where this node's copy of its record says.
-async fn confirms_record(context: &Context, anchor: &Member) -> bool {
+async fn confirms_record(endpoint: &Endpoint, anchor: &Member) -> bool {
     let call = async {
-        let mut channel = context.endpoint.open(anchor.id, Protocol::Rpc, SITE).await.ok()?;
+        let mut channel = endpoint.open(anchor.id, Protocol::Rpc, SITE).await.ok()?;
         let response = async {
             channel.finish().await.ok()?;
             channel.receive_within(RESPONSE_MAX).await.ok()?
@@ -114,46 +122,46 @@ async fn confirms_record(context: &Context, anchor: &Member) -> bool {
 }
 
 /// Returns whether an anchor of another site is on this node's LAN. After a move, the path to it is relayed at first.
-pub(super) fn has_foreign_neighbor(context: &Context, feed: &Feed) -> bool {
-    let Some(own) = feed.member(context.id()) else { return false };
-    let router = context.endpoint.router();
+pub(super) fn has_foreign_neighbor(members: &Members, endpoint: &Endpoint, feed: &Feed) -> bool {
+    let Some(local) = feed.member(members.local_id) else { return false };
+    let router = endpoint.router();
     let paths = router.paths();
 
-    let mut foreign = anchors(context, feed, own).into_iter().filter(|anchor| anchor.site() != own.site());
+    let mut foreign = anchors(members, feed, local).into_iter().filter(|anchor| anchor.site() != local.site());
     foreign.any(|anchor| {
-        let path = paths.get(&anchor.id).filter(|path| path.round_trip.is_some() && router.separates(anchor.id));
-        path.is_some_and(|path| is_on_lan(context, anchor, path.via))
+        let Some(path) = paths.get(&anchor.id) else { return false };
+        path.round_trip.is_some() && router.separates(anchor.id) && is_on_lan(endpoint, anchor, path.via)
     })
 }
 
 /// Returns whether a path leads straight to a member's own address in this node's subnet.
-fn is_on_lan(context: &Context, member: &Member, via: Via) -> bool {
+fn is_on_lan(endpoint: &Endpoint, member: &Member, via: Via) -> bool {
     let Via::Direct(address) = via else { return false };
-    member.addresses.contains(&address) && is_on_link(address, &context.endpoint.router().local_networks())
+    member.addresses.contains(&address) && is_on_link(address, &endpoint.router().local_networks())
 }
 
 async fn distance(
-    context: &Context,
-    own: &Member,
+    endpoint: &Endpoint,
+    local: &Member,
     anchor: &Member,
     layout: Layout,
     has_stayed: bool,
 ) -> Option<Distance> {
-    let router = context.endpoint.router();
+    let router = endpoint.router();
     let is_neighbor = anchor.addresses.iter().any(|address| is_on_link(*address, &router.local_networks()));
     if layout == Layout::Flat && is_neighbor {
         return Some(Distance::Measured(Duration::ZERO));
     }
 
     // The first ping also makes the router find a path.
-    let mut least = ping(context, anchor.id, PING_TIMEOUT).await.ok()?.round_trip;
+    let mut least = ping(endpoint, anchor.id, PING_TIMEOUT).await.ok()?.round_trip;
 
     // Between two members without a NAT, a link exists only to relay for a third.
     if router.separates(anchor.id) {
         match router.paths().get(&anchor.id).map(|path| path.via) {
             // The plain connection works, so both are in one subnet.
             None => return Some(Distance::Measured(Duration::ZERO)),
-            Some(via) if is_on_lan(context, anchor, via) => return Some(Distance::Measured(Duration::ZERO)),
+            Some(via) if is_on_lan(endpoint, anchor, via) => return Some(Distance::Measured(Duration::ZERO)),
             Some(Via::Direct(address)) if anchor.addresses.contains(&address) && is_private(address.ip()) => {}
             // After a restart, the path to a neighbour may be relayed at first. Like a delay, this counts only if it lasts.
             Some(_) if has_stayed && is_neighbor => return Some(Distance::Measured(Duration::MAX)),
@@ -163,11 +171,11 @@ async fn distance(
 
     for sample in 1..SAMPLES {
         // The first sample may include a handshake.
-        let stays_far = sample > 1 && least > CLEARLY_FAR && anchor.site() != own.site();
+        let stays_far = sample > 1 && least > CLEARLY_FAR && anchor.site() != local.site();
         if least <= sites::JOIN_WITHIN || stays_far {
             break;
         }
-        least = least.min(ping(context, anchor.id, PING_TIMEOUT).await.ok()?.round_trip);
+        least = least.min(ping(endpoint, anchor.id, PING_TIMEOUT).await.ok()?.round_trip);
     }
     Some(Distance::Measured(least))
 }

@@ -28,7 +28,7 @@ use tracing::{debug, warn};
 
 use super::Part;
 use super::logs::{PART_BYTES, run_search};
-use crate::context::Context;
+use crate::handles::{LocalNode, Members, Store};
 
 /// Number of nodes that archive each Event.
 const COPIES: usize = 2;
@@ -45,93 +45,111 @@ const TRIM_PERIOD: Duration = Duration::from_secs(3600);
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// Archives Events until the future is dropped.
-pub(crate) async fn record_events(context: Arc<Context>) {
-    let root = context.config.data_dir.join("logs");
+pub(crate) async fn record_events(node: LocalNode, store: Store, members: Members) {
+    let root = node.config.data_dir.join("logs");
     let journal = match tokio::task::spawn_blocking(move || Journal::open(root)).await {
         Ok(Ok(journal)) => Arc::new(Mutex::new(journal)),
         Ok(Err(error)) => return warn!(%error, "failed to open the Event archive; Events will not be archived"),
         Err(error) => return warn!(%error, "failed to open the Event archive; Events will not be archived"),
     };
+
     loop {
-        if let Err(error) = follow(&context, &journal).await {
+        if let Err(error) = follow(&store, &members, &journal).await {
             debug!(%error, "archiving Events failed; retrying in {PAUSE:?}");
         }
         sleep(PAUSE).await;
     }
 }
 
-async fn follow(context: &Arc<Context>, journal: &Arc<Mutex<Journal>>) -> Result<(), Error> {
+async fn follow(store: &Store, members: &Members, journal: &Arc<Mutex<Journal>>) -> Result<(), Error> {
     let last = journal.lock().last();
-    let mut changes = watch(context, Revision(last))?.ready_chunks(BATCHES_MAX);
+    let mut changes = watch(store, Revision(last))?.ready_chunks(BATCHES_MAX);
     let mut trims = interval(TRIM_PERIOD);
     trims.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
-        let journal = journal.clone();
         tokio::select! {
             batches = changes.next() => {
                 let batches = batches.ok_or("the watch ended")?;
                 let events = batches.iter().flatten().flat_map(|batch| batch.iter());
-                let deleted: Vec<Value> = events.filter_map(|event| to_archive(context, event)).collect();
-                if !deleted.is_empty() {
-                    tokio::task::spawn_blocking(move || journal.lock().append(deleted)).await??;
-                }
-                if batches.into_iter().collect::<Result<Vec<_>, _>>()?.len() < BATCHES_MAX {
+                let deleted = events.filter_map(|event| to_archive(members, event)).collect();
+                archive(journal.clone(), deleted).await?;
+
+                // An error of the watch counts only after the Events before it are archived.
+                let batches = batches.into_iter().collect::<Result<Vec<_>, _>>()?;
+                if batches.len() < BATCHES_MAX {
                     sleep(GATHER).await;
                 }
             }
-            _ = trims.tick() => {
-                let Retention { bytes, age } = retention(context);
-                let timeline = clock::timeline();
-                let since = i64::try_from(timeline.ago(timeline.safe_age(age)).as_nanosecond()).unwrap_or_default();
-                tokio::task::spawn_blocking(move || journal.lock().trim(Limits { since, bytes })).await??;
-            }
+            _ = trims.tick() => trim(journal.clone(), retention(members)).await?,
         }
     }
 }
 
+async fn archive(journal: Arc<Mutex<Journal>>, deleted: Vec<Value>) -> Result<(), Error> {
+    if !deleted.is_empty() {
+        tokio::task::spawn_blocking(move || journal.lock().append(deleted)).await??;
+    }
+    Ok(())
+}
+
+async fn trim(journal: Arc<Mutex<Journal>>, Retention { bytes, age }: Retention) -> Result<(), Error> {
+    let timeline = clock::timeline();
+    let since = i64::try_from(timeline.ago(timeline.safe_age(age)).as_nanosecond()).unwrap_or_default();
+
+    tokio::task::spawn_blocking(move || journal.lock().trim(Limits { since, bytes })).await??;
+    Ok(())
+}
+
 /// Watches Events after `after`, or from the oldest available revision if that was compacted. A node that was down
 /// misses the deletions in between.
-fn watch(context: &Context, after: Revision) -> Result<Watch, WatchError> {
+fn watch(store: &Store, after: Revision) -> Result<Watch, WatchError> {
     let scope = Scope { prefix: object::prefix(&CORE_EVENT, ""), index: None };
-    match context.raft.watch(scope.clone(), after) {
-        Err(WatchError::Compacted { oldest, .. }) => context.raft.watch(scope, oldest),
+    match store.raft.watch(scope.clone(), after) {
+        Err(WatchError::Compacted { oldest, .. }) => store.raft.watch(scope, oldest),
         other => other,
     }
 }
 
 /// Returns the deleted Event if this node is to archive it.
-fn to_archive(context: &Context, event: &Event) -> Option<Value> {
-    let old = event.old.as_ref().filter(|_| event.new.is_none())?;
+fn to_archive(members: &Members, event: &Event) -> Option<Value> {
+    if event.new.is_some() {
+        return None;
+    }
+
+    let old = event.old.as_ref()?;
     let object = object::decode_at(old, event.revision);
-    let peers = context.peers.load();
+
+    let peers = members.peers.load();
     let followers = peers.iter().filter(|peer| peer.role != Role::Worker).map(|peer| peer.id);
-    is_archiver(context.id(), followers, meta::uid(&object)).then_some(object)
+    is_archiver(members.local_id, followers, meta::uid(&object)).then_some(object)
 }
 
 /// Returns whether this node ranks among the first [`COPIES`] log followers for an Event's UID.
-fn is_archiver(own: NodeId, followers: impl Iterator<Item = NodeId>, uid: &str) -> bool {
+fn is_archiver(local_id: NodeId, followers: impl Iterator<Item = NodeId>, uid: &str) -> bool {
     let rank = |id: NodeId| digest(&SHA256, format!("{id} {uid}").as_bytes()).as_ref().to_vec();
-    let own = rank(own);
-    followers.filter(|id| rank(*id) > own).count() < COPIES
+    let local_rank = rank(local_id);
+    followers.filter(|id| rank(*id) > local_rank).count() < COPIES
 }
 
 /// Returns the cluster-wide retention settings, which also apply to nodes that run no pods.
-fn retention(context: &Context) -> Retention {
-    let feed = context.feed.borrow();
+fn retention(members: &Members) -> Retention {
+    let feed = members.feed.borrow();
     let text = feed.as_ref().and_then(|feed| feed.kubelet_config.as_deref());
     text.map_or_else(Config::default, |text| Config::read(text).0).events
 }
 
-fn oldest(context: &Context) -> Timestamp {
-    clock::now().checked_sub(retention(context).age).unwrap_or(Timestamp::MIN)
+fn oldest(members: &Members) -> Timestamp {
+    clock::now().checked_sub(retention(members).age).unwrap_or(Timestamp::MIN)
 }
 
 /// Queries this node's archive.
-pub(super) fn query_local(context: &Arc<Context>, query: LogQuery) -> BoxStream<'static, Part> {
-    let (root, oldest) = (context.config.data_dir.join("logs"), oldest(context));
+pub(super) fn query_local(node: &LocalNode, members: &Members, query: LogQuery) -> BoxStream<'static, Part> {
+    let root = node.config.data_dir.join("logs");
+
     // Expired Events stay on disk until the next trim.
-    let query = LogQuery { since: query.since.max(Some(oldest)), ..query };
-    run_search(move |is_late| events::search(&root, &query, is_late), |found| found.parts(PART_BYTES))
+    let query = LogQuery { since: query.since.max(Some(oldest(members))), ..query };
+    run_search(move |is_late| events::search(&root, &query, is_late), |result| result.parts(PART_BYTES))
 }
 
 #[cfg(test)]

@@ -9,6 +9,9 @@ pub(super) type Sample = (BTreeMap<String, String>, f64);
 /// The unit of the times in `/proc/stat` is a hundredth of a second on every architecture that Mesh supports.
 const USER_HZ: f64 = 100.0;
 
+/// The most words that are read from a line. One line of `/proc/stat` has a word for every interrupt.
+const WORDS_MAX: usize = 24;
+
 const CPU_MODES: [&str; 8] = ["user", "nice", "system", "idle", "iowait", "irq", "softirq", "steal"];
 
 /// The fields of `/proc/meminfo` that dashboards use. The kubelet samples the total and the available memory.
@@ -61,68 +64,59 @@ struct Collector<'a> {
 
 /// Returns the metrics of the machine whose `/proc` and `/sys` are in `root`. A missing file yields no samples.
 pub(super) fn samples(root: &Path) -> Vec<Sample> {
-    let mut all = Collector { root, samples: Vec::new() };
-    all.cpus();
-    all.memory();
-    all.disks();
-    all.network();
-    for (file, column, name) in NUMBERS {
-        let value = all.rows(file).first().and_then(|row| row.get(column).cloned());
-        all.add(name, &[], value.as_ref(), 1.0);
-    }
-    for (file, row, name) in PRESSURES {
-        let total = all
-            .rows(&format!("pressure/{file}"))
-            .into_iter()
-            .find(|fields| fields[0] == row)
-            .and_then(|mut fields| fields.pop());
-        all.add(
-            &format!("pressure_{file}_{name}_seconds_total"),
-            &[],
-            total.map(|total| total.replace("total=", "")).as_ref(),
-            1e-6,
-        );
-    }
-    let [nodename, release] =
-        ["hostname", "osrelease"].map(|name| all.rows(&format!("sys/kernel/{name}")).concat().concat());
-    let labels =
-        [("nodename", &*nodename), ("release", &release), ("sysname", "Linux"), ("machine", std::env::consts::ARCH)];
-    all.add("uname_info", &labels, Some(&"1".to_owned()), 1.0);
-    all.add("time_seconds", &[], Some(&clock::unix_seconds().to_string()), 1.0);
-    all.samples
+    let mut collector = Collector { root, samples: Vec::new() };
+
+    collector.cpus();
+    collector.memory();
+    collector.disks();
+    collector.interfaces();
+    collector.protocols();
+    collector.numbers();
+    collector.pressures();
+    collector.system();
+    collector.samples
 }
 
 impl Collector<'_> {
     /// Returns the words of each line that has any.
     fn rows(&self, file: &str) -> Vec<Vec<String>> {
         let text = std::fs::read_to_string(self.root.join("proc").join(file)).unwrap_or_default();
-        // One line of `/proc/stat` has a word for every interrupt.
-        let words = |line: &str| {
-            line.split([' ', '\t', ':']).filter(|word| !word.is_empty()).take(24).map(str::to_owned).collect::<Vec<_>>()
+        let words = |line: &str| -> Vec<String> {
+            let words = line.split([' ', '\t', ':']).filter(|word| !word.is_empty());
+            words.take(WORDS_MAX).map(str::to_owned).collect()
         };
+
         text.lines().map(words).filter(|words| !words.is_empty()).collect()
     }
 
+    /// Adds the sample `node_<name>`, unless `value` is missing or not a number.
     fn add(&mut self, name: &str, labels: &[(&str, &str)], value: Option<&String>, factor: f64) {
         let Some(value) = value.and_then(|value| value.parse::<f64>().ok()) else { return };
-        let labels = labels.iter().map(|(label, value)| ((*label).to_owned(), (*value).to_owned()));
-        self.samples.push((labels.chain([("__name__".to_owned(), format!("node_{name}"))]).collect(), value * factor));
+
+        let mut labels: BTreeMap<_, _> =
+            labels.iter().map(|&(label, value)| (label.to_owned(), value.to_owned())).collect();
+        labels.insert("__name__".to_owned(), format!("node_{name}"));
+        self.samples.push((labels, value * factor));
     }
 
     fn cpus(&mut self) {
         for row in self.rows("stat") {
-            let name = match (row[0].as_str(), row[0].strip_prefix("cpu")) {
-                (_, Some(cpu)) if !cpu.is_empty() => {
-                    for (mode, ticks) in CPU_MODES.into_iter().zip(&row[1..]) {
-                        self.add("cpu_seconds_total", &[("cpu", cpu), ("mode", mode)], Some(ticks), 1.0 / USER_HZ);
-                    }
-                    continue;
+            // The row `cpu`, without a number, is the sum of the others.
+            if let Some(cpu) = row[0].strip_prefix("cpu")
+                && !cpu.is_empty()
+            {
+                for (mode, ticks) in CPU_MODES.into_iter().zip(&row[1..]) {
+                    self.add("cpu_seconds_total", &[("cpu", cpu), ("mode", mode)], Some(ticks), 1.0 / USER_HZ);
                 }
-                ("btime", _) => "boot_time_seconds",
-                ("ctxt", _) => "context_switches_total",
-                ("intr", _) => "intr_total",
-                ("processes", _) => "forks_total",
-                (name @ ("procs_running" | "procs_blocked"), _) => name,
+                continue;
+            }
+
+            let name = match row[0].as_str() {
+                "btime" => "boot_time_seconds",
+                "ctxt" => "context_switches_total",
+                "intr" => "intr_total",
+                "processes" => "forks_total",
+                name @ ("procs_running" | "procs_blocked") => name,
                 _ => continue,
             };
             self.add(name, &[], row.get(1), 1.0);
@@ -133,6 +127,7 @@ impl Collector<'_> {
         for row in self.rows("meminfo").iter().filter(|row| MEMORY.split(' ').any(|name| name == row[0])) {
             self.add(&format!("memory_{}_bytes", row[0]), &[], row.get(1), 1024.0);
         }
+
         for row in self.rows("vmstat").iter().filter(|row| VMSTAT.split(' ').any(|name| name == row[0])) {
             self.add(&format!("vmstat_{}", row[0]), &[], row.get(1), 1.0);
         }
@@ -142,29 +137,74 @@ impl Collector<'_> {
     fn disks(&mut self) {
         for row in self.rows("diskstats") {
             let [_, _, device, columns @ ..] = &row[..] else { continue };
-            if self.root.join("sys/block").join(device).join("device").exists() {
-                DISK.iter().for_each(|(at, name, factor)| {
-                    self.add(&format!("disk_{name}"), &[("device", device)], columns.get(*at), *factor)
-                });
+            if !self.root.join("sys/block").join(device).join("device").exists() {
+                continue;
+            }
+
+            for (column, name, factor) in DISK {
+                self.add(&format!("disk_{name}"), &[("device", device)], columns.get(column), factor);
             }
         }
     }
 
     /// Leaves out the links to pods, whose traffic is sampled for each pod.
-    fn network(&mut self) {
+    fn interfaces(&mut self) {
         for row in self.rows("net/dev").iter().filter(|row| !row[0].starts_with(net_pod::pod::HOST_LINK_PREFIX)) {
-            for (direction, first) in [("receive", 1), ("transmit", 9)] {
-                for (at, name) in (first..).zip(["bytes", "packets", "errs", "drop"]) {
-                    self.add(&format!("network_{direction}_{name}_total"), &[("device", &row[0])], row.get(at), 1.0);
+            for (direction, first_column) in [("receive", 1), ("transmit", 9)] {
+                for (column, name) in (first_column..).zip(["bytes", "packets", "errs", "drop"]) {
+                    self.add(
+                        &format!("network_{direction}_{name}_total"),
+                        &[("device", &row[0])],
+                        row.get(column),
+                        1.0,
+                    );
                 }
             }
         }
+    }
+
+    fn protocols(&mut self) {
+        // Each protocol has a row of names followed by a row of values.
         for [names, values] in self.rows("net/snmp").as_chunks().0 {
-            let named = names.iter().map(|name| format!("{}_{name}", names[0])).zip(values);
-            for (name, value) in named.filter(|(name, _)| SNMP.split(' ').any(|wanted| wanted == name)) {
-                self.add(&format!("netstat_{name}"), &[], Some(value), 1.0);
+            let protocol = &names[0];
+            for (name, value) in names.iter().zip(values) {
+                let name = format!("{protocol}_{name}");
+                if SNMP.split(' ').any(|wanted| wanted == name) {
+                    self.add(&format!("netstat_{name}"), &[], Some(value), 1.0);
+                }
             }
         }
+    }
+
+    fn numbers(&mut self) {
+        for (file, column, name) in NUMBERS {
+            let rows = self.rows(file);
+            self.add(name, &[], rows.first().and_then(|row| row.get(column)), 1.0);
+        }
+    }
+
+    fn pressures(&mut self) {
+        for (file, prefix, name) in PRESSURES {
+            let rows = self.rows(&format!("pressure/{file}"));
+            let Some(row) = rows.iter().find(|row| row[0] == prefix) else { continue };
+
+            let microseconds = row.last().map(|total| total.replace("total=", ""));
+            self.add(&format!("pressure_{file}_{name}_seconds_total"), &[], microseconds.as_ref(), 1e-6);
+        }
+    }
+
+    fn system(&mut self) {
+        let nodename = self.rows("sys/kernel/hostname").concat().concat();
+        let release = self.rows("sys/kernel/osrelease").concat().concat();
+        let labels = [
+            ("nodename", &*nodename),
+            ("release", &release),
+            ("sysname", "Linux"),
+            ("machine", std::env::consts::ARCH),
+        ];
+
+        self.add("uname_info", &labels, Some(&"1".to_owned()), 1.0);
+        self.add("time_seconds", &[], Some(&clock::unix_seconds().to_string()), 1.0);
     }
 }
 

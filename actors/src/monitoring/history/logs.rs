@@ -21,7 +21,8 @@ use tracing::debug;
 
 use super::Part;
 use super::workers::Workers;
-use crate::context::Context;
+use crate::handles::LocalNode;
+use crate::handles::pod_streams::LocalStreams;
 
 /// Concurrent searches; others wait. Each can use a full core.
 static SEARCHES: Workers = Workers::new(2);
@@ -51,42 +52,49 @@ const WAITING_MAX: usize = 16;
 const RESYNC: Duration = Duration::from_secs(10);
 
 /// Runs a log query. Yields nothing if this node runs no pods.
-pub(super) fn query_local(context: &Arc<Context>, query: LogQuery) -> BoxStream<'static, Part> {
-    let (root, node) = (context.config.data_dir.join("logs"), context.name.clone());
-    if query.follow {
-        let (watcher, since) = match context.streams.watcher() {
-            Ok(watcher) => (watcher, query.since),
-            Err(error) => return error_stream(NodeQueryError::Failed(error.to_string())),
-        };
-        let following = DISCOVERY.run(move |_| LogMatcher::new(&query)).map(move |compiled| match compiled {
-            Ok(Ok(log_filter)) => follow(Follower {
-                root,
-                node,
-                log_filter: Arc::new(log_filter),
-                since,
-                watcher,
-                filtering: Arc::default(),
-            }),
-            Ok(Err(error)) => error_stream(NodeQueryError::Invalid(error.to_string())),
-            Err(error) => error_stream(error),
-        });
-        return following.flatten_stream().boxed();
+pub(super) fn query_local(node: &LocalNode, streams: &LocalStreams, query: LogQuery) -> BoxStream<'static, Part> {
+    let root = node.config.data_dir.join("logs");
+    let node = node.name.clone();
+    if !query.follow {
+        return run_search(
+            move |is_late| monitoring_logs::search(&root, &node, &query, is_late),
+            |result| result.parts(PART_BYTES),
+        );
     }
-    run_search(move |is_late| monitoring_logs::search(&root, &node, &query, is_late), |found| found.parts(PART_BYTES))
+
+    let watcher = match streams.watcher() {
+        Ok(watcher) => watcher,
+        Err(error) => return error_stream(NodeQueryError::Failed(error.to_string())),
+    };
+
+    let following = async move {
+        let since = query.since;
+        let log_filter = match DISCOVERY.run(move |_| LogMatcher::new(&query)).await {
+            Ok(Ok(log_filter)) => Arc::new(log_filter),
+            Ok(Err(error)) => return error_stream(NodeQueryError::Invalid(error.to_string())),
+            Err(error) => return error_stream(error),
+        };
+        follow(Follower { root, node, log_filter, since, watcher, filtering: Arc::default() })
+    };
+    following.flatten_stream().boxed()
 }
 
 /// Counts lines.
-pub(super) fn counts(context: &Arc<Context>, count: CountQuery) -> BoxStream<'static, Part> {
-    let (root, node) = (context.config.data_dir.join("logs"), context.name.clone());
+pub(super) fn counts(node: &LocalNode, count: CountQuery) -> BoxStream<'static, Part> {
+    let root = node.config.data_dir.join("logs");
+    let node = node.name.clone();
+
     run_search(move |is_late| count::count(&root, &node, &count, is_late), |counts| counts.parts(PART_NUMBERS))
 }
 
 /// Searches the audit log. Any node may have one, because it may have been a voter.
-pub(super) fn audit(context: &Arc<Context>, query: LogQuery) -> BoxStream<'static, Part> {
-    let (directory, node) = (context.config.audit_dir(), context.name.clone());
+pub(super) fn audit(node: &LocalNode, query: LogQuery) -> BoxStream<'static, Part> {
+    let directory = node.config.audit_dir();
+    let node = node.name.clone();
+
     run_search(
         move |is_late| Ok(monitoring_logs::audit::search(&directory, &node, &query, is_late)),
-        |found| found.parts(PART_BYTES),
+        |result| result.parts(PART_BYTES),
     )
 }
 
@@ -98,11 +106,13 @@ pub(super) fn run_search<T: Serialize + Send + 'static>(
     let searching = SEARCHES.run(move |cancelled| {
         let began = Instant::now();
         match search(&|| cancelled.is_cancelled() || began.elapsed() > SEARCH_TIME) {
-            Ok(found) => parts(found).iter().map(part).collect(),
+            Ok(result) => parts(result).iter().map(part).collect(),
             Err(error) => vec![Err(NodeQueryError::Invalid(error.to_string()))],
         }
     });
-    searching.map(|parts| stream::iter(parts.unwrap_or_else(|error| vec![Err(error)]))).flatten_stream().boxed()
+
+    let parts = searching.map(|outcome| outcome.unwrap_or_else(|error| vec![Err(error)]));
+    parts.map(stream::iter).flatten_stream().boxed()
 }
 
 fn error_stream(error: NodeQueryError) -> BoxStream<'static, Part> {
@@ -111,6 +121,16 @@ fn error_stream(error: NodeQueryError) -> BoxStream<'static, Part> {
 
 fn part(value: &impl Serialize) -> Part {
     serde_json::to_vec(value).map(Bytes::from).map_err(|error| NodeQueryError::Failed(error.to_string()))
+}
+
+/// The directories that are watched for new logs.
+type WatchedDirs = BTreeMap<PathBuf, watch::Receiver<()>>;
+
+/// A line before it is filtered and decoded.
+struct RawLine {
+    time: Vec<u8>,
+    is_error: bool,
+    text: Vec<u8>,
 }
 
 /// Tails the logs that match a query.
@@ -130,6 +150,7 @@ fn follow(follower: Follower) -> BoxStream<'static, Part> {
     let (parts, waiting) = mpsc::channel(WAITING_MAX);
     let mut running = JoinSet::new();
     running.spawn(async move { follower.run(parts).await });
+
     // Dropping the stream stops the follower.
     stream::unfold((waiting, running), |(mut waiting, running)| async move {
         let part = waiting.recv().await?;
@@ -140,35 +161,36 @@ fn follow(follower: Follower) -> BoxStream<'static, Part> {
 
 impl Follower {
     async fn run(self, parts: mpsc::Sender<Part>) {
-        let mut watched: BTreeMap<PathBuf, watch::Receiver<()>> = BTreeMap::new();
-        let (mut known, mut reading, mut readers) = (BTreeSet::new(), BTreeSet::new(), JoinSet::new());
-        let mut greeted = false;
+        let mut watched = WatchedDirs::new();
+        let mut ever_opened = BTreeSet::new();
+        let mut reading = BTreeSet::new();
+        let mut readers = JoinSet::new();
+        let mut has_sent_first_chunk = false;
+
         while !parts.is_closed() {
             watched.values_mut().for_each(watch::Receiver::mark_unchanged);
             let LiveLogs { logs, mut dirs } = self.scan().await;
             for (source, log) in logs {
-                if reading.len() < FOLLOWED_MAX && known.insert(log.clone()) {
+                if reading.len() < FOLLOWED_MAX && ever_opened.insert(log.clone()) {
                     reading.insert(log.clone());
                     readers.spawn(read(self.clone(), source, log, parts.clone()));
                 }
             }
+
             // Do not watch the directory of a log that is being read, which would notify on every write. It is watched
             // again once the container has exited.
             dirs.retain(|dir| !reading.iter().any(|log| log.parent() == Some(dir.as_path())));
             watched.retain(|dir, _| dirs.contains(dir));
-            dirs.retain(|dir| !watched.contains_key(dir));
-            let before = watched.len();
-            watched.extend(dirs.into_iter().filter_map(|dir| {
-                let changes = self.watcher.watch(&dir).ok()?;
-                Some((dir, changes))
-            }));
-            if watched.len() > before {
+            if self.watch_new_dirs(&mut watched, dirs) {
                 // Rescan for files created before the new directories were watched.
                 continue;
             }
-            if !std::mem::replace(&mut greeted, true) && parts.send(part(&SearchResult::default())).await.is_err() {
+
+            if !has_sent_first_chunk && parts.send(part(&SearchResult::default())).await.is_err() {
                 return;
             }
+            has_sent_first_chunk = true;
+
             tokio::select! {
                 () = any_change(&mut watched) => {}
                 Some(ended) = readers.join_next() => {
@@ -182,13 +204,26 @@ impl Follower {
         }
     }
 
+    /// Returns whether a directory was added to `watched`.
+    fn watch_new_dirs(&self, watched: &mut WatchedDirs, dirs: impl IntoIterator<Item = PathBuf>) -> bool {
+        let count_before = watched.len();
+        for dir in dirs {
+            if !watched.contains_key(&dir)
+                && let Ok(changes) = self.watcher.watch(&dir)
+            {
+                watched.insert(dir, changes);
+            }
+        }
+        watched.len() > count_before
+    }
+
     async fn scan(&self) -> LiveLogs {
-        let (root, node, log_filter) = (self.root.clone(), self.node.clone(), self.log_filter.clone());
+        let Self { root, node, log_filter, .. } = self.clone();
         DISCOVERY.run(move |_| monitoring_logs::live_logs(&root, &node, &log_filter)).await.unwrap_or_default()
     }
 }
 
-async fn any_change(watched: &mut BTreeMap<PathBuf, watch::Receiver<()>>) {
+async fn any_change(watched: &mut WatchedDirs) {
     let mut changes: FuturesUnordered<_> = watched.values_mut().map(watch::Receiver::changed).collect();
     if changes.next().await.is_none() {
         std::future::pending().await
@@ -206,48 +241,60 @@ async fn read(follower: Follower, source: Source, log: PathBuf, parts: mpsc::Sen
             return log;
         }
     };
+
     let mut assembler = Assembler::default();
     while let Ok(Some(entries)) = reader.next().await {
         let mut lines = Vec::new();
         let mut take = |time: &[u8], is_error: bool, text: &[u8]| {
             if log_filter.matches_stream(is_error) {
-                lines.push((time.to_vec(), is_error, text.to_vec()));
+                lines.push(RawLine { time: time.to_vec(), is_error, text: text.to_vec() });
             }
         };
-        entries.split(|byte| *byte == b'\n').for_each(|entry| assembler.push(entry, &mut take));
+        for entry in entries.split(|byte| *byte == b'\n') {
+            assembler.push(entry, &mut take);
+        }
+
         let turn = filtering.lock().await;
         let lines = filtered(&log_filter, source.clone(), lines).await;
         drop(turn);
-        let sent = match lines {
+
+        let chunk = match lines {
             Ok(lines) if lines.is_empty() => continue,
             Ok(lines) => part(&SearchResult { sources: vec![source.clone()], lines, ..SearchResult::default() }),
             Err(error) => Err(error),
         };
-        if parts.send(sent).await.is_err() {
+        if parts.send(chunk).await.is_err() {
             break;
         }
     }
     log
 }
 
-/// Applies the line filters to lines given as time, whether from stderr, and text. Regexes run off the serving threads.
+/// Applies the line filters. Regexes run off the serving threads.
 async fn filtered(
     log_filter: &Arc<LogMatcher>,
     source: Source,
-    lines: Vec<(Vec<u8>, bool, Vec<u8>)>,
+    lines: Vec<RawLine>,
 ) -> Result<Vec<Line>, NodeQueryError> {
-    let (is_slow, log_filter) = (log_filter.has_regex_filters(), log_filter.clone());
+    let is_slow = log_filter.has_regex_filters();
+    let log_filter = log_filter.clone();
+
     let filter = move |is_cancelled: &dyn Fn() -> bool| -> Vec<Line> {
-        let lines = lines
-            .into_iter()
-            .take_while(|_| !is_cancelled())
-            .filter(|(_, is_error, text)| log_filter.matches_line(&source, *is_error, text));
-        let line = |(time, is_error, text): (Vec<u8>, bool, Vec<u8>)| {
-            let [time, text] = [time, text].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-            Line { time, source: 0, is_error, text }
-        };
-        lines.map(line).collect()
+        let mut matching = Vec::new();
+        for RawLine { time, is_error, text } in lines {
+            if is_cancelled() {
+                break;
+            }
+
+            if log_filter.matches_line(&source, is_error, &text) {
+                let time = String::from_utf8_lossy(&time).into_owned();
+                let text = String::from_utf8_lossy(&text).into_owned();
+                matching.push(Line { time, source: 0, is_error, text });
+            }
+        }
+        matching
     };
+
     if is_slow {
         FILTERS.run(move |cancelled| filter(&|| cancelled.is_cancelled())).await
     } else {

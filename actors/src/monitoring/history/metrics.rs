@@ -1,7 +1,7 @@
 //! Samples and stores the resource usage of this node and its pods, and serves queries about it.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,12 +9,13 @@ use apiserver::monitoring::NodeQueryError;
 use bytes::Bytes;
 use connection_budget::shed_samples;
 use futures::stream::{self, BoxStream};
-use futures::{StreamExt, TryFutureExt};
-use kubelet::KubeletContext;
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
+use kubelet::node::node_info::SharedNodeInfo;
+use kubelet::pods::pod_manager::PodManager;
 use kubelet::stats_collector::StatsCollector;
 use kubelet_core::config::Retention;
 use kubelet_core::stats;
-use monitoring_tsdb::{Block, Labels, Limits, Part as Hour, Run, SampleQuery, SeriesSelector, Store};
+use monitoring_tsdb::{Block, Labels, Limits, Part as Hour, Run, SampleQuery, SeriesSelector};
 use parking_lot::Mutex;
 use supervisor::Error;
 use tokio::time::{MissedTickBehavior, interval};
@@ -23,7 +24,7 @@ use tracing::{debug, warn};
 use super::objects::{ObjectRecorder, Objects};
 use super::workers::Workers;
 use super::{Part, host};
-use crate::context::{Context, MetricStore};
+use crate::handles::{LocalNode, Members, MetricHistory, MetricStore, Store};
 use crate::proxy::ingress;
 
 /// Sampling interval.
@@ -48,51 +49,80 @@ struct Files {
     objects: Arc<Mutex<ObjectRecorder>>,
 }
 
+/// The handles of [`record_metrics`].
+#[derive(Clone)]
+pub(crate) struct MetricsRecorder {
+    pub(crate) node: LocalNode,
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) metric_history: MetricHistory,
+    pub(crate) stats: StatsCollector,
+    pub(crate) pods: Arc<PodManager>,
+    pub(crate) node_info: SharedNodeInfo,
+}
+
 /// Collects samples until the future is dropped.
-pub(crate) async fn record_metrics(context: Arc<Context>, kubelet: Arc<KubeletContext>) {
-    let dir = context.config.data_dir.join("history");
+pub(crate) async fn record_metrics(recorder: MetricsRecorder) {
+    let dir = recorder.node.config.data_dir.join("history");
     let objects = Arc::new(Mutex::new(ObjectRecorder::new(dir.clone())));
-    let store: MetricStore = match tokio::task::spawn_blocking(move || Store::open(dir)).await {
-        Ok(Ok(store)) => Arc::new(Mutex::new(store)),
-        Ok(Err(error)) => return warn!(%error, "failed to open the metric history; no metrics will be stored"),
+    let files = match open_store(&recorder.metric_history, dir).await {
+        Ok(store) => Files { store, objects },
         Err(error) => return warn!(%error, "failed to open the metric history; no metrics will be stored"),
     };
-    // If a store is already registered, keep using it.
-    let files = Files { store: context.metric_history.get_or_init(|| store).clone(), objects };
-    let stats = StatsCollector::new(kubelet.clone());
+
+    let stats = recorder.stats.clone();
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut count, mut warned) = (0_u32, false);
+    let mut count = 0_u32;
+    let mut has_warned = false;
+
     loop {
         ticks.tick().await;
-        let limits = count.is_multiple_of(TRIM_TICKS).then(|| limits(kubelet.node_info().config.history));
+        let limits = count.is_multiple_of(TRIM_TICKS).then(|| limits(recorder.node_info.get().config.history));
         count = count.wrapping_add(1);
-        match collect(&context, &kubelet, &stats, &files, limits).await {
-            Ok(()) => warned = false,
+
+        match collect(&recorder, &stats, &files, limits).await {
+            Ok(()) => has_warned = false,
             // Warn once, not twice a minute.
-            Err(error) if !std::mem::replace(&mut warned, true) => warn!(%error, "failed to store metrics"),
-            Err(error) => debug!(%error, "failed to store metrics"),
+            Err(error) if has_warned => debug!(%error, "failed to store metrics"),
+            Err(error) => {
+                warn!(%error, "failed to store metrics");
+                has_warned = true;
+            }
         }
     }
 }
 
+/// Opens the store and registers it for queries. If this actor has restarted, the store is already open.
+async fn open_store(history: &MetricHistory, dir: PathBuf) -> Result<MetricStore, Error> {
+    if let Some(store) = history.get() {
+        return Ok(store.clone());
+    }
+
+    let store = tokio::task::spawn_blocking(move || monitoring_tsdb::Store::open(dir)).await??;
+    Ok(history.get_or_init(|| Arc::new(Mutex::new(store))).clone())
+}
+
 async fn collect(
-    context: &Context,
-    kubelet: &KubeletContext,
+    recorder: &MetricsRecorder,
     stats: &StatsCollector,
     files: &Files,
     limits: Option<Limits>,
 ) -> Result<(), Error> {
-    let accounts = stats.collect().await?;
-    let objects = Objects::now(context, kubelet).await?;
-    let (files, state_dir) = (files.clone(), context.config.state_dir.clone());
+    let usage = stats.collect().await?;
+    let objects = Objects::now(&recorder.store, &recorder.members, &recorder.pods).await?;
+
+    let files = files.clone();
+    let state_dir = recorder.node.config.state_dir.clone();
     let write = move || {
-        let at = accounts.at.as_millisecond();
+        let at = usage.at.as_millisecond();
         // Write the object metrics first, so that they are complete for every timestamp in the store.
         files.objects.lock().record(at, objects)?;
+
         let others =
             [host::samples(Path::new("/")), ingress::observe::read_metrics(&state_dir), shed_samples()].concat();
-        let metrics = stats::samples(&accounts, &others);
+        let metrics = stats::samples(&usage, &others);
+
         let mut store = files.store.lock();
         store.append(at, &metrics)?;
         if let Some(limits) = limits {
@@ -109,61 +139,67 @@ fn limits(retention: Retention) -> Limits {
 }
 
 /// Runs a query, yielding one chunk per hour. Yields nothing if this node stores no metrics.
-pub(super) fn query_local(context: &Arc<Context>, query: SampleQuery) -> BoxStream<'static, Part> {
-    let Some(store) = context.metric_history.get().cloned() else { return stream::empty().boxed() };
+pub(super) fn query_local(history: &MetricHistory, query: SampleQuery) -> BoxStream<'static, Part> {
+    let Some(store) = history.get().cloned() else { return stream::empty().boxed() };
+
     let opening = async move {
         let only_labels = query.only_labels;
         let finding = READERS.run(move |_| {
-            let choice = SeriesSelector::new(&query).map_err(|error| NodeQueryError::Invalid(error.to_string()))?;
-            let hours = store.lock().find(&choice);
-            Ok::<_, NodeQueryError>((hours, Arc::new(choice)))
+            let selector = SeriesSelector::new(&query).map_err(|error| NodeQueryError::Invalid(error.to_string()))?;
+            let hours = store.lock().find(&selector);
+            Ok::<_, NodeQueryError>((hours, Arc::new(selector)))
         });
-        let (hours, choice) = finding.await??;
-        let parts = if only_labels { stream::once(labels(hours, choice)).boxed() } else { samples(hours, choice) };
+        let (hours, selector) = finding.await??;
+
+        let parts = if only_labels { stream::once(labels(hours, selector)).boxed() } else { samples(hours, selector) };
         Ok::<_, NodeQueryError>(parts)
     };
     opening.try_flatten_stream().boxed()
 }
 
 /// Returns the selected samples, one chunk for each hour that has any.
-fn samples(hours: Vec<Hour>, choice: Arc<SeriesSelector>) -> BoxStream<'static, Part> {
+fn samples(hours: Vec<Hour>, selector: Arc<SeriesSelector>) -> BoxStream<'static, Part> {
     let read = move |hour: Hour| {
-        let choice = choice.clone();
+        let selector = selector.clone();
         READERS.run(move |_| {
-            let block = hour.read(&choice).filter(|block| !block.ticks.is_empty())?;
-            Some((block.runs.iter().map(|run| run.values.len()).sum::<usize>(), block.encode()))
+            let block = hour.read(&selector).filter(|block| !block.ticks.is_empty())?;
+            let count: usize = block.runs.iter().map(|run| run.values.len()).sum();
+            Some((count, block.encode()))
         })
     };
+    let blocks = stream::iter(hours).then(read).try_filter_map(futures::future::ok);
+
     let mut total = 0;
-    let parts =
-        stream::iter(hours).then(read).filter_map(|read| std::future::ready(read.transpose())).map(move |read| {
-            let (count, encoded) = read?;
-            total += count;
-            if total > VALUES_MAX {
-                let why = "query processing would load too many samples into memory in query execution";
-                return Err(NodeQueryError::Invalid(why.to_owned()));
-            }
-            Ok(Bytes::from(encoded))
-        });
+    let parts = blocks.map(move |block| {
+        let (count, encoded) = block?;
+        total += count;
+        if total > VALUES_MAX {
+            let why = "query processing would load too many samples into memory in query execution";
+            return Err(NodeQueryError::Invalid(why.to_owned()));
+        }
+        Ok(Bytes::from(encoded))
+    });
     parts.boxed()
 }
 
 /// Returns the distinct label sets of the selected series.
-async fn labels(hours: Vec<Hour>, choice: Arc<SeriesSelector>) -> Part {
-    let mut all: BTreeSet<Labels> = BTreeSet::new();
+async fn labels(hours: Vec<Hour>, selector: Arc<SeriesSelector>) -> Part {
+    let mut label_sets: BTreeSet<Labels> = BTreeSet::new();
     for hour in hours {
-        let choice = choice.clone();
+        let selector = selector.clone();
         let adding = READERS.run(move |_| {
-            all.extend(hour.read(&choice).into_iter().flat_map(|block| block.runs).map(|run| run.labels));
-            all
+            label_sets.extend(hour.read(&selector).into_iter().flat_map(|block| block.runs).map(|run| run.labels));
+            label_sets
         });
-        all = adding.await?;
-        if all.len() > LABEL_SETS_MAX {
+        label_sets = adding.await?;
+
+        if label_sets.len() > LABEL_SETS_MAX {
             return Err(NodeQueryError::Invalid(format!("more than {LABEL_SETS_MAX} series match: select fewer")));
         }
     }
+
     let encoding = READERS.run(move |_| {
-        let runs = all.into_iter().map(|labels| Run { labels, first: 0, values: Vec::new() });
+        let runs = label_sets.into_iter().map(|labels| Run { labels, first: 0, values: Vec::new() });
         Bytes::from(Block { ticks: Vec::new(), runs: runs.collect() }.encode())
     });
     encoding.await

@@ -15,13 +15,13 @@ use api::kinds::secret::SECRET;
 use api::meta;
 use api_json::Value;
 use apiserver::object;
-use kubelet::KubeletContext;
-use monitoring_state_metrics::KINDS;
+use kubelet::pods::pod_manager::PodManager;
+use monitoring_state_metrics::{KINDS, KindMetrics};
 use monitoring_tsdb::{Journal, Labels, SubjectUpdate};
 use store::{Key, Record, View};
 use supervisor::Error;
 
-use crate::context::Context;
+use crate::handles::{Members, Store};
 
 /// The labels that Prometheus adds when it scrapes kube-state-metrics. They are the same on every node, so a series
 /// continues after a leader change.
@@ -32,15 +32,15 @@ const BATCH_SIZE: usize = 500;
 
 /// The kinds that the leader records, by key prefix. ConfigMaps and Secrets are excluded because their metrics say
 /// little and their names are sensitive. Pods are recorded by their nodes.
-static LEADER_KINDS: LazyLock<Vec<(Key, &monitoring_state_metrics::KindMetrics)>> = LazyLock::new(|| {
-    let others = [&POD, &CONFIG_MAP, &SECRET];
-    let object_metrics = KINDS.iter().filter(|objects| !others.iter().any(|kind| std::ptr::eq(objects.kind, *kind)));
-    object_metrics.map(|objects| (object::prefix(objects.kind, ""), objects)).collect()
+static LEADER_KINDS: LazyLock<Vec<(Key, &KindMetrics)>> = LazyLock::new(|| {
+    let excluded = [&POD, &CONFIG_MAP, &SECRET];
+    let included = KINDS.iter().filter(|metrics| !excluded.iter().any(|kind| std::ptr::eq(metrics.kind, *kind)));
+    included.map(|metrics| (object::prefix(metrics.kind, ""), metrics)).collect()
 });
 
 /// The metric definitions for pods.
-static PODS: LazyLock<Option<&monitoring_state_metrics::KindMetrics>> =
-    LazyLock::new(|| KINDS.iter().find(|objects| std::ptr::eq(objects.kind, &POD)));
+static PODS: LazyLock<Option<&KindMetrics>> =
+    LazyLock::new(|| KINDS.iter().find(|metrics| std::ptr::eq(metrics.kind, &POD)));
 
 /// The objects that this node is responsible for at one moment.
 #[derive(Debug, Default)]
@@ -55,15 +55,16 @@ pub(super) struct Objects {
 
 impl Objects {
     /// Takes a snapshot of the current objects.
-    pub(super) async fn now(context: &Context, kubelet: &KubeletContext) -> Result<Self, Error> {
-        let pods = kubelet.pods.list().into_iter().map(|pod| (meta::uid(&pod).to_owned(), pod)).collect();
-        if context.leading().is_none() {
+    pub(super) async fn now(store: &Store, members: &Members, pods: &PodManager) -> Result<Self, Error> {
+        let pods = pods.list().into_iter().map(|pod| (meta::uid(&pod).to_owned(), pod)).collect();
+        if store.leading().is_none() {
             return Ok(Self { pods, ..Self::default() });
         }
-        let view = context.view().await?;
-        let peers = context.peers.load();
+
+        let view = store.view().await?;
+        let peers = members.peers.load();
         let is_unreachable = |peer: &&Arc<net_cluster::Peer>| {
-            peer.id != context.id() && context.liveness.unreachable_for(peer.id).is_some()
+            peer.id != members.local_id && members.liveness.unreachable_for(peer.id).is_some()
         };
         let unreachable = peers.iter().filter(is_unreachable).map(|peer| peer.name.as_str());
         Ok(Self { pods, ..Self::for_leader(view, unreachable) })
@@ -80,26 +81,40 @@ impl Objects {
     /// Returns the metrics of the objects that changed since `before`, or of all objects if it is `None`.
     fn since<'a>(&'a self, before: Option<&'a Self>) -> impl Iterator<Item = SubjectUpdate> + 'a {
         let pods = changed(before.map(|before| &before.pods), &self.pods)
-            .map(|(uid, pod)| object_metrics(uid, *PODS, pod.map(|pod| Value::clone(pod)).as_ref()));
+            .map(|(uid, pod)| object_metrics(uid, *PODS, pod.map(Arc::as_ref)));
         let lost = changed(before.map(|before| &before.lost), &self.lost)
             .map(|(key, pod)| object_metrics(key, *PODS, pod.map(|pod| object::served(&POD, pod)).as_ref()));
-        let view = self.rest.as_ref();
-        let known = before.and_then(|before| before.rest.as_ref()).zip(view);
-        let rest = known.into_iter().flat_map(|(before, now)| now.changes(before)).filter_map(|(old, new)| {
-            let key = &new.or(old)?.key;
-            let (_, objects) = LEADER_KINDS.iter().find(|(prefix, _)| key.starts_with(&**prefix))?;
-            Some(object_metrics(key, Some(objects), new.map(|new| object::served(objects.kind, new)).as_ref()))
-        });
-        let all = view.filter(|_| known.is_none()).into_iter().flat_map(|view| {
-            LEADER_KINDS.iter().flat_map(|(prefix, objects)| {
-                let of = |record: &Arc<Record>| {
-                    object_metrics(&record.key, Some(objects), Some(&object::served(objects.kind, record)))
-                };
-                view.range(prefix, None).map(of)
-            })
-        });
-        pods.chain(lost).chain(rest).chain(all)
+
+        let previous_view = before.and_then(|before| before.rest.as_ref());
+        let rest: Box<dyn Iterator<Item = SubjectUpdate>> = match (previous_view, &self.rest) {
+            (Some(previous), Some(view)) => Box::new(changed_leader_objects(previous, view)),
+            (None, Some(view)) => Box::new(all_leader_objects(view)),
+            (_, None) => Box::new(std::iter::empty()),
+        };
+
+        pods.chain(lost).chain(rest)
     }
+}
+
+/// Returns the metrics of every object of the [`LEADER_KINDS`].
+fn all_leader_objects(view: &View) -> impl Iterator<Item = SubjectUpdate> {
+    LEADER_KINDS.iter().flat_map(|(prefix, metrics)| {
+        view.range(prefix, None).map(|record| {
+            let object = object::served(metrics.kind, record);
+            object_metrics(&record.key, Some(metrics), Some(&object))
+        })
+    })
+}
+
+/// Like [`all_leader_objects`], for the objects that differ between two views.
+fn changed_leader_objects<'a>(previous: &'a View, view: &'a View) -> impl Iterator<Item = SubjectUpdate> {
+    view.changes(previous).filter_map(|(old, new)| {
+        let key = &new.or(old)?.key;
+        let (_, metrics) = LEADER_KINDS.iter().find(|(prefix, _)| key.starts_with(&**prefix))?;
+
+        let object = new.map(|record| object::served(metrics.kind, record));
+        Some(object_metrics(key, Some(metrics), object.as_ref()))
+    })
 }
 
 /// Returns the keys that were added, changed or removed.
@@ -113,23 +128,22 @@ fn changed<'a, K: Ord, V: PartialEq>(
 }
 
 /// Returns an object's metrics, which are empty if it was deleted.
-fn object_metrics(
-    subject: &str,
-    objects: Option<&monitoring_state_metrics::KindMetrics>,
-    object: Option<&Value>,
-) -> SubjectUpdate {
-    let mut metrics = Vec::new();
-    if let Some((objects, object)) = objects.zip(object) {
-        let names: Vec<&str> = objects.families().map(|family| family.name).collect();
-        objects.collect(object, |index, labels, value| {
-            let own = labels.iter().copied().filter(|(_, value)| !value.is_empty());
-            let all = TARGET_LABELS.into_iter().chain([("__name__", names[index])]).chain(own);
-            let mut all: Labels = all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-            all.sort();
-            metrics.push((all, value));
+fn object_metrics(subject: &str, metrics: Option<&KindMetrics>, object: Option<&Value>) -> SubjectUpdate {
+    let mut samples = Vec::new();
+
+    if let Some((metrics, object)) = metrics.zip(object) {
+        let names: Vec<&str> = metrics.families().map(|family| family.name).collect();
+        metrics.collect(object, |index, labels, value| {
+            let non_empty = labels.iter().copied().filter(|(_, value)| !value.is_empty());
+            let pairs = TARGET_LABELS.into_iter().chain([("__name__", names[index])]).chain(non_empty);
+
+            let mut labels: Labels = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+            labels.sort();
+            samples.push((labels, value));
         });
     }
-    SubjectUpdate { subject: subject.to_owned(), samples: metrics }
+
+    SubjectUpdate { subject: subject.to_owned(), samples }
 }
 
 /// Writes object metrics to the journal.
@@ -154,13 +168,19 @@ impl ObjectRecorder {
         let leads = now.rest.is_some();
         // After a leader change, start over so that series now recorded by another node end here.
         let before = self.last.take().filter(|last| last.rest.is_some() == leads && !self.journal.needs_snapshot(at));
+
         let mut changes = now.since(before.as_ref()).peekable();
-        let (mut is_full, mut count) = (before.is_none(), 0);
-        while is_full || changes.peek().is_some() {
-            let some: Vec<SubjectUpdate> = changes.by_ref().take(BATCH_SIZE).collect();
-            count += some.len();
-            self.journal.append(at, std::mem::take(&mut is_full), &some)?;
+        let mut starts_snapshot = before.is_none();
+        let mut count = 0;
+
+        // A snapshot is written even if it is empty.
+        while starts_snapshot || changes.peek().is_some() {
+            let batch: Vec<SubjectUpdate> = changes.by_ref().take(BATCH_SIZE).collect();
+            count += batch.len();
+            self.journal.append(at, starts_snapshot, &batch)?;
+            starts_snapshot = false;
         }
+
         drop(changes);
         self.last = Some(now);
         Ok(count)

@@ -20,6 +20,7 @@ impl Workers {
     ) -> Result<T, NodeQueryError> {
         let cancelled = CancellationToken::new();
         let _cancel = cancelled.clone().drop_guard();
+
         // Use a separate task, so that a caller that stops polling cannot hold a permit.
         let queued = AbortOnDropHandle::new(tokio::spawn(async move {
             let permit = self.0.acquire().await;
@@ -30,7 +31,8 @@ impl Workers {
             });
             running.await
         }));
-        queued.await.and_then(|finished| finished).map_err(|error| NodeQueryError::Failed(error.to_string()))
+
+        queued.await.flatten().map_err(|error| NodeQueryError::Failed(error.to_string()))
     }
 }
 

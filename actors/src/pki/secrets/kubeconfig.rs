@@ -31,11 +31,12 @@ impl KubeconfigUser {
 
     /// Returns the name of the kubeconfig's user entry.
     fn label(&self) -> String {
-        match self.user == ADMIN_USER {
-            true => "admin@mesh".into(),
-            // Quote it, because a user name may contain any printable ASCII, including YAML syntax.
-            false => api_json::Value::from(format!("{}@mesh", self.user)).to_string(),
+        if self.user == ADMIN_USER {
+            return "admin@mesh".into();
         }
+
+        // Quote it, because a user name may contain any printable ASCII, including YAML syntax.
+        api_json::Value::from(format!("{}@mesh", self.user)).to_string()
     }
 }
 
@@ -55,20 +56,25 @@ impl Secrets {
         let profile = Profile::Client { user: holder.user.clone(), groups: holder.groups.clone() };
         let signer = self.next.as_ref().map_or(&self.api, |next| &next.secrets.api);
         let issued = signer.issue(&profile, now, holder.validity)?;
+
         let authority = base64(&self.api_authority_pem());
         let certificate = base64(&pem("CERTIFICATE", &issued.certificate));
         // The fabric8 Java client takes the algorithm from the PEM label, and assumes RSA for PKCS#8.
         let key = base64(&pem("EC PRIVATE KEY", &issued.key.to_sec1().map_err(CaError::from)?));
+
         let label = holder.label();
         let first = ("mesh".to_owned(), server);
         let others = others.iter().map(|(node, server)| (format!("mesh-{node}"), server.as_str()));
-        let (mut clusters, mut contexts) = (String::new(), String::new());
+
+        let mut clusters = String::new();
+        let mut contexts = String::new();
         for (name, server) in std::iter::once(first).chain(others) {
             clusters += &format!(
                 "- name: {name}\n  cluster:\n    server: {server}\n    certificate-authority-data: {authority}\n"
             );
             contexts += &format!("- name: {name}\n  context:\n    cluster: {name}\n    user: {label}\n");
         }
+
         Ok(format!(
             "apiVersion: v1\nkind: Config\nclusters:\n{clusters}users:\n- name: {label}\n  user:\n    \
              client-certificate-data: {certificate}\n    client-key-data: {key}\ncontexts:\n{contexts}current-context: mesh\n"

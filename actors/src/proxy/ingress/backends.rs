@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use api::kinds::read::{items, text};
 use api_json::Value;
+use api_views::Service;
 use ingress_proxy::UpstreamEndpoint;
 use ingress_routes::source::BackendProtocol;
 use ingress_routes::{Name, Port};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::services::choose::{Candidate, Choice, Policy, choose};
+use net_pod::services::objects::SlicePort;
 use net_pod::services::{Protocol, Slice, Topology};
 use tracing::warn;
 
@@ -30,6 +31,17 @@ struct ServicePort {
     protocol: Option<BackendProtocol>,
 }
 
+impl ServicePort {
+    fn read(port: &api_views::ServicePort) -> Self {
+        let protocol = match port.app_protocol() {
+            "kubernetes.io/h2c" => Some(BackendProtocol::H2c),
+            "https" | "HTTPS" | "kubernetes.io/wss" => Some(BackendProtocol::Https),
+            _ => None,
+        };
+        Self { name: port.name().to_owned(), number: port.port().try_into().unwrap_or_default(), protocol }
+    }
+}
+
 impl Backends {
     /// Sets the Services to track. Returns whether the set changed.
     pub(super) fn set_services(&mut self, referenced: BTreeSet<Name>, state: &DataPlaneState) -> bool {
@@ -37,15 +49,21 @@ impl Backends {
         if before == referenced {
             return false;
         }
+
         self.services.retain(|name, _| referenced.contains(name));
-        let new: Vec<Name> = referenced.difference(&before).cloned().collect();
-        let namespaces: BTreeSet<&str> = new.iter().map(|name| name.namespace.as_str()).collect();
-        self.services.extend(new.iter().map(|name| (name.clone(), Vec::new())));
+        let added: Vec<Name> = referenced.difference(&before).cloned().collect();
+        self.services.extend(added.iter().map(|name| (name.clone(), Vec::new())));
+
+        // The objects of the added Services were skipped when they arrived.
+        let namespaces: BTreeSet<&str> = added.iter().map(|name| name.namespace.as_str()).collect();
         for namespace in namespaces {
             for kind in [ObjectKind::Service, ObjectKind::EndpointSlice] {
-                state.objects(kind, namespace).iter().for_each(|(object, json)| _ = self.update(object, Some(json)));
+                for (object, json) in state.objects(kind, namespace) {
+                    self.update(&object, Some(&json));
+                }
             }
         }
+
         let services = &self.services;
         self.slices.retain(|object, slice| services.contains_key(&Name::new(&object.namespace, &slice.service)));
         true
@@ -56,22 +74,27 @@ impl Backends {
         if self.services.is_empty() {
             return false;
         }
+
         if object.kind == ObjectKind::Service {
             let Some(ports) = self.services.get_mut(&Name::new(&object.namespace, &object.name)) else { return false };
             *ports = json.map(ports_of).unwrap_or_default();
             return true;
         }
-        let known = self.slices.remove(object).is_some();
-        let slice = json.map(Slice::read_any).transpose().map(Option::flatten);
-        let slice = slice.unwrap_or_else(|error| {
-            warn!(%error, name = object.name, "failed to parse an EndpointSlice; ignoring its endpoints");
-            None
-        });
-        let is_tracked = |slice: &Slice| self.services.contains_key(&Name::new(&object.namespace, &slice.service));
-        let slice = slice.filter(is_tracked);
-        let concerned = known || slice.is_some();
-        self.slices.extend(slice.map(|slice| (object.clone(), slice)));
-        concerned
+
+        let was_tracked = self.slices.remove(object).is_some();
+        let Some(json) = json else { return was_tracked };
+
+        match Slice::read_any(json) {
+            Ok(Some(slice)) if self.services.contains_key(&Name::new(&object.namespace, &slice.service)) => {
+                self.slices.insert(object.clone(), slice);
+                true
+            }
+            Ok(_) => was_tracked,
+            Err(error) => {
+                warn!(%error, name = object.name, "failed to parse an EndpointSlice; ignoring its endpoints");
+                was_tracked
+            }
+        }
     }
 
     /// Returns the endpoints of each Service port, by port number and by port name.
@@ -80,17 +103,18 @@ impl Backends {
         for (object, slice) in &self.slices {
             slices.entry(Name::new(&object.namespace, &slice.service)).or_default().push(slice);
         }
+
         let mut resolved = BTreeMap::new();
         for (service, ports) in &self.services {
             let slices = slices.get(service).map(Vec::as_slice).unwrap_or_default();
             for port in ports {
                 let endpoints = endpoints(slices, &port.name, topology);
-                let found: Vec<_> = endpoints
+                let upstreams: Vec<_> = endpoints
                     .into_iter()
                     .map(|address| UpstreamEndpoint { address, protocol: port.protocol })
                     .collect();
-                resolved.insert((service.clone(), Port::Name(port.name.clone())), found.clone());
-                resolved.insert((service.clone(), Port::Number(port.number)), found);
+                resolved.insert((service.clone(), Port::Name(port.name.clone())), upstreams.clone());
+                resolved.insert((service.clone(), Port::Number(port.number)), upstreams);
             }
         }
         resolved
@@ -98,42 +122,36 @@ impl Backends {
 }
 
 fn ports_of(json: &[u8]) -> Vec<ServicePort> {
-    let service: Value = serde_json::from_slice(json).unwrap_or_default();
+    let service = Service::from(serde_json::from_slice::<Value>(json).unwrap_or_default());
     // A route names the target of an ExternalName Service itself, if it may use it.
-    if text(&service, "/spec/type") == "ExternalName" {
+    if service.spec().type_() == "ExternalName" {
         return Vec::new();
     }
-    let tcp = items(&service, "/spec/ports").iter().filter(|port| ["", "TCP"].contains(&text(port, "/protocol")));
-    let port = |port: &Value| ServicePort {
-        name: text(port, "/name").to_owned(),
-        number: port.get("port").and_then(Value::as_u64).and_then(|port| port.try_into().ok()).unwrap_or_default(),
-        protocol: match text(port, "/appProtocol") {
-            "kubernetes.io/h2c" => Some(BackendProtocol::H2c),
-            "https" | "HTTPS" | "kubernetes.io/wss" => Some(BackendProtocol::Https),
-            _ => None,
-        },
-    };
-    tcp.map(port).collect()
+
+    let tcp = service.spec().ports().iter().filter(|port| matches!(port.protocol(), "" | "TCP"));
+    tcp.map(ServicePort::read).collect()
 }
 
 /// Selects endpoints as for a cluster IP. It uses only the IP family with more endpoints, so that each pod appears
 /// once.
-fn endpoints(slices: &[&Slice], port: &str, topology: &Topology) -> Vec<SocketAddr> {
-    let mut families: [Vec<Candidate<'_>>; 2] = Default::default();
+fn endpoints(slices: &[&Slice], port_name: &str, topology: &Topology) -> Vec<SocketAddr> {
+    let is_requested = |port: &&SlicePort| {
+        port.name.as_deref().unwrap_or_default() == port_name && port.protocol.unwrap_or_default() == Protocol::Tcp
+    };
+
+    let mut v4: Vec<Candidate<'_>> = Vec::new();
+    let mut v6 = Vec::new();
     for slice in slices {
-        let fits = |one: &&net_pod::services::objects::SlicePort| {
-            one.name.as_deref().unwrap_or_default() == port && one.protocol.unwrap_or_default() == Protocol::Tcp
-        };
-        let Some(number) = slice.ports.iter().find(fits).and_then(|one| one.port) else { continue };
+        let Some(number) = slice.ports.iter().find(is_requested).and_then(|port| port.port) else { continue };
         for endpoint in &slice.endpoints {
-            let family = usize::from(endpoint.address.is_ipv6());
-            families[family].push((SocketAddr::new(endpoint.address, number), endpoint));
+            let family = if endpoint.address.is_ipv6() { &mut v6 } else { &mut v4 };
+            family.push((SocketAddr::new(endpoint.address, number), endpoint));
         }
     }
-    let [v4, v6] = families;
+
     let candidates = if v6.len() > v4.len() { v6 } else { v4 };
     match choose(&candidates, Policy::Cluster, topology) {
-        Choice::Endpoints(all) => all,
+        Choice::Endpoints(endpoints) => endpoints,
         Choice::NoEndpoints | Choice::NoLocalEndpoints => Vec::new(),
     }
 }

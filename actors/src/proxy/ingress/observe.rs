@@ -26,6 +26,7 @@ const ROTATE_BYTES: u64 = 10 << 20;
 pub(crate) async fn run(observer: Arc<Observer>, data_dir: PathBuf, state_dir: PathBuf) {
     // The file is missing on most nodes.
     let _ = fs::remove_file(state_dir.join(METRICS));
+
     let mut was_failing = false;
     loop {
         tokio::select! {
@@ -38,11 +39,14 @@ pub(crate) async fn run(observer: Arc<Observer>, data_dir: PathBuf, state_dir: P
         while !is_due {
             sleep(LOG_INTERVAL).await;
             is_due = Instant::now() >= due;
-            let (observer, data_dir, state_dir) =
-                (observer.clone(), data_dir.clone(), is_due.then(|| state_dir.clone()));
+
+            let observer = observer.clone();
+            let data_dir = data_dir.clone();
+            let state_dir = is_due.then(|| state_dir.clone());
             let written = tokio::task::spawn_blocking(move || write(&observer, &data_dir, state_dir.as_deref())).await;
+
             let error = written.map_err(io::Error::other).flatten().err();
-            if let (Some(error), false) = (&error, was_failing) {
+            if !was_failing && let Some(error) = &error {
                 warn!(%error, "failed to write the ingress access log or metrics");
             }
             was_failing = error.is_some();
@@ -53,25 +57,34 @@ pub(crate) async fn run(observer: Arc<Observer>, data_dir: PathBuf, state_dir: P
 /// Writes the log, and the metrics too if there is a `state_dir`.
 fn write(observer: &Observer, data_dir: &Path, state_dir: Option<&Path>) -> io::Result<()> {
     let (lines, dropped) = observer.take_log();
+
     if let Some(state_dir) = state_dir {
         let path = state_dir.join(METRICS);
-        fs::write(path.with_extension("new"), serde_json::to_vec(&[observer.samples(), shed_samples()].concat())?)?;
-        fs::rename(path.with_extension("new"), path)?;
+        let temporary = path.with_extension("new");
+        let samples = [observer.samples(), shed_samples()].concat();
+        fs::write(&temporary, serde_json::to_vec(&samples)?)?;
+        fs::rename(temporary, path)?;
     }
+
     if !lines.is_empty() {
         append(&data_dir.join("logs"), &lines)?;
     }
-    if dropped > 0 { Err(io::Error::other(format!("{dropped} lines were dropped"))) } else { Ok(()) }
+    if dropped > 0 {
+        return Err(io::Error::other(format!("{dropped} lines were dropped")));
+    }
+    Ok(())
 }
 
 fn append(logs: &Path, lines: &[u8]) -> io::Result<()> {
     let directory = logs.join("pods").join(INGRESS_LOGS).join("proxy");
     let path = directory.join("0.log");
     fs::create_dir_all(&directory)?;
+
     if fs::metadata(&path).is_ok_and(|file| file.len() >= ROTATE_BYTES) {
         monitoring_logs::retention::archive_attempt(logs, &path)?;
         fs::remove_file(&path)?;
     }
+
     OpenOptions::new().create(true).append(true).open(&path)?.write_all(lines)
 }
 

@@ -10,7 +10,7 @@ use store::{Guard, Key, Op, Record};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::context::Context;
+use crate::handles::{Store, WriteRejected};
 
 /// Prefix of the claims. It is not below `mesh/`, because tenants cause these records and the state's size limit must count them.
 pub(crate) const CLAIMS: &str = "mesh-ingress/hosts/";
@@ -33,7 +33,7 @@ pub(super) fn read(record: &Record) -> Option<(Claim, Grant)> {
 }
 
 fn key(Claim { host, claimant }: &Claim) -> Key {
-    let gateway = claimant.gateway.as_ref().map(|one| format!("{},{}", one.namespace, one.name)).unwrap_or_default();
+    let gateway = claimant.gateway.as_ref().map(|name| format!("{},{}", name.namespace, name.name)).unwrap_or_default();
     format!("{CLAIMS}{host},{},{},{gateway}", claimant.namespace, u8::from(claimant.listener)).into()
 }
 
@@ -45,32 +45,42 @@ pub(super) struct ClaimWriter {
 
 impl ClaimWriter {
     /// Writes one batch. Returns whether anything was left to do, in which case the caller tries again later.
-    pub(super) async fn write(&mut self, context: &Context, registry: &Registry) -> bool {
+    pub(super) async fn write(&mut self, store: &Store, registry: &Registry) -> bool {
         let (mut guards, ops) = self.plan(registry, Instant::now());
-        if let Some(term) = context.leading().filter(|_| !ops.is_empty()) {
+        if !ops.is_empty()
+            && let Some(term) = store.leading()
+        {
             guards.push(Guard::Term(term));
-            let written = timeout(WRITE_TIMEOUT, context.write(guards, ops)).await;
+            let written =
+                timeout(WRITE_TIMEOUT, store.write(guards, ops)).await.unwrap_or_else(|late| Err(late.into()));
+
             // A failed precondition means that an earlier write has not been read back yet, or that another node is the
             // leader.
-            match written.unwrap_or_else(|late| Err(late.into())) {
-                Err(error) if !error.is::<crate::context::WriteRejected>() => {
-                    warn!(%error, "failed to store host claims")
-                }
-                _ => {}
+            if let Err(error) = written
+                && !error.is::<WriteRejected>()
+            {
+                warn!(%error, "failed to store host claims");
             }
         }
-        !(registry.is_enforced() && registry.unstored().is_empty() && registry.unused().is_empty())
+
+        !registry.is_enforced() || !registry.unstored().is_empty() || !registry.unused().is_empty()
     }
 
     fn plan(&mut self, registry: &Registry, now: Instant) -> (Vec<Guard>, Vec<Op>) {
         self.unused_since.retain(|claim, _| registry.unused().contains(claim));
-        registry.unused().iter().for_each(|claim| _ = self.unused_since.entry(claim.clone()).or_insert(now));
+        for claim in registry.unused() {
+            self.unused_since.entry(claim.clone()).or_insert(now);
+        }
+
         let expired = self.unused_since.iter().filter(|(_, since)| now >= **since + RELEASE_DELAY);
         let puts = registry.unstored().iter().map(|granted| put(key(&granted.0), granted));
-        let mut ops: Vec<Op> = puts.chain(expired.map(|(claim, _)| Op::Delete(key(claim)))).take(BATCH).collect();
+        let deletions = expired.map(|(claim, _)| Op::Delete(key(claim)));
+        let mut ops: Vec<Op> = puts.chain(deletions).take(BATCH).collect();
         if registry.is_enforced() {
             return (Vec::new(), ops);
         }
+
+        // Enforcement starts with the batch that stores the last of the existing claims.
         if registry.unstored().len() <= BATCH {
             ops.push(put(ENFORCED.into(), &api_json::json!({})));
         }

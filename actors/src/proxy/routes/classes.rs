@@ -53,13 +53,13 @@ pub(super) struct ClassAddresses {
 
 impl ClassAddresses {
     pub(super) fn read(snapshot: &Snapshot<'_>) -> Self {
-        let all = snapshot.list(&INGRESS_CLASS, "").map(IngressClass::from);
-        let dedicated = all
-            .filter(|class| ClassOwner::of(class) == ClassOwner::Dedicated)
-            .map(|class| {
-                classes::address_source(meta::name(&class), with_aliases(snapshot, class_addresses(snapshot, &class)))
-            })
-            .collect();
+        let mut dedicated = Vec::new();
+        for class in snapshot.list(&INGRESS_CLASS, "").map(IngressClass::from) {
+            if ClassOwner::of(&class) == ClassOwner::Dedicated {
+                let addresses = with_aliases(snapshot, class_addresses(snapshot, &class));
+                dedicated.push(classes::address_source(class.metadata().name(), addresses));
+            }
+        }
 
         Self { dedicated, shared: controllers::ingress::shared_ports(snapshot), ..Self::default() }
     }

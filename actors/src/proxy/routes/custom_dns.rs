@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use api::kinds::config_map::CONFIG_MAP;
-use api::kinds::read::entries;
-use api_json::Value;
+use api_views::ConfigMap;
 use apiserver::object;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
@@ -20,9 +19,9 @@ pub(crate) struct CustomDns {
 }
 
 impl CustomDns {
-    pub(crate) fn of(config_map: &Value) -> Self {
-        let files = entries(config_map, "/data")
-            .map(|(key, text)| (key.to_owned(), text.as_str().unwrap_or_default().to_owned()));
+    pub(crate) fn of(config_map: &ConfigMap) -> Self {
+        let files =
+            config_map.data().iter().map(|(key, text)| (key.to_string(), text.as_str().unwrap_or_default().to_owned()));
         Self { corefiles: files.collect() }
     }
 }
@@ -38,5 +37,6 @@ pub(crate) fn object() -> ObjectRef {
 }
 
 pub(super) fn encode(view: &View) -> Option<Vec<u8>> {
-    serde_json::to_vec(&CustomDns::of(&object::decode(view.get(&key())?))).ok()
+    let config_map = ConfigMap::from(object::decode(view.get(&key())?));
+    serde_json::to_vec(&CustomDns::of(&config_map)).ok()
 }

@@ -75,7 +75,7 @@ impl Ingresses {
     pub(super) fn dependents<'a>(&'a self, key: &'a str) -> impl Iterator<Item = Name> + 'a {
         tls_options_prefix(key).into_iter().chain([key]).flat_map(|key| {
             let from = self.dependents.range((key.to_owned(), Name::default())..);
-            from.take_while(move |(own, _)| own == key).map(|(_, ingress)| ingress.clone())
+            from.take_while(move |(dependency, _)| dependency == key).map(|(_, ingress)| ingress.clone())
         })
     }
 

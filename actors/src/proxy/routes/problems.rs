@@ -3,7 +3,7 @@
 mod scan;
 mod tracker;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use api_client::events::{self, Recorder};
@@ -14,11 +14,13 @@ use controllers::route_problems::Problem;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tracker::Tracker;
 
-use crate::context::events::LeaderSink;
-use crate::context::{Context, RouteProblems};
+use crate::controllers::SnapshotSources;
+use crate::handles::events::LeaderSink;
+use crate::handles::{LocalApi, Members, PublishedRoutes, RouteProblems, Store};
 
 /// The source of the Events.
 const COMPONENT: &str = "ingress-controller";
@@ -40,9 +42,19 @@ pub(crate) fn rules() -> Rules<()> {
     Rules { name: "route-problems", deadline: 2 * RESYNC_INTERVAL, resync: Some((RESYNC_INTERVAL, vec![()])) }
 }
 
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) store: Store,
+    pub(crate) api: LocalApi,
+    pub(crate) members: Members,
+    pub(crate) routes: PublishedRoutes,
+    pub(crate) snapshot_sources: SnapshotSources,
+    pub(crate) route_problems_sender: watch::Sender<RouteProblems>,
+}
+
 /// The actor that scans the routes.
 pub(crate) struct Reporter {
-    context: Arc<Context>,
+    handles: Handles,
     tracker: Mutex<Tracker>,
     paused_until: Mutex<Instant>,
     /// Created on first use.
@@ -50,25 +62,26 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context, tracker: Mutex::default(), paused_until: Mutex::new(Instant::now()), events: OnceLock::new() }
+    pub(crate) fn new(handles: Handles) -> Self {
+        Self { handles, tracker: Mutex::default(), paused_until: Mutex::new(Instant::now()), events: OnceLock::new() }
     }
 
     async fn reconcile(&self) -> Result<Next, Error> {
-        let serves_api = self.context.api.borrow().is_some();
-        if !serves_api || !scan::has_routes(&self.context.view().await?) {
+        let serves_api = self.handles.api.borrow().is_some();
+        if !serves_api || !scan::has_routes(&self.handles.store.view().await?) {
             *self.tracker.lock() = Tracker::default();
-            self.context.route_problems.send_replace(RouteProblems::default());
+            self.handles.route_problems_sender.send_replace(RouteProblems::default());
             return Ok(Next::Done);
         }
 
         let paused_until = *self.paused_until.lock();
         sleep_until(paused_until.max(Instant::now() + SETTLE_TIME)).await;
 
-        let view = self.context.view().await?;
-        let context = self.context.clone();
+        let view = self.handles.store.view().await?;
+        let Handles { members, routes, snapshot_sources, .. } = self.handles.clone();
         let started = Instant::now();
-        let scan = move || (scan::until_next_expiry(&context, &view), scan::run(&context, view));
+        let scan =
+            move || (scan::until_next_expiry(&routes, &view), scan::run(&routes, &members, &snapshot_sources, view));
         let (until_expiry, problems) = tokio::task::spawn_blocking(scan).await?;
 
         let now = Instant::now();
@@ -78,9 +91,9 @@ impl Reporter {
 
         let mut tracker = self.tracker.lock();
         tracker.update(problems, now);
-        self.context.route_problems.send_replace(tracker.summary(now));
+        self.handles.route_problems_sender.send_replace(tracker.summary(now));
 
-        if self.context.leading().is_some() {
+        if self.handles.store.leading().is_some() {
             for (involved, problem) in tracker.take_due_events(now) {
                 self.record_event(involved, problem);
             }
@@ -91,7 +104,8 @@ impl Reporter {
     fn record_event(&self, involved: Value, problem: Problem) {
         let recorder = self.events.get_or_init(|| {
             let user = User::service_account("kube-system", controllers::ingress::CONTROLLER.account, "");
-            Recorder::counted(LeaderSink { context: self.context.clone(), user, manager: MANAGER }, "")
+            let Handles { store, api, .. } = self.handles.clone();
+            Recorder::counted(LeaderSink { store, api, user, manager: MANAGER }, "")
         });
 
         recorder.record(events::Event {

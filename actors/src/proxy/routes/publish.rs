@@ -1,5 +1,6 @@
 //! Computes routes and certificates from a voter's state, and updates them incrementally.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,130 +15,181 @@ use api::kinds::service::SERVICE;
 use apiserver::object;
 use controllers::gateway::key;
 use futures::StreamExt;
-use futures::stream::select_all;
+use futures::stream::SelectAll;
 use imbl::ordmap::DiffItem;
-use ingress_routes::gateway::{GROUP, PLURALS};
+use ingress_routes::gateway::{GROUP, GatewayEvaluator, Key, PLURALS};
 use ingress_routes::ingress::MIDDLEWARE_GROUPS;
 use network_policy::cluster;
 use store::{Freshness, Scope, Storage, View};
 use supervisor::Error;
+use tokio::sync::watch;
 
 use super::claims::{CLAIMS, ClaimWriter, ENFORCED};
 use super::reader::{PendingChanges, RouteReader};
-use super::{classes, custom_dns, ingresses, workers};
-use crate::context::Context;
+use super::{RoutesSender, classes, custom_dns, ingresses, workers};
 use crate::controllers::Queues;
-use crate::controllers::snapshot::{Snapshot, SnapshotCache};
+use crate::controllers::snapshot::{Snapshot, SnapshotCache, SnapshotSources};
+use crate::handles::{LocalApi, Members, RequestedCertificates, Store};
 
 /// How often a voter checks whether it should store or release host claims, while there are any.
 const CLAIMS_PERIOD: Duration = Duration::from_secs(1);
 
-/// Publishes until the watches end.
-pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error> {
-    let mut catalogs = context.api.borrow().as_ref().ok_or("the API server stopped")?.server.catalog();
-    let mut defined = of_gateways(&catalogs.borrow_and_update());
-    let mut view = context.view().await?;
-    let kinds =
-        [&INGRESS, &INGRESS_CLASS, &SECRET, &SERVICE, &NAMESPACE, &NETWORK_POLICY].map(|kind| object::prefix(kind, ""));
-    // Watch whole API groups, to cover kinds that are defined later.
-    let groups = [GROUP, cluster::GROUP].map(|group| format!("{group}/").into());
-    let own = [CLAIMS, ENFORCED, membership::keys::MEMBERS].map(Into::into);
-    let middlewares = ["middlewares", "serverstransports", "tlsoptions"]
-        .into_iter()
-        .flat_map(|plural| MIDDLEWARE_GROUPS.map(|group| api::key::resource(group, plural).into()))
-        .collect::<Vec<_>>();
-    let single = [object::prefix(&NODE, ""), ingresses::settings_key(), custom_dns::key()];
-    let prefixes = kinds.into_iter().chain(groups).chain(own).chain(middlewares).chain(single);
-    let prefixes = prefixes.chain(classes::route_prefixes().map(Into::into));
-    let watch = |prefix| context.raft.watch(Scope { prefix, index: None }, view.revision());
-    let mut changes = select_all(prefixes.map(watch).collect::<Result<Vec<_>, _>>()?);
-    let (mut reader, cache) = (RouteReader::default(), SnapshotCache::default());
-    let (mut changed, mut writer) = (PendingChanges::all(&view), ClaimWriter::default());
-    loop {
-        if !changed.is_empty() {
-            publish(context, queues, &mut reader, &cache, &view, std::mem::take(&mut changed));
+#[derive(Clone)]
+pub(crate) struct Publisher {
+    pub(crate) store: Store,
+    pub(crate) api: LocalApi,
+    pub(crate) members: Members,
+    pub(crate) snapshot_sources: SnapshotSources,
+    /// The controllers' queues, because the controllers write the objects' statuses.
+    pub(crate) queues: Queues,
+    pub(crate) gateway_evaluator_sender: watch::Sender<GatewayEvaluator>,
+    pub(crate) requested_certificates_sender: watch::Sender<Arc<RequestedCertificates>>,
+}
+
+impl Publisher {
+    /// Publishes until the watches end.
+    pub(super) async fn run(&self, routes: &RoutesSender) -> Result<(), Error> {
+        let mut catalogs = self.api.borrow().as_ref().ok_or("the API server stopped")?.server.catalog();
+        let mut defined = gateway_plurals(&catalogs.borrow_and_update());
+
+        let mut view = self.store.view().await?;
+        let mut watches = SelectAll::new();
+        for prefix in watched_prefixes() {
+            watches.push(self.store.raft.watch(Scope { prefix, index: None }, view.revision())?);
         }
-        // Until the API server has loaded the Gateway API's kinds, the claims of their objects are unknown.
-        let is_pending = knows_all_kinds(&view, &defined) && writer.write(context, &reader.registry).await;
-        tokio::select! {
-            () = tokio::time::sleep(CLAIMS_PERIOD), if is_pending => {}
-            batch = changes.next() => {
-                let Some(batch) = batch else { return Err("the watches ended".into()) };
-                let batch = batch?;
-                batch.iter().for_each(|event| reader.on_event(event, &mut changed));
-                if let Some(last) = batch.last().filter(|_| !changed.is_empty()) {
-                    // Watches are notified before views are updated.
-                    view = context.raft.read(Freshness::AtLeast(last.revision)).await?;
-                }
+
+        let cache = SnapshotCache::default();
+        let mut reader = RouteReader::default();
+        let mut claims = ClaimWriter::default();
+        let mut changed = PendingChanges::all(&view);
+        loop {
+            if !changed.is_empty() {
+                let status_changed = self.read(&mut reader, &cache, &view, std::mem::take(&mut changed));
+                let previous = self.gateway_evaluator_sender.borrow().clone();
+                self.publish(&reader, routes);
+                self.enqueue_statuses(&previous, &reader.evaluator, status_changed);
             }
-            ended = catalogs.changed() => {
-                ended?;
-                let now = of_gateways(&catalogs.borrow_and_update());
-                if now != defined {
-                    // Objects that were skipped may now be of a known kind.
-                    defined = now;
-                    view = context.view().await?;
-                    (reader, changed) = (RouteReader::default(), PendingChanges::all(&view));
+
+            // Until the API server has loaded the Gateway API's kinds, the claims of their objects are unknown.
+            let has_pending_claims =
+                knows_all_kinds(&view, &defined) && claims.write(&self.store, &reader.registry).await;
+
+            tokio::select! {
+                () = tokio::time::sleep(CLAIMS_PERIOD), if has_pending_claims => {}
+                batch = watches.next() => {
+                    let batch = batch.ok_or("the watches ended")??;
+                    for event in batch.iter() {
+                        reader.on_event(event, &mut changed);
+                    }
+
+                    if !changed.is_empty() && let Some(last) = batch.last() {
+                        // Watches are notified before views are updated.
+                        view = self.store.raft.read(Freshness::AtLeast(last.revision)).await?;
+                    }
+                }
+                result = catalogs.changed() => {
+                    result?;
+                    let served = gateway_plurals(&catalogs.borrow_and_update());
+                    if served != defined {
+                        // Objects that were skipped may now be of a known kind.
+                        defined = served;
+                        view = self.store.view().await?;
+                        reader = RouteReader::default();
+                        changed = PendingChanges::all(&view);
+                    }
                 }
             }
         }
     }
+
+    /// Rereads the changed objects. Returns those whose status may have changed.
+    fn read(
+        &self,
+        reader: &mut RouteReader,
+        cache: &SnapshotCache,
+        view: &View,
+        changed: PendingChanges,
+    ) -> BTreeSet<Key> {
+        if changed.workers {
+            let excluded = self.members.in_view(view).into_iter().filter(|member| !workers::may_serve(view, member));
+            reader.exclude(excluded.map(|member| member.name.clone()).collect());
+        }
+
+        reader.read(view, &Snapshot::new(view.clone(), &self.snapshot_sources, cache, None), changed)
+    }
+
+    /// Shows the reader's results to the other actors.
+    fn publish(&self, reader: &RouteReader, routes: &RoutesSender) {
+        // Subscribers wait only for the excluded nodes to change.
+        self.gateway_evaluator_sender.send_if_modified(|evaluator| {
+            let is_changed = evaluator.findings.excluded_nodes != reader.evaluator.findings.excluded_nodes;
+            evaluator.clone_from(&reader.evaluator);
+            is_changed
+        });
+
+        self.requested_certificates_sender.send_if_modified(|requested| {
+            let is_changed = *requested != reader.requested;
+            requested.clone_from(&reader.requested);
+            is_changed
+        });
+
+        routes.send_if_modified(|published| {
+            let is_changed = published.as_ref().is_none_or(|published| !published.ptr_eq(&reader.published));
+            *published = Some(Arc::new(reader.published.clone()));
+            is_changed
+        });
+    }
+
+    /// Enqueues status updates for `objects`, and for those whose findings have changed. The leader writes them.
+    fn enqueue_statuses(&self, old: &GatewayEvaluator, new: &GatewayEvaluator, mut objects: BTreeSet<Key>) {
+        let old = &old.findings;
+        let new = &new.findings;
+        for change in old.ingresses.diff(&new.ingresses) {
+            let (DiffItem::Add(name, _) | DiffItem::Update { new: (name, _), .. } | DiffItem::Remove(name, _)) = change;
+            objects.insert(Key { plural: INGRESS.plural, name: name.clone() });
+        }
+
+        for Key { plural, name } in objects {
+            if plural == INGRESS.plural {
+                self.queues.refresh("ingress", controllers::Key::new(name.namespace, name.name));
+            } else {
+                self.queues.refresh("gateway", key(plural, &name));
+            }
+        }
+
+        let affects_all = old.excluded_nodes != new.excluded_nodes
+            || old.contested_hosts != new.contested_hosts
+            || old.misdirected_hosts != new.misdirected_hosts;
+        if affects_all {
+            self.queues.refresh("ingress", controllers::Key::new("", ""));
+            self.queues.refresh("gateway", controllers::Key::new("", ""));
+        }
+    }
+}
+
+/// Returns the parts of the store that the routes depend on.
+fn watched_prefixes() -> Vec<store::Key> {
+    let kinds = [&INGRESS, &INGRESS_CLASS, &SECRET, &SERVICE, &NAMESPACE, &NETWORK_POLICY, &NODE];
+    let mut prefixes = Vec::from(kinds.map(|kind| object::prefix(kind, "")));
+    prefixes.extend([CLAIMS, ENFORCED, membership::keys::MEMBERS].map(Into::into));
+    prefixes.extend([ingresses::settings_key(), custom_dns::key()]);
+
+    // Watch whole API groups, to cover kinds that are defined later.
+    prefixes.extend([GROUP, cluster::GROUP].map(|group| format!("{group}/").into()));
+
+    for plural in ["middlewares", "serverstransports", "tlsoptions"] {
+        prefixes.extend(MIDDLEWARE_GROUPS.map(|group| api::key::resource(group, plural).into()));
+    }
+    prefixes.extend(classes::route_prefixes().map(Into::into));
+    prefixes
 }
 
 /// Returns the served Gateway API kinds.
-fn of_gateways(catalog: &Catalog) -> Vec<&'static str> {
+fn gateway_plurals(catalog: &Catalog) -> Vec<&'static str> {
     catalog.stored().filter(|kind| kind.group == GROUP).map(|kind| kind.plural).collect()
 }
 
 fn knows_all_kinds(view: &View, defined: &[&str]) -> bool {
     let is_unused = |plural: &str| view.range(&format!("{GROUP}/{plural}/"), None).next().is_none();
     PLURALS.iter().all(|plural| defined.contains(plural) || is_unused(plural))
-}
-
-fn publish(
-    context: &Context,
-    queues: &Queues,
-    reader: &mut RouteReader,
-    cache: &SnapshotCache,
-    view: &View,
-    changed: PendingChanges,
-) {
-    if changed.workers {
-        let excluded = context.members(view).into_iter().filter(|member| !workers::may_serve(view, member));
-        reader.exclude(excluded.map(|member| member.name.clone()).collect());
-    }
-    let mut status_changed = reader.read(view, &Snapshot::new(view.clone(), context, cache, None), changed);
-    let known = context.gateway_evaluator.borrow().findings.clone();
-    let other_contests = known.contested_hosts != reader.evaluator.findings.contested_hosts
-        || known.misdirected_hosts != reader.evaluator.findings.misdirected_hosts;
-    // Subscribers wait only for the excluded nodes to change.
-    let other_nodes = context.gateway_evaluator.send_if_modified(|known| {
-        let is_changed = known.findings.excluded_nodes != reader.evaluator.findings.excluded_nodes;
-        status_changed.extend(known.findings.ingresses.diff(&reader.evaluator.findings.ingresses).map(|change| {
-            let (DiffItem::Add(name, _) | DiffItem::Update { new: (name, _), .. } | DiffItem::Remove(name, _)) = change;
-            ingress_routes::gateway::Key { plural: INGRESS.plural, name: name.clone() }
-        }));
-        known.clone_from(&reader.evaluator);
-        is_changed
-    });
-    context.requested_certificates.send_if_modified(|known| {
-        let is_changed = *known != reader.requested;
-        known.clone_from(&reader.requested);
-        is_changed
-    });
-    context.routes.send_if_modified(|known| {
-        let is_changed = known.as_ref().is_none_or(|known| !known.ptr_eq(&reader.published));
-        *known = Some(Arc::new(reader.published.clone()));
-        is_changed
-    });
-    // Enqueue status updates, which the leader writes.
-    for one in status_changed {
-        match one.plural == INGRESS.plural {
-            true => queues.refresh("ingress", controllers::Key::new(one.name.namespace, one.name.name)),
-            false => queues.refresh("gateway", key(one.plural, &one.name)),
-        }
-    }
-    if other_nodes || other_contests {
-        ["ingress", "gateway"].into_iter().for_each(|name| queues.refresh(name, controllers::Key::new("", "")));
-    }
 }

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 
-use api::kinds::Kind;
 use api::kinds::ingress::INGRESS;
 use api::kinds::ingress_class::INGRESS_CLASS;
 use api::kinds::node::NODE;
-use api::kinds::secret::{SECRET, decoded as part_of};
-use api::meta;
+use api::kinds::secret::{SECRET, decoded};
 use api_json::json;
+use api_views::Secret;
 use apiserver::object;
 use controllers::gateway::{GatewayView, relevant_state};
 use ingress_routes::acme::{self, DesiredCertificates};
@@ -28,9 +27,9 @@ use super::classes::{self, ClassAddresses};
 use super::ingresses::{Ingresses, lookup, settings_key};
 use super::policies::Policies;
 use super::{ExcludedNodes, custom_dns, stand_ins, workers};
-use crate::context::{Published, RequestedCertificates};
 use crate::controllers::acme::{ACCOUNT, NAMESPACE};
 use crate::controllers::snapshot::Snapshot;
+use crate::handles::{Published, RequestedCertificates};
 
 /// The objects to reread.
 #[derive(Debug, Default)]
@@ -41,6 +40,7 @@ pub(super) struct PendingChanges {
     dns: bool,
     policies: bool,
     namespaces: bool,
+    /// Gateway API objects, the objects that they refer to, and the Secrets of any route.
     others: BTreeSet<Key>,
     /// Stored host claims, by their keys.
     claims: BTreeMap<store::Key, Claim>,
@@ -83,9 +83,9 @@ pub(super) struct RouteReader {
     revision: u64,
     ingresses: Ingresses,
     addresses: ClassAddresses,
-    /// The Secrets that each object refers to. `named_by` is the reverse index.
-    names: BTreeMap<ObjectRef, BTreeSet<Name>>,
-    named_by: BTreeMap<Name, BTreeSet<ObjectRef>>,
+    /// The Secrets that each object refers to. `secret_users` is the reverse index.
+    secrets_of: BTreeMap<ObjectRef, BTreeSet<Name>>,
+    secret_users: BTreeMap<Name, BTreeSet<ObjectRef>>,
     acme_requests: BTreeMap<ObjectRef, DesiredCertificates>,
     policies: Policies,
 }
@@ -98,33 +98,43 @@ impl RouteReader {
             changed.claims.extend(claims::read(subject).map(|(claim, _)| (subject.key.clone(), claim)));
             return;
         }
+
         changed.ownership |= &*subject.key == ENFORCED || subject.key == settings_key();
         changed.classes |= subject.key == settings_key() || self.addresses.is_affected_by(event);
         changed.dns |= subject.key == custom_dns::key();
         changed.ingresses.extend(self.ingresses.dependents(&subject.key));
         changed.workers |= subject.key.starts_with(membership::keys::MEMBERS);
+
         let Some(parts) = api::key::parse(&subject.key) else { return };
-        changed.ingresses.extend(self.ingresses.dependents(&subject.key[..subject.key.len() - parts.name.len()]));
+        let namespace_prefix = &subject.key[..subject.key.len() - parts.name.len()];
+        changed.ingresses.extend(self.ingresses.dependents(namespace_prefix));
         changed.namespaces |= parts.plural == api::kinds::namespace::NAMESPACE.plural;
         changed.workers |= parts.plural == NODE.plural && workers::is_relabelled(event);
+
         if self.policies.is_affected_by(&parts, event) {
             changed.policies = true;
         } else if parts.plural == INGRESS_CLASS.plural {
             changed.classes = true;
         } else if parts.plural == INGRESS.plural {
             changed.ingresses.insert(Name::new(parts.namespace, parts.name));
-        } else if let Some(key) = Key::new(parts.plural, parts.namespace, parts.name) {
-            let looked_at =
-                |record: &Option<Arc<Record>>| record.as_ref().map(|one| relevant_state(&object::decode(one)));
-            let is_named =
-                key.plural == SECRET.plural && (self.named_by.contains_key(&key.name) || is_account(&key.name));
-            let affects_gateways = || self.evaluator.is_relevant(&key);
-            if is_named
-                || (affects_gateways() && (parts.group == GROUP || looked_at(&event.old) != looked_at(&event.new)))
-            {
-                changed.others.insert(key);
-            }
+        } else if let Some(key) = Key::new(parts.plural, parts.namespace, parts.name)
+            && (self.is_used_secret(&key) || self.affects_gateways(parts.group, &key, event))
+        {
+            changed.others.insert(key);
         }
+    }
+
+    fn is_used_secret(&self, key: &Key) -> bool {
+        key.plural == SECRET.plural && (self.secret_users.contains_key(&key.name) || is_account(&key.name))
+    }
+
+    fn affects_gateways(&self, group: &str, key: &Key, event: &Event) -> bool {
+        if !self.evaluator.is_relevant(key) {
+            return false;
+        }
+
+        let state = |record: &Arc<Record>| relevant_state(&object::decode(record));
+        group == GROUP || event.old.as_ref().map(state) != event.new.as_ref().map(state)
     }
 
     /// Rereads the changed objects. Returns those whose status may have changed.
@@ -134,20 +144,21 @@ impl RouteReader {
         }
         if changed.classes && self.ingresses.read_settings(view) {
             let prefix = object::prefix(&INGRESS, "");
-            let all = view.range(&prefix, None).filter_map(|one| api::key::parse(&one.key));
-            changed.ingresses.extend(all.map(|one| Name::new(one.namespace, one.name)));
+            let all = view.range(&prefix, None).filter_map(|record| api::key::parse(&record.key));
+            changed.ingresses.extend(all.map(|parts| Name::new(parts.namespace, parts.name)));
         }
+
         let secrets = changed.others.iter().filter(|key| key.plural == SECRET.plural);
         let mut secrets: BTreeSet<Name> = secrets.map(|key| key.name.clone()).collect();
-        changed.ingresses.into_iter().for_each(|name| self.read_ingress(view, name, &mut secrets));
+        for name in changed.ingresses {
+            self.read_ingress(view, name, &mut secrets);
+        }
+
         let mut status_changed = self.evaluator.update(&GatewayView(snapshot), changed.others);
         for key in &status_changed {
-            let gateway =
-                Some(key).filter(|key| key.plural == "gateways").and_then(|key| self.evaluator.gateway(&key.name));
-            let (named, acme_requests) = gateway.map(|(one, named)| (named, acme::of_gateway(one))).unwrap_or_default();
-            self.set(route(key.plural, &key.name), named, acme_requests, &mut secrets);
-            self.register(view, GROUP, key.clone(), self.evaluator.source(key));
+            self.read_gateway_object(view, key, &mut secrets);
         }
+
         if changed.ownership {
             self.read_ownership(view);
         }
@@ -155,43 +166,82 @@ impl RouteReader {
             let stored = view.get(&key).and_then(|record| claims::read(record));
             self.registry.set_stored(claim, stored.map(|(_, grant)| grant));
         }
+
         self.revision = view.revision().0;
         let resolved = self.registry.resolve();
         let has_requests = resolved.iter().any(|key| self.acme_requests.contains_key(&route(key.plural, &key.name)));
-        status_changed.extend(resolved.into_iter().filter(|key| self.publish_allowed(key)));
+        for key in resolved {
+            if self.publish_allowed(&key) {
+                status_changed.insert(key);
+            }
+        }
+
         if changed.classes || changed.workers {
             self.addresses = ClassAddresses::read(snapshot);
         }
         self.publish_cluster_source(view, snapshot, &mut secrets);
         self.publish_stand_ins(view, changed.classes || changed.namespaces);
+
         if changed.policies {
-            let (now, before) = self.policies.read(view);
-            before.iter().filter(|object| !now.contains_key(object)).for_each(|removed| self.publish(removed, None));
-            now.into_iter().for_each(|(object, json)| self.publish(&object, Some(json)));
+            self.publish_policies(view);
         }
+
         if !secrets.is_empty() || has_requests {
-            secrets.iter().for_each(|secret| self.publish_certificate(view, secret));
+            for secret in &secrets {
+                self.publish_certificate(view, secret);
+            }
             self.update_acme(view);
         }
         status_changed
     }
 
+    /// Registers the result of evaluating a Gateway API object.
+    fn read_gateway_object(&mut self, view: &View, key: &Key, secrets: &mut BTreeSet<Name>) {
+        let owner = route(key.plural, &key.name);
+        if key.plural == "gateways"
+            && let Some((gateway, used)) = self.evaluator.gateway(&key.name)
+        {
+            let acme_requests = acme::of_gateway(gateway);
+            self.set_certificates(owner, used, acme_requests, secrets);
+        } else {
+            self.set_certificates(owner, BTreeSet::new(), DesiredCertificates::new(), secrets);
+        }
+
+        self.register(view, GROUP, key.clone(), self.evaluator.source(key));
+    }
+
     fn read_ingress(&mut self, view: &View, name: Name, secrets: &mut BTreeSet<Name>) {
         let (object, parsed) = self.ingresses.read(view, &name).unzip();
         let (source, report) = parsed.map(|parsed| (parsed.source, parsed.report)).unzip();
+
         let reports = &mut self.evaluator.findings.ingresses;
         match report {
             Some(report) => reports.insert(name.clone(), report),
             None => reports.remove(&name),
         };
+
         // A canary has no listeners, and uses the certificates of its primary.
-        let listens = |source: &Source| {
-            !source.listeners.is_empty() || source.dedicated.iter().any(|part| !part.listeners.is_empty())
-        };
-        let object = object.filter(|_| source.as_ref().is_some_and(listens)).unwrap_or_default();
-        let named = ingress::secrets(&object).map(|secret| Name::new(meta::namespace(&object), secret)).collect();
-        self.set(route(INGRESS.plural, &name), named, acme::of_ingress(&object), secrets);
+        let owner = route(INGRESS.plural, &name);
+        if let Some(object) = object
+            && source.as_ref().is_some_and(has_listeners)
+        {
+            let used = ingress::secrets(&object).map(|secret| Name::new(&name.namespace, secret)).collect();
+            self.set_certificates(owner, used, acme::of_ingress(&object), secrets);
+        } else {
+            self.set_certificates(owner, BTreeSet::new(), DesiredCertificates::new(), secrets);
+        }
+
         self.register(view, INGRESS.group, Key { plural: INGRESS.plural, name }, source);
+    }
+
+    fn publish_policies(&mut self, view: &View) {
+        let update = self.policies.read(view);
+        for object in &update.removed {
+            self.publish(object, None);
+        }
+        for (object, json) in update.current {
+            self.publish(&object, Some(json));
+        }
     }
 
     fn publish_cluster_source(&mut self, view: &View, snapshot: &Snapshot<'_>, secrets: &mut BTreeSet<Name>) {
@@ -201,7 +251,7 @@ impl RouteReader {
             self.addresses.termination.misdirected.clone().into_iter().collect();
 
         let certificates = self.addresses.termination.hosts.values().cloned().collect();
-        self.set(classes::cluster_object(), certificates, DesiredCertificates::new(), secrets);
+        self.set_certificates(classes::cluster_object(), certificates, DesiredCertificates::new(), secrets);
 
         let source = self.addresses.cluster_source(&self.ingresses.settings);
         self.publish(&classes::cluster_object(), source.and_then(|source| serde_json::to_vec(&source).ok()));
@@ -238,6 +288,7 @@ impl RouteReader {
     fn read_ownership(&mut self, view: &View) {
         let (sharing, _) = Sharing::read(&lookup(view, &settings_key()).unwrap_or_default());
         self.registry.set_policy(sharing, view.get(ENFORCED).is_some());
+
         // From the same view: enforcement without the claims that were stored before it would deny them.
         for (claim, grant) in view.range(CLAIMS, None).filter_map(|record| claims::read(record)) {
             self.registry.set_stored(claim, Some(grant));
@@ -249,6 +300,7 @@ impl RouteReader {
         let (source, rejection) = self.registry.allowed(key).unzip();
         let json = source.map(|source| serde_json::to_vec(&source).unwrap_or_default());
         self.publish(&route(key.plural, &key.name), json);
+
         let rejection = rejection.filter(|rejection| *rejection != Rejection::default());
         let rejections = &mut self.evaluator.findings.rejections;
         let before = match rejection.clone() {
@@ -259,33 +311,36 @@ impl RouteReader {
     }
 
     /// Sets the Secrets and ACME certificates that one object requests. Adds the affected Secrets to `secrets`.
-    fn set(
+    fn set_certificates(
         &mut self,
         owner: ObjectRef,
-        mut named: BTreeSet<Name>,
+        mut used: BTreeSet<Name>,
         acme_requests: DesiredCertificates,
         secrets: &mut BTreeSet<Name>,
     ) {
-        named.extend(acme_requests.keys().cloned());
-        let before = self.names.remove(&owner).unwrap_or_default();
-        for removed in before.difference(&named) {
-            if let Entry::Occupied(mut all) = self.named_by.entry(removed.clone()) {
-                all.get_mut().remove(&owner);
-                if all.get().is_empty() {
-                    all.remove();
+        used.extend(acme_requests.keys().cloned());
+
+        let before = self.secrets_of.remove(&owner).unwrap_or_default();
+        for removed in before.difference(&used) {
+            if let Entry::Occupied(mut users) = self.secret_users.entry(removed.clone()) {
+                users.get_mut().remove(&owner);
+                if users.get().is_empty() {
+                    users.remove();
                 }
             }
         }
-        for new in named.difference(&before) {
-            self.named_by.entry(new.clone()).or_default().insert(owner.clone());
+        for added in used.difference(&before) {
+            self.secret_users.entry(added.clone()).or_default().insert(owner.clone());
         }
-        secrets.extend(before.symmetric_difference(&named).cloned());
+        secrets.extend(before.symmetric_difference(&used).cloned());
+
         let previous = self.acme_requests.remove(&owner).unwrap_or_default();
         if previous != acme_requests {
             secrets.extend(previous.into_keys().chain(acme_requests.keys().cloned()));
         }
-        if !named.is_empty() {
-            self.names.insert(owner.clone(), named);
+
+        if !used.is_empty() {
+            self.secrets_of.insert(owner.clone(), used);
         }
         if !acme_requests.is_empty() {
             self.acme_requests.insert(owner, acme_requests);
@@ -295,7 +350,7 @@ impl RouteReader {
     fn publish(&mut self, object: &ObjectRef, json: Option<Vec<u8>>) {
         match json {
             // Keep the same allocation for an unchanged value, because consumers compare pointers first.
-            Some(json) if self.published.get(object).is_some_and(|known| **known == *json) => {}
+            Some(json) if self.published.get(object).is_some_and(|published| **published == *json) => {}
             Some(json) => _ = self.published.insert(object.clone(), json.into()),
             None if self.published.contains_key(object) => _ = self.published.remove(object),
             None => {}
@@ -305,39 +360,53 @@ impl RouteReader {
     fn publish_certificate(&mut self, view: &View, secret: &Name) {
         let object =
             ObjectRef { kind: ObjectKind::Certificate, namespace: secret.namespace.clone(), name: secret.name.clone() };
-        let record = self.named_by.get(secret).and_then(|_| of(view, &SECRET, secret));
+        let record = if self.secret_users.contains_key(secret) { secret_record(view, secret) } else { None };
         self.publish(&object, record.map(certificate));
     }
 
     /// Updates the ACME challenge route and the set of certificates to request.
     fn update_acme(&mut self, view: &View) {
-        let mut all = DesiredCertificates::new();
-        self.acme_requests.values().for_each(|acme_requests| acme::merge(&mut all, acme_requests.clone()));
-        for (secret, request) in &mut all {
+        let mut desired = DesiredCertificates::new();
+        for requests in self.acme_requests.values() {
+            acme::merge(&mut desired, requests.clone());
+        }
+        for (secret, request) in &mut desired {
             let foreign = request.hosts.iter().filter(|host| !self.registry.holds(&secret.namespace, host));
             request.foreign = foreign.cloned().collect();
         }
-        let account = of(view, &SECRET, &Name::new(NAMESPACE, ACCOUNT)).filter(|_| !all.is_empty());
-        let thumbprint = account.and_then(|record| part_of(&object::decode(record), "thumbprint")).unwrap_or_default();
-        let hosts = all.values().flat_map(|request| request.hosts.difference(&request.foreign).cloned()).collect();
+
+        self.publish_challenges(view, &desired);
+
+        let mut requested = RequestedCertificates::new();
+        for (secret, request) in desired {
+            let modified = secret_record(view, &secret).map(|record| record.modified);
+            requested.insert(secret, (request, modified));
+        }
+        self.requested = Arc::new(requested);
+    }
+
+    /// Publishes the route that responds to HTTP-01 challenges.
+    fn publish_challenges(&mut self, view: &View, desired: &DesiredCertificates) {
+        let account = if desired.is_empty() { None } else { secret_record(view, &Name::new(NAMESPACE, ACCOUNT)) };
+        let thumbprint = account.and_then(|record| decoded(&object::decode(record), "thumbprint")).unwrap_or_default();
+        let hosts = desired.values().flat_map(|request| request.hosts.difference(&request.foreign).cloned()).collect();
+
         let source = acme::challenge_source(&String::from_utf8_lossy(&thumbprint), hosts);
-        let source = source.map(|source| serde_json::to_vec(&source).unwrap_or_default());
-        self.publish(&route("acme", &Name::new(NAMESPACE, "answers")), source);
-        let written = |secret: &Name| of(view, &SECRET, secret).map(|record| record.modified);
-        let requested = all.into_iter().map(|(secret, request)| {
-            let written = written(&secret);
-            (secret, (request, written))
-        });
-        self.requested = Arc::new(requested.collect());
+        let json = source.map(|source| serde_json::to_vec(&source).unwrap_or_default());
+        self.publish(&route("acme", &Name::new(NAMESPACE, "answers")), json);
     }
 }
 
 fn is_account(name: &Name) -> bool {
-    (name.namespace.as_str(), name.name.as_str()) == (NAMESPACE, ACCOUNT)
+    name.namespace == NAMESPACE && name.name == ACCOUNT
 }
 
-fn of<'a>(view: &'a View, kind: &Kind, name: &Name) -> Option<&'a Arc<Record>> {
-    view.get(&object::key(kind, &name.namespace, &name.name))
+fn has_listeners(source: &Source) -> bool {
+    !source.listeners.is_empty() || source.dedicated.iter().any(|part| !part.listeners.is_empty())
+}
+
+fn secret_record<'a>(view: &'a View, name: &Name) -> Option<&'a Arc<Record>> {
+    view.get(&object::key(&SECRET, &name.namespace, &name.name))
 }
 
 /// Returns the name under which an object's routes are published.
@@ -348,7 +417,7 @@ fn route(plural: &str, name: &Name) -> ObjectRef {
 
 /// Serializes a TLS Secret for the data plane, with the Secret's field names.
 fn certificate(record: &Arc<Record>) -> Vec<u8> {
-    let secret = object::decode(record);
-    let part = |name: &str| secret.get("data").and_then(|data| data.get(name)).cloned().unwrap_or_default();
-    json!({ "tls.crt": part("tls.crt"), "tls.key": part("tls.key") }).to_string().into_bytes()
+    let secret = Secret::from(object::decode(record));
+    let field = |name: &str| secret.data().get(name).cloned().unwrap_or_default();
+    json!({ "tls.crt": field("tls.crt"), "tls.key": field("tls.key") }).to_string().into_bytes()
 }

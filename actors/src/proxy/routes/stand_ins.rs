@@ -11,7 +11,7 @@ use network_policy::labels;
 use network_policy::proxy::{STAND_IN_LABEL, StandIns};
 use store::View;
 
-use crate::context::Published;
+use crate::handles::Published;
 
 /// Returns their name among the routes. Data planes read them as a route without rules.
 pub(super) fn object() -> ObjectRef {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ingress_routes::gateway::GatewayEvaluator;
 use membership::member;
 use net_cluster::{Caller, Channel};
 use net_pod::dataplane::ObjectKind;
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use supervisor::Error;
 
 use super::{changes, workers};
-use crate::context::{Context, Published};
+use crate::handles::{LocalApi, Published, PublishedRoutes, Reader, Store};
 
 /// Approximate frame size in bytes. A single larger object exceeds it.
 const FRAME_BYTES: usize = 256 << 10;
@@ -44,33 +45,49 @@ struct Change {
     value: Option<String>,
 }
 
-/// Streams the full configuration and then its changes to a node, until either side closes. A worker that may not serve
-/// ingress gets no routes and no keys.
-///
-/// # Errors
-/// Fails if this node does not serve the API or the channel fails.
-pub async fn serve(context: &Context, caller: Caller, mut channel: Channel) -> Result<(), Error> {
-    let Caller::Member(id, _) = caller else { return Err("the caller is not a member".into()) };
-    if context.api.borrow().is_none() {
-        return Err("this node does not serve the API".into());
-    }
-    channel.receive_within(MAX_REQUEST_BYTES).await?.ok_or("no request received")?;
-    let (mut receiver, mut sender) = channel.split();
-    let (mut routes, mut excluded) = (context.routes.subscribe(), context.gateway_evaluator.subscribe());
-    let mut known = Arc::new(Published::new());
-    loop {
-        let newest = routes.wait_for(Option::is_some).await?.clone().unwrap_or_default();
-        let view = context.view().await?;
-        let member = member::member(&view, id).ok_or("the caller is not a member")?;
-        let newest = if workers::may_serve(&view, &member) { newest } else { Arc::new(without_ingress(&newest)) };
-        for update in differences(&known, &newest) {
-            sender.send(&serde_json::to_vec(&update)?).await?;
+/// Sends a voter's routes to the other nodes.
+#[derive(Clone)]
+pub(crate) struct RouteServer {
+    pub(crate) store: Store,
+    pub(crate) api: LocalApi,
+    pub(crate) routes: PublishedRoutes,
+    pub(crate) gateway_evaluator: Reader<GatewayEvaluator>,
+}
+
+impl RouteServer {
+    /// Streams the full configuration and then its changes to a node, until either side closes. A worker that may not
+    /// serve ingress gets no routes and no keys.
+    ///
+    /// # Errors
+    /// Fails if this node does not serve the API or the channel fails.
+    pub(crate) async fn serve(&self, caller: Caller, mut channel: Channel) -> Result<(), Error> {
+        let Caller::Member(id, _) = caller else { return Err("the caller is not a member".into()) };
+        if self.api.borrow().is_none() {
+            return Err("this node does not serve the API".into());
         }
-        known = newest;
-        tokio::select! {
-            changed = routes.changed() => changed?,
-            changed = excluded.changed() => changed?,
-            _ = receiver.receive() => return Ok(()),
+
+        channel.receive_within(MAX_REQUEST_BYTES).await?.ok_or("no request received")?;
+        let (mut receiver, mut sender) = channel.split();
+
+        let mut routes = self.routes.subscribe();
+        let mut excluded = self.gateway_evaluator.subscribe();
+        let mut sent = Arc::new(Published::new());
+        loop {
+            let newest = routes.wait_for(Option::is_some).await?.clone().unwrap_or_default();
+            let view = self.store.view().await?;
+            let member = member::member(&view, id).ok_or("the caller is not a member")?;
+            let newest = if workers::may_serve(&view, &member) { newest } else { Arc::new(without_ingress(&newest)) };
+
+            for update in differences(&sent, &newest) {
+                sender.send(&serde_json::to_vec(&update)?).await?;
+            }
+            sent = newest;
+
+            tokio::select! {
+                changed = routes.changed() => changed?,
+                changed = excluded.changed() => changed?,
+                _ = receiver.receive() => return Ok(()),
+            }
         }
     }
 }
@@ -85,28 +102,33 @@ fn without_ingress(all: &Published) -> Published {
 
 /// Splits the changes from `old` to `new` into frames of bounded size.
 fn differences(old: &Published, new: &Published) -> Vec<RouteUpdate> {
-    let (mut all, mut frame, mut bytes) = (Vec::new(), RouteUpdate::default(), 0);
+    let mut frames = Vec::new();
+    let mut frame = RouteUpdate::default();
+    let mut bytes = 0;
+
     for (object, json) in changes(old, new) {
         let Some((kind, _)) = KINDS.iter().find(|(_, kind)| *kind == object.kind) else { continue };
         let value = json.map(|json| String::from_utf8_lossy(json).into_owned());
         bytes += value.as_ref().map_or(0, String::len);
-        let (namespace, name) = (object.namespace.clone(), object.name.clone());
+        let ObjectRef { namespace, name, .. } = object.clone();
         frame.changes.push(Change { kind: (*kind).to_owned(), namespace, name, value });
+
         if bytes > FRAME_BYTES {
-            all.push(std::mem::take(&mut frame));
+            frames.push(std::mem::take(&mut frame));
             bytes = 0;
         }
     }
+
     frame.whole = true;
-    all.push(frame);
-    all
+    frames.push(frame);
+    frames
 }
 
 impl RouteUpdate {
     /// Applies the changes. Returns whether the state is now complete.
     pub(super) fn apply(self, published: &mut Published) -> bool {
         for Change { kind, namespace, name, value } in self.changes {
-            let Some((_, kind)) = KINDS.iter().find(|(known, _)| *known == kind) else { continue };
+            let Some((_, kind)) = KINDS.iter().find(|(wire_name, _)| *wire_name == kind) else { continue };
             let object = ObjectRef { kind: *kind, namespace, name };
             match value {
                 Some(json) => _ = published.insert(object, json.into_bytes().into()),

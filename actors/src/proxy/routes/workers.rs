@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use api::kinds::node::NODE;
 use apiserver::object;
@@ -39,8 +38,9 @@ impl ExcludedNodes {
         gateways: &BTreeSet<IpAddr>,
         nodes: &BTreeSet<String>,
     ) {
-        for one in announced.iter_mut().filter(|one| gateways.contains(&one.address)) {
-            one.nodes = Some(one.nodes.as_ref().unwrap_or(nodes) - &self.excluded_nodes);
+        for service in announced.iter_mut().filter(|service| gateways.contains(&service.address)) {
+            let candidates = service.nodes.as_ref().unwrap_or(nodes);
+            service.nodes = Some(candidates - &self.excluded_nodes);
         }
     }
 }
@@ -51,6 +51,7 @@ pub(super) fn may_serve(view: &View, member: &Member) -> bool {
     if member.voter != VoterPreference::Barred {
         return true;
     }
+
     let Some(joined) = view.get(&keys::member(member.id)).map(|record| record.created) else { return false };
     let node = view.get(&object::key(&NODE, "", &member.name));
     let label = node.and_then(|node| Some((label(node)?, node.created)));
@@ -68,8 +69,7 @@ fn worker_may_serve(joined: Revision, label: Option<(&str, Revision)>, enforced:
 
 /// Returns whether a Node event changes [`LABEL`].
 pub(super) fn is_relabelled(event: &Event) -> bool {
-    let of = |record: &Option<Arc<Record>>| record.as_deref().and_then(label).map(str::to_owned);
-    of(&event.old) != of(&event.new)
+    event.old.as_deref().and_then(label) != event.new.as_deref().and_then(label)
 }
 
 fn label(node: &Record) -> Option<&str> {

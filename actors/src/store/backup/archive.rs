@@ -81,20 +81,24 @@ pub fn write(
     header: &Header,
     chunks: impl Iterator<Item = io::Result<Vec<u8>>>,
 ) -> impl Iterator<Item = io::Result<Vec<u8>>> {
-    let mut digest = Digest::new(&SHA256);
     let header = serde_json::to_vec(header).map_err(io::Error::other);
     let first = header.and_then(|header| Ok([MAGIC.as_slice(), &VERSION.to_le_bytes(), &frame(&header)?].concat()));
     let frames = chunks.map(|chunk| frame(&chunk?));
-    let content = std::iter::once(first).chain(frames).chain([Ok(0_u32.to_le_bytes().to_vec())]);
-    let mut content = content.fuse();
-    let mut ended = false;
-    std::iter::from_fn(move || match content.next() {
-        Some(piece) => Some(piece.inspect(|piece| digest.update(piece))),
-        None if ended => None,
-        None => {
-            ended = true;
-            Some(Ok(digest.clone().finish().as_ref().to_vec()))
+    let end_marker = 0_u32.to_le_bytes().to_vec();
+    let mut content = std::iter::once(first).chain(frames).chain([Ok(end_marker)]).fuse();
+
+    // The checksum is the last piece, so the iterator ends once the digest has been taken.
+    let mut digest = Some(Digest::new(&SHA256));
+    std::iter::from_fn(move || {
+        let Some(piece) = content.next() else {
+            let checksum = digest.take()?.finish();
+            return Some(Ok(checksum.as_ref().to_vec()));
+        };
+
+        if let Ok(bytes) = &piece {
+            digest.as_mut()?.update(bytes);
         }
+        Some(piece)
     })
 }
 
@@ -113,19 +117,22 @@ pub fn read(from: impl Read, mut take: impl FnMut(&[u8]) -> Result<(), String>) 
     if source.read_bytes(MAGIC.len())? != MAGIC {
         return Err(ArchiveError::NotABackup);
     }
-    match source.read_u32()? {
-        VERSION => {}
-        other => return Err(ArchiveError::Newer(other)),
+    let version = source.read_u32()?;
+    if version != VERSION {
+        return Err(ArchiveError::Newer(version));
     }
+
     let header = source.frame(HEADER_LIMIT)?.ok_or_else(|| source.damaged("it has no header"))?;
     let header = serde_json::from_slice(&header).map_err(|error| source.damaged(&error.to_string()))?;
     while let Some(chunk) = source.frame(CHUNK_LIMIT_BYTES)? {
         take(&chunk).map_err(|why| source.damaged(&why))?;
     }
+
     let expected = source.digest.clone().finish();
     if source.read_bytes(SHA256_OUTPUT_LEN)? != expected.as_ref() {
         return Err(source.damaged("checksum mismatch"));
     }
+
     match source.from.read(&mut [0])? {
         0 => Ok(header),
         _ => Err(source.damaged("trailing data after the checksum")),
@@ -146,12 +153,14 @@ impl<R: Read> Source<R> {
         self.from.by_ref().take(length as u64).read_to_end(&mut bytes)?;
         self.at += bytes.len() as u64;
         self.digest.update(&bytes);
+
         if bytes.len() < length { Err(ArchiveError::Truncated(self.at)) } else { Ok(bytes) }
     }
 
     fn read_u32(&mut self) -> Result<u32, ArchiveError> {
-        let bytes = self.read_bytes(size_of::<u32>())?;
-        Ok(bytes.iter().rev().fold(0, |number, byte| number << 8 | u32::from(*byte)))
+        let mut bytes = [0; size_of::<u32>()];
+        bytes.copy_from_slice(&self.read_bytes(size_of::<u32>())?);
+        Ok(u32::from_le_bytes(bytes))
     }
 
     /// Reads the next frame, or returns `None` at the end marker.

@@ -1,37 +1,65 @@
 //! Sends a task to its node, with the keys, the access to other members and the permit that it needs.
 
-use std::sync::Arc;
-
 use apiserver::AuditAction;
 use futures::future::select_all;
 use net_cluster::calls::{GRANT, VOLUME_TASK};
-use net_cluster::{Dial, NodeId, Protocol};
-use supervisor::Error;
+use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
+use supervisor::{Error, Mailbox};
+use tokio_util::sync::DropGuard;
 use volume_plan::deletion::{Grounds, Permit};
 use volume_plan::ownership::Series;
 use volume_plan::settings::Settings;
 use volume_plan::{Assignment, Location, Part, Report, Task};
 
-use crate::context::Context;
-use crate::context::local_volumes::Access;
-use crate::pki::recovery_key;
+use crate::audit::Auditor;
+use crate::handles::Members;
+use crate::handles::local_volumes::Access;
+use crate::pki::recovery_key::{self, RecoveryKeys};
 use crate::volumes::inventory::member_id;
-use crate::volumes::node;
+use crate::volumes::node::TaskRunner;
 use crate::volumes::wire::{self, Grant, PartRef, RepositoryRef, TaskRequest};
 
 /// Runs assignments. Dropping a future stops its task.
-pub(super) struct Dispatcher {
-    pub(super) context: Arc<Context>,
-    pub(super) settings: Settings,
+#[derive(Clone)]
+pub(crate) struct Dispatcher {
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) recovery_keys: Mailbox<RecoveryKeys>,
+    pub(crate) auditor: Auditor,
+    /// Runs the tasks that are assigned to this node.
+    pub(crate) task_runner: TaskRunner,
+}
+
+/// The access that a task has to members' disks. A grant lasts as long as its guard or stream.
+#[derive(Default)]
+struct Grants {
+    local: Vec<DropGuard>,
+    remote: Vec<Channel>,
+}
+
+impl Grants {
+    /// Waits until another member's grant ends. The task cannot succeed after that.
+    async fn lost(&mut self) {
+        if self.remote.is_empty() {
+            return std::future::pending().await;
+        }
+
+        let mut closures = Vec::new();
+        for stream in &mut self.remote {
+            closures.push(Box::pin(stream.receive()));
+        }
+        let _ = select_all(closures).await;
+    }
 }
 
 impl Dispatcher {
-    pub(super) async fn run(&self, assignment: &Assignment) -> Report {
+    pub(super) async fn run(&self, assignment: &Assignment, settings: &Settings) -> Report {
         let permit = match &assignment.grounds {
             None => None,
             Some(Grounds::Ordered(order)) => Some(Permit::from(*order)),
             Some(Grounds::Redundant(witness)) => {
-                let response = self.send(&witness.query(assignment), None).await.unwrap_or_else(Report::failed);
+                let response =
+                    self.send(&witness.query(assignment), settings, None).await.unwrap_or_else(Report::failed);
                 match witness.confirm(&response) {
                     Ok(permit) => Some(permit),
                     Err(unconfirmed) => return unconfirmed.into(),
@@ -39,7 +67,7 @@ impl Dispatcher {
             }
         };
 
-        let report = self.send(assignment, permit).await.unwrap_or_else(Report::failed);
+        let report = self.send(assignment, settings, permit).await.unwrap_or_else(Report::failed);
         self.audit(assignment, &report).await;
         report
     }
@@ -62,79 +90,90 @@ impl Dispatcher {
                 .with("location", location)
                 .with("repository", &repository.path)
                 .with_success(report.error.is_none());
-            crate::audit::record_own(&self.context, action).await;
+            self.auditor.record_own(action).await;
         }
     }
 
-    async fn send(&self, assignment: &Assignment, permit: Option<Permit>) -> Result<Report, Error> {
-        let context = &self.context;
+    async fn send(
+        &self,
+        assignment: &Assignment,
+        settings: &Settings,
+        permit: Option<Permit>,
+    ) -> Result<Report, Error> {
         let task = &assignment.task;
-        let node = assignment.node.as_deref().map_or(Ok(context.id()), |name| self.member(name))?;
+        let node = match &assignment.node {
+            Some(name) => member_id(&self.members, name)?,
+            None => self.members.local_id,
+        };
 
         let mut parts = Vec::new();
         for part in &assignment.parts {
-            parts.push(self.resolve(task, part).await?);
+            parts.push(self.resolve(task, part, settings).await?);
         }
-
-        // A grant lasts as long as its guard or stream, so the task cannot succeed once that has closed.
-        let mut guards = Vec::new();
-        let mut streams = Vec::new();
-        for part in &parts {
-            let Some((peer, access)) = part.peer.zip(access(task, part)) else { continue };
-            if peer == context.id() {
-                node::peer_store::prepare(context, &access).await?;
-                guards.push(context.volumes.grant(node, access));
-            } else {
-                let mut stream = context.endpoint.open(peer, Protocol::Rpc, GRANT).await?;
-                wire::send(&mut stream, &Grant { member: node, access }).await?;
-                wire::receive::<()>(&mut stream).await?;
-                streams.push(stream);
-            }
-        }
+        let mut grants = self.grant(node, task, &parts).await?;
 
         // The pods are down during these tasks.
         let is_unthrottled = matches!(task, Task::Send { is_last: true, .. } | Task::InstallDump(..));
-        let bytes_per_second = if is_unthrottled { 0 } else { self.settings.rate_limit };
+        let bytes_per_second = if is_unthrottled { 0 } else { settings.rate_limit };
         let request =
             TaskRequest { task: task.clone(), first: parts.remove(0), others: parts, permit, bytes_per_second };
-        if streams.is_empty() {
-            return call(context.clone(), node, request).await;
-        }
 
-        let mut closures = Vec::new();
-        for stream in &mut streams {
-            closures.push(Box::pin(stream.receive()));
-        }
         tokio::select! {
-            report = call(context.clone(), node, request) => report,
-            _ = select_all(closures) => Err("the other node stopped responding".into()),
+            report = self.call(node, request) => report,
+            () = grants.lost() => Err("the other node stopped responding".into()),
         }
     }
 
-    async fn resolve(&self, task: &Task, part: &Part) -> Result<PartRef, Error> {
+    /// Lets `node` use the repositories and receivers of a task's parts.
+    async fn grant(&self, node: NodeId, task: &Task, parts: &[PartRef]) -> Result<Grants, Error> {
+        let mut grants = Grants::default();
+        for part in parts {
+            let Some(peer) = part.peer else { continue };
+            let Some(access) = access(task, part) else { continue };
+
+            let grant = Grant { member: node, access };
+            if peer == self.members.local_id {
+                grants.local.push(self.task_runner.grant(grant).await?);
+            } else {
+                let mut stream = self.endpoint.open(peer, Protocol::Rpc, GRANT).await?;
+                wire::send(&mut stream, &grant).await?;
+                wire::receive::<()>(&mut stream).await?;
+                grants.remote.push(stream);
+            }
+        }
+        Ok(grants)
+    }
+
+    async fn resolve(&self, task: &Task, part: &Part, settings: &Settings) -> Result<PartRef, Error> {
         let mut resolved = PartRef { subject: part.subject.clone(), peer: None, repository: None };
         if let Task::Send { to, .. } = task {
-            resolved.peer = Some(self.member(to)?);
+            resolved.peer = Some(member_id(&self.members, to)?);
         }
         let Some(repository) = &part.repository else { return Ok(resolved) };
 
         let mut s3 = None;
         match &repository.location {
-            Location::Peer(name) => resolved.peer = Some(self.member(name)?),
+            Location::Peer(name) => resolved.peer = Some(member_id(&self.members, name)?),
             Location::S3(url) => {
-                let configured = self.settings.s3.clone().filter(|s3| s3.url() == *url);
+                let configured = settings.s3.clone().filter(|s3| s3.url() == *url);
                 s3 = Some(configured.ok_or("the backup's S3 location is no longer configured")?);
             }
         }
 
-        let key = recovery_key::load_generation(&self.context, Series::of(&repository.path).key).await?;
+        let key = recovery_key::load_generation(&self.recovery_keys, Series::of(&repository.path).key).await?;
         let path = format!("{}/{}", key.cluster(), repository.path);
         resolved.repository = Some(RepositoryRef { path, key: key.for_repository(&repository.path)?, s3 });
         Ok(resolved)
     }
 
-    fn member(&self, name: &str) -> Result<NodeId, Error> {
-        member_id(&self.context, name).ok_or_else(|| format!("node {name} is not a member").into())
+    async fn call(&self, node: NodeId, request: TaskRequest) -> Result<Report, Error> {
+        if node == self.members.local_id {
+            return Ok(self.task_runner.run(request).await);
+        }
+
+        let mut channel = self.endpoint.open(node, Protocol::Rpc, VOLUME_TASK).await?;
+        wire::send(&mut channel, &request).await?;
+        wire::receive(&mut channel).await
     }
 }
 
@@ -150,14 +189,4 @@ fn access(task: &Task, part: &PartRef) -> Option<Access> {
 
     let is_writable = !matches!(task, Task::Restore(..) | Task::List);
     Some(Access::Repository { path: part.repository.as_ref()?.path.clone(), is_writable })
-}
-
-async fn call(context: Arc<Context>, node: NodeId, request: TaskRequest) -> Result<Report, Error> {
-    if node == context.id() {
-        return Ok(node::run(context, request).await);
-    }
-
-    let mut channel = context.endpoint.open(node, Protocol::Rpc, VOLUME_TASK).await?;
-    wire::send(&mut channel, &request).await?;
-    wire::receive(&mut channel).await
 }

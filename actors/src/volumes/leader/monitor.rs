@@ -1,17 +1,17 @@
 //! Decides when volumes are measured and nodes are surveyed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use net_cluster::NodeId;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use volume_plan::{Cluster, Record, STATE, Volume};
 
 use super::tasks::Background;
-use crate::context::Context;
+use crate::handles::Members;
 use crate::volumes::inventory::member_id;
-use crate::volumes::survey::{self, Surveys};
+use crate::volumes::survey::{SurveyClient, Surveys};
 
 /// The least time between measurements of a volume, and between surveys of the nodes that store backups.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -30,9 +30,9 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn of(context: &Context, volume: &Volume, record: &Record) -> Self {
+    fn of(members: &Members, volume: &Volume, record: &Record) -> Self {
         Self {
-            node: member_id(context, &volume.node),
+            node: member_id(members, &volume.node).ok(),
             capacity: volume.capacity,
             is_initialized: volume.is_initialized,
             last_operation: record.outcome.as_ref().map(|outcome| outcome.number),
@@ -40,75 +40,85 @@ impl Conditions {
     }
 }
 
-/// The conditions of each volume's last measurement, and when the next one is due.
+struct Measurement {
+    conditions: Conditions,
+    next_due: Instant,
+}
+
+/// Each volume's last measurement.
 #[derive(Default)]
-pub(super) struct Measurements(BTreeMap<String, (Conditions, Instant)>);
+pub(super) struct Measurements(BTreeMap<String, Measurement>);
 
 impl Measurements {
     /// Marks the volumes that are due.
-    pub(super) fn mark_due(&mut self, context: &Context, cluster: &mut Cluster) {
+    pub(super) fn mark_due(&mut self, members: &Members, cluster: &mut Cluster) {
         self.0.retain(|name, _| cluster.volumes.contains_key(name));
 
         for (name, volume) in cluster.volumes.iter_mut().filter(|(name, _)| *name != STATE) {
-            let current = Conditions::of(context, volume, &cluster.records[name]);
+            let current = Conditions::of(members, volume, &cluster.records[name]);
             volume.is_measurement_due =
-                self.0.get(name).is_none_or(|(conditions, due)| *conditions != current || Instant::now() >= *due);
+                self.0.get(name).is_none_or(|last| last.conditions != current || Instant::now() >= last.next_due);
         }
     }
 
-    pub(super) fn on_start(&mut self, context: &Context, cluster: &Cluster, name: &str) {
-        let conditions = Conditions::of(context, &cluster.volumes[name], &cluster.records[name]);
-        self.0.insert(name.to_owned(), (conditions, Instant::now()));
+    pub(super) fn on_start(&mut self, members: &Members, cluster: &Cluster, name: &str) {
+        let conditions = Conditions::of(members, &cluster.volumes[name], &cluster.records[name]);
+        self.0.insert(name.to_owned(), Measurement { conditions, next_due: Instant::now() });
     }
 
     pub(super) fn on_end(&mut self, name: &str, duration: Duration) {
-        if let Some((_, due)) = self.0.get_mut(name) {
-            *due = Instant::now() + PERIOD.max(duration * MEASURE_DIVISOR);
+        if let Some(measurement) = self.0.get_mut(name) {
+            measurement.next_due = Instant::now() + PERIOD.max(duration * MEASURE_DIVISOR);
         }
     }
 }
 
 /// Surveys the nodes that store backups. While any backups are on a former member, it also surveys each new member.
-#[derive(Default)]
 pub(super) struct Surveyor {
+    client: SurveyClient,
+    ended: watch::Sender<()>,
     running: Option<Background<Surveys>>,
     /// When each member was last surveyed.
     surveyed: BTreeMap<NodeId, Instant>,
 }
 
 impl Surveyor {
+    pub(super) fn new(client: SurveyClient, ended: watch::Sender<()>) -> Self {
+        Self { client, ended, running: None, surveyed: BTreeMap::new() }
+    }
+
     /// Returns the surveys that have arrived, or starts those that are due.
-    pub(super) fn poll(&mut self, context: &Arc<Context>, cluster: &Cluster) -> Surveys {
+    pub(super) fn poll(&mut self, cluster: &Cluster) -> Surveys {
         if let Some(running) = &mut self.running {
             let Some(surveys) = running.poll(Surveys::new) else { return Surveys::new() };
             self.running = None;
             return surveys;
         }
 
-        let names = self.take_due(context, cluster);
+        let names = self.take_due(cluster);
         if !names.is_empty() {
-            let shared = context.clone();
-            self.running =
-                Some(Background::spawn(context.clone(), async move { survey::of_nodes(&shared, names).await }));
+            let client = self.client.clone();
+            self.running = Some(Background::spawn(self.ended.clone(), async move { client.of_nodes(names).await }));
         }
 
         Surveys::new()
     }
 
-    fn take_due(&mut self, context: &Context, cluster: &Cluster) -> Vec<String> {
+    fn take_due(&mut self, cluster: &Cluster) -> Vec<String> {
         let targets = cluster.records.values().flat_map(|record| &record.targets);
         let holders: BTreeSet<&str> = targets.filter_map(|target| target.location.peer()).collect();
         let is_searching = holders.iter().any(|name| cluster.node(name).is_none());
 
-        let peers = context.peers.load();
+        let peers = self.client.members.peers.load();
         self.surveyed.retain(|id, _| peers.get(*id).is_some());
 
         let mut due = Vec::new();
         for peer in peers.iter() {
             let last = self.surveyed.get(&peer.id);
-            let is_due = match holders.contains(peer.name.as_str()) {
-                true => last.is_none_or(|last| last.elapsed() >= PERIOD),
-                false => is_searching && last.is_none(),
+            let is_due = if holders.contains(peer.name.as_str()) {
+                last.is_none_or(|last| last.elapsed() >= PERIOD)
+            } else {
+                is_searching && last.is_none()
             };
 
             if is_due && cluster.is_up(&peer.name) {
@@ -121,8 +131,8 @@ impl Surveyor {
     }
 
     /// Repeats a node's survey in a later pass, because it failed or its result was not stored.
-    pub(super) fn retry(&mut self, context: &Context, name: &str) {
-        if let Some(id) = member_id(context, name) {
+    pub(super) fn retry(&mut self, name: &str) {
+        if let Ok(id) = member_id(&self.client.members, name) {
             self.surveyed.remove(&id);
         }
     }

@@ -1,10 +1,8 @@
 //! Makes PersistentVolumes, claims and pods follow the volumes' records.
 
-use api::kinds::node::NODE;
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
-use api::kinds::read::{is_true, text};
 use api::kinds::storage_class::{
     HOLD_MOVING, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LAST_BACKUP, LOCAL_LAST_VERIFIED, LOCAL_NODE,
     LOCAL_PROBLEM, LOCAL_SOURCE, LOCAL_USED_BYTES,
@@ -12,17 +10,18 @@ use api::kinds::storage_class::{
 use api::meta;
 use api_client::events::{self, Recorder};
 use api_json::{Value, json};
-use api_views::StorageClass;
+use api_views::{PersistentVolume, PersistentVolumeClaim, Pod, StorageClass};
 use apiserver::client::PatchType;
-use apiserver::{Client, object};
+use apiserver::{ApiError, Client, object};
+use http::StatusCode;
 use jiff::Timestamp;
 use store::View;
 use supervisor::Error;
 use tracing::{info, warn};
-use volume_plan::{Action, Event, STATE};
+use volume_plan::{Action, Cluster, Event, STATE};
 
 use super::COMPONENT;
-use crate::volumes::inventory::{HOSTNAME, Inventory, bytes, node_of};
+use crate::volumes::inventory::{HOSTNAME, Inventory, node_of, storage_bytes};
 
 /// Writes objects and Events as the leader.
 pub(super) struct Objects {
@@ -41,20 +40,9 @@ impl Objects {
             info!(volume = name, "{message}")
         }
 
-        let volume = view.get(&object::key(&PERSISTENT_VOLUME, "", name)).map(|record| object::decode(record));
-        let involved = match volume.as_ref().map(|volume| &volume["spec"]["claimRef"]).filter(|claim| claim.is_object())
-        {
-            Some(claim) => {
-                json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": claim["namespace"], "name": claim["name"], "uid": claim["uid"] })
-            }
-            None if name == STATE => {
-                json!({ "apiVersion": "v1", "kind": "Namespace", "namespace": "kube-system", "name": "kube-system" })
-            }
-            None => json!({ "apiVersion": "v1", "kind": "PersistentVolume", "name": name }),
-        };
         let kind = if is_warning { "Warning" } else { "Normal" };
         self.recorder.record(events::Event {
-            involved,
+            involved: involved(view, name),
             component: COMPONENT,
             kind,
             reason: reason.into(),
@@ -66,9 +54,10 @@ impl Objects {
 
     async fn patch(&self, inventory: &Inventory<'_>, name: &str, mut patch: Value) -> Result<(), Error> {
         let Some(volume) = inventory.volumes.get(name) else { return Ok(()) };
-        meta::set_uid(&mut patch, meta::uid(volume));
+        meta::set_uid(&mut patch, volume.metadata().uid());
+
         match self.client.patch(&PERSISTENT_VOLUME, "", name, "", &patch, PatchType::MergePatch).await {
-            Err(error) if error.code() != 404 => Err(error.into()),
+            Err(error) if error.code() != StatusCode::NOT_FOUND => Err(error.into()),
             _ => Ok(()),
         }
     }
@@ -91,9 +80,11 @@ impl Objects {
     ) -> Result<(), Error> {
         let annotations = json!({ LOCAL_NODE: node, LOCAL_INITIALIZED: "true", LOCAL_HOLD: hold, LOCAL_SOURCE: null });
         let mut patch = json!({ "metadata": { "annotations": annotations } });
+
         if inventory.volumes.get(name).is_some_and(|volume| node_of(volume) != node) {
-            let object = inventory.get(&NODE, "", node).unwrap_or_default();
-            let here = json!({ "key": HOSTNAME, "operator": "In", "values": [meta::label(&object, HOSTNAME).unwrap_or(node)] });
+            let object = inventory.node(node);
+            let hostname = object.as_ref().and_then(|object| meta::label(object.as_value(), HOSTNAME)).unwrap_or(node);
+            let here = json!({ "key": HOSTNAME, "operator": "In", "values": [hostname] });
             patch["spec"] =
                 json!({ "nodeAffinity": { "required": { "nodeSelectorTerms": [{ "matchExpressions": [here] }] } } });
         }
@@ -107,93 +98,103 @@ impl Objects {
         name: &str,
         except: Option<&str>,
     ) -> Option<String> {
-        let mut blocked = None;
-        for pod in inventory.pods(name) {
-            let namespace = meta::namespace(&pod);
-            let pod_name = meta::name(&pod);
-            let node = text(&pod, "/spec/nodeName");
+        let operation = inventory.cluster.records[name].operation.as_ref();
+        let is_move = operation.is_some_and(|operation| operation.origin.is_none());
 
-            let mut options = json!({ "preconditions": { "uid": meta::uid(&pod) } });
+        let mut obstacle = None;
+        for pod in inventory.pods(name) {
+            let node = pod.spec().node_name();
+            if node.is_empty() || Some(node) == except {
+                continue;
+            }
+
             // A move waits for the kubelet, which alone knows that the pod has stopped writing.
-            let is_move =
-                inventory.cluster.records[name].operation.as_ref().is_some_and(|operation| operation.origin.is_none());
-            let result = if node.is_empty() || Some(node) == except {
-                continue;
-            } else if except.is_some() || !is_move && !inventory.cluster.is_up(node) {
-                options["gracePeriodSeconds"] = 0.into();
-                self.client.delete(&POD, namespace, pod_name, &options).await
-            } else if meta::is_being_deleted(&pod) {
-                continue;
-            } else {
-                let metadata = json!({ "name": pod_name, "namespace": namespace });
-                let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata, "deleteOptions": options });
-                self.client.create_subresource(&POD, namespace, pod_name, "eviction", &eviction).await
-            };
-            let error = result.err().filter(|error| !matches!(error.code(), 404 | 409));
-            blocked = blocked.or(error.map(|error| format!("waiting to stop pod {pod_name}: {error}")));
+            let is_forced = except.is_some() || (!is_move && !inventory.cluster.is_up(node));
+            let result = if is_forced { self.force_delete(&pod).await } else { self.evict(&pod).await };
+            let Err(error) = result else { continue };
+
+            let is_gone = error.code() == StatusCode::NOT_FOUND || error.code() == StatusCode::CONFLICT;
+            if !is_gone && obstacle.is_none() {
+                obstacle = Some(format!("waiting to stop pod {}: {error}", pod.metadata().name()));
+            }
         }
-        blocked
+        obstacle
+    }
+
+    async fn force_delete(&self, pod: &Pod) -> Result<(), ApiError> {
+        let pod = pod.metadata();
+        let options = json!({ "preconditions": { "uid": pod.uid() }, "gracePeriodSeconds": 0 });
+        self.client.delete(&POD, pod.namespace(), pod.name(), &options).await.map(drop)
+    }
+
+    /// Evicts a pod unless it is already terminating.
+    async fn evict(&self, pod: &Pod) -> Result<(), ApiError> {
+        let pod = pod.metadata();
+        if !pod.deletion_timestamp().is_empty() {
+            return Ok(());
+        }
+
+        let eviction = json!({
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": { "name": pod.name(), "namespace": pod.namespace() },
+            "deleteOptions": { "preconditions": { "uid": pod.uid() } },
+        });
+        self.client.create_subresource(&POD, pod.namespace(), pod.name(), "eviction", &eviction).await.map(drop)
     }
 
     /// Updates the annotations that the dashboard and metrics read, and follows a claim's expansion.
     pub(super) async fn publish(&self, inventory: &Inventory<'_>, name: &str) -> Result<(), Error> {
         let Some(volume) = inventory.volumes.get(name) else { return Ok(()) };
-        let record = &inventory.cluster.records[name];
+        let mut patch = annotations_patch(&inventory.cluster, name, volume);
 
-        let time =
-            |seconds: Option<i64>| seconds.and_then(|seconds| Timestamp::from_second(seconds).ok()).map(meta::time);
-        let wanted = [
-            (LOCAL_USED_BYTES, record.usage.filter(|usage| !usage.is_missing).map(|usage| usage.bytes.to_string())),
-            (LOCAL_LAST_BACKUP, time(record.last_backup())),
-            (LOCAL_LAST_VERIFIED, time(record.last_verified())),
-            (LOCAL_PROBLEM, Some(inventory.cluster.problems(name).join("; ")).filter(|text| !text.is_empty())),
-        ];
-        let mut patch = json!({});
-        for (key, value) in wanted.into_iter().filter(|(key, value)| meta::annotation(volume, key) != value.as_deref())
+        if let Some(claim) = inventory.claim(volume)
+            && claim.status().phase() == "Bound"
         {
-            patch["metadata"]["annotations"][key] = value.into();
+            let requests = claim.spec().resources().requests();
+            let capacity = storage_bytes(volume.spec().capacity());
+            let is_applied = inventory.cluster.records[name].usage.is_some_and(|usage| usage.capacity == capacity);
+
+            if should_grow(capacity, storage_bytes(requests), inventory.class(volume).as_ref()) {
+                patch["spec"] = json!({ "capacity": { "storage": requests.get("storage") } });
+            } else if is_applied && storage_bytes(claim.status().capacity()) < capacity {
+                self.finish_expansion(&claim, volume).await?;
+            }
         }
 
-        let claim = inventory.claim(volume).filter(|claim| text(claim, "/status/phase") == "Bound").unwrap_or_default();
-        let requested = claim.pointer("/spec/resources/requests/storage");
-        let capacity = volume.pointer("/spec/capacity/storage");
-        let is_applied = record.usage.is_some_and(|usage| usage.capacity == bytes(capacity));
-
-        if should_grow(bytes(capacity), bytes(requested), inventory.class(volume).as_ref().map(StorageClass::of)) {
-            patch["spec"] = json!({ "capacity": { "storage": requested } });
-        } else if is_applied && !claim.is_null() && bytes(claim.pointer("/status/capacity/storage")) < bytes(capacity) {
-            let status =
-                json!({ "metadata": { "uid": meta::uid(&claim) }, "status": { "capacity": { "storage": capacity } } });
-            self.client
-                .patch(
-                    &PERSISTENT_VOLUME_CLAIM,
-                    &record.namespace,
-                    &record.claim,
-                    "status",
-                    &status,
-                    PatchType::MergePatch,
-                )
-                .await?;
+        if patch.is_null() {
+            return Ok(());
         }
+        self.patch(inventory, name, patch).await
+    }
 
-        if patch == json!({}) { Ok(()) } else { self.patch(inventory, name, patch).await }
+    /// Copies a volume's capacity to its claim's status.
+    async fn finish_expansion(&self, claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Result<(), ApiError> {
+        let claim = claim.metadata();
+        let capacity = volume.spec().capacity().get("storage");
+        let patch = json!({ "metadata": { "uid": claim.uid() }, "status": { "capacity": { "storage": capacity } } });
+
+        self.client
+            .patch(&PERSISTENT_VOLUME_CLAIM, claim.namespace(), claim.name(), "status", &patch, PatchType::MergePatch)
+            .await?;
+        Ok(())
     }
 
     /// Starts the move that an eviction has requested, and returns whether it did. The eviction repeats its request.
     pub(super) async fn start_drain(&self, inventory: &Inventory<'_>, name: &str) -> Result<bool, Error> {
         let Some(volume) = inventory.volumes.get(name) else { return Ok(false) };
         let record = &inventory.cluster.records[name];
-
-        let Some(node) = meta::annotation(volume, LOCAL_DRAINING).filter(|_| record.operation.is_none()) else {
+        if record.operation.is_some() {
             return Ok(false);
-        };
+        }
+
+        let Some(node) = meta::annotation(volume.as_value(), LOCAL_DRAINING) else { return Ok(false) };
         self.patch(inventory, name, json!({ "metadata": { "annotations": { LOCAL_DRAINING: null } } })).await?;
-        let is_cordoned = inventory.get(&NODE, "", node).is_some_and(|node| is_true(&node, "/spec/unschedulable"));
+
+        let is_cordoned = inventory.node(node).is_some_and(|node| node.spec().unschedulable());
         // The request may be from before a move that failed. Only a drain that is still waiting asks again.
-        if node != node_of(volume)
-            || !is_cordoned
-            || record.outcome.as_ref().is_some_and(|last| last.at.abs_diff(inventory.cluster.now) <= 1)
-        {
+        let has_just_ended = record.outcome.as_ref().is_some_and(|last| last.at.abs_diff(inventory.cluster.now) <= 1);
+        if node != node_of(volume) || !is_cordoned || has_just_ended {
             return Ok(false);
         }
 
@@ -207,6 +208,46 @@ impl Objects {
             }
         }
     }
+}
+
+/// Returns a reference to the object that shows a volume's Events.
+fn involved(view: &View, name: &str) -> Value {
+    if name == STATE {
+        return json!({ "apiVersion": "v1", "kind": "Namespace", "namespace": "kube-system", "name": "kube-system" });
+    }
+
+    let record = view.get(&object::key(&PERSISTENT_VOLUME, "", name));
+    let volume = record.map(|record| PersistentVolume::from(object::decode(record)));
+    match volume.as_ref().and_then(|volume| volume.spec().claim_ref_opt()) {
+        Some(claim) => json!({
+            "apiVersion": "v1",
+            "kind": "PersistentVolumeClaim",
+            "namespace": claim.namespace_opt(),
+            "name": claim.name_opt(),
+            "uid": claim.uid_opt(),
+        }),
+        None => json!({ "apiVersion": "v1", "kind": "PersistentVolume", "name": name }),
+    }
+}
+
+/// Returns the patch that brings a volume's informational annotations up to date, or null if they are.
+fn annotations_patch(cluster: &Cluster, name: &str, volume: &PersistentVolume) -> Value {
+    let record = &cluster.records[name];
+    let time = |seconds: i64| Timestamp::from_second(seconds).ok().map(meta::time);
+    let desired = [
+        (LOCAL_USED_BYTES, record.usage.filter(|usage| !usage.is_missing).map(|usage| usage.bytes.to_string())),
+        (LOCAL_LAST_BACKUP, record.last_backup().and_then(time)),
+        (LOCAL_LAST_VERIFIED, record.last_verified().and_then(time)),
+        (LOCAL_PROBLEM, Some(cluster.problems(name).join("; ")).filter(|text| !text.is_empty())),
+    ];
+
+    let mut patch = Value::Null;
+    for (key, value) in desired {
+        if meta::annotation(volume.as_value(), key) != value.as_deref() {
+            patch["metadata"]["annotations"][key] = value.into();
+        }
+    }
+    patch
 }
 
 /// Admission checks the class only if a request is raised, but a new claim can declare itself bound to a smaller volume.

@@ -1,14 +1,11 @@
 //! The tasks that the leader has started, and the limits on starting more.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use volume_plan::{Assignment, Report, STATE, Task};
-
-use crate::context::Context;
 
 /// A backup that has run for this long no longer holds up those of other namespaces.
 const SLOW_BACKUP: Duration = Duration::from_secs(15);
@@ -20,12 +17,12 @@ pub(super) struct Background<T> {
 }
 
 impl<T: Send + 'static> Background<T> {
-    pub(super) fn spawn(context: Arc<Context>, work: impl Future<Output = T> + Send + 'static) -> Self {
+    pub(super) fn spawn(ended: watch::Sender<()>, work: impl Future<Output = T> + Send + 'static) -> Self {
         let (done, result) = oneshot::channel();
         let task = tokio::spawn(async move {
             // The receiver is gone if the work was stopped.
             let _ = done.send(work.await);
-            context.volumes.task_ended.send_replace(());
+            ended.send_replace(());
         });
 
         Self { result, _abort: AbortOnDropHandle::new(task) }
@@ -79,11 +76,13 @@ enum TaskClass {
 impl TaskClass {
     fn of(assignment: &Assignment) -> Self {
         let first = &assignment.parts[0];
-        let is_on_peer = first.repository.as_ref().is_some_and(|repository| repository.location.peer().is_some());
+        // The state is small, and must not wait for a large volume.
+        if first.name() == STATE {
+            return Self::Unlimited;
+        }
 
+        let is_on_peer = first.repository.as_ref().is_some_and(|repository| repository.location.peer().is_some());
         match assignment.task {
-            // The state is small, and must not wait for a large volume.
-            _ if first.name() == STATE => Self::Unlimited,
             Task::Backup { .. } | Task::Verify { .. } => Self::Backup,
             Task::Measure => Self::Measurement,
             Task::Send { is_last: false, .. } | Task::Restore(..) | Task::HandOver => Self::Copy,

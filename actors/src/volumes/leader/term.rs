@@ -1,22 +1,25 @@
 //! One pass of the leader: stores the results of tasks, and carries out each volume's next step.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use api::kinds::namespace::NAMESPACE;
 use api::meta;
+use api_views::Namespace;
 use supervisor::Error;
+use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::{debug, warn};
+use tracing::{Instrument, debug, warn};
 use volume_plan::{Assignment, Changes, Record, STATE, Step, Task};
 
 use super::dispatch::Dispatcher;
 use super::monitor::{Measurements, Surveyor};
 use super::objects::Objects;
 use super::tasks::{self, Background, Running};
-use crate::context::{Context, WriteRejected};
+use crate::handles::WriteRejected;
 use crate::volumes::inventory::Inventory;
 use crate::volumes::records::{self, Writer};
+use crate::volumes::span;
+use crate::volumes::survey::SurveyClient;
 
 /// The first backup of the state waits this many seconds after a start, which is a busy time.
 const START_DELAY: u64 = 300;
@@ -27,7 +30,8 @@ const UPTIME_PERIOD: i64 = 600;
 /// The state of one leadership term.
 pub(super) struct Term {
     pub(super) number: u64,
-    context: Arc<Context>,
+    dispatcher: Dispatcher,
+    task_ended: watch::Sender<()>,
     started: Instant,
     /// The cluster's uptime when the term started.
     initial_uptime: Option<i64>,
@@ -45,16 +49,22 @@ pub(super) enum Progress {
 }
 
 impl Term {
-    pub(super) fn new(context: Arc<Context>, number: u64) -> Self {
+    pub(super) fn new(
+        number: u64,
+        dispatcher: Dispatcher,
+        surveys: SurveyClient,
+        task_ended: watch::Sender<()>,
+    ) -> Self {
         Self {
             number,
-            context,
+            dispatcher,
+            task_ended: task_ended.clone(),
             started: Instant::now(),
             initial_uptime: None,
             has_stored_uptime: false,
             running: Vec::new(),
             measurements: Measurements::default(),
-            surveyor: Surveyor::default(),
+            surveyor: Surveyor::new(surveys, task_ended),
         }
     }
 
@@ -62,7 +72,7 @@ impl Term {
         if self.advance_uptime(inventory).await? == Progress::Reload {
             return Ok(Progress::Reload);
         }
-        self.measurements.mark_due(&self.context, &mut inventory.cluster);
+        self.measurements.mark_due(&inventory.reader.members, &mut inventory.cluster);
 
         let inventory = &*inventory;
         let cluster = &inventory.cluster;
@@ -129,7 +139,7 @@ impl Term {
     async fn survey(&mut self, inventory: &Inventory<'_>) -> Progress {
         let mut progress = Progress::Continue;
 
-        for (node, survey) in self.surveyor.poll(&self.context, &inventory.cluster) {
+        for (node, survey) in self.surveyor.poll(&inventory.cluster) {
             let changed = match survey.map(|survey| inventory.cluster.observe(&node, &survey)) {
                 Ok(changes) if changes.records.is_empty() => continue,
                 Ok(changes) => self.writer(inventory).save(&changes.records).await,
@@ -140,7 +150,7 @@ impl Term {
                 Ok(()) => progress = Progress::Reload,
                 Err(error) => {
                     debug!(node, %error, "failed to survey a node");
-                    self.surveyor.retry(&self.context, &node);
+                    self.surveyor.retry(&node);
                 }
             }
         }
@@ -189,12 +199,16 @@ impl Term {
 
     fn start(&mut self, inventory: &Inventory<'_>, assignment: Assignment) {
         if assignment.task == Task::Measure {
-            self.measurements.on_start(&self.context, &inventory.cluster, assignment.parts[0].name());
+            self.measurements.on_start(&inventory.reader.members, &inventory.cluster, assignment.parts[0].name());
         }
 
-        let dispatcher = Dispatcher { context: self.context.clone(), settings: inventory.cluster.settings.clone() };
+        let dispatcher = self.dispatcher.clone();
+        let settings = inventory.cluster.settings.clone();
         let sent = assignment.clone();
-        let work = Background::spawn(self.context.clone(), async move { dispatcher.run(&sent).await });
+        let dispatch = async move { dispatcher.run(&sent, &settings).await };
+
+        let span = span::of_task(&assignment.task, &assignment.parts[0].subject.volume);
+        let work = Background::spawn(self.task_ended.clone(), dispatch.instrument(span));
         self.running.push(Running::new(assignment, work));
     }
 
@@ -225,10 +239,10 @@ fn is_state_due(inventory: &Inventory<'_>) -> bool {
         return true;
     }
 
-    let namespace = inventory.get(&NAMESPACE, "", "kube-system");
-    let created = namespace.and_then(|namespace| meta::parse_time(meta::creation_timestamp(&namespace)));
+    let namespace: Option<Namespace> = inventory.get(&NAMESPACE, "", "kube-system");
+    let created = namespace.and_then(|namespace| meta::parse_time(namespace.metadata().creation_timestamp()));
     // A cluster that was created with its clock ahead must not wait for that date.
     let is_old =
         created.is_some_and(|created| (cluster.now - created.as_second()).abs() >= cluster.settings.cluster.interval);
-    is_old && inventory.context.started_at.elapsed().as_secs() >= START_DELAY
+    is_old && inventory.reader.node.started_at.elapsed().as_secs() >= START_DELAY
 }

@@ -1,18 +1,16 @@
 //! Freezes the pods of a backup's volumes while it copies the blocks that they have changed.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use container_runtime::freezer::{self, Frozen};
-use kubelet::context::KubeletContext;
 use kubelet_core::resources::cgroup_parent;
 use tracing::info;
 use volume_data::Pause;
 
-use super::Worker;
-use crate::context::Context;
+use super::{KubeletHandles, Worker};
 
 /// The file in the state directory that lists the frozen cgroups. It matters if the helper is killed along with Mesh.
 const MARKER: &str = "frozen.json";
@@ -21,8 +19,9 @@ const MARKER: &str = "frozen.json";
 /// and database replicas commonly give up after a minute.
 const EXTENDED_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-pub(super) fn thaw_leftovers(context: &Context) {
-    let path = context.config.state_dir.join(MARKER);
+/// Thaws any pods that a crash left frozen. It must be called before the first task starts.
+pub(crate) fn thaw_leftovers(state_dir: &Path) {
+    let path = state_dir.join(MARKER);
     if let Ok(bytes) = fs::read(&path) {
         freezer::thaw(&serde_json::from_slice::<Vec<PathBuf>>(&bytes).unwrap_or_default());
         // Thawing again at the next start would be harmless.
@@ -44,13 +43,13 @@ impl Freezer<'_> {
     }
 
     /// Returns the freezer directory of each pod that has one, by UID.
-    fn cgroups(&self, kubelet: &KubeletContext) -> io::Result<BTreeMap<String, PathBuf>> {
-        let mut found = BTreeMap::new();
+    fn cgroups(&self, kubelet: &KubeletHandles) -> io::Result<BTreeMap<String, PathBuf>> {
+        let mut cgroups = BTreeMap::new();
         for pod in self.worker.pods(kubelet).iter().filter_map(|pod| kubelet.pods.read(pod).ok()) {
-            let directory = freezer::directory(&cgroup_parent(&kubelet.node_info().cgroup_root, &pod))?;
-            found.extend(directory.map(|directory| (pod.metadata.uid.clone(), directory)));
+            let directory = freezer::directory(&cgroup_parent(&kubelet.node_info.get().cgroup_root, &pod))?;
+            cgroups.extend(directory.map(|directory| (pod.metadata.uid.clone(), directory)));
         }
-        Ok(found)
+        Ok(cgroups)
     }
 
     fn freeze(
@@ -58,7 +57,7 @@ impl Freezer<'_> {
         directories: &[PathBuf],
         work: &mut dyn FnMut(Option<Instant>) -> io::Result<()>,
     ) -> io::Result<Duration> {
-        let marker = self.worker.context.config.state_dir.join(MARKER);
+        let marker = self.worker.runner.node.config.state_dir.join(MARKER);
         fs::write(&marker, serde_json::to_vec(directories)?)?;
 
         let limit = self.hard_limit();
@@ -81,8 +80,8 @@ impl Freezer<'_> {
 impl Pause for Freezer<'_> {
     fn while_paused(&self, work: &mut dyn FnMut(Option<Instant>) -> io::Result<()>) -> io::Result<Duration> {
         let Some(kubelet) = self.worker.kubelet()? else { return work(None).map(|()| Duration::ZERO) };
-        let _exclusive = self.worker.context.volumes.freezing.lock();
-        let cgroups = self.cgroups(&kubelet)?;
+        let _exclusive = self.worker.runner.volumes.freezing.lock();
+        let cgroups = self.cgroups(kubelet)?;
         let _probes_wait = kubelet.pauses.begin(cgroups.keys().cloned());
 
         let directories: Vec<_> = cgroups.values().cloned().collect();
@@ -93,7 +92,7 @@ impl Pause for Freezer<'_> {
             self.freeze(&directories, work)?
         };
 
-        if self.cgroups(&kubelet)?.keys().any(|uid| !cgroups.contains_key(uid)) {
+        if self.cgroups(kubelet)?.keys().any(|uid| !cgroups.contains_key(uid)) {
             let message = "a new pod started to use the volume during the copy";
             return Err(io::Error::new(io::ErrorKind::Interrupted, message));
         }
@@ -103,7 +102,7 @@ impl Pause for Freezer<'_> {
 
     fn limit(&self) -> io::Result<Option<Duration>> {
         let Some(kubelet) = self.worker.kubelet()? else { return Ok(None) };
-        let has_pods = !self.cgroups(&kubelet)?.is_empty();
+        let has_pods = !self.cgroups(kubelet)?.is_empty();
         Ok(has_pods.then(|| self.hard_limit()))
     }
 

@@ -4,23 +4,22 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Weak;
 use std::time::Duration;
 
 use api::kinds::pod::{POD, is_terminal};
-use api::kinds::read::items;
 use api::meta;
-use api_json::{Value, json};
+use api_json::json;
+use api_views::{Pod, VolumeMount};
 use apiserver::ApiError;
 use auth::backup_hook::{self, CONTAINER};
 pub(super) use auth::backup_hook::{POST, PRE};
 use container_runtime::{Container, ContainerState, RuntimeError};
-use kubelet::context::KubeletContext;
-use kubelet::prober::Prober;
+use http::StatusCode;
+use kubelet::prober::{ExecError, ExecOutput, Prober};
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::Worker;
+use super::{KubeletHandles, Worker};
 
 /// A hook is killed after this time.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -40,7 +39,7 @@ enum HookError {
     #[error("it was not run, because it could not be audited: {0}")]
     NotAudited(ApiError),
     #[error("it could not be run: {0}")]
-    Exec(String),
+    Exec(ExecError),
     #[error("it did not finish within {HOOK_TIMEOUT:?}")]
     TimedOut,
     #[error("it exited with {code}; its output is in {path} on node {node}")]
@@ -51,8 +50,9 @@ enum HookError {
 
 /// One hook of one pod.
 struct Hook<'a> {
-    kubelet: &'a KubeletContext,
-    pod: &'a Value,
+    kubelet: &'a KubeletHandles,
+    node: &'a str,
+    pod: &'a Pod,
     /// [`PRE`] or [`POST`].
     annotation: &'a str,
     container: Option<&'a str>,
@@ -65,19 +65,18 @@ impl Worker {
     /// A post hook undoes a pre hook, so it runs even if the task was stopped or another pod's post hook failed.
     pub(super) fn run_hooks(&self, annotation: &str) -> io::Result<bool> {
         let is_post = annotation == POST;
-        let kubelet = match is_post {
-            // Waiting for the kubelet fails once the task is stopped.
-            true => self.context.volumes.kubelet.get().and_then(Weak::upgrade),
-            false => self.kubelet()?,
-        };
+        // Waiting for the kubelet fails once the task is stopped.
+        let kubelet = if is_post { self.runner.kubelet.as_ref() } else { self.kubelet()? };
         let Some(kubelet) = kubelet else { return Ok(false) };
 
         let mut has_run = false;
         let mut failures = Vec::new();
-        for pod in self.pods(&kubelet).iter().filter(|pod| !is_terminal(pod)) {
+        for pod in self.pods(kubelet).iter().filter(|pod| !is_terminal(pod)) {
             let Some(text) = backup_hook::text(pod, annotation) else { continue };
+            let pod = Pod::of(pod);
             let container = self.hook_container(pod);
-            let hook = Hook { kubelet: &kubelet, pod, annotation, container, command: parse_command(text) };
+            let node = &self.runner.node.name;
+            let hook = Hook { kubelet, node, pod, annotation, container, command: parse_command(text) };
 
             if !is_post {
                 self.bridge.block_on(hook.run())?;
@@ -94,21 +93,22 @@ impl Worker {
     }
 
     /// Returns the name of the container in which a pod's hooks run.
-    fn hook_container<'a>(&self, pod: &'a Value) -> Option<&'a str> {
-        if let Some(name) = meta::annotation(pod, CONTAINER) {
+    fn hook_container<'a>(&self, pod: &'a Pod) -> Option<&'a str> {
+        if let Some(name) = meta::annotation(pod.as_value(), CONTAINER) {
             return Some(name);
         }
 
-        let is_backed_up = |mount: &Value| self.volume_names(pod).any(|name| *name == mount["name"]);
-        let mounts_volume = |container: &&Value| items(container, "/volumeMounts").iter().any(is_backed_up);
-        items(pod, "/spec/containers").iter().find(mounts_volume)?["name"].as_str()
+        let is_backed_up = |mount: &VolumeMount| self.volume_names(pod).any(|name| name == mount.name());
+        let container =
+            pod.spec().containers().iter().find(|container| container.volume_mounts().iter().any(is_backed_up))?;
+        container.name_opt()
     }
 }
 
 impl Hook<'_> {
     async fn run(&self) -> io::Result<()> {
         let result = timeout(HOOK_TIMEOUT, self.execute()).await.unwrap_or(Err(HookError::TimedOut));
-        let pod = meta::name(self.pod);
+        let pod = self.pod.metadata().name();
         result.map_err(|error| io::Error::other(format!("{} of pod {pod} failed: {error}", self.annotation)))
     }
 
@@ -117,19 +117,19 @@ impl Hook<'_> {
         self.audit(&container.name).await?;
 
         let prober = Prober { runtime: &*self.kubelet.runtime, container: container.id };
-        let (code, output) = prober.exec(&self.command).await.map_err(HookError::Exec)?;
+        let ExecOutput { code, output } = prober.exec(&self.command).await.map_err(HookError::Exec)?;
 
         let path = self.output_path();
-        match (code, save_output(&path, &output)) {
-            (0, _) => Ok(()),
-            (_, Ok(())) => Err(HookError::Exited { code, path, node: self.kubelet.name.clone() }),
-            (_, Err(cause)) => Err(HookError::ExitedWithoutOutput { code, cause }),
+        match save_output(&path, &output) {
+            _ if code == 0 => Ok(()),
+            Ok(()) => Err(HookError::Exited { code, path, node: self.node.to_owned() }),
+            Err(cause) => Err(HookError::ExitedWithoutOutput { code, cause }),
         }
     }
 
     async fn running_container(&self) -> Result<Container, HookError> {
         let name = self.container.ok_or(HookError::NoContainer)?;
-        let containers = self.kubelet.runtime.containers_of_pod(meta::uid(self.pod)).await?;
+        let containers = self.kubelet.runtime.containers_of_pod(self.pod.metadata().uid()).await?;
 
         containers
             .into_iter()
@@ -139,8 +139,8 @@ impl Hook<'_> {
 
     /// Reports the run to a voter, which records it in the audit log as an exec.
     async fn audit(&self, container: &str) -> Result<(), HookError> {
-        let namespace = meta::namespace(self.pod);
-        let pod = meta::name(self.pod);
+        let namespace = self.pod.metadata().namespace();
+        let pod = self.pod.metadata().name();
         let report = json!({ "hook": self.annotation, "container": container, "command": self.command });
 
         let reporting = self.kubelet.api.create_subresource(&POD, namespace, pod, "exec", &report);
@@ -151,7 +151,7 @@ impl Hook<'_> {
         };
 
         // A voter of release 0.2.0 records the report as a forbidden exec.
-        let is_older_voter = error.code() == 403;
+        let is_older_voter = error.code() == StatusCode::FORBIDDEN;
         if self.annotation == PRE && !is_older_voter {
             return Err(HookError::NotAudited(error));
         }
@@ -163,7 +163,7 @@ impl Hook<'_> {
     /// Returns the file with the output of the last run. It is deleted with the pod.
     fn output_path(&self) -> PathBuf {
         let name = if self.annotation == PRE { "pre-backup-hook.log" } else { "post-backup-hook.log" };
-        self.kubelet.pod_dir(meta::uid(self.pod)).join(name)
+        self.kubelet.pods_dir.join(self.pod.metadata().uid()).join(name)
     }
 }
 

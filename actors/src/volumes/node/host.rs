@@ -14,7 +14,8 @@ use volume_tasks::disk::Disk;
 use volume_tasks::{Capture, Hook, Host, PauseLimit};
 
 use super::freeze::Freezer;
-use super::{Worker, hooks, peer_store};
+use super::{TaskRunner, Worker, hooks, peer_store};
+use crate::store::backup::Backup;
 use crate::volumes::recovery::STATE_FILE;
 use crate::volumes::s3;
 use crate::volumes::wire::RepositoryRef;
@@ -50,11 +51,11 @@ impl Worker {
 
 impl Host for Worker {
     fn name(&self) -> &str {
-        &self.context.name
+        &self.runner.node.name
     }
 
     fn disk(&self) -> Disk {
-        super::disk(&self.context)
+        super::disk(&self.runner.node)
     }
 
     fn job(&self) -> &Job {
@@ -99,7 +100,8 @@ impl Host for Worker {
     fn back_up_state(&self, label: &Label) -> io::Result<()> {
         let repository = self.open_or_create(0, Chunking::ByContent)?;
 
-        let taking = async { crate::store::backup::Backup::take(&self.context).await.map_err(io::Error::other) };
+        let TaskRunner { node, store, members, cluster_key, .. } = &self.runner;
+        let taking = async { Backup::take(node, store, members, cluster_key).await.map_err(io::Error::other) };
         let state = self.bridge.block_on(taking)?;
         let size = state.chunks().map(|chunk| Ok(chunk?.len() as u64)).sum::<io::Result<u64>>()?;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use net_cluster::calls::BACKUP_STORE;
-use net_cluster::{Channel, Dial, NodeId, Protocol};
+use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::task::spawn_blocking;
@@ -18,8 +18,8 @@ use volume_data::Store;
 use volume_data::store::FILE_BYTES_MAX;
 
 use super::{Worker, disk};
-use crate::context::Context;
-use crate::context::local_volumes::Access;
+use crate::handles::LocalNode;
+use crate::handles::local_volumes::{Access, LocalVolumes};
 use crate::volumes::s3::Bridge;
 use crate::volumes::wire;
 
@@ -49,24 +49,27 @@ enum Response {
 }
 
 /// Removes what earlier writers left, before a new one starts.
-pub(in crate::volumes) async fn prepare(context: &Context, access: &Access) -> Result<(), Error> {
+pub(super) async fn prepare(node: &LocalNode, access: &Access) -> Result<(), Error> {
     let Access::Repository { path, is_writable: true } = access else { return Ok(()) };
-    let directory = disk(context).repository(path)?;
+    let directory = disk(node).repository(path)?;
     Ok(spawn_blocking(move || directory.remove_unfinished()).await??)
 }
 
-pub(in crate::volumes) async fn serve(context: &Context, caller: NodeId, mut channel: Channel) -> Result<(), Error> {
+pub(in crate::volumes) async fn serve(
+    node: &LocalNode,
+    volumes: &LocalVolumes,
+    caller: NodeId,
+    mut channel: Channel,
+) -> Result<(), Error> {
     let (path, call): (String, Call) = wire::receive(&mut channel).await?;
-    let has = |is_writable| {
-        context.volumes.granted(caller, &Access::Repository { path: path.clone(), is_writable }).is_some()
-    };
-    if !(has(true) || matches!(call, Call::List(_) | Call::Read(..)) && has(false)) {
+    if !is_granted(volumes, caller, &path, &call) {
         wire::send(&mut channel, &Response::Failed("it restarted, or the leader changed".into())).await?;
         return Ok(channel.finish().await?);
     }
+
     let length = if let Call::Write(_, length) = call { length } else { 0 };
     let content = timeout(CALL_TIMEOUT, receive_content(&mut channel, length)).await??;
-    let store = disk(context).repository(&path)?;
+    let store = disk(node).repository(&path)?;
 
     let result = spawn_blocking(move || match call {
         Call::List(directory) => Ok(serde_json::to_vec(&store.list(&directory)?)?.into()),
@@ -75,12 +78,24 @@ pub(in crate::volumes) async fn serve(context: &Context, caller: NodeId, mut cha
         Call::Remove(path) => store.remove(&path).map(|()| Bytes::new()),
         Call::Destroy => store.destroy().map(|()| Bytes::new()),
     });
+
     let (response, content) = match result.await? {
         Ok(content) => (Response::Done(content.len()), content),
         Err(error) if error.kind() == io::ErrorKind::NotFound => (Response::NotFound, Bytes::new()),
         Err(error) => (Response::Failed(error.to_string()), Bytes::new()),
     };
     timeout(CALL_TIMEOUT, send(&mut channel, &response, &content)).await?
+}
+
+fn is_granted(volumes: &LocalVolumes, caller: NodeId, path: &str, call: &Call) -> bool {
+    let has_access =
+        |is_writable| volumes.granted(caller, &Access::Repository { path: path.to_owned(), is_writable }).is_some();
+
+    let may_write = has_access(true);
+    match call {
+        Call::List(_) | Call::Read(..) => may_write || has_access(false),
+        Call::Write(..) | Call::Remove(_) | Call::Destroy => may_write,
+    }
 }
 
 async fn send(channel: &mut Channel, header: &impl Serialize, content: &[u8]) -> Result<(), Error> {
@@ -95,25 +110,27 @@ async fn receive_content(channel: &mut Channel, length: usize) -> Result<Bytes, 
     if length > FILE_BYTES_MAX {
         return Err(format!("{length} bytes exceed the limit for a repository's file").into());
     }
+
     let mut content = Vec::with_capacity(length);
     while content.len() < length {
-        content.extend(
-            channel.receive_within(length - content.len()).await?.ok_or("the connection closed during a transfer")?,
-        );
+        let frame = channel.receive_within(length - content.len()).await?;
+        content.extend(frame.ok_or("the connection closed during a transfer")?);
     }
     Ok(content.into())
 }
 
 /// Returns the store of a repository on a member, which may be this node.
 pub(super) fn open(worker: &Worker, peer: NodeId, path: &str) -> io::Result<Arc<dyn Store>> {
-    if peer == worker.context.id() {
-        return Ok(Arc::new(disk(&worker.context).repository(path)?));
+    if peer == worker.runner.node.id() {
+        return Ok(Arc::new(disk(&worker.runner.node).repository(path)?));
     }
-    Ok(Arc::new(Remote { context: worker.context.clone(), peer, path: path.to_owned(), bridge: worker.bridge.clone() }))
+
+    let endpoint = worker.runner.endpoint.clone();
+    Ok(Arc::new(Remote { endpoint, peer, path: path.to_owned(), bridge: worker.bridge.clone() }))
 }
 
 struct Remote {
-    context: Arc<Context>,
+    endpoint: Endpoint,
     peer: NodeId,
     path: String,
     bridge: Bridge,
@@ -121,23 +138,29 @@ struct Remote {
 
 impl Remote {
     fn call(&self, call: Call, content: &[u8]) -> io::Result<Bytes> {
-        let calling = async {
-            let mut channel = self.context.endpoint.open(self.peer, Protocol::Rpc, BACKUP_STORE).await?;
-            // A node that rejects a write stops reading it, and its response says why.
-            let sent = send(&mut channel, &(&self.path, call), content).await;
-            match wire::receive(&mut channel).await.map_err(|error| sent.err().unwrap_or(error))? {
-                Response::Done(length) => receive_content(&mut channel, length).await.map(Some),
-                Response::NotFound => Ok(None),
-                Response::Failed(why) => Err(why.into()),
-            }
-        };
         self.bridge.block_on(async {
-            let result: Result<Option<Bytes>, Error> =
-                timeout(CALL_TIMEOUT, calling).await.unwrap_or_else(|_| Err("it did not respond".into()));
-            let found = result
-                .map_err(|error| io::Error::other(format!("the node that stores the backups failed: {error}")))?;
-            found.ok_or_else(|| io::ErrorKind::NotFound.into())
+            let response = timeout(CALL_TIMEOUT, self.exchange(call, content)).await;
+            match response.unwrap_or_else(|_| Err("it did not respond".into())) {
+                Ok(Some(content)) => Ok(content),
+                Ok(None) => Err(io::ErrorKind::NotFound.into()),
+                Err(error) => Err(io::Error::other(format!("the node that stores the backups failed: {error}"))),
+            }
         })
+    }
+
+    /// Returns the content of the response, or `None` if the file does not exist.
+    async fn exchange(&self, call: Call, content: &[u8]) -> Result<Option<Bytes>, Error> {
+        let mut channel = self.endpoint.open(self.peer, Protocol::Rpc, BACKUP_STORE).await?;
+
+        // A node that rejects a write stops reading it, and its response says why.
+        let sent = send(&mut channel, &(&self.path, call), content).await;
+        let response = wire::receive(&mut channel).await.map_err(|error| sent.err().unwrap_or(error))?;
+
+        match response {
+            Response::Done(length) => receive_content(&mut channel, length).await.map(Some),
+            Response::NotFound => Ok(None),
+            Response::Failed(why) => Err(why.into()),
+        }
     }
 }
 

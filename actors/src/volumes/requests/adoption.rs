@@ -5,10 +5,10 @@ use supervisor::Error;
 use volume_plan::ownership::Series;
 use volume_plan::{Changes, Rejection};
 
-use super::{Selector, VolumeStatus, change, load, select, status};
-use crate::context::Context;
-use crate::volumes::inventory::Inventory;
-use crate::volumes::{records, survey};
+use super::{RequestError, Selector, VolumeStatus, change, load, select, status};
+use crate::volumes::inventory::{Inventory, InventoryReader};
+use crate::volumes::records;
+use crate::volumes::survey::SurveyClient;
 
 /// The request of `mesh volume adopt`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -27,33 +27,36 @@ pub struct Adoption {
 ///
 /// # Errors
 /// Fails unless the node has such data and no record explains it.
-pub async fn adopt(context: &Context, adoption: &Adoption) -> Result<Vec<VolumeStatus>, Error> {
+pub async fn adopt(
+    reader: &InventoryReader,
+    surveys: &SurveyClient,
+    adoption: &Adoption,
+) -> Result<Vec<VolumeStatus>, Error> {
     let Adoption { node, path, into, force } = adoption;
 
     // Only a voter may survey other nodes, and this says so.
-    load(context).await?;
-    let survey = survey::of_node(context, node).await?;
+    load(reader).await?;
+    let survey = surveys.of_node(node).await?;
 
     let plan = |inventory: &Inventory<'_>| -> Result<Changes, Error> {
         let cluster = &inventory.cluster;
         let item = survey.items.iter().find(|item| item.path == *path && cluster.is_unexplained(node, item));
-        let item =
-            item.ok_or_else(|| format!("node {node} has no unclaimed data at {path:?}; see `mesh volume list`"))?;
+        let item = item.ok_or_else(|| RequestError::NoUnclaimedData { node: node.clone(), path: path.clone() })?;
 
         let into = into.as_ref().map(|selector| select(inventory, selector)).transpose()?.unwrap_or_default();
         Ok(cluster.adopt(node, item, into.first().map(String::as_str), *force)?)
     };
 
-    let names: Vec<String> = change(context, &plan).await?.records.into_keys().collect();
-    Ok(status::of_all(&load(context).await?, &names))
+    let names: Vec<String> = change(reader, &plan).await?.records.into_keys().collect();
+    Ok(status::of_all(&load(reader).await?, &names))
 }
 
 /// Lets this cluster expire the repositories that it has inherited, and returns their number.
 ///
 /// # Errors
 /// Fails in a drill, or if this node is not a voter.
-pub async fn adopt_inherited(context: &Context) -> Result<usize, Error> {
-    let inventory = load(context).await?;
+pub async fn adopt_inherited(reader: &InventoryReader) -> Result<usize, Error> {
+    let inventory = load(reader).await?;
     let mut ownership = inventory.cluster.ownership.clone();
     if ownership.is_drill {
         return Err(Rejection::Drill.into());

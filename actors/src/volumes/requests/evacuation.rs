@@ -1,9 +1,11 @@
 //! Takes the volumes and backups off a leaving node. The node surveys its own disk, and a voter accounts for each item.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use net_cluster::calls::EVACUATE;
-use net_cluster::{Channel, Dial, NodeId, Protocol};
+use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::timeout;
@@ -14,15 +16,18 @@ use volume_plan::{Action, Changes, describe};
 use volume_tasks::erase::Disposal;
 
 use super::{change, load};
-use crate::context::{Context, WriteRejected};
 use crate::data_dir::DataDirError;
+use crate::handles::{ClusterKey, WriteRejected};
 use crate::pki::recovery_key;
-use crate::volumes::inventory::{Inventory, LEAVING_TIMEOUT};
+use crate::volumes::inventory::{Inventory, InventoryReader, LEAVING_TIMEOUT};
 use crate::volumes::records::{self, Departures};
 use crate::volumes::{node, wire};
 
 /// The timeout for one voter.
 const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Seconds after which a leaving node's mark is written again, well before it lapses.
+const MARK_RENEWAL: u64 = LEAVING_TIMEOUT / 4;
 
 /// What a leaving node requests. It is sent as JSON, which may gain fields.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -44,105 +49,134 @@ struct Call {
     survey: Option<Survey>,
 }
 
-/// Runs one pass for this node. Repeat it until nothing is left.
-///
-/// # Errors
-/// Fails if the node cannot read its disk, or if it stores any data and no voter responds.
-pub async fn pass(context: &Context, request: Request) -> Result<Evacuation, Error> {
-    let mut survey = node::survey(context).await?;
-
-    loop {
-        let evacuation = match call_voter(context, &Call { request, survey: Some(survey.clone()) }).await {
-            Ok(evacuation) => evacuation,
-            // Voters on release 0.1.0 cannot respond, and need not if there is nothing to lose.
-            Err(_) if survey.items.is_empty() => return Ok(Evacuation::default()),
-            Err(error) => return Err(format!("cannot check this node's volumes: {error}").into()),
-        };
-
-        // If a task changed the disk in the meantime, the voter compared the survey with later records.
-        let latest = node::survey(context).await?;
-        if latest == survey {
-            context.volumes.redundant_keys.lock().clone_from(&evacuation.stored_keys);
-            return Ok(evacuation);
-        }
-        survey = latest;
-    }
+/// Evacuates this node and, on a voter, handles the requests of other leaving nodes.
+#[derive(Clone, Debug)]
+pub struct Evacuator {
+    inventory: InventoryReader,
+    endpoint: Endpoint,
+    cluster_key: ClusterKey,
+    deletable: Arc<Mutex<Deletable>>,
 }
 
-/// Sets what [`clear_data_dir`] may delete.
-pub fn set_disposal(context: &Context, disposal: Disposal) {
-    *context.volumes.disposal.lock() = disposal;
+/// What this node may delete once it has left the cluster. It is read after all actors have stopped.
+#[derive(Debug, Default)]
+struct Deletable {
+    data: Disposal,
+    /// The fingerprints of the recovery keys that the cluster has too.
+    keys: Vec<String>,
 }
 
-/// Empties the data directory of a node that has left and stopped, except for data that the operator has not given up.
-///
-/// # Errors
-/// Fails on an I/O error.
-pub fn clear_data_dir(context: &Context) -> Result<(), DataDirError> {
-    recovery_key::remove_files(&context.data_dir, &context.volumes.redundant_keys.lock())?;
-
-    for path in context.data_dir.clear(&context.volumes.disposal.lock())? {
-        warn!(path = %path.display(), "kept data that has no confirmed copy in the cluster");
+impl Evacuator {
+    pub(crate) fn new(inventory: InventoryReader, endpoint: Endpoint, cluster_key: ClusterKey) -> Self {
+        Self { inventory, endpoint, cluster_key, deletable: Arc::default() }
     }
-    Ok(())
-}
 
-async fn call_voter(context: &Context, call: &Call) -> Result<Evacuation, Error> {
-    let mut voters: Vec<NodeId> = context.peers.load().voters().map(|peer| peer.id).collect();
-    if voters.contains(&context.id()) {
-        return evacuate(context, context.id(), call).await;
-    }
-    voters.sort_by_key(|id| context.liveness.unreachable_for(*id));
+    /// Runs one pass for this node. Repeat it until nothing is left.
+    ///
+    /// # Errors
+    /// Fails if the node cannot read its disk, or if it stores any data and no voter responds.
+    pub async fn pass(&self, request: Request) -> Result<Evacuation, Error> {
+        let mut survey = node::survey(&self.inventory.node).await?;
 
-    let mut last = Error::from("no voter is known");
-    for voter in voters {
-        let calling = async {
-            let mut channel = context.endpoint.open(voter, Protocol::Rpc, EVACUATE).await?;
-            wire::send(&mut channel, call).await?;
-            Ok(wire::receive::<Result<Evacuation, String>>(&mut channel).await??)
-        };
+        loop {
+            let evacuation = match self.call_voter(&Call { request, survey: Some(survey.clone()) }).await {
+                Ok(evacuation) => evacuation,
+                // Voters on release 0.1.0 cannot respond, and need not if there is nothing to lose.
+                Err(_) if survey.items.is_empty() => return Ok(Evacuation::default()),
+                Err(error) => return Err(format!("cannot check this node's volumes: {error}").into()),
+            };
 
-        match timeout(TIMEOUT, calling).await.unwrap_or_else(|_| Err("no voter responded".into())) {
-            Ok(evacuation) => return Ok(evacuation),
-            Err(error) => last = error,
+            // If a task changed the disk in the meantime, the voter compared the survey with later records.
+            let latest = node::survey(&self.inventory.node).await?;
+            if latest == survey {
+                self.deletable.lock().keys.clone_from(&evacuation.stored_keys);
+                return Ok(evacuation);
+            }
+            survey = latest;
         }
     }
 
-    Err(last)
-}
-
-/// Handles a member's request about its own data.
-pub(in crate::volumes) async fn serve(context: &Context, caller: NodeId, mut channel: Channel) -> Result<(), Error> {
-    let call = wire::receive(&mut channel).await?;
-    let response = evacuate(context, caller, &call).await.map_err(|error| error.to_string());
-
-    wire::send(&mut channel, &response).await?;
-    Ok(channel.finish().await?)
-}
-
-async fn evacuate(context: &Context, id: NodeId, call: &Call) -> Result<Evacuation, Error> {
-    let node = context.peers.load().get(id).map(|peer| peer.name.clone()).ok_or("the caller is not a member")?;
-    let Request { move_since, hands_over, force } = call.request;
-
-    let inventory = load(context).await?;
-    let mut evacuation = inventory.cluster.evacuation(&node, call.survey.as_ref());
-    evacuation.stored_keys = recovery_key::stored_fingerprints(context, &inventory.view);
-    if !evacuation.errors.is_empty() || evacuation.remaining().is_empty() {
-        return Ok(evacuation);
+    /// Sets what [`Self::clear_data_dir`] may delete.
+    pub fn set_disposal(&self, disposal: Disposal) {
+        self.deletable.lock().data = disposal;
     }
 
-    if let Some(since) = move_since {
-        for name in &evacuation.to_move {
-            if let Err(why) = change(context, &|inventory| plan_move(inventory, name, &node, since, force)).await {
-                evacuation.errors.push(format!("{}: {why}", describe(name, &inventory.cluster.records[name])));
+    /// Empties the data directory of a node that has left and stopped, except for data that the operator has not given
+    /// up.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn clear_data_dir(&self) -> Result<(), DataDirError> {
+        let data_dir = &self.inventory.node.data_dir;
+        let deletable = self.deletable.lock();
+        recovery_key::remove_files(data_dir, &deletable.keys)?;
+
+        for path in data_dir.clear(&deletable.data)? {
+            warn!(path = %path.display(), "kept data that has no confirmed copy in the cluster");
+        }
+        Ok(())
+    }
+
+    async fn call_voter(&self, call: &Call) -> Result<Evacuation, Error> {
+        let members = &self.inventory.members;
+        let mut voters: Vec<NodeId> = members.peers.load().voters().map(|peer| peer.id).collect();
+        if voters.contains(&members.local_id) {
+            return self.evacuate(members.local_id, call).await;
+        }
+        voters.sort_by_key(|id| members.liveness.unreachable_for(*id));
+
+        let mut last_error = Error::from("no voter is known");
+        for voter in voters {
+            let calling = async {
+                let mut channel = self.endpoint.open(voter, Protocol::Rpc, EVACUATE).await?;
+                wire::send(&mut channel, call).await?;
+                Ok(wire::receive::<Result<Evacuation, String>>(&mut channel).await??)
+            };
+
+            match timeout(TIMEOUT, calling).await.unwrap_or_else(|_| Err("no voter responded".into())) {
+                Ok(evacuation) => return Ok(evacuation),
+                Err(error) => last_error = error,
             }
         }
+
+        Err(last_error)
     }
 
-    if evacuation.errors.is_empty() && (hands_over || move_since.is_some()) {
-        mark_leaving(&inventory, id).await?;
+    /// Handles a member's request about its own data.
+    pub(in crate::volumes) async fn serve(&self, caller: NodeId, mut channel: Channel) -> Result<(), Error> {
+        let call = wire::receive(&mut channel).await?;
+        let response = self.evacuate(caller, &call).await.map_err(|error| error.to_string());
+
+        wire::send(&mut channel, &response).await?;
+        Ok(channel.finish().await?)
     }
-    Ok(evacuation)
+
+    async fn evacuate(&self, id: NodeId, call: &Call) -> Result<Evacuation, Error> {
+        let reader = &self.inventory;
+        let node =
+            reader.members.peers.load().get(id).map(|peer| peer.name.clone()).ok_or("the caller is not a member")?;
+        let Request { move_since, hands_over, force } = call.request;
+
+        let inventory = load(reader).await?;
+        let mut evacuation = inventory.cluster.evacuation(&node, call.survey.as_ref());
+        evacuation.stored_keys = recovery_key::stored_fingerprints(&self.cluster_key, &inventory.view);
+        if !evacuation.errors.is_empty() || evacuation.remaining().is_empty() {
+            return Ok(evacuation);
+        }
+
+        if let Some(since) = move_since {
+            for name in &evacuation.to_move {
+                if let Err(why) = change(reader, &|inventory| plan_move(inventory, name, &node, since, force)).await {
+                    evacuation.errors.push(format!("{}: {why}", describe(name, &inventory.cluster.records[name])));
+                }
+            }
+        }
+
+        if evacuation.errors.is_empty() && (hands_over || move_since.is_some()) {
+            mark_leaving(&inventory, id).await?;
+        }
+        Ok(evacuation)
+    }
 }
 
 fn plan_move(inventory: &Inventory<'_>, name: &str, node: &str, since: u64, force: bool) -> Result<Changes, Error> {
@@ -166,7 +200,7 @@ fn plan_move(inventory: &Inventory<'_>, name: &str, node: &str, since: u64, forc
 async fn mark_leaving(inventory: &Inventory<'_>, id: NodeId) -> Result<(), Error> {
     let now = inventory.cluster.now;
     let mut departures: Departures = records::read(&inventory.view, records::LEAVING)?;
-    if departures.get(&id.0).is_some_and(|at| at.abs_diff(now) < LEAVING_TIMEOUT / 4) {
+    if departures.get(&id.0).is_some_and(|at| at.abs_diff(now) < MARK_RENEWAL) {
         return Ok(());
     }
 

@@ -8,11 +8,11 @@ use volume_plan::survey::{Item, Survey};
 use volume_plan::{Cluster, Location, Record, STATE, Target, Vanished, describe};
 
 use super::{Selector, is_voter, load, select};
-use crate::context::Context;
-use crate::context::problems::{CLUSTER, Problem};
+use crate::handles::problems::{CLUSTER, Problem};
 use crate::pki::recovery_key;
-use crate::volumes::inventory::Inventory;
-use crate::volumes::{node, survey};
+use crate::volumes::inventory::{Inventory, InventoryReader};
+use crate::volumes::node;
+use crate::volumes::survey::SurveyClient;
 
 /// The state of a volume.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -73,13 +73,13 @@ pub struct Summary {
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub async fn summary(context: &Context) -> Result<Option<Summary>, Error> {
-    let view = context.view().await?;
-    if !is_voter(context, &view) {
+pub async fn summary(reader: &InventoryReader) -> Result<Option<Summary>, Error> {
+    let view = reader.store.view().await?;
+    if !is_voter(&view, reader.node.id()) {
         return Ok(None);
     }
 
-    let inventory = Inventory::load(context, view)?;
+    let inventory = Inventory::load(reader, view)?;
     let cluster = &inventory.cluster;
 
     let mut problems = Vec::from_iter(general_problem(&inventory));
@@ -101,10 +101,10 @@ pub async fn summary(context: &Context) -> Result<Option<Summary>, Error> {
 }
 
 /// Returns the problems of [`summary`] for the cluster's list, with one entry for each volume.
-pub(crate) fn problems_by_volume(context: &Context, view: View) -> Result<Vec<Problem>, Error> {
+pub(crate) fn problems_by_volume(reader: &InventoryReader, view: View) -> Result<Vec<Problem>, Error> {
     const FIX: &str = "see `mesh volume list` and `mesh backup list` on a voter";
 
-    let inventory = Inventory::load(context, view)?;
+    let inventory = Inventory::load(reader, view)?;
     let cluster = &inventory.cluster;
     let general = general_problem(&inventory).map(|message| Problem::warn("backups", message, FIX).on(CLUSTER));
     let mut problems = Vec::from_iter(general);
@@ -116,8 +116,10 @@ pub(crate) fn problems_by_volume(context: &Context, view: View) -> Result<Vec<Pr
         }
 
         // Each voter counts as the node of the cluster's state, and a volume can outlive its member.
-        let node = cluster.volumes.get(name).filter(|_| name != STATE).map(|volume| volume.node.as_str());
-        let node = node.filter(|node| cluster.nodes.iter().any(|member| member.name == *node)).unwrap_or(CLUSTER);
+        let node = match cluster.volumes.get(name) {
+            Some(volume) if name != STATE && cluster.node(&volume.node).is_some() => &volume.node,
+            _ => CLUSTER,
+        };
 
         let subject = describe(name, record);
         let message = format!("{subject}: {}", messages.join("; "));
@@ -132,20 +134,23 @@ fn general_problem(inventory: &Inventory<'_>) -> Option<String> {
         return Some(volume_plan::Rejection::Drill.to_string());
     }
 
-    let lacks_key = inventory.cluster.settings.s3.is_some() && !recovery_key::is_exported(&inventory.view);
-    lacks_key
-        .then(|| "the backups in S3 are useless without the recovery key; save the output of `mesh backup key`".into())
+    if inventory.cluster.settings.s3.is_some() && !recovery_key::is_exported(&inventory.view) {
+        return Some(
+            "the backups in S3 are useless without the recovery key; save the output of `mesh backup key`".into(),
+        );
+    }
+    None
 }
 
 /// Lists the volumes, and checks the records against the disks of all reachable members.
 ///
 /// # Errors
 /// Fails if this node is not a voter.
-pub async fn list(context: &Context) -> Result<Listing, Error> {
-    let before = load(context).await?.cluster;
+pub async fn list(reader: &InventoryReader, surveys: &SurveyClient) -> Result<Listing, Error> {
+    let before = load(reader).await?.cluster;
     let reachable = before.nodes.iter().filter(|node| node.down_for.is_none()).map(|node| node.name.clone()).collect();
-    let surveys = survey::of_nodes(context, reachable).await;
-    let inventory = load(context).await?;
+    let surveys = surveys.of_nodes(reachable).await;
+    let inventory = load(reader).await?;
 
     let mut listing =
         Listing { volumes: of_all(&inventory, &select(&inventory, &Selector::All)?), warnings: Vec::new() };
@@ -226,7 +231,7 @@ fn restic_location(inventory: &Inventory<'_>, target: &Target) -> String {
         }
         // This assumes that the other member has the same data directory.
         Location::Peer(_) => {
-            node::disk(inventory.context).repository(&path).map_or(path, |dir| dir.0.display().to_string())
+            node::disk(&inventory.reader.node).repository(&path).map_or(path, |dir| dir.0.display().to_string())
         }
     }
 }

@@ -7,8 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::context::Context;
-use actors::context::problems::Problem;
+use actors::handles::problems::Problem;
 use actors::pki::secrets::Secrets;
 use actors::{Node, health};
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -77,7 +76,7 @@ impl ApiFailure {
 
 /// Probes this node and, unless `only_here`, every reachable member. Returns within `limit`.
 pub(crate) async fn probe_members(node: &Node, only_here: bool, limit: Duration) -> ApiProbes {
-    probe_selected(node, |name| !only_here || name == node.context().name, limit).await
+    probe_selected(node, |name| !only_here || name == node.local.name, limit).await
 }
 
 /// Repeats the probes that have failed until they succeed, so that their problems end without another command.
@@ -85,7 +84,7 @@ pub(super) async fn repeat_failed(node: Arc<Node>) {
     loop {
         clock::tick(health::PERIOD).await;
 
-        let failed = node.context().problems.of(SOURCE);
+        let failed = node.problems.of(SOURCE);
         if !failed.is_empty() {
             probe_selected(&node, |name| failed.iter().any(|problem| problem.node == name), health::PERIOD).await;
         }
@@ -97,14 +96,13 @@ pub(super) async fn repeat_failed(node: Arc<Node>) {
 /// Members that are unreachable anyway are reported by other checks, and would only use up the time. Members whose
 /// API address works only at another site are skipped too, and so are those across a metered line.
 async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: Duration) -> ApiProbes {
-    let context = node.context();
     let deadline = Instant::now() + limit;
     let live = node.live().borrow().clone();
-    let client = Client::new(api_trust(context).await.unwrap_or(Trust::Unverified), Route::Direct);
+    let client = Client::new(api_trust(node).await.unwrap_or(Trust::Unverified), Route::Direct);
 
-    let mut members = ping::members(context);
-    members.sort_by_key(|member| (member.id != context.id(), member.role != Role::Voter));
-    let Some(view) = AddressView::of(context.id(), &members) else { return ApiProbes::default() };
+    let mut members = ping::members(node);
+    members.sort_by_key(|member| (member.id != node.local.id(), member.role != Role::Voter));
+    let Some(view) = AddressView::of(node.local.id(), &members) else { return ApiProbes::default() };
 
     let mut probes = Vec::new();
     for member in members.iter().filter(|member| is_selected(&member.name)) {
@@ -113,7 +111,7 @@ async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: 
         let is_skipped =
             !live.contains(&member.id) || has_private_api(member) || is_at_other_site || view.is_metered(member);
 
-        if member.id == context.id() || !is_skipped {
+        if member.id == node.local.id() || !is_skipped {
             let name = member.name.clone();
             let client = client.clone();
             probes.push(async move { (name, probe(&client, address).await) }.boxed());
@@ -124,11 +122,11 @@ async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: 
     let is_needed = |name: &str| members.iter().any(|member| member.name == name && view.needs_api_port(member));
     results.failing.retain(|failure| is_needed(&failure.name));
 
-    let mut problems = context.problems.of(SOURCE);
+    let mut problems = node.problems.of(SOURCE);
     problems.retain(|problem| !is_selected(&problem.node));
-    problems.extend(results.failing.iter().map(|failure| failure.to_problem(&context.name)));
+    problems.extend(results.failing.iter().map(|failure| failure.to_problem(&node.local.name)));
     problems.sort_by(|left, right| left.node.cmp(&right.node));
-    context.problems.set(SOURCE, problems);
+    node.problems.set(SOURCE, problems);
 
     results
 }
@@ -156,11 +154,11 @@ fn has_private_api(member: &Member) -> bool {
 
 /// Returns the API's CA, which only voters hold. Other members probe without verification; the probe sends no
 /// credentials.
-async fn api_trust(context: &Context) -> Option<Trust> {
-    let key = context.cluster_key.borrow().clone()?;
+async fn api_trust(node: &Node) -> Option<Trust> {
+    let key = node.cluster_key.borrow().clone()?;
     // A former voter still has the key, but its copy of the CA may be out of date.
-    context.api.borrow().as_ref()?;
-    let authorities = Secrets::open(&context.view().await.ok()?, &key).ok()?.api_authority_pem();
+    node.api.borrow().as_ref()?;
+    let authorities = Secrets::open(&node.store.view().await.ok()?, &key).ok()?.api_authority_pem();
     Trust::only(authorities.as_bytes()).ok()
 }
 

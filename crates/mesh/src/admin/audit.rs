@@ -79,6 +79,7 @@ pub(super) fn describe(request: &Request, response: &Value, here: &str) -> Optio
         | Request::ProbeApi { .. }
         | Request::ProbePaths
         | Request::Problems
+        | Request::Actors
         | Request::Rotation
         | Request::Status { .. } => return None,
     })

@@ -20,7 +20,7 @@ const FRAME_BYTES: usize = 1 << 20;
 
 /// Takes a backup, and returns it with the response that precedes its archive.
 pub(super) async fn take(node: &Node) -> Result<(Value, Backup)> {
-    let backup = Backup::take(node.context()).await?;
+    let backup = Backup::take(&node.local, &node.store, &node.members, &node.cluster_key).await?;
     let header = backup.header();
     let info = BackupInfo { cluster: header.cluster.clone(), revision: header.revision };
 

@@ -1,6 +1,6 @@
 //! The server side of the options of `mesh backup key`.
 
-use actors::context::Context;
+use actors::Node;
 use actors::pki::recovery_key;
 use anyhow::{Result, anyhow};
 use api_json::{Value, json};
@@ -20,16 +20,16 @@ pub(crate) enum KeyRequest {
     Import(String),
 }
 
-pub(super) async fn handle(context: &Context, request: KeyRequest) -> Result<Value> {
-    super::secrets::voter_secrets(context).await?;
+pub(super) async fn handle(node: &Node, request: KeyRequest) -> Result<Value> {
+    super::secrets::voter_secrets(node).await?;
 
     let response = match request {
-        KeyRequest::List => context.view().await.map(|view| json!(recovery_key::generations(&view))),
+        KeyRequest::List => node.store.view().await.map(|view| json!(recovery_key::generations(&view))),
         KeyRequest::Get(generation) => {
-            recovery_key::load_generation(context, generation).await.map(|key| key.expose().into())
+            recovery_key::load_generation(&node.recovery_keys, generation).await.map(|key| key.expose().into())
         }
-        KeyRequest::New => recovery_key::start_generation(context).await.map(Value::from),
-        KeyRequest::Import(text) => recovery_key::import(context, text.parse()?).await.map(Value::from),
+        KeyRequest::New => recovery_key::start_generation(&node.recovery_keys).await.map(Value::from),
+        KeyRequest::Import(text) => recovery_key::import(&node.recovery_keys, text.parse()?).await.map(Value::from),
     };
     response.map_err(|error| anyhow!(error))
 }

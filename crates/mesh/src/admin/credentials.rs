@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use actors::context::Context;
+use actors::Node;
 use actors::pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser};
 use actors::pki::{dashboard_token, revocation, rotation};
 use anyhow::{Result, anyhow, ensure};
@@ -31,68 +31,68 @@ pub(super) fn holder(user: Option<String>, groups: Vec<String>, ttl_seconds: Opt
 }
 
 /// Issues a kubeconfig for this identity.
-pub(crate) async fn kubeconfig(context: &Context, server: Option<String>, holder: KubeconfigUser) -> Result<Value> {
-    let secrets = voter_secrets(context).await?;
+pub(crate) async fn kubeconfig(node: &Node, server: Option<String>, holder: KubeconfigUser) -> Result<Value> {
+    let secrets = voter_secrets(node).await?;
     let (server, others) = match server {
         Some(server) => (server, Vec::new()),
-        None => (local_api_url(context), others(context)),
+        None => (local_api_url(node), others(node)),
     };
-    let view = context.view().await.map_err(|error| anyhow!(error))?;
+    let view = node.store.view().await.map_err(|error| anyhow!(error))?;
     let now = revocation::valid_from(&view, &holder.user, clock::system());
     Ok(json!(secrets.kubeconfig(&server, &others, &holder, now)?))
 }
 
 /// Returns the names and API URLs of other members, the most useful first.
-fn others(context: &Context) -> Vec<(String, String)> {
-    let members = ping::members(context);
-    let servers = AddressView::of(context.id(), &members).map(|view| view.api_servers()).unwrap_or_default();
+fn others(node: &Node) -> Vec<(String, String)> {
+    let members = ping::members(node);
+    let servers = AddressView::of(node.local.id(), &members).map(|view| view.api_servers()).unwrap_or_default();
     let server = |(name, address): (&str, _)| (name.to_owned(), format!("https://{address}"));
     servers.into_iter().take(OTHER_SERVERS_MAX).map(server).collect()
 }
 
 /// Returns this node's API URL.
-fn local_api_url(context: &Context) -> String {
-    let address = context.config.api_addresses().first().map(ToString::to_string).unwrap_or_default();
+fn local_api_url(node: &Node) -> String {
+    let address = node.local.config.api_addresses().first().map(ToString::to_string).unwrap_or_default();
     format!("https://{address}")
 }
 
 /// Returns the dashboard URL. The token is in the fragment, which browsers do not send to the server.
-pub(super) async fn dashboard(context: &Context, server: Option<String>, ttl_seconds: i64) -> Result<Value> {
-    voter_secrets(context).await?;
-    let token = dashboard_token::token(context, ttl_seconds).await?;
-    let server = server.unwrap_or_else(|| local_api_url(context));
+pub(super) async fn dashboard(node: &Node, server: Option<String>, ttl_seconds: i64) -> Result<Value> {
+    voter_secrets(node).await?;
+    let token = dashboard_token::token(&node.api, ttl_seconds).await?;
+    let server = server.unwrap_or_else(|| local_api_url(node));
     Ok(json!(format!("{}/ui/#token={token}", server.trim_end_matches('/'))))
 }
 
 /// Revokes all client certificates of a user.
-pub(super) async fn revoke_user(context: &Context, user: &str) -> Result<Value> {
-    voter_secrets(context).await?;
-    revocation::user(context, user).await.map_err(|error| anyhow!(error))?;
+pub(super) async fn revoke_user(node: &Node, user: &str) -> Result<Value> {
+    voter_secrets(node).await?;
+    revocation::user(&node.store, user).await.map_err(|error| anyhow!(error))?;
     Ok(Value::Null)
 }
 
 /// Revokes one certificate and returns its user name.
-pub(super) async fn revoke_certificate(context: &Context, der: &[u8]) -> Result<Value> {
-    voter_secrets(context).await?;
-    Ok(json!(revocation::certificate(context, der).await.map_err(|error| anyhow!(error))?))
+pub(super) async fn revoke_certificate(node: &Node, der: &[u8]) -> Result<Value> {
+    voter_secrets(node).await?;
+    Ok(json!(revocation::certificate(&node.store, der).await.map_err(|error| anyhow!(error))?))
 }
 
 /// Starts a rotation by adding new CAs next to the old ones.
-pub(super) async fn begin(context: &Context) -> Result<Value> {
-    voter_secrets(context).await?;
-    rotation::begin(context).await?;
+pub(super) async fn begin(node: &Node) -> Result<Value> {
+    voter_secrets(node).await?;
+    rotation::begin(&node.rotation()).await?;
     Ok(Value::Null)
 }
 
 /// Returns what still depends on the old CAs.
-pub(super) async fn rotation_blockers(context: &Context) -> Result<Value> {
-    voter_secrets(context).await?;
-    Ok(json!(rotation::blockers(context).await.map_err(|error| anyhow!(error))?))
+pub(super) async fn rotation_blockers(node: &Node) -> Result<Value> {
+    voter_secrets(node).await?;
+    Ok(json!(rotation::blockers(&node.rotation()).await.map_err(|error| anyhow!(error))?))
 }
 
 /// Finishes a rotation by removing the old CAs.
-pub(super) async fn finish(context: &Context, force: bool) -> Result<Value> {
-    voter_secrets(context).await?;
-    rotation::finish(context, force).await?;
+pub(super) async fn finish(node: &Node, force: bool) -> Result<Value> {
+    voter_secrets(node).await?;
+    rotation::finish(&node.rotation(), force).await?;
     Ok(Value::Null)
 }

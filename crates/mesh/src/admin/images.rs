@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use actors::context::Context;
+use actors::Node;
 use anyhow::{Result, anyhow, bail};
 use api_json::Value;
 use container_runtime::ContainerRuntime;
@@ -27,25 +27,25 @@ impl From<container_runtime::Image> for Image {
 }
 
 /// Imports the images in an archive and returns them.
-pub(super) async fn import(context: &Context, archive: &Path) -> Result<Value> {
-    let images = container_runtime(context)?.import(archive).await?;
+pub(super) async fn import(node: &Node, archive: &Path) -> Result<Value> {
+    let images = container_runtime(node)?.import(archive).await?;
     for image in &images {
-        context.pulled.record_import(&image.reference, &image.digest)?;
+        node.pulled.record_import(&image.reference, &image.digest)?;
     }
     to_json(images)
 }
 
 /// Lists all images on this node.
-pub(super) async fn list(context: &Context) -> Result<Value> {
-    to_json(container_runtime(context)?.images().await?)
+pub(super) async fn list(node: &Node) -> Result<Value> {
+    to_json(container_runtime(node)?.images().await?)
 }
 
 /// Removes an image and returns its fully qualified reference.
-pub(super) async fn remove(context: &Context, reference: &str) -> Result<Value> {
-    let runtime = container_runtime(context)?;
+pub(super) async fn remove(node: &Node, reference: &str) -> Result<Value> {
+    let runtime = container_runtime(node)?;
     match runtime.image(reference).await? {
         None => {
-            bail!("image {reference:?} not found on node {}: run `mesh image list` to see its images", context.name)
+            bail!("image {reference:?} not found on node {}: run `mesh image list` to see its images", node.local.name)
         }
         Some(image) => {
             runtime.remove_image(&image.reference).await?;
@@ -59,7 +59,7 @@ fn to_json(images: Vec<container_runtime::Image>) -> Result<Value> {
     Ok(api_json::to_value(images)?)
 }
 
-fn container_runtime(context: &Context) -> Result<&dyn ContainerRuntime> {
-    let missing = || anyhow!("node {} has no images because it was started with --no-pods", context.name);
-    context.runtime.as_deref().ok_or_else(missing)
+fn container_runtime(node: &Node) -> Result<&dyn ContainerRuntime> {
+    let missing = || anyhow!("node {} has no images because it was started with --no-pods", node.local.name);
+    node.runtime.as_deref().ok_or_else(missing)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use actors::context::Context;
+use actors::Node;
 use actors::membership::paths;
 use actors::monitoring::network_map::PathSummary;
 use futures::future::join_all;
@@ -36,17 +36,18 @@ pub(super) fn summarize(
 }
 
 /// Pings reachable members, and returns the control path of each member that replied, by name.
-pub(super) async fn probe(context: &Context) -> BTreeMap<String, PathSummary> {
-    let (members, live) = (ping::members(context), context.liveness.live().borrow().clone());
-    let mut peers: Vec<_> = members.iter().filter(|peer| peer.id != context.id() && live.contains(&peer.id)).collect();
+pub(super) async fn probe(node: &Node) -> BTreeMap<String, PathSummary> {
+    let (members, live) = (ping::members(node), node.members.liveness.live().borrow().clone());
+    let mut peers: Vec<_> =
+        members.iter().filter(|peer| peer.id != node.local.id() && live.contains(&peer.id)).collect();
     peers.sort_by_key(|peer| peer.role != Role::Voter);
     peers.truncate(PINGS_MAX);
     let mut pings = Vec::new();
     for peer in &peers {
-        pings.push(round_trip(context, peer.id));
+        pings.push(round_trip(node, peer.id));
     }
     let round_trips = join_all(pings).await;
-    let mut summaries = summarize(context.id(), &members, &paths::control(context));
+    let mut summaries = summarize(node.local.id(), &members, &paths::control(&node.endpoint));
     let measured = peers.iter().zip(round_trips).filter_map(|(peer, round_trip)| {
         let summary = summaries.remove(&peer.id).unwrap_or_default();
         Some((peer.name.clone(), PathSummary { round_trip_micros: Some(micros(round_trip?)), ..summary }))
@@ -55,8 +56,8 @@ pub(super) async fn probe(context: &Context) -> BTreeMap<String, PathSummary> {
 }
 
 /// Pings twice, because the first ping may include a handshake.
-async fn round_trip(context: &Context, peer: NodeId) -> Option<Duration> {
-    let ping = || actors::membership::ping::ping(context, peer, PING_TIMEOUT);
+async fn round_trip(node: &Node, peer: NodeId) -> Option<Duration> {
+    let ping = || actors::membership::ping::ping(&node.endpoint, peer, PING_TIMEOUT);
     let first = ping().await.ok()?.round_trip;
     Some(ping().await.map_or(first, |second| second.round_trip.min(first)))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use actors::context::Context;
+use actors::Node;
 use actors::membership::{paths, ping};
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, anyhow, bail};
@@ -56,32 +56,32 @@ pub(crate) struct PingPath {
 pub(crate) type RoundTrip = std::result::Result<u64, String>;
 
 /// Pings the member with this name or ID.
-pub(crate) async fn ping(context: &Context, name: &str, limit: Duration) -> Result<PingResult> {
-    let members = members(context);
+pub(crate) async fn ping(node: &Node, name: &str, limit: Duration) -> Result<PingResult> {
+    let members = members(node);
     let Some(member) = members.iter().find(|member| member.name == name || member.id.to_string() == name) else {
         let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
         bail!("member {name:?} not found; the members are {}", names.join(", "));
     };
-    let result = ping_member(context, member, limit).await;
+    let result = ping_member(node, member, limit).await;
     let find = |id| members.iter().find(|member| member.id == id);
-    let Some(own) = find(context.id()) else { return Ok(result) };
+    let Some(own) = find(node.local.id()) else { return Ok(result) };
     // The pings have created the entries, if the member needs any.
     let describe = |mut entries: BTreeMap<NodeId, Path>| {
         let path = entries.remove(&member.id)?;
         Some(PingPath { summary: PathSummary::of(own, member, &path, find), path })
     };
-    let pods = tokio::time::timeout(limit, paths::pods(context)).await.unwrap_or_default();
+    let pods = tokio::time::timeout(limit, paths::pods(&node.local.config)).await.unwrap_or_default();
     Ok(PingResult {
         other_site: (member.site() != own.site()).then(|| member.site().to_owned()),
-        control_path: describe(paths::control(context)),
+        control_path: describe(paths::control(&node.endpoint)),
         pods_path: describe(pods),
         ..result
     })
 }
 
 /// Returns all members in this node's membership feed.
-pub(crate) fn members(context: &Context) -> Vec<Member> {
-    context
+pub(crate) fn members(node: &Node) -> Vec<Member> {
+    node.members
         .feed
         .borrow()
         .as_ref()
@@ -90,9 +90,9 @@ pub(crate) fn members(context: &Context) -> Vec<Member> {
 }
 
 /// Probes both endpoints of a member concurrently.
-pub(crate) async fn ping_member(context: &Context, member: &Member, limit: Duration) -> PingResult {
+pub(crate) async fn ping_member(node: &Node, member: &Member, limit: Duration) -> PingResult {
     let inner = member.pod_ranges.iter().find_map(|range| overlay_address(*range));
-    let pods_address = member.pod_addresses.first().copied().zip(inner).filter(|_| context.config.pods);
+    let pods_address = member.pod_addresses.first().copied().zip(inner).filter(|_| node.local.config.pods);
     let through_tunnel = async {
         let (_, inner) = pods_address?;
         let echoed = tokio::task::spawn_blocking(move || net_cluster::icmp::echo(inner, limit));
@@ -103,7 +103,7 @@ pub(crate) async fn ping_member(context: &Context, member: &Member, limit: Durat
             Err(error) => Err(error.to_string()),
         })
     };
-    let (reply, pods) = tokio::join!(ping::ping(context, member.id, limit), through_tunnel);
+    let (reply, pods) = tokio::join!(ping::ping(&node.endpoint, member.id, limit), through_tunnel);
     let reply = reply.map_err(|error| crate::telemetry::chain(&anyhow!(error)));
     PingResult {
         name: member.name.clone(),

@@ -1,7 +1,7 @@
 //! The server side of `mesh pod-range`.
 
-use actors::context::Context;
-use actors::context::feed::Feed;
+use actors::Node;
+use actors::handles::feed::Feed;
 use anyhow::{Result, anyhow, bail};
 use api_json::{Value, json};
 use ipnet::IpNet;
@@ -10,9 +10,9 @@ use membership::{member, ranges};
 use super::secrets::voter_secrets;
 
 /// Lists the pod ranges and how many nodes use each.
-pub(super) async fn list(context: &Context) -> Result<Value> {
-    voter_secrets(context).await?;
-    let view = context.newest_view().await.map_err(|error| anyhow!(error))?;
+pub(super) async fn list(node: &Node) -> Result<Value> {
+    voter_secrets(node).await?;
+    let view = node.store.newest_view().await.map_err(|error| anyhow!(error))?;
     let parts: Vec<IpNet> = member::members(&view).into_iter().flat_map(|member| member.pod_ranges).collect();
     let rows = ranges::pools(&view).into_iter().map(|pool| {
         let nodes = parts.iter().filter(|part| pool.range.contains(*part)).count();
@@ -22,15 +22,15 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
 }
 
 /// Adds a pod range.
-pub(super) async fn add(context: &Context, range: IpNet, node_prefix: Option<u8>) -> Result<Value> {
-    voter_secrets(context).await?;
-    let view = context.newest_view().await.map_err(|error| anyhow!(error))?;
+pub(super) async fn add(node: &Node, range: IpNet, node_prefix: Option<u8>) -> Result<Value> {
+    voter_secrets(node).await?;
+    let view = node.store.newest_view().await.map_err(|error| anyhow!(error))?;
     let services = Feed::of(&view).map(|feed| feed.more_service_ranges).unwrap_or_default();
     let (preconditions, ops) = ranges::add(&view, range, node_prefix, &services)?;
     if let Some(conflict) = ranges::host::conflict_of_new(range, &net_pod::host_networks::all()?) {
-        bail!("{conflict}, which {} uses: choose another range", context.name);
+        bail!("{conflict}, which {} uses: choose another range", node.local.name);
     }
 
-    context.write(preconditions, ops).await.map_err(|error| anyhow!(error))?;
+    node.store.write(preconditions, ops).await.map_err(|error| anyhow!(error))?;
     Ok(Value::Null)
 }

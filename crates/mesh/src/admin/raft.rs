@@ -1,7 +1,7 @@
 //! The server side of `mesh leader move` and `mesh snapshot`.
 
 use actors::MembershipError;
-use actors::context::Context;
+use actors::Node;
 use anyhow::{Context as _, Result, bail};
 use membership::NodeId;
 
@@ -9,10 +9,10 @@ use crate::command::leader::LeaderTransfer;
 use crate::command::snapshot::SnapshotInfo;
 
 /// Transfers leadership to the voter with this name or ID, or to the most up-to-date voter.
-pub(crate) async fn move_leader(context: &Context, node: Option<&str>) -> Result<LeaderTransfer> {
-    let peers = context.peers.load();
+pub(crate) async fn move_leader(node: &Node, member: Option<&str>) -> Result<LeaderTransfer> {
+    let peers = node.members.peers.load();
     let name = |id: NodeId| peers.get(id).map_or(id.to_string(), |peer| peer.name.clone());
-    let to = match node {
+    let to = match member {
         None => None,
         Some(requested) => {
             let found = peers.iter().find(|peer| peer.name == requested || peer.id.to_string() == requested);
@@ -23,9 +23,13 @@ pub(crate) async fn move_leader(context: &Context, node: Option<&str>) -> Result
             )
         }
     };
-    let former =
-        context.raft.status().leader.context("there is no leader; check that a majority of the voters is running")?;
-    let moved = context.raft.move_leader(to).await;
+    let former = node
+        .store
+        .raft
+        .status()
+        .leader
+        .context("there is no leader; check that a majority of the voters is running")?;
+    let moved = node.store.raft.move_leader(to).await;
     let target = node.map_or("another node".into(), |node| format!("node {node}"));
     match moved {
         Ok(leader) => Ok(LeaderTransfer { leader: name(leader), former: name(former) }),
@@ -46,10 +50,13 @@ pub(crate) async fn move_leader(context: &Context, node: Option<&str>) -> Result
 }
 
 /// Writes a snapshot to this node's disk.
-pub(crate) async fn snapshot(context: &Context) -> Result<SnapshotInfo> {
-    let status = context.raft.status();
-    if !status.voters.contains(&context.id()) && !status.learners.contains(&context.id()) {
-        bail!("node {} is a worker and stores no cluster state: run this command on a voter or standby", context.name);
+pub(crate) async fn snapshot(node: &Node) -> Result<SnapshotInfo> {
+    let status = node.store.raft.status();
+    if !status.voters.contains(&node.local.id()) && !status.learners.contains(&node.local.id()) {
+        bail!(
+            "node {} is a worker and stores no cluster state: run this command on a voter or standby",
+            node.local.name
+        );
     }
-    Ok(SnapshotInfo { node: context.name.clone(), entry: context.raft.snapshot_now().await? })
+    Ok(SnapshotInfo { node: node.local.name.clone(), entry: node.store.raft.snapshot_now().await? })
 }

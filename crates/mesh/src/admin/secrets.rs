@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use actors::context::Context;
+use actors::Node;
 use actors::pki::secrets::Secrets;
 use anyhow::{Result, anyhow, bail};
 use membership::{Role, member};
@@ -13,22 +13,22 @@ use tokio::time::timeout;
 const KEY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the cluster's secrets. Fails unless this node is a voter.
-pub(super) async fn voter_secrets(context: &Context) -> Result<Secrets> {
+pub(super) async fn voter_secrets(node: &Node) -> Result<Secrets> {
     // A voter that was down may hold an outdated key. It receives the current one shortly after it starts.
-    let view = context.newest_view().await.map_err(|error| anyhow!(error))?;
-    let is_voter = member::member(&view, context.id()).is_some_and(|member| member.role == Role::Voter);
-    let mut key = context.cluster_key.subscribe();
+    let view = node.store.newest_view().await.map_err(|error| anyhow!(error))?;
+    let is_voter = member::member(&view, node.local.id()).is_some_and(|member| member.role == Role::Voter);
+    let mut key = node.cluster_key.subscribe();
     let opens = |key: &Option<SealKey>| key.as_ref().is_none_or(|key| Secrets::key_of(&view, key).is_some());
     let _ = timeout(KEY_TIMEOUT, key.wait_for(opens)).await;
-    let key = context.cluster_key.borrow().clone();
+    let key = node.cluster_key.borrow().clone();
     if let (true, Some(key)) = (is_voter, key) {
         return Ok(Secrets::open(&view, &key)?);
     }
-    let peers = context.peers.load();
+    let peers = node.members.peers.load();
     let voters: Vec<_> = peers.iter().filter(|peer| peer.role == Role::Voter).map(|peer| peer.name.clone()).collect();
     bail!(
         "node {} is not a voter and does not hold the cluster's secrets: run this on {}",
-        context.name,
+        node.local.name,
         voters.join(" or ")
     )
 }

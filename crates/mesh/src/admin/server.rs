@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actors::Node;
-use actors::context::Context;
 use actors::membership::{removal, upgrade};
 use actors::pki::secrets::KubeconfigUser;
 use actors::store::backup::Backup;
@@ -116,8 +115,7 @@ async fn serve_connection(node: &Node, stream: UnixStream) -> Result<Option<Shut
 
 /// Handles a request, and audits it before the client receives anything.
 async fn handle_audited(node: &Node, request: &Request, client: UCred, archive: &mut Option<Backup>) -> Result<Value> {
-    let context = node.context();
-    let Some(attempt) = audit::describe(request, &Value::Null, &context.name) else {
+    let Some(attempt) = audit::describe(request, &Value::Null, &node.local.name) else {
         return handle(node, request.clone(), archive).await;
     };
 
@@ -125,67 +123,65 @@ async fn handle_audited(node: &Node, request: &Request, client: UCred, archive: 
     let user = tokio::task::spawn_blocking(move || actors::audit::local_user(client.uid(), client.pid())).await?;
     let outcome = handle(node, request.clone(), archive).await;
 
-    let completed = outcome.as_ref().ok().and_then(|response| audit::describe(request, response, &context.name));
-    actors::audit::record(context, completed.unwrap_or(attempt).by(user).with_success(outcome.is_ok())).await;
+    let completed = outcome.as_ref().ok().and_then(|response| audit::describe(request, response, &node.local.name));
+    node.auditor.record(completed.unwrap_or(attempt).by(user).with_success(outcome.is_ok())).await;
     outcome
 }
 
 /// Returns the response. Sets `archive` if a backup follows it.
 async fn handle(node: &Node, request: Request, archive: &mut Option<Backup>) -> Result<Value> {
-    let context = node.context();
     match request {
         Request::Status { wait_seconds } => Ok(api_json::to_value(status::of(node, wait_seconds).await?)?),
-        Request::CreateToken { ttl_seconds, once } => tokens::create(context, ttl_seconds, once, false).await,
-        Request::CreateWorkerToken { ttl_seconds, once } => tokens::create(context, ttl_seconds, once, true).await,
+        Request::CreateToken { ttl_seconds, once } => tokens::create(node, ttl_seconds, once, false).await,
+        Request::CreateWorkerToken { ttl_seconds, once } => tokens::create(node, ttl_seconds, once, true).await,
         Request::ProbeApi { only_here } => Ok(json!(status::probe_api(node, only_here).await)),
-        Request::ProbePaths => Ok(json!(paths::probe(context).await)),
-        Request::Problems => Ok(json!(*actors::health::problems(context).await)),
-        Request::ListTokens => tokens::list(context).await,
-        Request::RevokeToken { id } => tokens::revoke(context, &id).await,
-        Request::PodRanges => pod_ranges::list(context).await,
-        Request::AddPodRange { range, node_prefix } => pod_ranges::add(context, range, node_prefix).await,
-        Request::Kubeconfig { server } => {
-            credentials::kubeconfig(context, server, KubeconfigUser::administrator()).await
-        }
+        Request::ProbePaths => Ok(json!(paths::probe(node).await)),
+        Request::Problems => Ok(json!(*actors::health::problems(&node.scanner).await)),
+        Request::Actors => Ok(json!(super::actor_tree::of(node).await)),
+        Request::ListTokens => tokens::list(node).await,
+        Request::RevokeToken { id } => tokens::revoke(node, &id).await,
+        Request::PodRanges => pod_ranges::list(node).await,
+        Request::AddPodRange { range, node_prefix } => pod_ranges::add(node, range, node_prefix).await,
+        Request::Kubeconfig { server } => credentials::kubeconfig(node, server, KubeconfigUser::administrator()).await,
         Request::KubeconfigFor { server, user, groups, ttl_seconds } => {
-            credentials::kubeconfig(context, server, credentials::holder(user, groups, ttl_seconds)?).await
+            credentials::kubeconfig(node, server, credentials::holder(user, groups, ttl_seconds)?).await
         }
-        Request::Ui { server, ttl_seconds } => credentials::dashboard(context, server, ttl_seconds).await,
-        Request::RevokeUser { user } => credentials::revoke_user(context, &user).await,
-        Request::RevokeCertificate { certificate } => credentials::revoke_certificate(context, &certificate).await,
-        Request::BeginRotation => credentials::begin(context).await,
-        Request::Rotation => credentials::rotation_blockers(context).await,
-        Request::FinishRotation { force } => credentials::finish(context, force).await,
-        Request::Remove { node, force } => {
+        Request::Ui { server, ttl_seconds } => credentials::dashboard(node, server, ttl_seconds).await,
+        Request::RevokeUser { user } => credentials::revoke_user(node, &user).await,
+        Request::RevokeCertificate { certificate } => credentials::revoke_certificate(node, &certificate).await,
+        Request::BeginRotation => credentials::begin(node).await,
+        Request::Rotation => credentials::rotation_blockers(node).await,
+        Request::FinishRotation { force } => credentials::finish(node, force).await,
+        Request::Remove { node: member, force } => {
             // A non-voter is less trusted, so it must not be able to remove other members.
-            voter_secrets(context).await?;
-            let removed = removal::remove(context, &node, force).await?;
+            voter_secrets(node).await?;
+            let removed = removal::remove(&node.local.config, &node.store, &node.members, &member, force).await?;
             Ok(json!({ "name": removed.name, "id": removed.id.to_string() }))
         }
-        Request::Leave => leave(context, false).await,
-        Request::LeaveDeletingVolumes => leave(context, true).await,
+        Request::Leave => leave(node, false).await,
+        Request::LeaveDeletingVolumes => leave(node, true).await,
         Request::Evacuate { request, options } => {
-            others(context)?;
+            others(node)?;
             volumes::evacuate(node, request, options).await
         }
-        Request::ListVolumes => volumes::list(context).await,
-        Request::AdoptData(adoption) => volumes::adopt_data(context, &adoption).await,
-        Request::AdoptBackups => volumes::adopt_backups(context).await,
-        Request::Volumes(selector, action) => volumes::handle(context, &selector, &action).await,
-        Request::RecoveryKey => volumes::recovery_key(context).await,
-        Request::BackupKey(request) => super::backup_key::handle(context, request).await,
+        Request::ListVolumes => volumes::list(node).await,
+        Request::AdoptData(adoption) => volumes::adopt_data(node, &adoption).await,
+        Request::AdoptBackups => volumes::adopt_backups(node).await,
+        Request::Volumes(selector, action) => volumes::handle(node, &selector, &action).await,
+        Request::RecoveryKey => volumes::recovery_key(node).await,
+        Request::BackupKey(request) => super::backup_key::handle(node, request).await,
         Request::Drain { options } => {
-            others(context)?;
+            others(node)?;
             Ok(api_json::to_value(node.drain(options).await?)?)
         }
         Request::DrainMember { node: member, options } => {
-            Ok(api_json::to_value(upgrade::drain(context, member, options).await?)?)
+            Ok(api_json::to_value(upgrade::drain(&node.api, &node.endpoint, member, options).await?)?)
         }
-        Request::Uncordon { node: member } => Ok(upgrade::uncordon(context, &member).await?),
-        Request::Members => Ok(api_json::to_value(upgrade::members(node.context()).await?)?),
+        Request::Uncordon { node: member } => Ok(upgrade::uncordon(&node.api, &member).await?),
+        Request::Members => Ok(api_json::to_value(upgrade::members(&node.api, &node.store, &node.members).await?)?),
         Request::Down => {
-            let state_dir = std::path::absolute(&context.config.state_dir)?;
-            let down = Down { name: context.name.clone(), pid: std::process::id(), state_dir };
+            let state_dir = std::path::absolute(&node.local.config.state_dir)?;
+            let down = Down { name: node.local.name.clone(), pid: std::process::id(), state_dir };
             Ok(api_json::to_value(down)?)
         }
         Request::Backup => {
@@ -193,62 +189,71 @@ async fn handle(node: &Node, request: Request, archive: &mut Option<Backup>) -> 
             *archive = Some(backup);
             Ok(response)
         }
-        Request::Ping { node, limit_millis } => {
-            Ok(api_json::to_value(ping::ping(context, &node, Duration::from_millis(limit_millis)).await?)?)
+        Request::Ping { node: member, limit_millis } => {
+            Ok(api_json::to_value(ping::ping(node, &member, Duration::from_millis(limit_millis)).await?)?)
         }
         Request::Inspect { from, to, protocol } => {
-            let inspected = actors::dataplane::inspect::inspect(context, &from, &to, &protocol).await;
+            let inspected = actors::dataplane::inspect::inspect(
+                &node.client(),
+                &node.members,
+                &node.routes,
+                &node.paths,
+                &from,
+                &to,
+                &protocol,
+            )
+            .await;
             Ok(api_json::to_value(inspected.map_err(|error| anyhow!("{error}"))?)?)
         }
-        Request::ImportImages { path } => images::import(context, &path).await,
-        Request::ListImages => images::list(context).await,
+        Request::ImportImages { path } => images::import(node, &path).await,
+        Request::ListImages => images::list(node).await,
         Request::Check => Ok(api_json::to_value(crate::check::gather::gather(node).await?)?),
-        Request::RemoveImage { reference } => images::remove(context, &reference).await,
-        Request::MoveLeader { node } => {
-            voter_secrets(context).await?;
-            Ok(api_json::to_value(raft::move_leader(context, node.as_deref()).await?)?)
+        Request::RemoveImage { reference } => images::remove(node, &reference).await,
+        Request::MoveLeader { node: member } => {
+            voter_secrets(node).await?;
+            Ok(api_json::to_value(raft::move_leader(node, member.as_deref()).await?)?)
         }
-        Request::Snapshot => Ok(api_json::to_value(raft::snapshot(context).await?)?),
+        Request::Snapshot => Ok(api_json::to_value(raft::snapshot(node).await?)?),
     }
 }
 
 /// Returns the other members. Fails if this node is the only one.
-fn others(context: &Context) -> Result<Vec<Arc<net_cluster::Peer>>> {
-    let peers = context.peers.load();
-    let others: Vec<_> = peers.iter().filter(|peer| peer.id != context.id()).cloned().collect();
+fn others(node: &Node) -> Result<Vec<Arc<net_cluster::Peer>>> {
+    let peers = node.members.peers.load();
+    let others: Vec<_> = peers.iter().filter(|peer| peer.id != node.local.id()).cloned().collect();
     if others.is_empty() {
         bail!(
             "node {} is the only member and cannot leave: add another node first, or stop this one with `mesh down`. \
              `mesh uninstall` deletes the cluster together with its volumes, backups and recovery key",
-            context.name
+            node.local.name
         );
     }
     Ok(others)
 }
 
-async fn leave(context: &Context, deletes_volumes: bool) -> Result<Value> {
-    let others = others(context)?;
-    volumes::prepare_leave(context, deletes_volumes).await?;
-    context.leaving.store(true, Ordering::Relaxed);
+async fn leave(node: &Node, deletes_volumes: bool) -> Result<Value> {
+    let others = others(node)?;
+    volumes::prepare_leave(node, deletes_volumes).await?;
+    node.leaving.store(true, Ordering::Relaxed);
     let mut last = anyhow!("no other voter is known");
     // A non-voter cannot commit the removal. The last voter therefore commits its own, after handing its vote to
     // another member.
-    let is_last = context.raft.status().voters.iter().eq([&context.id()]);
+    let is_last = node.store.raft.status().voters.iter().eq([&node.local.id()]);
     for voter in others.iter().filter(|peer| peer.role == Role::Voter || is_last || others.len() == 1) {
         if is_last {
-            context.endpoint.trust_successor(voter.id);
+            node.endpoint.trust_successor(voter.id);
         }
         // The confirmation comes either from the voter's response or from any member that now rejects this node.
-        let mut dismissed = context.endpoint.removed_by();
+        let mut dismissed = node.endpoint.removed_by();
         let gone = async {
             let outcome = tokio::select! {
                 outcome = async {
                     if is_last {
                         // Returns once this node is cut off from the cluster, which by then has another voter to handle
                         // the request.
-                        let _ = removal::forget(context, context.id()).await;
+                        let _ = removal::forget(&node.store, node.local.id()).await;
                     }
-                    request_leave(context, voter.id).await
+                    request_leave(node, voter.id).await
                 } => outcome,
                 Ok(_) = dismissed.wait_for(Option::is_some) => return Ok(()),
             };
@@ -260,17 +265,17 @@ async fn leave(context: &Context, deletes_volumes: bool) -> Result<Value> {
             }
         };
         match timeout(LEAVE_TIMEOUT, gone).await {
-            Ok(Ok(())) => return Ok(json!(context.name)),
+            Ok(Ok(())) => return Ok(json!(node.local.name)),
             Ok(Err(error)) => last = error,
             Err(_) => last = anyhow!("{} did not respond", voter.name),
         }
     }
-    context.leaving.store(false, Ordering::Relaxed);
+    node.leaving.store(false, Ordering::Relaxed);
     Err(last.context("failed to leave the cluster"))
 }
 
-async fn request_leave(context: &Context, voter: net_cluster::NodeId) -> Result<()> {
-    let mut channel = context.endpoint.open(voter, Protocol::Rpc, net_cluster::calls::LEAVE).await?;
+async fn request_leave(node: &Node, voter: net_cluster::NodeId) -> Result<()> {
+    let mut channel = node.endpoint.open(voter, Protocol::Rpc, net_cluster::calls::LEAVE).await?;
     channel.send(b"").await?;
     channel.finish().await?;
     match channel.receive().await? {

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use actors::Node;
-use actors::context::Context;
 use actors::health::readiness::why_not_ready;
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, anyhow};
@@ -72,7 +71,7 @@ pub(crate) struct Status {
     pub(crate) backups: Option<actors::volumes::requests::Summary>,
     /// The Ingresses, Gateways and routes that do not work. Only voters know them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) routes: Option<actors::context::RouteProblems>,
+    pub(crate) routes: Option<actors::handles::RouteProblems>,
     /// The state of this node's actors. Only printed in JSON output.
     pub(crate) actors: Vec<api_json::Value>,
 }
@@ -142,10 +141,9 @@ impl Status {
 /// Returns the current status. With `wait_seconds`, first waits up to that long for the node to become ready.
 pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status> {
     let deadline = Instant::now() + Duration::from_secs(wait_seconds.unwrap_or(0));
-    let context = node.context();
-    let mut leadership = context.raft.leadership();
-    let mut api = context.api.subscribe();
-    let mut peers = context.peers.changes();
+    let mut leadership = node.store.raft.leadership();
+    let mut api = node.api.subscribe();
+    let mut peers = node.members.peers.changes();
     let mut live = node.live();
     loop {
         let status = now(node).await?;
@@ -172,8 +170,7 @@ pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status>
 
 /// Waits for the objects that a script uses right after a start: the default namespaces, and the Node's addresses.
 async fn first_objects(node: &Node) {
-    let context = node.context();
-    if context.raft.status().leader == Some(context.id()) {
+    if node.store.raft.status().leader == Some(node.local.id()) {
         node.bootstrapped_api().await;
     }
 
@@ -186,18 +183,17 @@ pub(crate) async fn probe_api(node: &Node, only_here: bool) -> ApiProbes {
 }
 
 async fn now(node: &Node) -> Result<Status> {
-    let context = node.context();
-    let raft = context.raft.status();
+    let raft = node.store.raft.status();
     let live = node.live().borrow().clone();
-    let membership = context.data_dir.membership()?.ok_or_else(|| anyhow!("this node has left its cluster"))?;
-    let view = context.view().await.map_err(|error| anyhow!(error))?;
+    let membership = node.local.data_dir.membership()?.ok_or_else(|| anyhow!("this node has left its cluster"))?;
+    let view = node.store.view().await.map_err(|error| anyhow!(error))?;
     let ranges = |id| member::member(&view, id).map(|member| member.pod_ranges).unwrap_or_default();
-    let peers = context.peers.load();
+    let peers = node.members.peers.load();
     let mut members: Vec<_> = peers.iter().collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));
-    let records = ping::members(context);
+    let records = ping::members(node);
     let record = |id| records.binary_search_by_key(&id, |member| member.id).ok().map(|at| &records[at]);
-    let mut paths = paths::summarize(context.id(), &records, &actors::membership::paths::control(context));
+    let mut paths = paths::summarize(node.local.id(), &records, &actors::membership::paths::control(&node.endpoint));
     let members = members.into_iter().map(|peer| MemberStatus {
         name: peer.name.clone(),
         id: peer.id,
@@ -212,24 +208,24 @@ async fn now(node: &Node) -> Result<Status> {
         path: paths.remove(&peer.id).filter(|_| live.contains(&peer.id)),
     });
     let observe = |observation: &Observation| api_json::to_value(observation).unwrap_or_default();
-    let routes = context.api.borrow().is_some().then(|| context.route_problems.borrow().clone());
+    let routes = node.api.borrow().is_some().then(|| node.route_problems.borrow().clone());
     Ok(Status {
-        name: context.name.clone(),
-        id: context.id(),
-        why_not_ready: why_not_ready(context).map(str::to_owned),
+        name: node.local.name.clone(),
+        id: node.local.id(),
+        why_not_ready: why_not_ready(&node.store, &node.members, &node.api).map(str::to_owned),
         cluster: membership.cluster,
         leader: raft.leader.map(|id| peers.get(id).map_or(id.to_string(), |peer| peer.name.clone())),
         term: raft.term,
         // A node with a copy of the Raft log sees a new level there before it reaches the feed.
-        feature_level: feature_level(context).max(Some(features::level(&view))),
-        newest_feature_level: feature_level(context).max(Some(features::AUTOMATIC)),
+        feature_level: feature_level(node).max(Some(features::level(&view))),
+        newest_feature_level: feature_level(node).max(Some(features::AUTOMATIC)),
         applied: raft.last_applied,
         members: members.collect(),
-        dataplane: dataplane(context).await,
-        has_dead_path: actors::health::has_dead_path(context),
-        containerd_down: containerd_down(context).await,
+        dataplane: dataplane(node).await,
+        has_dead_path: actors::health::has_dead_path(&node.health, &node.paths),
+        containerd_down: containerd_down(node).await,
         host: node.host_checks().and_then(|checks| checks.report()),
-        backups: actors::volumes::requests::summary(context).await.unwrap_or_else(|error| {
+        backups: actors::volumes::requests::summary(&node.inventory).await.unwrap_or_else(|error| {
             Some(actors::volumes::requests::Summary { problems: vec![error.to_string()], ..Default::default() })
         }),
         routes,
@@ -238,20 +234,20 @@ async fn now(node: &Node) -> Result<Status> {
 }
 
 /// Returns the feature level in this node's membership feed.
-fn feature_level(context: &Context) -> Option<u32> {
-    context.feed.borrow().as_ref().map(|feed| feed.feature_level).filter(|level| *level > 0)
+fn feature_level(node: &Node) -> Option<u32> {
+    node.members.feed.borrow().as_ref().map(|feed| feed.feature_level).filter(|level| *level > 0)
 }
 
-async fn containerd_down(context: &Context) -> Option<String> {
-    let runtime = context.runtime.clone()?;
+async fn containerd_down(node: &Node) -> Option<String> {
+    let runtime = node.runtime.clone()?;
     match timeout(CONTAINERD_TIMEOUT, runtime.version()).await {
         Ok(response) => response.err().map(|error| chain(&error.into())),
         Err(_) => Some(format!("no response within {CONTAINERD_TIMEOUT:?}")),
     }
 }
 
-async fn dataplane(context: &Context) -> Option<DataplaneStatus> {
-    let config = context.config.pods.then_some(&context.config)?;
+async fn dataplane(node: &Node) -> Option<DataplaneStatus> {
+    let config = node.local.config.pods.then_some(&node.local.config)?;
     let query = async {
         let mut link = net_pod::dataplane::connect(&config.state_dir, actors::dataplane::build()).await?;
         link.request(DataplaneCommand::Observe).await

@@ -1,7 +1,8 @@
 //! The server side of `mesh token`.
 
+use actors::Node;
 use actors::boot::token_record;
-use actors::context::{Context, unix_now};
+use actors::handles::unix_now;
 use anyhow::{Result, anyhow, bail, ensure};
 use api_json::{Value, json};
 use membership::token::TokenRecord;
@@ -14,14 +15,14 @@ use super::ping;
 use super::secrets::voter_secrets;
 
 /// Creates a join token and returns the `mesh join` command line. With `worker`, the joining node may never vote.
-pub(super) async fn create(context: &Context, ttl_seconds: i64, once: bool, worker: bool) -> Result<Value> {
-    let secrets = voter_secrets(context).await?;
-    let view = context.view().await.map_err(|error| anyhow!(error))?;
+pub(super) async fn create(node: &Node, ttl_seconds: i64, once: bool, worker: bool) -> Result<Value> {
+    let secrets = voter_secrets(node).await?;
+    let view = node.store.view().await.map_err(|error| anyhow!(error))?;
     ensure!(
         !worker || features::level(&view) >= features::TRUST,
         "some members do not support worker tokens: upgrade every member to this release first"
     );
-    let membership = context.data_dir.membership()?;
+    let membership = node.local.data_dir.membership()?;
     ensure!(
         membership.and_then(|membership| net_cluster::key::of_certificate(&membership.authority))
             == Some(secrets.node.fingerprint()),
@@ -30,31 +31,31 @@ pub(super) async fn create(context: &Context, ttl_seconds: i64, once: bool, work
     let token = Token::create(&secrets.node.fingerprint(), &mut rand::rng());
     let record = TokenRecord { worker, ..token_record(&token, unix_now(), ttl_seconds, once) };
     let key = keys::token(&record.id);
-    let written = context.write(vec![Guard::Absent(key.clone())], vec![member::put(key, &record)]).await;
+    let written = node.store.write(vec![Guard::Absent(key.clone())], vec![member::put(key, &record)]).await;
     written.map_err(|error| anyhow!(error))?;
-    let members = ping::members(context);
-    let is_live = |id| context.liveness.unreachable_for(id).is_none();
-    let outside = AddressView::of(context.id(), &members).and_then(|view| view.join_address(is_live));
-    let address = outside.or(context.config.addresses().first().copied());
+    let members = ping::members(node);
+    let is_live = |id| node.members.liveness.unreachable_for(id).is_none();
+    let outside = AddressView::of(node.local.id(), &members).and_then(|view| view.join_address(is_live));
+    let address = outside.or(node.local.config.addresses().first().copied());
     let address = address.map(|address| address.to_string()).unwrap_or_default();
     Ok(json!(format!("mesh join {address} --token {token}")))
 }
 
 /// Lists the join tokens.
-pub(super) async fn list(context: &Context) -> Result<Value> {
-    voter_secrets(context).await?;
-    let view = context.view().await.map_err(|error| anyhow!(error))?;
+pub(super) async fn list(node: &Node) -> Result<Value> {
+    voter_secrets(node).await?;
+    let view = node.store.view().await.map_err(|error| anyhow!(error))?;
     Ok(api_json::to_value(token::tokens(&view))?)
 }
 
 /// Revokes a join token.
-pub(super) async fn revoke(context: &Context, id: &str) -> Result<Value> {
-    voter_secrets(context).await?;
+pub(super) async fn revoke(node: &Node, id: &str) -> Result<Value> {
+    voter_secrets(node).await?;
     let key = keys::token(id);
-    let view = context.view().await.map_err(|error| anyhow!(error))?;
+    let view = node.store.view().await.map_err(|error| anyhow!(error))?;
     if view.get(&key).is_none() {
         bail!("token {id:?} not found: run `mesh token list` to list the tokens");
     }
-    context.write(Vec::new(), vec![Op::Delete(key)]).await.map_err(|error| anyhow!(error))?;
+    node.store.write(Vec::new(), vec![Op::Delete(key)]).await.map_err(|error| anyhow!(error))?;
     Ok(Value::Null)
 }

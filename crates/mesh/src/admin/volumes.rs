@@ -1,7 +1,6 @@
 //! The server side of the commands about volumes and scheduled backups.
 
 use actors::Node;
-use actors::context::Context;
 use actors::membership::drain::Options;
 use actors::pki::recovery_key;
 use actors::volumes::requests::adoption::{self, Adoption};
@@ -11,42 +10,44 @@ use api_json::Value;
 use volume_plan::Action;
 use volume_tasks::erase::Disposal;
 
-pub(super) async fn list(context: &Context) -> Result<Value> {
-    Ok(api_json::to_value(requests::list(context).await.map_err(|error| anyhow!(error))?)?)
+pub(super) async fn list(node: &Node) -> Result<Value> {
+    Ok(api_json::to_value(requests::list(&node.inventory, &node.surveys).await.map_err(|error| anyhow!(error))?)?)
 }
 
-pub(super) async fn adopt_data(context: &Context, request: &Adoption) -> Result<Value> {
-    Ok(api_json::to_value(adoption::adopt(context, request).await.map_err(|error| anyhow!(error))?)?)
+pub(super) async fn adopt_data(node: &Node, request: &Adoption) -> Result<Value> {
+    Ok(api_json::to_value(
+        adoption::adopt(&node.inventory, &node.surveys, request).await.map_err(|error| anyhow!(error))?,
+    )?)
 }
 
-pub(super) async fn adopt_backups(context: &Context) -> Result<Value> {
-    Ok(api_json::to_value(adoption::adopt_inherited(context).await.map_err(|error| anyhow!(error))?)?)
+pub(super) async fn adopt_backups(node: &Node) -> Result<Value> {
+    Ok(api_json::to_value(adoption::adopt_inherited(&node.inventory).await.map_err(|error| anyhow!(error))?)?)
 }
 
-pub(super) async fn handle(context: &Context, selector: &Selector, action: &Action) -> Result<Value> {
-    Ok(api_json::to_value(requests::handle(context, selector, action).await.map_err(|error| anyhow!(error))?)?)
+pub(super) async fn handle(node: &Node, selector: &Selector, action: &Action) -> Result<Value> {
+    Ok(api_json::to_value(requests::handle(&node.inventory, selector, action).await.map_err(|error| anyhow!(error))?)?)
 }
 
-pub(super) async fn recovery_key(context: &Context) -> Result<Value> {
-    super::secrets::voter_secrets(context).await?;
-    Ok(recovery_key::load(context, true).await.map_err(|error| anyhow!(error))?.expose().into())
+pub(super) async fn recovery_key(node: &Node) -> Result<Value> {
+    super::secrets::voter_secrets(node).await?;
+    Ok(recovery_key::load(&node.recovery_keys, true).await.map_err(|error| anyhow!(error))?.expose().into())
 }
 
 pub(super) async fn evacuate(node: &Node, request: evacuation::Request, options: Options) -> Result<Value> {
     if request.move_since.is_some() {
         node.cordon(options).await?;
     }
-    Ok(api_json::to_value(evacuation::pass(node.context(), request).await.map_err(|error| anyhow!(error))?)?)
+    Ok(api_json::to_value(node.evacuator.pass(request).await.map_err(|error| anyhow!(error))?)?)
 }
 
 /// Fails if the node still has data, unless the operator gives it up.
-pub(super) async fn prepare_leave(context: &Context, deletes_volumes: bool) -> Result<()> {
+pub(super) async fn prepare_leave(node: &Node, deletes_volumes: bool) -> Result<()> {
     if deletes_volumes {
-        evacuation::set_disposal(context, Disposal::Everything);
+        node.evacuator.set_disposal(Disposal::Everything);
         return Ok(());
     }
 
-    let left = evacuation::pass(context, evacuation::Request::default()).await.map_err(|error| anyhow!(error))?;
+    let left = node.evacuator.pass(evacuation::Request::default()).await.map_err(|error| anyhow!(error))?;
     ensure!(
         left.remaining().is_empty(),
         "leaving would destroy the only copy of data ({}); leave without --no-drain to move it, or pass \
@@ -54,6 +55,6 @@ pub(super) async fn prepare_leave(context: &Context, deletes_volumes: bool) -> R
         if left.volumes.is_empty() { left.remaining().join("; ") } else { left.volumes.join("; ") }
     );
 
-    evacuation::set_disposal(context, Disposal::Discarded(left.discarded));
+    node.evacuator.set_disposal(Disposal::Discarded(left.discarded));
     Ok(())
 }

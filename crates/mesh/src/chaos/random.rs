@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use actors::context::unix_now;
+use actors::handles::unix_now;
 use anyhow::{Result, bail, ensure};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;

@@ -1,6 +1,6 @@
 //! The state that a running node sends over the admin socket for `mesh check`.
 
-use actors::context::problems::Problem;
+use actors::handles::problems::Problem;
 use serde::{Deserialize, Serialize};
 
 use super::exposure::PublicAddress;

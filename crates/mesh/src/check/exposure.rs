@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use actors::context::Context;
+use actors::Node;
 use membership::Member;
 use membership::reachability::is_private;
 use serde::{Deserialize, Serialize};
@@ -64,14 +64,14 @@ impl PublicAddress {
 }
 
 /// Returns the public addresses of the members and of load balancers.
-pub(super) fn gather(context: &Context, published: &[PublishedPort]) -> Vec<PublicAddress> {
-    let mut members = ping::members(context);
-    members.sort_by_key(|member| (member.id != context.id(), member.name.clone()));
-    let (ingress_ports, _) = context.ingress_ports();
+pub(super) fn gather(node: &Node, published: &[PublishedPort]) -> Vec<PublicAddress> {
+    let mut members = ping::members(node);
+    members.sort_by_key(|member| (member.id != node.local.id(), member.name.clone()));
+    let (ingress_ports, _) = actors::proxy::routes::ingress_ports(&node.routes);
 
     let mut addresses: Vec<(IpAddr, Option<&Member>)> = Vec::new();
     for member in &members {
-        if member.id == context.id() {
+        if member.id == node.local.id() {
             addresses.extend(interface_addresses().map(|ip| (ip, Some(member))));
         }
         addresses.extend(member.public_addresses().iter().map(|address| (address.ip(), Some(member))));
@@ -90,11 +90,11 @@ pub(super) fn gather(context: &Context, published: &[PublishedPort]) -> Vec<Publ
         let node = member.map(|member| member.name.clone());
         let mut public = PublicAddress { address, node, ports: BTreeMap::new() };
         if let Some(member) = member {
-            public.add_member(member, context.config.kubelet_listen.port(), &ingress_ports);
+            public.add_member(member, node.local.config.kubelet_listen.port(), &ingress_ports);
         }
 
         let wildcards: &[Binding] = match member.filter(|member| !member.pod_addresses.is_empty()) {
-            Some(member) if member.id == context.id() => &[Binding::AllNodes, Binding::ThisNode],
+            Some(member) if member.id == node.local.id() => &[Binding::AllNodes, Binding::ThisNode],
             Some(_) => &[Binding::AllNodes],
             None => &[],
         };

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use actors::Node;
-use actors::context::{Context, unix_now};
+use actors::handles::unix_now;
 use actors::health::dns_probe;
 use actors::pki::secrets::Secrets;
 use anyhow::Result;
@@ -38,22 +38,21 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
         let _ = timeout(PROBE_TIMEOUT, checks.refresh()).await;
     }
 
-    let context = node.context();
     let status = status::of(node, None).await?;
     let votes = status.members.iter().any(|member| member.id == status.id && member.role == Role::Voter);
-    let members = ping::members(context);
-    let pending = futures::stream::iter(pings(context, &members));
+    let members = ping::members(node);
+    let pending = futures::stream::iter(pings(node, &members));
     let peers = pending.buffer_unordered(PING_CONCURRENCY).collect::<Vec<_>>();
     let api = api_probe::probe_members(node, false, API_PROBES_TIMEOUT);
     let (api, quorum_read, mut peers, dns, containerd, syncs) =
-        tokio::join!(api, quorum_read(context, votes), peers, dns(context), containerd(context), syncs(context));
+        tokio::join!(api, quorum_read(node, votes), peers, dns(node), containerd(node), syncs(node));
     peers.sort_by(|a, b| a.name.cmp(&b.name));
-    let machine = Machine::read(&context.config.data_dir);
-    let certificates = certificates(context).await;
+    let machine = Machine::read(&node.local.config.data_dir);
+    let certificates = certificates(node).await;
     let published = published::list(node).await;
-    let exposure = published.as_ref().map(|published| exposure::gather(context, published)).unwrap_or_default();
-    let firewall = firewall(context).await.map(|firewall| firewall.with_published(&published.unwrap_or_default()));
-    let (now, audit, stored) = (unix_now(), audit(context).await, Some(context.raft.usage()));
+    let exposure = published.as_ref().map(|published| exposure::gather(node, published)).unwrap_or_default();
+    let firewall = firewall(node).await.map(|firewall| firewall.with_published(&published.unwrap_or_default()));
+    let (now, audit, stored) = (unix_now(), audit(node).await, Some(node.store.raft.usage()));
     Ok(Diagnostics {
         status,
         quorum_read,
@@ -69,25 +68,26 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
         exposure,
         machine,
         audit,
-        problems: Some(actors::health::problems(context).await.to_vec()),
+        problems: Some(actors::health::problems(&node.scanner).await.to_vec()),
     })
 }
 
 /// Detects the host firewall on a blocking thread.
-pub(crate) async fn firewall(context: &Context) -> Option<Firewall> {
-    let cluster = context.feed.borrow().as_ref().and_then(|feed| feed.cluster.clone());
+pub(crate) async fn firewall(node: &Node) -> Option<Firewall> {
+    let cluster = node.members.feed.borrow().as_ref().and_then(|feed| feed.cluster.clone());
     let (pods, services) = cluster.map(|cluster| (cluster.pod_ranges, cluster.service_ranges)).unwrap_or_default();
-    let config = context.config.clone();
+    let config = node.local.config.clone();
     let firewall = spawn_blocking(move || Firewall::detect(&config, &pods, &services)).await.ok().flatten()?;
 
-    let (ports, has_dedicated) = if context.config.pods { context.ingress_ports() } else { Default::default() };
-    Some(firewall.with_ingress(ports, has_dedicated).with_relay(relay_ports(context)))
+    let (ports, has_dedicated) =
+        if node.local.config.pods { actors::proxy::routes::ingress_ports(&node.routes) } else { Default::default() };
+    Some(firewall.with_ingress(ports, has_dedicated).with_relay(relay_ports(node)))
 }
 
 /// Returns the TCP ports on which this node relays, or none if no member needs it as a relay.
-fn relay_ports(context: &Context) -> Vec<u16> {
-    let (members, config) = (ping::members(context), &context.config);
-    let is_relay = members.iter().any(|member| member.id == context.id() && member.is_relay());
+fn relay_ports(node: &Node) -> Vec<u16> {
+    let (members, config) = (ping::members(node), &node.local.config);
+    let is_relay = members.iter().any(|member| member.id == node.local.id() && member.is_relay());
     if !is_relay || !members.iter().any(Member::is_closed) {
         return Vec::new();
     }
@@ -96,17 +96,17 @@ fn relay_ports(context: &Context) -> Vec<u16> {
 
 /// Returns a ping for each other member. They are boxed because a borrowing closure would make the enclosing future
 /// `!Send`.
-fn pings<'a>(context: &'a Context, members: &'a [Member]) -> Vec<BoxFuture<'a, PingResult>> {
-    let others = members.iter().filter(|member| member.id != context.id());
-    others.map(|member| ping::ping_member(context, member, PROBE_TIMEOUT).boxed()).collect()
+fn pings<'a>(node: &'a Node, members: &'a [Member]) -> Vec<BoxFuture<'a, PingResult>> {
+    let others = members.iter().filter(|member| member.id != node.local.id());
+    others.map(|member| ping::ping_member(node, member, PROBE_TIMEOUT).boxed()).collect()
 }
 
-async fn quorum_read(context: &Context, votes: bool) -> Option<Result<u64, String>> {
+async fn quorum_read(node: &Node, votes: bool) -> Option<Result<u64, String>> {
     if !votes {
         return None;
     }
     let sent = Instant::now();
-    let read = timeout(PROBE_TIMEOUT, context.raft.read(Freshness::Linearizable)).await;
+    let read = timeout(PROBE_TIMEOUT, node.store.raft.read(Freshness::Linearizable)).await;
     Some(match read {
         Ok(Ok(_)) => Ok(u64::try_from(sent.elapsed().as_millis()).unwrap_or(u64::MAX)),
         Ok(Err(error)) => Err(chain(&error.into())),
@@ -114,23 +114,23 @@ async fn quorum_read(context: &Context, votes: bool) -> Option<Result<u64, Strin
     })
 }
 
-async fn audit(context: &Context) -> Option<ConsistencyCheck> {
+async fn audit(node: &Node) -> Option<ConsistencyCheck> {
     let comparison =
-        membership::consistency_check::compare(&context.view().await.ok()?, &context.raft.status().voters)?;
-    let peers = context.peers.load();
+        membership::consistency_check::compare(&node.store.view().await.ok()?, &node.store.raft.status().voters)?;
+    let peers = node.members.peers.load();
     let name = |id: &membership::NodeId| peers.get(*id).map_or(id.to_string(), |peer| peer.name.clone());
     let others = comparison.others.iter().map(name).collect();
     Some(ConsistencyCheck { revision: comparison.revision.0, same: comparison.same.len(), others })
 }
 
-async fn certificates(context: &Context) -> Vec<(String, i64)> {
-    let view = context.view().await.ok();
+async fn certificates(node: &Node) -> Vec<(String, i64)> {
+    let view = node.store.view().await.ok();
     let mut found = Vec::new();
     let mut add = |name: &str, der: &[u8]| {
         found.extend(net_cluster::key::certificate_validity(der).map(|validity| (name.into(), validity.end)));
     };
 
-    let key = context.cluster_key.borrow().clone();
+    let key = node.cluster_key.borrow().clone();
     if let Some(Ok(secrets)) = key.zip(view).map(|(key, view)| Secrets::open(&view, &key)) {
         add("the API server CA", secrets.api.certificate());
         add("the front proxy CA", secrets.front_proxy.certificate());
@@ -138,8 +138,8 @@ async fn certificates(context: &Context) -> Vec<(String, i64)> {
     found
 }
 
-async fn containerd(context: &Context) -> Option<Result<String, String>> {
-    let runtime = context.runtime.clone()?;
+async fn containerd(node: &Node) -> Option<Result<String, String>> {
+    let runtime = node.runtime.clone()?;
     Some(match timeout(PROBE_TIMEOUT, runtime.version()).await {
         Ok(Ok(version)) => Ok(format!("{} {}", version.name, version.version)),
         Ok(Err(error)) => Err(chain(&error.into())),
@@ -147,14 +147,14 @@ async fn containerd(context: &Context) -> Option<Result<String, String>> {
     })
 }
 
-async fn syncs(context: &Context) -> Result<Vec<u64>, String> {
+async fn syncs(node: &Node) -> Result<Vec<u64>, String> {
     // Writes wait for the disk that holds the Raft log, so measure that one.
-    let dir = context.config.log_dir.clone().unwrap_or_else(|| context.config.data_dir.clone());
+    let dir = node.local.config.log_dir.clone().unwrap_or_else(|| node.local.config.data_dir.clone());
     spawn_blocking(move || sync::measure(&dir)).await.map_err(|error| error.to_string())?
 }
 
-async fn dns(context: &Context) -> Option<Result<u64, String>> {
-    Some(match dns_probe::run(context, PROBE_TIMEOUT).await? {
+async fn dns(node: &Node) -> Option<Result<u64, String>> {
+    Some(match dns_probe::run(&node.local.config, &node.members, PROBE_TIMEOUT).await? {
         Ok(elapsed) => Ok(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)),
         Err(error) => Err(error.to_string()),
     })

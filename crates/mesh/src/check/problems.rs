@@ -1,6 +1,6 @@
 //! Presents the cluster's list of problems in `mesh status` and `mesh check`.
 
-use actors::context::problems::{CLUSTER, Problem, Severity};
+use actors::handles::problems::{CLUSTER, Problem, Severity};
 use serde::Serialize;
 
 use super::diagnostics::Diagnostics;

@@ -31,7 +31,7 @@ pub(super) struct PublishedPort {
 
 /// Returns `None` if the node does not know the Services.
 pub(super) async fn list(node: &Node) -> Option<Vec<PublishedPort>> {
-    let allows_external_ips = node.context().config.allow_external_ips;
+    let allows_external_ips = node.local.config.allow_external_ips;
 
     let mut ports = Vec::new();
     for service in node.services().await? {

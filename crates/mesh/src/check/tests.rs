@@ -1,6 +1,6 @@
 //! Tests each check of a running node on diagnostics that have exactly one defect.
 
-use actors::context::problems::{CLUSTER, Problem};
+use actors::handles::problems::{CLUSTER, Problem};
 use api_json::{Value, json};
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use actors::context::unix_now;
+use actors::handles::unix_now;
 use anyhow::Result;
 use api_json::json;
 use tokio::time::sleep;

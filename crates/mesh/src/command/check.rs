@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use actors::context::problems::Problem;
 use actors::data_dir::MEMBERSHIP;
+use actors::handles::problems::Problem;
 use anyhow::{Result, bail};
 use serde::Serialize;
 

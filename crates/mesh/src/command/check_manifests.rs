@@ -58,7 +58,9 @@ pub(crate) fn run(path: &Path, output: Output) -> Result<()> {
             Ok(read) => objects.extend(
                 read.into_iter().filter(|one| meta::controller_of(one).is_none()).map(|one| (file.clone(), one)),
             ),
-            Err(message) => found.push(Difference { state: State::Fail, file, object: String::new(), message }),
+            Err(error) => {
+                found.push(Difference { state: State::Fail, file, object: String::new(), message: error.to_string() })
+            }
         }
     }
     // A failed export leaves an empty file, which must not look like a clean result.

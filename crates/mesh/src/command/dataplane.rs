@@ -1,5 +1,7 @@
 //! `mesh dataplane`: runs the node's data plane until a signal or the control process stops it.
 
+use std::path::PathBuf;
+
 use actors::dataplane::{Process, Settings};
 use anyhow::Result;
 use net_pod::overlay::TransportMode;
@@ -54,7 +56,7 @@ impl From<OverlayMode> for TransportMode {
 }
 
 /// Runs the data plane.
-pub(crate) fn run(here: DirArgs, by_node: bool, packets: OverlayMode) -> Result<()> {
+pub(crate) fn run(here: DirArgs, by_node: bool, chaos_hooks: Option<PathBuf>, packets: OverlayMode) -> Result<()> {
     // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // Start a new session, so that signals for the terminal or the parent process do not reach the data plane.
@@ -64,7 +66,7 @@ pub(crate) fn run(here: DirArgs, by_node: bool, packets: OverlayMode) -> Result<
     }
     let runtime = super::daemon_runtime("dataplane", Some(THREADS))?;
     let system = ActorSystem::open(&runtime)?;
-    let removed = runtime.block_on(serve(&system, here, by_node, packets.into()))?;
+    let removed = runtime.block_on(serve(&system, here, by_node, chaos_hooks, packets.into()))?;
     if removed {
         std::process::exit(REMOVED);
     }
@@ -79,11 +81,20 @@ fn raise_priority() {
 }
 
 /// Runs until stopped. Returns whether the data plane should stay down.
-async fn serve(system: &ActorSystem, here: DirArgs, by_node: bool, carriage: TransportMode) -> Result<bool> {
+async fn serve(
+    system: &ActorSystem,
+    here: DirArgs,
+    by_node: bool,
+    chaos_hooks: Option<PathBuf>,
+    carriage: TransportMode,
+) -> Result<bool> {
     let mut signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     // Both directories may be relative to the working directory.
-    let settings =
-        Settings { data_dir: std::path::absolute(here.data_dir)?, state_dir: std::path::absolute(here.state_dir)? };
+    let settings = Settings {
+        data_dir: std::path::absolute(here.data_dir)?,
+        state_dir: std::path::absolute(here.state_dir)?,
+        chaos_hooks,
+    };
     let process = Process::start(system, settings, by_node, carriage).await?;
     tokio::select! {
         () = process.stop_requested() => {}

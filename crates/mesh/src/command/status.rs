@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use actors::context::problems::Problem;
+use actors::handles::problems::Problem;
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, bail};
 use serde::Serialize;

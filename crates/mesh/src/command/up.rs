@@ -134,9 +134,9 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
     let end = tokio::select! {
         broken = broken => StopReason::Broken(broken.map_or_else(Into::into, Into::into)),
         error = removed(&node) => StopReason::Removed(error),
-        error = duplicate::wait_for_rejection(node.context()) => {
+        error = duplicate::wait_for_rejection(&node.local, &node.duplicate) => {
             // Disconnect first, so that the other machine's pods are not reported as stopped.
-            node.context().endpoint.close().await;
+            node.endpoint.close().await;
             StopReason::Removed(error.into())
         }
         error = rolled_back(&node) => StopReason::Broken(error),
@@ -158,7 +158,7 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
         node.stop_pods().await;
     }
     node.stop().await;
-    let config = &node.context().config;
+    let config = &node.local.config;
     if is_permanent
         && config.pods
         && let Err(error) = super::down::stop_dataplane(&config.state_dir).await
@@ -169,14 +169,13 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
         StopReason::Broken(error) | StopReason::Removed(error) => Err(error),
         StopReason::Signal | StopReason::Down => Ok(()),
         // Clear the data directory last, because the node writes to it until it has stopped.
-        StopReason::Left => Ok(actors::volumes::requests::evacuation::clear_data_dir(node.context())?),
+        StopReason::Left => Ok(node.evacuator.clear_data_dir()?),
     }
 }
 
 /// Records the node's paths for `mesh uninstall`. A failure does not stop the node.
 fn record_paths(paths: HostPaths, node: &Node) {
-    let context = node.context();
-    if let Err(error) = (HostPaths { name: context.name.clone(), ..paths }).save(&context.config.data_dir) {
+    if let Err(error) = (HostPaths { name: node.local.name.clone(), ..paths }).save(&node.local.config.data_dir) {
         warn!(%error, "failed to record the node's paths; `mesh uninstall` will use the defaults");
     }
 }
@@ -193,27 +192,26 @@ enum StopReason {
 /// Returns when a voter reports that this node was removed, unless the node itself is leaving. A removed node can only
 /// rejoin with a new identity.
 async fn removed(node: &Node) -> anyhow::Error {
-    let context = node.context();
-    let mut dismissed = context.endpoint.removed_by();
+    let mut dismissed = node.endpoint.removed_by();
     let by = dismissed.wait_for(Option::is_some).await.ok().and_then(|by| *by);
-    if by.is_none() || context.leaving.load(Ordering::Relaxed) {
+    if by.is_none() || node.leaving.load(Ordering::Relaxed) {
         std::future::pending::<()>().await;
     }
-    let by = by.map(|id| context.peers.load().get(id).map_or(id.to_string(), |peer| peer.name.clone()));
+    let by = by.map(|id| node.members.peers.load().get(id).map_or(id.to_string(), |peer| peer.name.clone()));
     anyhow!(
         "node {} ({}) was removed from this cluster permanently, according to {}: to join as a new node and \
          keep the volumes, delete {} and run `mesh join --replace`",
-        context.name,
-        context.id(),
+        node.local.name,
+        node.local.id(),
         by.unwrap_or_default(),
-        context.data_dir.path(actors::data_dir::MEMBERSHIP).display()
+        node.local.data_dir.path(actors::data_dir::MEMBERSHIP).display()
     )
 }
 
 /// Returns when it becomes clear that this node is a sole leader only because its disk was rolled back.
 async fn rolled_back(node: &Node) -> anyhow::Error {
-    rollback::wait_for_rollback(node.context()).await;
-    rollback::retire(node.context()).map_or_else(Into::into, |message| anyhow!(message))
+    rollback::wait_for_rollback(&node.store, &node.endpoint).await;
+    rollback::retire(&node.local.data_dir).map_or_else(Into::into, |message| anyhow!(message))
 }
 
 /// Returns whether standard output is the journal (systemd.exec(5)). More users can read the journal than may add
@@ -226,7 +224,7 @@ fn is_journal() -> bool {
 
 /// Logs a warning if the host firewall blocks cluster traffic, which would otherwise look like a broken node.
 async fn warn_about_firewall(node: Arc<Node>) {
-    let firewall_result = firewall(node.context()).await.and_then(|firewall| firewall.evaluate());
+    let firewall_result = firewall(node).await.and_then(|firewall| firewall.evaluate());
     if let Some(firewall_result) = firewall_result.filter(|firewall_result| firewall_result.state != State::Ok) {
         warn!(run = firewall_result.suggested_fix, "{}", firewall_result.message);
     }

@@ -203,6 +203,8 @@ pub enum DataplaneCommand {
     Fences(Fences),
     /// Requests the failures in real traffic.
     ObserveTraffic,
+    /// Requests the status of every actor.
+    ObserveActors,
 }
 
 /// A message from the data plane.
@@ -234,6 +236,8 @@ pub enum Report {
     References(Option<References>),
     /// The response to [`DataplaneCommand::ObserveTraffic`].
     Traffic(TrafficFailures),
+    /// The response to [`DataplaneCommand::ObserveActors`]: a JSON array, whose entries may gain fields.
+    Actors(Vec<u8>),
 }
 
 /// The lasting failures that the data plane's clients see.

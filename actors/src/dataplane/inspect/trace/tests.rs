@@ -124,7 +124,7 @@ fn names_denying_cluster_policy_rule() {
 
 #[test]
 fn errors_name_missing_object() {
-    let error_of = |from: &str, to: &str| trace(&inputs(), from, to, "tcp").unwrap_err();
+    let error_of = |from: &str, to: &str| trace(&inputs(), from, to, "tcp").unwrap_err().to_string();
     assert!(error_of("a/none", "front:80").contains("no pod a/none"));
     assert!(error_of("a/shop", "none:80").contains("no Service a/none"));
     assert!(error_of("a/shop", "front").contains("has no port"));

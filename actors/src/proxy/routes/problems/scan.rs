@@ -17,8 +17,8 @@ use net_pod::pod::ingress_address;
 use network_policy::{ClusterPolicy, proxy};
 use store::View;
 
-use crate::context::Context;
-use crate::controllers::snapshot::{Snapshot, SnapshotCache};
+use crate::controllers::snapshot::{Snapshot, SnapshotCache, SnapshotSources};
+use crate::handles::{Members, PublishedRoutes};
 use crate::proxy::routes::stand_ins;
 
 /// Returns whether there is any Ingress, or any object of the Gateway API or of Traefik.
@@ -30,10 +30,15 @@ pub(super) fn has_routes(view: &View) -> bool {
 }
 
 /// Returns all problems. Takes time in proportion to the number of routes.
-pub(super) fn run(context: &Context, view: View) -> Vec<(Object, Problem)> {
-    let Some(published) = context.routes.borrow().clone() else { return Vec::new() };
+pub(super) fn run(
+    routes: &PublishedRoutes,
+    members: &Members,
+    sources: &SnapshotSources,
+    view: View,
+) -> Vec<(Object, Problem)> {
+    let Some(published) = routes.get() else { return Vec::new() };
 
-    let members = context.members(&view);
+    let members = members.in_view(&view);
     let addresses = members.iter().flat_map(|member| member.pod_ranges.iter().copied()).map(ingress_address);
     let pod = proxy::pod(addresses.collect(), stand_ins::decode(&published));
     let mut state = ProxyState { pod, ..ProxyState::default() };
@@ -54,12 +59,12 @@ pub(super) fn run(context: &Context, view: View) -> Vec<(Object, Problem)> {
     }
 
     let cache = SnapshotCache::default();
-    route_problems::find(&Snapshot::new(view, context, &cache, None), &state, clock::now())
+    route_problems::find(&Snapshot::new(view, sources, &cache, None), &state, clock::now())
 }
 
 /// Returns the time until the next served certificate expires. No write marks that moment.
-pub(super) fn until_next_expiry(context: &Context, view: &View) -> Option<Duration> {
-    let published = context.routes.borrow().clone()?;
+pub(super) fn until_next_expiry(routes: &PublishedRoutes, view: &View) -> Option<Duration> {
+    let published = routes.get()?;
     let now = clock::now();
 
     let remaining = |name: &ObjectRef| {

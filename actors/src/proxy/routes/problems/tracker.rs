@@ -10,7 +10,7 @@ use controllers::Object;
 use controllers::route_problems::{Problem, Reporting};
 use tokio::time::Instant;
 
-use crate::context::{RouteProblem, RouteProblems};
+use crate::handles::{RouteProblem, RouteProblems};
 
 /// How long a problem that is normal during a rollout must last to be reported.
 const GRACE_PERIOD: Duration = Duration::from_secs(60);
@@ -50,10 +50,10 @@ struct Schedule {
 
 impl Tracker {
     /// Replaces the problems with the result of a scan.
-    pub(super) fn update(&mut self, found: Vec<(Object, Problem)>, now: Instant) {
+    pub(super) fn update(&mut self, scanned: Vec<(Object, Problem)>, now: Instant) {
         let mut previous = std::mem::take(&mut self.problems);
 
-        for (object, problem) in found {
+        for (object, problem) in scanned {
             let start = if problem.reporting == Reporting::IfLasting { now + GRACE_PERIOD } else { now };
             let key = ProblemKey {
                 object: format!("{} {}/{}", meta::kind(&object), meta::namespace(&object), meta::name(&object)),

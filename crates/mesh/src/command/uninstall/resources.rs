@@ -5,10 +5,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use actors::Config;
-use actors::context::feed::Feed;
 use actors::data_dir::marker::NodeMarker;
 use actors::data_dir::{DataDir, FEED, MEMBERSHIP};
 use actors::dataplane::persist;
+use actors::handles::feed::Feed;
 use actors::kubelet::{LOGIND, remove_all_pods, unshare};
 use anyhow::{Context, Result, anyhow, ensure};
 use container_runtime::{Containerd, ContainerdConfig, PurgeSummary};

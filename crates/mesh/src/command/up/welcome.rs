@@ -55,8 +55,7 @@ fn parts<S: serde::Serializer>(line: &Option<String>, to: S) -> Result<S::Ok, S:
 impl Welcome {
     /// Builds the message for a node that runs in the foreground.
     pub(super) fn of(node: &Node) -> Self {
-        let context = node.context();
-        let address = context.config.addresses().first().map(ToString::to_string).unwrap_or_default();
+        let address = node.local.config.addresses().first().map(ToString::to_string).unwrap_or_default();
         let (origin, join) = match node.origin() {
             Origin::Bootstrapped(token) => {
                 (MemberOrigin::Bootstrapped, Some(format!("mesh join {address} --token {token}")))
@@ -65,15 +64,15 @@ impl Welcome {
             Origin::AlreadyMember => (MemberOrigin::Member, None),
             Origin::Resumed => (MemberOrigin::Resumed, None),
         };
-        let pods = context.config.pods;
+        let pods = node.local.config.pods;
         Self {
-            name: context.name.clone(),
+            name: node.local.name.clone(),
             origin,
             join: join.filter(|_| !is_journal()),
             pods,
-            data_dir_flag: match context.config.data_dir == Config::default().data_dir {
+            data_dir_flag: match node.local.config.data_dir == Config::default().data_dir {
                 true => String::new(),
-                false => format!(" --data-dir {}", context.config.data_dir.display()),
+                false => format!(" --data-dir {}", node.local.config.data_dir.display()),
             },
             end: match (std::io::stdout().is_terminal(), pods) {
                 (false, _) => "",

@@ -46,12 +46,12 @@ pub enum RaftDirError {
     },
 }
 
-fn at<T>(path: &Path, result: io::Result<T>) -> Result<T, RaftDirError> {
+fn with_path<T>(path: &Path, result: io::Result<T>) -> Result<T, RaftDirError> {
     result.map_err(|source| RaftDirError::Io { path: path.into(), source })
 }
 
 /// Checks that the configured directory exists. It changes nothing, so a node can call it before joining.
-pub(super) fn check(configured: Option<&Path>) -> Result<(), RaftDirError> {
+pub(crate) fn check(configured: Option<&Path>) -> Result<(), RaftDirError> {
     match configured {
         Some(dir) if !dir.is_dir() => Err(RaftDirError::NoDir(dir.into())),
         _ => Ok(()),
@@ -60,40 +60,51 @@ pub(super) fn check(configured: Option<&Path>) -> Result<(), RaftDirError> {
 
 /// Ensures that the log is in a subdirectory of `configured`, or in the data directory if that is `None`.
 pub(super) fn ensure(data_dir: &DataDir, configured: Option<&Path>) -> Result<(), RaftDirError> {
-    let (log, staging) = (data_dir.path(LOG), data_dir.path(STAGING));
-    let configured = configured.map(|path| at(path, std::path::absolute(path))).transpose()?;
+    let log = data_dir.path(LOG);
+    let staging = data_dir.path(STAGING);
+    let configured = configured.map(|path| with_path(path, std::path::absolute(path))).transpose()?;
     check(configured.as_deref())?;
+
     let current = fs::read_link(&log).ok();
-    if let Some(lost) = current.as_ref().filter(|location| !location.is_dir()) {
-        return Err(RaftDirError::Missing(lost.clone()));
+    if let Some(location) = &current
+        && !location.is_dir()
+    {
+        return Err(RaftDirError::Missing(location.clone()));
     }
-    discard(&staging)?; // An interrupted move leaves either an incomplete copy or the old location.
-    match &configured {
-        _ if current.as_deref().and_then(Path::parent) == configured.as_deref() => Ok(()),
-        Some(dir) if !log.exists() => {
-            let location = unused_path(dir)?;
-            at(&location, create(&location))?;
-            at(&log, symlink(&location, &log))?;
-            at(&log, sync(&data_dir.path("")))
-        }
-        _ => {
-            let moved = relocate(data_dir, configured.as_deref(), &log, &staging);
-            moved.inspect_err(|_| drop(discard(&staging)))
-        }
+
+    // An interrupted move leaves either an incomplete copy or the old location.
+    discard(&staging)?;
+
+    let is_in_place = current.as_deref().and_then(Path::parent) == configured.as_deref();
+    if is_in_place {
+        return Ok(());
     }
+
+    // A new node has no log to move.
+    if let Some(dir) = &configured
+        && !log.exists()
+    {
+        let location = unused_path(dir)?;
+        with_path(&location, create(&location))?;
+        with_path(&log, symlink(&location, &log))?;
+        return with_path(&log, sync(&data_dir.path("")));
+    }
+
+    relocate(data_dir, configured.as_deref(), &log, &staging).inspect_err(|_| drop(discard(&staging)))
 }
 
 /// Removes a directory, or a symlink together with its target directory.
 pub(crate) fn discard(path: &Path) -> Result<(), RaftDirError> {
-    let gone = |removed: io::Result<()>| match removed {
+    let ignore_missing = |removed: io::Result<()>| match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     };
+
     if let Ok(target) = fs::read_link(path) {
-        at(&target, gone(fs::remove_dir_all(&target)))?;
-        return at(path, gone(fs::remove_file(path)));
+        with_path(&target, ignore_missing(fs::remove_dir_all(&target)))?;
+        return with_path(path, ignore_missing(fs::remove_file(path)));
     }
-    at(path, gone(fs::remove_dir_all(path)))
+    with_path(path, ignore_missing(fs::remove_dir_all(path)))
 }
 
 fn relocate(data_dir: &DataDir, configured: Option<&Path>, log: &Path, staging: &Path) -> Result<(), RaftDirError> {
@@ -101,25 +112,27 @@ fn relocate(data_dir: &DataDir, configured: Option<&Path>, log: &Path, staging: 
     let location = match configured {
         Some(dir) => {
             let location = unused_path(dir)?;
-            at(staging, symlink(&location, staging))?;
+            with_path(staging, symlink(&location, staging))?;
             location
         }
         None => staging.to_owned(),
     };
+
     info!(from = %log.display(), to = %location.display(), "moving the Raft log");
-    at(&location, create(&location))?;
-    for entry in at(log, fs::read_dir(log))? {
-        let from = at(log, entry)?.path();
+    with_path(&location, create(&location))?;
+    for entry in with_path(log, fs::read_dir(log))? {
+        let from = with_path(log, entry)?.path();
         let name = from.file_name().unwrap_or_default();
         // The lock file and temporary files are not part of the log.
         if from.is_file() && name != "lock" && from.extension().is_none_or(|end| end != "tmp") {
             let to = location.join(name);
-            at(&to, fs::copy(&from, &to).and_then(|_| sync(&to)))?;
+            with_path(&to, fs::copy(&from, &to).and_then(|_| sync(&to)))?;
         }
     }
-    at(&location, sync(&location))?;
-    at(log, renameat2(AT_FDCWD, staging, AT_FDCWD, log, RenameFlags::RENAME_EXCHANGE).map_err(io::Error::from))?;
-    at(log, sync(&data_dir.path("")))?;
+    with_path(&location, sync(&location))?;
+
+    with_path(log, renameat2(AT_FDCWD, staging, AT_FDCWD, log, RenameFlags::RENAME_EXCHANGE).map_err(io::Error::from))?;
+    with_path(log, sync(&data_dir.path("")))?;
     discard(staging)
 }
 

@@ -35,8 +35,12 @@ impl Liveness {
     /// Returns how long another member has been unreachable, or `None` if it is reachable.
     pub fn unreachable_for(&self, id: NodeId) -> Option<Duration> {
         let lost = self.lost.lock();
-        let since = || lost.get(&id).copied().unwrap_or(self.started);
-        (!self.live.borrow().contains(&id)).then(|| since().elapsed())
+        if self.live.borrow().contains(&id) {
+            return None;
+        }
+
+        let since = lost.get(&id).unwrap_or(&self.started);
+        Some(since.elapsed())
     }
 
     /// Subscribes to the set of reachable members, which includes this node.
@@ -50,6 +54,7 @@ impl Liveness {
         self.live.send_if_modified(|before| {
             lost.extend(before.difference(&live).map(|id| (*id, since)));
             lost.retain(|id, _| !live.contains(id));
+
             let changed = *before != live;
             *before = live;
             changed

@@ -1,25 +1,26 @@
-//! Faults that `mesh chaos` can only inject from inside a node: slow disk syncs and clock skew.
+//! Faults that can only be injected from inside a node: slow disk syncs, clock skew and panics of actors.
 //!
 //! They are enabled only if the node was started with `chaosHooks`, the path of a file that need not exist. Changes to
-//! that file apply from the next sync, and to the clock within [`CLOCK_PERIOD`]. Signals, packet filters and power loss
-//! are injected from outside.
+//! that file apply from the next sync, and otherwise within [`POLL_PERIOD`]. Signals, packet filters and power loss are
+//! injected from outside.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use serde::Deserialize;
+use supervisor::ActorSystem;
 use tracing::warn;
 use wal::{Disk, DiskError, FileDisk, OpenFile};
 
 /// Maximum delay of one sync. A longer one would look like a missing disk.
 const DELAY_LIMIT: Duration = Duration::from_secs(60);
 
-/// Maximum size of the hooks file, in bytes. It holds only a few numbers.
+/// Maximum size of the hooks file, in bytes. It holds only a few values.
 const FILE_LIMIT: usize = 4 << 10;
 
-/// Interval for polling the requested clock offset.
-const CLOCK_PERIOD: Duration = Duration::from_secs(1);
+/// Interval for polling the requested clock offset and panic.
+const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// The requested faults.
 #[derive(Debug, Default, Deserialize)]
@@ -29,6 +30,15 @@ struct Hooks {
     disk_delay_millis: u64,
     /// The clock skew.
     clock: Option<ClockShift>,
+    /// The actor that should panic. It panics once each time that this changes.
+    panic: Option<ActorName>,
+}
+
+/// An actor of either process, as `mesh status --actors` names it.
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+struct ActorName {
+    branch: String,
+    name: String,
 }
 
 /// A clock offset.
@@ -44,7 +54,10 @@ struct ClockShift {
 impl Hooks {
     /// Returns the clock offset in milliseconds for a process that started at `started`.
     fn clock_ahead(&self, started: i64) -> i64 {
-        self.clock.as_ref().filter(|shift| shift.since >= started).map_or(0, |shift| shift.ahead_millis)
+        match &self.clock {
+            Some(shift) if shift.since >= started => shift.ahead_millis,
+            _ => 0,
+        }
     }
 }
 
@@ -52,7 +65,7 @@ impl Hooks {
 pub(crate) async fn follow_clock(path: PathBuf) {
     let started = clock::unix_seconds();
     loop {
-        clock::tick(CLOCK_PERIOD).await;
+        clock::tick(POLL_PERIOD).await;
         let ahead = read_hooks(&path).clock_ahead(started);
         if ahead != clock::offset_millis() {
             warn!(ahead_millis = ahead, "chaos hook: shifting the clock");
@@ -61,10 +74,31 @@ pub(crate) async fn follow_clock(path: PathBuf) {
     }
 }
 
+/// Makes the requested actors of this process panic. A request from before the process started is ignored.
+pub(crate) async fn follow_panics(path: PathBuf, tree: Weak<ActorSystem>) {
+    let mut previous = read_hooks(&path).panic;
+    loop {
+        clock::tick(POLL_PERIOD).await;
+        let requested = read_hooks(&path).panic;
+        if requested == previous {
+            continue;
+        }
+
+        if let Some(actor) = &requested
+            && let Some(tree) = tree.upgrade()
+        {
+            tree.inject_panic(&actor.branch, &actor.name).await;
+        }
+        previous = requested;
+    }
+}
+
 /// Reads the hooks file. A missing or unreadable file means no faults.
 fn read_hooks(path: &Path) -> Hooks {
-    let text = std::fs::read(path).ok().filter(|text| text.len() <= FILE_LIMIT);
-    text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+    match std::fs::read(path) {
+        Ok(text) if text.len() <= FILE_LIMIT => serde_json::from_slice(&text).unwrap_or_default(),
+        _ => Hooks::default(),
+    }
 }
 
 /// A disk whose syncs are delayed as the hooks request.

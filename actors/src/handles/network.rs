@@ -33,7 +33,8 @@ pub(crate) struct JoinedNetwork {
 impl JoinedNetwork {
     /// An unreadable file counts as missing, because it only speeds up the first contact.
     pub(crate) fn load(data_dir: &DataDir) -> Self {
-        data_dir.read(FILE).ok().flatten().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+        let Ok(Some(bytes)) = data_dir.read(FILE) else { return Self::default() };
+        serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
     pub(crate) fn save(&self, data_dir: &DataDir) -> Result<(), DataDirError> {
@@ -57,14 +58,23 @@ impl JoinedNetwork {
             relay_rate: u64::from(relay.max_megabits_per_member) * BYTES_PER_MEGABIT,
             ..Topology::default()
         };
+
         for (id, reachability, addresses) in members {
-            let dialed = self.entry.filter(|(entry, _)| *entry == id && reachability.public.is_empty());
-            let mapped: Vec<SocketAddr> = reachability.public.iter().copied().chain(dialed.map(|(_, at)| at)).collect();
+            let mut mapped = reachability.public.clone();
+            if mapped.is_empty()
+                && let Some((entry_id, dialed)) = self.entry
+                && entry_id == id
+            {
+                mapped.push(dialed);
+            }
+
             if reachability.barrier.is_some() {
                 topology.closed.insert(id);
             } else if !reachability.no_relay {
-                topology.relays.insert(id, mapped.iter().chain(addresses).any(|address| !is_private(address.ip())));
+                let has_public_address = mapped.iter().chain(addresses).any(|address| !is_private(address.ip()));
+                topology.relays.insert(id, has_public_address);
             }
+
             if !mapped.is_empty() {
                 topology.mapped.insert(id, mapped);
             }
@@ -72,20 +82,20 @@ impl JoinedNetwork {
         topology
     }
 
-    /// Returns the topology of the control endpoints, as the member `own` sees it.
-    pub(crate) fn control(&self, feed: &Feed, own: NodeId, relay: &Relay) -> Topology {
+    /// Returns the topology of the control endpoints, as the member `local` sees it.
+    pub(crate) fn control(&self, feed: &Feed, local: NodeId, relay: &Relay) -> Topology {
         let mut topology = Topology::default();
         if feed.layout() != Layout::Flat {
             let members = feed.members.iter().map(|member| (member.id, &member.reachability, &member.addresses[..]));
             topology = Topology { reserved: feed.reserved_ranges(), ..self.build(members, relay) };
         }
 
-        let own = feed.member(own);
+        let local = feed.member(local);
         for member in &feed.members {
             if member.reachability.metered {
                 topology.metered.insert(member.id);
             }
-            if own.is_some_and(|own| is_remote(own, member)) {
+            if local.is_some_and(|local| is_remote(local, member)) {
                 topology.distant.insert(member.id);
             }
         }
@@ -93,33 +103,38 @@ impl JoinedNetwork {
         topology
     }
 
-    /// Returns what the data plane of `own` needs, or `None` on a plain network without measured sites.
-    pub(crate) fn overlay(&self, feed: &Feed, own: &Member, relay: &Relay) -> Option<Network> {
-        let mut topology = self.control(feed, own.id, relay);
+    /// Returns what the data plane of `local` needs, or `None` on a plain network without measured sites.
+    pub(crate) fn overlay(&self, feed: &Feed, local: &Member, relay: &Relay) -> Option<Network> {
+        let mut topology = self.control(feed, local.id, relay);
+
         // A member without a data plane cannot relay pod traffic. Port forwards are assumed to keep the port.
         topology.relays.retain(|id, _| feed.member(*id).is_some_and(|member| !member.pod_addresses.is_empty()));
+
         let overlay_port = |id: NodeId| Some(feed.member(id)?.pods_endpoints().first()?.port());
         let with_port = |(id, addresses): (NodeId, Vec<SocketAddr>)| {
             let port = overlay_port(id)?;
             Some((id, addresses.iter().map(|address| SocketAddr::new(address.ip(), port)).collect()))
         };
         topology.mapped = topology.mapped.into_iter().filter_map(with_port).collect::<BTreeMap<_, _>>();
+
         let remote = topology.distant.clone();
-        Some(Network { topology, remote }).filter(|network| *network != Network::default())
+        let network = Network { topology, remote };
+        if network == Network::default() { None } else { Some(network) }
     }
 }
 
 /// Returns whether two members are connected by a link that is slow or may drop. Different zones alone do not say so.
-pub(crate) fn is_remote(own: &Member, other: &Member) -> bool {
-    let is_measured = own.zone.is_empty() && other.zone.is_empty();
-    own.site() != other.site() && (is_measured || own.is_closed() || other.is_closed())
+pub(crate) fn is_remote(local: &Member, other: &Member) -> bool {
+    let is_measured = local.zone.is_empty() && other.zone.is_empty();
+    local.site() != other.site() && (is_measured || local.is_closed() || other.is_closed())
 }
 
 /// Returns the addresses at which every node reaches a member's API port. Across NATs, that takes the overlay.
 pub(crate) fn api_addresses(member: &Member, layout: Layout) -> Vec<SocketAddr> {
     if layout == Layout::Flat || member.pod_addresses.is_empty() {
-        return member.api_addresses.iter().copied().filter(|_| !layout.hides(member)).collect();
+        return if layout.hides(member) { Vec::new() } else { member.api_addresses.clone() };
     }
+
     let on_overlay = |api: &SocketAddr| {
         let range = member.pod_ranges.iter().find(|range| range.addr().is_ipv4() == api.is_ipv4())?;
         Some(SocketAddr::new(overlay_address(*range)?, api.port()))

@@ -1,7 +1,5 @@
 //! Writes the control plane's Events from the leader.
 
-use std::sync::Arc;
-
 use api::kinds::event::CORE_EVENT;
 use api::meta;
 use api_client::events::Sink;
@@ -11,12 +9,14 @@ use apiserver::client::PatchType;
 use async_trait::async_trait;
 use auth::User;
 
-use crate::context::Context;
+use crate::handles::{LocalApi, Store};
 
 /// An Event sink that writes as a control plane component while this node is the leader.
 pub struct LeaderSink {
-    /// The node's shared state.
-    pub context: Arc<Context>,
+    /// Provides the leader's term, which fences the writes.
+    pub store: Store,
+    /// The server that receives the writes.
+    pub api: LocalApi,
     /// The user that writes the Events.
     pub user: User,
     /// The field manager of the writes.
@@ -31,10 +31,11 @@ impl std::fmt::Debug for LeaderSink {
 
 impl LeaderSink {
     fn client(&self) -> Result<apiserver::Client, ApiError> {
-        let serving = self.context.api.borrow().clone();
-        let (Some(term), Some(serving)) = (self.context.leading(), serving) else {
+        let serving = self.api.get();
+        let (Some(term), Some(serving)) = (self.store.leading(), serving) else {
             return Err(ApiError::unavailable("this node is not the leader"));
         };
+
         Ok(serving.server.client().as_user(self.user.clone(), self.manager).fenced(term).without_replies())
     }
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use net_cluster::NodeId;
 use net_cluster::router::{Path, Via};
+use net_cluster::{Endpoint, NodeId};
 
-use super::Context;
+use crate::handles::Members;
 
 /// Round trips are compared in steps of this size, so that jitter rarely changes the order.
 const ROUND_TRIP_STEP: Duration = Duration::from_millis(20);
@@ -22,7 +22,7 @@ struct Distance {
 impl Distance {
     /// `path` is `None` for a voter that is dialed without the router, which then measures nothing.
     fn new(is_unreachable: bool, is_at_other_site: bool, path: Option<&Path>) -> Self {
-        let path = path.filter(|_| is_at_other_site);
+        let path = if is_at_other_site { path } else { None };
         let round_trip = path.map_or(Duration::ZERO, |path| path.round_trip.unwrap_or(Duration::MAX));
 
         Self {
@@ -34,23 +34,24 @@ impl Distance {
     }
 }
 
-impl Context {
+impl Members {
     /// Returns the other voters, with the nearest reachable one first.
-    pub(crate) fn nearest_voters(&self) -> Vec<NodeId> {
-        let feed = self.feed.borrow().clone();
+    pub(crate) fn nearest_voters(&self, endpoint: &Endpoint) -> Vec<NodeId> {
+        let feed = self.feed.get();
         let site = |id| Some(feed.as_ref()?.member(id)?.site());
-        let paths = self.endpoint.router().paths();
+        let paths = endpoint.router().paths();
 
         let mut voters: Vec<NodeId> = self.peers.load().voters().map(|voter| voter.id).collect();
-        voters.retain(|voter| *voter != self.id());
+        voters.retain(|voter| *voter != self.local_id);
 
         // The sort is stable, so this spreads the nodes over equally near voters.
-        let first = self.id().0 as usize % voters.len().max(1);
+        let first = self.local_id.0 as usize % voters.len().max(1);
         voters.rotate_left(first);
 
         voters.sort_by_cached_key(|voter| {
             let is_unreachable = self.liveness.unreachable_for(*voter).is_some();
-            Distance::new(is_unreachable, site(*voter) != site(self.id()), paths.get(voter))
+            let is_at_other_site = site(*voter) != site(self.local_id);
+            Distance::new(is_unreachable, is_at_other_site, paths.get(voter))
         });
         voters
     }

@@ -60,22 +60,35 @@ impl LocalStreams {
     }
 
     fn runtime(&self) -> Result<&dyn ContainerRuntime, StreamError> {
-        let missing = || StreamError::Unreachable("the node runs no pods (--no-pods)".to_owned());
-        self.runtime.as_deref().ok_or_else(missing)
+        self.runtime.as_deref().ok_or_else(no_pods)
     }
 
     /// Returns all attempts of a container, oldest first.
     async fn attempts(&self, target: &PodTarget) -> Result<Vec<Container>, StreamError> {
-        let mut all = self.runtime()?.containers_of_pod(&target.uid).await.map_err(failed)?;
-        all.retain(|container| container.name == target.container);
-        all.sort_by_key(|container| container.attempt);
-        Ok(all)
+        let mut attempts = self.runtime()?.containers_of_pod(&target.uid).await.map_err(failed)?;
+        attempts.retain(|container| container.name == target.container);
+        attempts.sort_by_key(|container| container.attempt);
+        Ok(attempts)
     }
 
     async fn running(&self, target: &PodTarget) -> Result<Container, StreamError> {
-        let newest = self.attempts(target).await?.pop();
-        let newest = newest.filter(|container| matches!(container.state, ContainerState::Running { .. }));
-        newest.ok_or_else(|| StreamError::NoContainer(target.container.clone()))
+        match self.attempts(target).await?.pop() {
+            Some(newest) if matches!(newest.state, ContainerState::Running { .. }) => Ok(newest),
+            _ => Err(StreamError::NoContainer(target.container.clone())),
+        }
+    }
+
+    /// Returns the attempt with the given container ID, or without an ID, the newest one that has started.
+    async fn find_attempt(&self, target: &PodTarget, id: Option<&str>) -> Result<Container, StreamError> {
+        let mut attempts = self.attempts(target).await?.into_iter();
+        let Some(id) = id else {
+            return attempts.rfind(|attempt| attempt.state != ContainerState::Created).ok_or(StreamError::NotStarted);
+        };
+
+        let id = id.strip_prefix(SCHEME).unwrap_or(id);
+        attempts
+            .find(|attempt| attempt.id.as_str() == id)
+            .ok_or_else(|| StreamError::Failed(format!("unable to retrieve container logs for {SCHEME}{id}")))
     }
 
     /// See [`apiserver::streams::Kubelets::logs`].
@@ -84,18 +97,9 @@ impl LocalStreams {
         target: &PodTarget,
         options: &LogOptions,
     ) -> Result<BoxStream<'static, Bytes>, StreamError> {
-        let attempts = self.attempts(target).await?;
-        let requested = match options.container_id.as_deref().map(|id| id.strip_prefix(SCHEME).unwrap_or(id)) {
-            Some(id) => attempts
-                .into_iter()
-                .find(|container| container.id.as_str() == id)
-                .ok_or_else(|| StreamError::Failed(format!("unable to retrieve container logs for {SCHEME}{id}")))?,
-            None => {
-                let started = |container: &Container| container.state != ContainerState::Created;
-                attempts.into_iter().rfind(started).ok_or(StreamError::NotStarted)?
-            }
-        };
+        let requested = self.find_attempt(target, options.container_id.as_deref()).await?;
         let path = log_path(&self.logs, &requested.pod, &requested.name, requested.attempt);
+
         let reader = LogReader::open(&path, read_options(options), &self.watcher()?).await;
         let reader = match reader {
             Ok(reader) => reader,
@@ -103,6 +107,7 @@ impl LocalStreams {
             Err(LogError::Missing(_)) => return Ok(stream::empty().boxed()),
             Err(error) => return Err(StreamError::Failed(error.to_string())),
         };
+
         Ok(stream::unfold(reader, |mut reader| async move {
             match reader.next().await {
                 Ok(part) => part.map(|part| (part, reader)),
@@ -121,8 +126,9 @@ impl LocalStreams {
         if let Some(watcher) = &*watcher {
             return Ok(watcher.clone());
         }
-        let made = LogWatcher::new().map_err(|error| StreamError::Failed(error.to_string()))?;
-        Ok(watcher.insert(made).clone())
+
+        let created = LogWatcher::new().map_err(|error| StreamError::Failed(error.to_string()))?;
+        Ok(watcher.insert(created).clone())
     }
 
     /// See [`apiserver::streams::Kubelets::exec`].
@@ -141,31 +147,43 @@ impl LocalStreams {
 
     /// See [`apiserver::streams::Kubelets::port_forward`].
     pub(crate) async fn port_forward(&self, target: &PodTarget, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
-        if target.uid.is_empty() {
-            let node = self.node.get().and_then(Weak::upgrade);
-            let node = node.ok_or_else(|| StreamError::Unreachable("the node runs no pods (--no-pods)".to_owned()))?;
-            return node.connect(port).await.map_err(|error| StreamError::Failed(error.to_string()));
-        }
-        let all = self.runtime()?.containers_of_pod(&target.uid).await.map_err(failed)?;
-        let pid = all.into_iter().filter_map(|container| match container.state {
-            ContainerState::Running { pid, .. } => Some(pid),
-            _ => None,
-        });
-        let no_network = || StreamError::Failed(format!("pod {:?} has no running container", target.pod));
-        let pid = pid.max().ok_or_else(no_network)?;
         let io_error = |error: std::io::Error| StreamError::Failed(error.to_string());
+
+        let is_for_node = target.uid.is_empty();
+        if is_for_node {
+            let node = self.node.get().and_then(Weak::upgrade).ok_or_else(no_pods)?;
+            return node.connect(port).await.map_err(io_error);
+        }
+
+        let pid = self.running_pid(target).await?;
         let requested = match target.address.as_str() {
             "" => None,
             address => {
                 Some(address.parse().map_err(|_| StreamError::Failed(format!("{address:?} is not an IP address")))?)
             }
         };
+
         let connecting = tokio::task::spawn_blocking(move || connect(pid, requested, port));
         let connected = connecting.await.map_err(std::io::Error::other);
-        let stream = connected.and_then(|connected| connected).map_err(io_error)?;
+        let stream = connected.flatten().map_err(io_error)?;
         stream.set_nonblocking(true).map_err(io_error)?;
         Ok(Box::new(tokio::net::TcpStream::from_std(stream).map_err(io_error)?))
     }
+
+    /// Returns the ID of a process in the pod's network namespace.
+    async fn running_pid(&self, target: &PodTarget) -> Result<u32, StreamError> {
+        let containers = self.runtime()?.containers_of_pod(&target.uid).await.map_err(failed)?;
+        let pids = containers.into_iter().filter_map(|container| match container.state {
+            ContainerState::Running { pid, .. } => Some(pid),
+            _ => None,
+        });
+
+        pids.max().ok_or_else(|| StreamError::Failed(format!("pod {:?} has no running container", target.pod)))
+    }
+}
+
+fn no_pods() -> StreamError {
+    StreamError::Unreachable("the node runs no pods (--no-pods)".to_owned())
 }
 
 /// Connects to a port in a process's network namespace, on the given address or on loopback. `setns` affects only the
@@ -174,27 +192,32 @@ fn connect(pid: u32, requested: Option<IpAddr>, port: u16) -> std::io::Result<Tc
     let network = File::open(format!("/proc/{pid}/ns/net"))?;
     let thread = std::thread::Builder::new().name("port-forward".into()).spawn(move || {
         setns(network, CloneFlags::CLONE_NEWNET)?;
-        let dial = |ip: IpAddr| {
-            let address = SocketAddr::new(ip, port);
-            TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).map_err(|why| (address, why))
-        };
-        let (network, dialed) = match requested {
-            Some(address) => ("tcp", dial(address)),
-            None => (
-                "tcp4",
-                dial(Ipv4Addr::LOCALHOST.into()).or_else(|why| dial(Ipv6Addr::LOCALHOST.into()).map_err(|_| why)),
-            ),
-        };
-        dialed.map_err(|(address, why)| {
-            let text = match why.kind() {
-                ErrorKind::ConnectionRefused => "connect: connection refused".to_owned(),
-                ErrorKind::TimedOut => "i/o timeout".to_owned(),
-                _ => why.to_string(),
-            };
-            std::io::Error::new(why.kind(), format!("dial {network} {address}: {text}"))
-        })
+        match requested {
+            Some(ip) => dial("tcp", SocketAddr::new(ip, port)),
+            None => dial_loopback(port),
+        }
     })?;
     thread.join().map_err(|_| std::io::Error::other("the connecting thread panicked"))?
+}
+
+/// Tries IPv4 and then IPv6. If both fail, returns the error of IPv4.
+fn dial_loopback(port: u16) -> std::io::Result<TcpStream> {
+    match dial("tcp4", (Ipv4Addr::LOCALHOST, port).into()) {
+        Ok(stream) => Ok(stream),
+        Err(ipv4_error) => dial("tcp6", (Ipv6Addr::LOCALHOST, port).into()).map_err(|_| ipv4_error),
+    }
+}
+
+/// Connects to an address, and words a failure as Go's `net.Dial` does.
+fn dial(network: &str, address: SocketAddr) -> std::io::Result<TcpStream> {
+    TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).map_err(|error| {
+        let cause = match error.kind() {
+            ErrorKind::ConnectionRefused => "connect: connection refused".to_owned(),
+            ErrorKind::TimedOut => "i/o timeout".to_owned(),
+            _ => error.to_string(),
+        };
+        std::io::Error::new(error.kind(), format!("dial {network} {address}: {cause}"))
+    })
 }
 
 fn read_options(options: &LogOptions) -> ReadOptions {
@@ -223,6 +246,7 @@ fn failed(error: RuntimeError) -> StreamError {
 
 fn process(exec: Exec) -> Process {
     let (resize, sizes) = mpsc::channel(SIZES_MAX);
+
     tokio::spawn(follow_sizes(exec.control, sizes));
     Process {
         stdin: exec.stdin,

@@ -67,13 +67,18 @@ impl SchedulerMetrics {
     pub(crate) fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("scheduler");
         registry.register("schedule_attempts", "Scheduling attempts by result", self.attempts.clone());
+
         let help = "Duration of a scheduling attempt, including the binding";
         registry.register("scheduling_attempt_duration_seconds", help, self.attempt_duration.clone());
+
         let help = "Time to filter and score the nodes for a pod";
         registry.register("scheduling_algorithm_duration_seconds", help, self.algorithm_duration.clone());
+
         let help = "Time from a pod's first attempt until it is bound";
         registry.register("pod_scheduling_sli_duration_seconds", help, self.pod_duration.clone());
+
         registry.register("preemption_victims", "Pods evicted by a preemption", self.preemption_victims.clone());
+
         let pending = Family::<[(&str, &str); 1], Gauge>::default();
         for (queue, gauge) in ["active", "backoff", "unschedulable"].into_iter().zip(&self.pending) {
             pending.get_or_create(&[("queue", queue)]).set(gauge.get());

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use api::address::nth;
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::service_cidr::{self, SERVICE_CIDR};
-use api_json::Value;
 use apiserver::object;
 use controllers::load_balancer::settings::{self, Settings};
 use ipnet::IpNet;
@@ -70,9 +69,8 @@ impl Feed {
     /// Returns the Unix time before which ServiceAccount tokens must be renewed, because the signing key has changed.
     pub fn tokens_since(&self) -> Option<i64> {
         let rotation_started_at = self.rotation.map(|rotation| rotation.started_at);
-        rotation_started_at
-            .or(self.authorities.map(|authorities| authorities.since))
-            .map(|since| since + SIGNED_SECONDS)
+        let key_changed_at = rotation_started_at.or(self.authorities.map(|authorities| authorities.since))?;
+        Some(key_changed_at + SIGNED_SECONDS)
     }
 
     /// Returns the member with this ID.
@@ -100,8 +98,8 @@ impl Feed {
 
     /// Returns the site of a member without a zone, if the cluster has measured sites or closed members.
     pub(crate) fn measured_site<'a>(&self, member: &'a Member) -> Option<&'a str> {
-        let is_spread = self.members.iter().any(|one| !one.reachability.site.is_empty() || one.is_closed());
-        (member.zone.is_empty() && is_spread).then(|| member.site())
+        let is_spread = self.members.iter().any(|peer| !peer.reachability.site.is_empty() || peer.is_closed());
+        if member.zone.is_empty() && is_spread { Some(member.site()) } else { None }
     }
 
     /// Builds the feed from a view. Returns `None` if the view predates the cluster's bootstrap.
@@ -112,17 +110,28 @@ impl Feed {
 
     /// Like [`Feed::of`], but reads only what changed since `self`.
     pub fn advance(&self, view: &store::View) -> Option<Self> {
-        let update = (self.revision <= view.revision()).then(|| FeedUpdate::of(view, self.revision)).flatten();
-        update.and_then(|update| update.apply_to(self)).or_else(|| Self::of(view))
+        if self.revision > view.revision() {
+            return Self::of(view);
+        }
+
+        let update = FeedUpdate::of(view, self.revision)?;
+        update.apply_to(self).or_else(|| Self::of(view))
     }
 
     /// Returns the members that were added or changed, or `None` if any member was removed.
     pub(crate) fn changed_since<'a>(&'a self, before: &Self) -> Option<Vec<&'a Member>> {
-        let mut former = before.members.iter().peekable();
-        let is_changed =
-            |member: &&Arc<Member>| former.next_if(|old| old == member || old.id == member.id) != Some(*member);
-        let changed = self.members.iter().filter(is_changed).map(Arc::as_ref).collect();
-        (former.peek().is_none() && self.removed == before.removed).then_some(changed)
+        // Both lists are sorted by ID, so one pass pairs them up.
+        let mut old_members = before.members.iter().peekable();
+        let mut changed = Vec::new();
+        for member in &self.members {
+            let old = old_members.next_if(|old| Arc::ptr_eq(old, member) || old.id == member.id);
+            if old != Some(member) {
+                changed.push(member.as_ref());
+            }
+        }
+
+        let has_removal = old_members.peek().is_some() || self.removed != before.removed;
+        if has_removal { None } else { Some(changed) }
     }
 
     /// Builds a feed with only the members written after revision `after`, and without former members.
@@ -167,38 +176,42 @@ impl FeedUpdate {
         Some(Self { changed, members: member::count(view) })
     }
 
-    /// Applies the update to `known`. Returns `None` if an update was missed or the cluster's incarnation differs.
-    pub fn apply_to(self, known: &Feed) -> Option<Feed> {
+    /// Applies the update to `base`. Returns `None` if an update was missed or the cluster's incarnation differs.
+    pub fn apply_to(self, base: &Feed) -> Option<Feed> {
         let Self { changed, members: count } = self;
         let removed_ids = || changed.removed.iter().map(|(id, _)| *id);
-        let members = amended(&known.members, changed.members, removed_ids(), |member| member.id);
-        let features = amended(&known.features, changed.features, removed_ids(), |(id, _)| *id);
-        let removed = if changed.removed.is_empty() { known.removed.clone() } else { changed.removed };
-        let whole = members.len() == count && changed.incarnation == known.incarnation;
-        whole.then_some(Feed { members, features, removed, ..changed })
+        let members = amended(&base.members, changed.members, removed_ids(), |member| member.id);
+        let features = amended(&base.features, changed.features, removed_ids(), |(id, _)| *id);
+        let removed = if changed.removed.is_empty() { base.removed.clone() } else { changed.removed };
+
+        if members.len() != count || changed.incarnation != base.incarnation {
+            return None;
+        }
+        Some(Feed { members, features, removed, ..changed })
     }
 }
 
 /// Applies changes and removals to a list that is sorted by ID.
 fn amended<T: Clone>(
-    known: &[T],
+    base: &[T],
     changed: Vec<T>,
     removed_ids: impl Iterator<Item = NodeId>,
     id: fn(&T) -> NodeId,
 ) -> Vec<T> {
-    let mut all = known.to_vec();
-    for one in changed {
-        match all.binary_search_by_key(&id(&one), id) {
-            Ok(index) => all[index] = one,
-            Err(index) => all.insert(index, one),
+    let mut items = base.to_vec();
+    for item in changed {
+        match items.binary_search_by_key(&id(&item), id) {
+            Ok(index) => items[index] = item,
+            Err(index) => items.insert(index, item),
         }
     }
+
     for former in removed_ids {
-        if let Ok(index) = all.binary_search_by_key(&former, id) {
-            all.remove(index);
+        if let Ok(index) = items.binary_search_by_key(&former, id) {
+            items.remove(index);
         }
     }
-    all
+    items
 }
 
 /// Returns the cluster DNS addresses: by convention, the tenth address of each Service range set at bootstrap.
@@ -229,11 +242,19 @@ fn pod_ranges(view: &store::View) -> Vec<IpNet> {
 /// addresses from them.
 fn more_service_ranges(view: &store::View, cluster: &Cluster) -> Vec<IpNet> {
     let prefix = object::prefix(&SERVICE_CIDR, "");
-    let parse =
-        |object: Value| service_cidr::ranges(&object).into_iter().filter_map(|range| range.parse().ok()).collect();
-    let all = view.range(&prefix, None).flat_map(|record| -> Vec<IpNet> { parse(object::decode(record)) });
-    let all: BTreeSet<IpNet> = all.map(|range| range.trunc()).collect();
-    all.into_iter().filter(|range| cluster.service_ranges.iter().all(|own| own.trunc() != *range)).collect()
+    let mut ranges = BTreeSet::new();
+    for record in view.range(&prefix, None) {
+        for cidr in service_cidr::ranges(&object::decode(record)) {
+            if let Ok(range) = cidr.parse::<IpNet>() {
+                ranges.insert(range.trunc());
+            }
+        }
+    }
+
+    for initial in &cluster.service_ranges {
+        ranges.remove(&initial.trunc());
+    }
+    ranges.into_iter().collect()
 }
 
 fn pools(view: &store::View) -> Vec<(IpAddr, IpAddr)> {
@@ -245,7 +266,8 @@ fn pools(view: &store::View) -> Vec<(IpAddr, IpAddr)> {
 /// Truncates an oversized configuration to one character over the limit, so that the node can report the error.
 fn kubelet_config(view: &store::View) -> Option<String> {
     let record = view.get(&object::key(&CONFIG_MAP, SYSTEM_NAMESPACE, config::NAME))?;
-    let text = object::decode(record).pointer("/data")?.get(config::KEY)?.as_str()?.to_owned();
+    let config_map = object::decode(record);
+    let text = api_views::ConfigMap::of(&config_map).data().get(config::KEY)?.as_str()?;
     Some(text.chars().take(config::BYTES_MAX + 1).collect())
 }
 

@@ -1,0 +1,229 @@
+//! Creates the handles that connect the actors. `tree.rs` gives each actor the ones that it needs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use container_runtime::ContainerRuntime;
+use ingress_routes::gateway::GatewayEvaluator;
+use jiff::SignedDuration;
+use kubelet::pull_records::PullRecords;
+use net_cluster::duplicate::Duplicate;
+use net_cluster::seal::SealKey;
+use net_cluster::{Endpoint, Gossip, NodeId};
+use supervisor::Mailbox;
+use tokio::sync::Notify;
+use tokio::sync::watch::Sender;
+
+use crate::api::listener::ApiPort;
+use crate::audit::Auditor;
+use crate::boot::Booted;
+use crate::controllers::local_volumes::VolumeRemover;
+use crate::controllers::{ClusterReader, SnapshotSources};
+use crate::data_dir::learned;
+use crate::handles::counters::Counts;
+use crate::handles::feed::Feed;
+use crate::handles::local_volumes::LocalVolumes;
+use crate::handles::pod_streams::LocalStreams;
+use crate::handles::problems::Problems;
+use crate::handles::{
+    ClusterKey, LocalApi, LocalNode, Members, MetricHistory, PodPaths, Published, PublishedRoutes, Reader,
+    RequestedCertificates, RouteProblems, Serving, Store,
+};
+use crate::health::{HealthList, Scanner};
+use crate::kubelet::streams::NodeStreams;
+use crate::monitoring::history::{self, LocalHistory};
+use crate::monitoring::metrics;
+use crate::pki::certificate::Certificates;
+use crate::store_lifecycle::Lifecycle;
+use crate::volumes::{InventoryReader, SurveyClient};
+use crate::{api, images};
+
+/// A struct literal in which a field without a value is cloned from the [`Wiring`]. For example,
+/// `wire!(wiring, Actor { store, limit: 1 })` is `Actor { store: wiring.store.clone(), limit: 1 }`.
+macro_rules! wire {
+    (@value $wiring:ident, $field:ident) => { $wiring.$field.clone() };
+    (@value $wiring:ident, $field:ident, $value:expr) => { $value };
+    ($wiring:ident, $($type:ident)::+ { $($field:ident $(: $value:expr)?),* $(,)? }) => {
+        $($type)::+ { $($field: wire!(@value $wiring, $field $(, $value)?)),* }
+    };
+}
+pub(super) use wire;
+
+/// All handles of one node. It exists only while the node starts, and no actor receives it.
+pub(super) struct Wiring {
+    pub(super) node: LocalNode,
+    pub(super) cluster_id: String,
+    pub(super) store: Store,
+    pub(super) store_lifecycle: Mailbox<Lifecycle>,
+    pub(super) endpoint: Endpoint,
+    pub(super) gossip: Arc<Gossip>,
+    pub(super) port: Arc<ApiPort>,
+    pub(super) problems: Arc<Problems>,
+    pub(super) counts: Arc<Counts>,
+    pub(super) runtime: Option<Arc<dyn ContainerRuntime>>,
+    pub(super) pulled: Arc<PullRecords>,
+    pub(super) streams: Arc<LocalStreams>,
+    pub(super) volumes: Arc<LocalVolumes>,
+    pub(super) metric_history: MetricHistory,
+    /// Notified whenever a data plane is running.
+    pub(super) dataplane_started: Arc<Notify>,
+
+    // The published values. Each sender goes to one actor.
+    pub(super) members: Members,
+    pub(super) feed_sender: Sender<Option<Arc<Feed>>>,
+    pub(super) api: LocalApi,
+    pub(super) api_sender: Sender<Option<Serving>>,
+    pub(super) cluster_key: ClusterKey,
+    pub(super) cluster_key_sender: Sender<Option<SealKey>>,
+    pub(super) paths: PodPaths,
+    pub(super) paths_sender: Sender<Option<BTreeMap<NodeId, bool>>>,
+    pub(super) routes: PublishedRoutes,
+    pub(super) routes_sender: Sender<Option<Arc<Published>>>,
+    pub(super) route_problems_sender: Sender<RouteProblems>,
+    /// A voter's evaluation of Gateways and their routes.
+    pub(super) gateway_evaluator_sender: Sender<GatewayEvaluator>,
+    /// The requested ACME certificates, as computed by a voter.
+    pub(super) requested_certificates_sender: Sender<Arc<RequestedCertificates>>,
+    /// How far this node's clock is behind a majority of the voters. Zero unless they outvote it.
+    pub(super) clock_correction_sender: Sender<SignedDuration>,
+    pub(super) duplicate_sender: Sender<Option<Duplicate>>,
+    /// Notified when a volume task that this node started as the leader has ended.
+    pub(super) task_ended_sender: Sender<()>,
+}
+
+impl Wiring {
+    pub(super) fn new(booted: Booted, port: ApiPort) -> Self {
+        let Booted { node, cluster_id, store, store_lifecycle, endpoint, peers, feed, cluster_key, runtime, pulled } =
+            booted;
+
+        let saved_records: Vec<String> = learned::load(&node.data_dir, learned::GOSSIP);
+        let gossip = Gossip::new(node.identity.clone(), peers.clone(), &saved_records);
+        let streams = Arc::new(LocalStreams::new(runtime.clone(), node.config.data_dir.join("logs/pods")));
+
+        let feed_sender = Sender::new(feed);
+        let api_sender = Sender::new(None);
+        let cluster_key_sender = Sender::new(cluster_key);
+        let paths_sender = Sender::new(None);
+        let routes_sender = Sender::new(None);
+        let members = Members { local_id: node.id(), peers, feed: Reader::of(&feed_sender), liveness: Arc::default() };
+
+        Self {
+            node,
+            cluster_id,
+            store,
+            store_lifecycle,
+            endpoint,
+            gossip,
+            port: Arc::new(port),
+            problems: Arc::default(),
+            counts: Arc::default(),
+            runtime,
+            pulled,
+            streams,
+            volumes: Arc::default(),
+            metric_history: Arc::default(),
+            dataplane_started: Arc::default(),
+            members,
+            feed_sender,
+            api: Reader::of(&api_sender),
+            api_sender,
+            cluster_key: Reader::of(&cluster_key_sender),
+            cluster_key_sender,
+            paths: Reader::of(&paths_sender),
+            paths_sender,
+            routes: Reader::of(&routes_sender),
+            routes_sender,
+            route_problems_sender: Sender::default(),
+            gateway_evaluator_sender: Sender::default(),
+            requested_certificates_sender: Sender::default(),
+            clock_correction_sender: Sender::default(),
+            duplicate_sender: Sender::default(),
+            task_ended_sender: Sender::default(),
+        }
+    }
+
+    /// Returns a new API client with this node's identity.
+    pub(super) fn client(&self) -> api_client::Api {
+        crate::kubelet::api(&self.node, self.api.clone(), self.members.clone(), self.endpoint.clone())
+    }
+
+    pub(super) fn api_backends(&self) -> api::Backends {
+        let history =
+            wire!(self, history::Handles { store, members, endpoint, problems, local_history: self.local_history() });
+        api::Backends { node_streams: self.node_streams(), history, images: self.images(), metrics: self.metrics() }
+    }
+
+    pub(super) fn auditor(&self) -> Auditor {
+        wire!(self, Auditor { node, api, cluster_key })
+    }
+
+    pub(super) fn certificates(&self) -> Certificates {
+        wire!(self, Certificates { store, members, endpoint, cluster_key })
+    }
+
+    pub(super) fn cluster(&self) -> ClusterReader {
+        wire!(self, ClusterReader { node, members, cluster_key, paths })
+    }
+
+    pub(super) fn gateway_evaluator(&self) -> Reader<GatewayEvaluator> {
+        Reader::of(&self.gateway_evaluator_sender)
+    }
+
+    pub(super) fn health(&self) -> HealthList {
+        wire!(self, HealthList { node, members, gossip, problems })
+    }
+
+    pub(super) fn health_scanner(&self) -> Scanner {
+        wire!(
+            self,
+            Scanner {
+                store,
+                counts,
+                health: self.health(),
+                route_problems: Reader::of(&self.route_problems_sender),
+                inventory: self.inventory()
+            }
+        )
+    }
+
+    pub(super) fn images(&self) -> images::Handles {
+        wire!(self, images::Handles { node, store, members, endpoint })
+    }
+
+    pub(super) fn inventory(&self) -> InventoryReader {
+        wire!(self, InventoryReader { node, store, members, paths })
+    }
+
+    pub(super) fn local_history(&self) -> LocalHistory {
+        wire!(self, LocalHistory { node, members, streams, metric_history })
+    }
+
+    pub(super) fn metrics(&self) -> metrics::Handles {
+        wire!(self, metrics::Handles { store, members, paths, counts, problems })
+    }
+
+    pub(super) fn node_streams(&self) -> NodeStreams {
+        wire!(self, NodeStreams { node, members, endpoint, streams })
+    }
+
+    pub(super) fn snapshot_sources(&self) -> SnapshotSources {
+        wire!(
+            self,
+            SnapshotSources {
+                store,
+                api,
+                cluster: self.cluster(),
+                gateway_evaluator: self.gateway_evaluator(),
+                clock_correction: Reader::of(&self.clock_correction_sender)
+            }
+        )
+    }
+
+    pub(super) fn surveys(&self) -> SurveyClient {
+        wire!(self, SurveyClient { node, members, endpoint })
+    }
+
+    pub(super) fn volume_remover(&self) -> VolumeRemover {
+        wire!(self, VolumeRemover { node, members, endpoint, volumes })
+    }
+}
