@@ -126,11 +126,17 @@ async fn collect(
         let mut store = files.store.lock();
         store.append(at, &metrics)?;
         if let Some(limits) = limits {
-            debug!(bytes = store.trim(limits), "history trimmed");
+            trim(&store, limits);
         }
         Ok(())
     };
     tokio::task::spawn_blocking(write).await?
+}
+
+fn trim(store: &monitoring_tsdb::Store, limits: Limits) {
+    // The macro evaluates its fields only if the level is enabled.
+    let bytes = store.trim(limits);
+    debug!(bytes, "history trimmed");
 }
 
 fn limits(retention: Retention) -> Limits {
@@ -203,4 +209,26 @@ async fn labels(hours: Vec<Hour>, selector: Arc<SeriesSelector>) -> Part {
         Bytes::from(Block { ticks: Vec::new(), runs: runs.collect() }.encode())
     });
     encoding.await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deletes_expired_hours_without_debug_logging() {
+        const HOUR_MILLIS: i64 = 3_600_000;
+        let dir = tempfile::tempdir().unwrap();
+        let file_count = || std::fs::read_dir(dir.path()).unwrap().count();
+
+        let mut store = monitoring_tsdb::Store::open(dir.path().into()).unwrap();
+        for hour in 0..3 {
+            store.append(hour * HOUR_MILLIS, &[(vec![("__name__", "up")], 1.0)]).unwrap();
+        }
+        assert_eq!(file_count(), 3);
+
+        let limits = Limits { since: HOUR_MILLIS, bytes: u64::MAX };
+        tracing::subscriber::with_default(tracing::subscriber::NoSubscriber::new(), || trim(&store, limits));
+        assert_eq!(file_count(), 2);
+    }
 }
