@@ -7,10 +7,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use membership::Role;
+use membership::{NodeId, Role};
 use store::View;
 use supervisor::{Error, Next, Rules, Work};
 
+use super::list::MemberHealth;
 use super::summary::{self, CLUSTER_SECTION};
 use super::{HealthList, release_0_2};
 use crate::handles::counters::Counts;
@@ -20,6 +21,10 @@ use crate::volumes::InventoryReader;
 use crate::volumes::requests::problems_by_volume;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long after a step of this node's clock no backup counts as overdue. The clock is compared with the others'
+/// meanwhile.
+const STEP_PAUSE: Duration = Duration::from_secs(5);
 
 /// The share of the storage limit at which to warn, in percent.
 const STORED_WARNING_PERCENT: u64 = 80;
@@ -85,13 +90,28 @@ impl Scanner {
         let expected = self.health.problems.expected_members.borrow().clone();
         let knows_members = self.health.members.peers.load().ids().all(|id| expected.contains(&id));
         if knows_members {
-            return problems_by_volume(&self.inventory, view);
+            let leader = self.store.raft.status().leader;
+            let members = MemberHealth::of_all(&self.health);
+            let trusts_clocks = trusts_local_clock() && trusts_leader_clock(leader, &members);
+            return problems_by_volume(&self.inventory, view, trusts_clocks);
         }
 
         // A voter that has just started would take the members that hold backups for lost.
         let previous: Vec<Problem> = summary::published(&self.health, CLUSTER_SECTION).unwrap_or_default();
         Ok(previous.into_iter().filter(|problem| problem.name == "backups").collect())
     }
+}
+
+/// By a clock that is ahead, every backup looks overdue.
+fn trusts_local_clock() -> bool {
+    let timeline = clock::timeline();
+    let has_just_stepped = timeline.step_count() > 0 && timeline.steady_for() < STEP_PAUSE;
+    !has_just_stepped && !timeline.is_in_doubt()
+}
+
+/// The leader dates the backups. If its clock is behind, new ones look overdue to the other voters.
+pub(super) fn trusts_leader_clock(leader: Option<NodeId>, members: &[MemberHealth]) -> bool {
+    !members.iter().any(|health| Some(health.member.id) == leader && health.has_wrong_clock())
 }
 
 fn of_store(store: &Store, counts: &Counts) -> Vec<Problem> {

@@ -7,7 +7,7 @@ use membership::{Member, Role, features};
 
 use super::summary::{self, CLUSTER_SECTION, OWN_SECTION, Summary};
 use super::{HealthList, name_some};
-use crate::handles::problems::{CLUSTER, Problem};
+use crate::handles::problems::{CLUSTER, Problem, Severity};
 use crate::membership::removal::NO_QUORUM_FIX;
 
 /// Maximum length of the list. It also bounds the number of series of the metric.
@@ -67,6 +67,12 @@ impl MemberHealth {
     /// Returns whether the member is reachable and past its start.
     pub(super) fn is_running(&self) -> bool {
         self.contact == Contact::Reachable && self.summary.as_ref().is_none_or(|summary| summary.has_started)
+    }
+
+    /// Returns whether the member has found its own clock to be wrong. A mere warning may be about another member's.
+    pub(super) fn has_wrong_clock(&self) -> bool {
+        let mut problems = self.summary.iter().flat_map(|summary| &summary.problems);
+        problems.any(|problem| problem.name == "clock" && problem.state == Severity::Fail)
     }
 
     pub(super) fn is_voter(&self) -> bool {

@@ -47,6 +47,21 @@ fn broken(check: &str) -> Problem {
 }
 
 #[test]
+fn backup_ages_are_ignored_only_while_the_leaders_clock_is_wrong() {
+    for (case, reporter, problem, expected) in [
+        ("the leader's clock is wrong", 0, broken("clock"), false),
+        ("a follower's clock is wrong", 1, broken("clock"), true),
+        ("the leader reports another clock", 0, Problem::warn("clock", "differs", "set it"), true),
+        ("the leader has another problem", 0, broken("dns"), true),
+    ] {
+        let mut members = cluster("vvv");
+        members[reporter].summary.as_mut().unwrap().problems.push(problem);
+
+        assert_eq!(cluster::trusts_leader_clock(Some(NodeId(0)), &members), expected, "{case}");
+    }
+}
+
+#[test]
 fn derives_lost_members_quorum_and_relays() {
     for (members, expected) in [
         ("v", ""),

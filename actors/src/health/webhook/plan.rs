@@ -171,8 +171,11 @@ fn may_be_hidden(id: &ProblemId, problems: &[Problem], members: &[MemberHealth])
         problems.iter().any(|problem| problem.subject == OMITTED && [node, CLUSTER].contains(&problem.node.as_str()));
     let lacks_quorum = problems.iter().any(|problem| problem.node == CLUSTER && problem.name == "quorum");
     let is_down = members.iter().any(|health| health.member.name == node && !health.is_running());
+    let has_wrong_clock = |health: &MemberHealth| health.is_voter() && health.is_running() && health.has_wrong_clock();
 
     match check {
+        // Overdue backups are not listed while the leader's clock is wrong, and any voter may be the leader.
+        "backups" if members.iter().any(has_wrong_clock) => true,
         "quorum" | "relays" => false,
         "routes" | "backups" => is_down || lacks_quorum || is_cut_short,
         "api" => is_down || lacks_quorum,

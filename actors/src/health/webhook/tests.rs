@@ -106,6 +106,18 @@ fn retries_through_other_senders_and_after_an_outage() {
 }
 
 #[test]
+fn backup_problem_does_not_end_because_a_clock_is_wrong() {
+    let mut simulation = Simulation::new();
+    assert_eq!(simulation.run(ALL, &failing("backups"), 30), ["0 began backups"]);
+
+    simulation.members[0].summary.as_mut().unwrap().problems = failing("clock").into();
+    assert_eq!(simulation.run(ALL, &[], 300), NOTHING);
+
+    simulation.members = cluster("vvv");
+    assert_eq!(simulation.run(ALL, &[], 30), ["0 ended backups"]);
+}
+
+#[test]
 fn problem_does_not_end_because_its_node_dies() {
     let mut simulation = Simulation::new();
     assert_eq!(simulation.run(ALL, &failing("dns"), 30), ["0 began dns"]);

@@ -101,10 +101,20 @@ pub async fn summary(reader: &InventoryReader) -> Result<Option<Summary>, Error>
 }
 
 /// Returns the problems of [`summary`] for the cluster's list, with one entry for each volume.
-pub(crate) fn problems_by_volume(reader: &InventoryReader, view: View) -> Result<Vec<Problem>, Error> {
+/// Overdue backups are reported only with `trusts_clocks`.
+pub(crate) fn problems_by_volume(
+    reader: &InventoryReader,
+    view: View,
+    trusts_clocks: bool,
+) -> Result<Vec<Problem>, Error> {
     const FIX: &str = "see `mesh volume list` and `mesh backup list` on a voter";
 
-    let inventory = Inventory::load(reader, view)?;
+    let mut inventory = Inventory::load(reader, view)?;
+    if !trusts_clocks {
+        // No backup is overdue at the epoch. The other problems do not depend on the time.
+        inventory.cluster.now = 0;
+    }
+
     let cluster = &inventory.cluster;
     let general = general_problem(&inventory).map(|message| Problem::warn("backups", message, FIX).on(CLUSTER));
     let mut problems = Vec::from_iter(general);
