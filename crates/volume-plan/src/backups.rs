@@ -40,9 +40,12 @@ pub(crate) fn requested_listing(cluster: &Cluster, name: &str) -> Option<Assignm
 
 fn periodic_listing(cluster: &Cluster, name: &str) -> Option<Assignment> {
     // Backups and verifications list the active repositories.
-    listing(cluster, name, |target| match target.needs_listing {
-        true => cluster.has_passed(target.listed_at, UPKEEP_RETRY),
-        false => target.is_retired && cluster.has_passed(target.listed_at, DAY),
+    listing(cluster, name, |target| {
+        if target.needs_listing {
+            cluster.has_passed(target.listed_at, UPKEEP_RETRY)
+        } else {
+            target.is_retired && cluster.has_passed(target.listed_at, DAY)
+        }
     })
 }
 

@@ -30,19 +30,16 @@ impl Cluster {
             }
         }
 
-        if let Some(vanished) =
-            record.vanished.as_ref().filter(|vanished| self.uptime - vanished.uptime < VANISHED_PERIOD)
+        if let Some(vanished) = &record.vanished
+            && self.uptime - vanished.uptime < VANISHED_PERIOD
         {
             let advice = if name == STATE { "" } else { "; `mesh volume accept CLAIM` dismisses this" };
             problems.push(format!("{vanished}{advice}"));
         }
-        problems.extend(
-            record
-                .targets
-                .iter()
-                .filter(|target| self.knows(&target.location))
-                .filter_map(|target| target.upkeep_failure.clone()),
-        );
+
+        for target in record.targets.iter().filter(|target| self.knows(&target.location)) {
+            problems.extend(target.upkeep_failure.clone());
+        }
 
         if record.last_backup().is_some() {
             self.check_restore(name, &mut problems);
@@ -140,7 +137,7 @@ impl Cluster {
     /// Checks that a restore would find a backup now, and could decrypt it after the loss of a machine.
     fn check_restore(&self, name: &str, problems: &mut Vec<String>) {
         let volume = self.volumes.get(name);
-        if self.ownership.is_drill || volume.is_some() && !self.policy(name).has_backups() {
+        if self.ownership.is_drill || (volume.is_some() && !self.policy(name).has_backups()) {
             return;
         }
 
@@ -199,8 +196,10 @@ pub(crate) fn nearly_empty(full: &Backup) -> String {
 }
 
 pub(crate) fn over_size(usage: &Usage) -> String {
-    let used = usage.bytes.div_ceil(1 << 20);
-    let capacity = usage.capacity.div_ceil(1 << 20);
+    const MIB: u64 = 1 << 20;
+
+    let used = usage.bytes.div_ceil(MIB);
+    let capacity = usage.capacity.div_ceil(MIB);
     format!(
         "the volume uses {used} MiB, but its size is {capacity} MiB, which is not enforced; delete files or expand the claim"
     )

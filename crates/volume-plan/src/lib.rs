@@ -39,3 +39,4 @@ pub use requests::{Action, RestoreOptions};
 pub use retention::Retention;
 pub use step::Step;
 pub use task::{Assignment, BackupOptions, Part, Report, Subject, Task, VolumeRef};
+pub use values::SettingError;

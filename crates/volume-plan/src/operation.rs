@@ -39,12 +39,17 @@ pub(crate) struct Member<'a> {
 }
 
 /// Returns the volumes that succeed or fail together with this operation.
-pub(crate) fn members<'a>(cluster: &'a Cluster, of: &Operation) -> Vec<Member<'a>> {
-    let all = cluster
-        .records
-        .iter()
-        .filter_map(|(name, record)| Some(Member { name, operation: record.operation.as_ref()? }));
-    all.filter(|member| member.operation.number == of.number && member.operation.to == of.to).collect()
+pub(crate) fn members<'a>(cluster: &'a Cluster, operation: &Operation) -> Vec<Member<'a>> {
+    let mut members = Vec::new();
+    for (name, record) in &cluster.records {
+        if let Some(other) = &record.operation
+            && other.number == operation.number
+            && other.to == operation.to
+        {
+            members.push(Member { name, operation: other });
+        }
+    }
+    members
 }
 
 pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Option<Step> {
@@ -74,8 +79,10 @@ pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> 
     }
 
     // No other location has the backup, and tasks for an unknown one are stopped before they can count as failures.
-    let origin = operation.origin.as_ref().filter(|_| operation.phase == Phase::Copying);
-    if let Some(origin) = origin.filter(|origin| !cluster.knows(&origin.location)) {
+    if operation.phase == Phase::Copying
+        && let Some(origin) = &operation.origin
+        && !cluster.knows(&origin.location)
+    {
         let why = Rejection::Unavailable(origin.location.clone());
         return Some(Step::Save(end::abort(cluster, &members, &why.to_string())));
     }
@@ -88,8 +95,12 @@ pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> 
         return Some(Step::Save(end::commit(cluster, &members)));
     }
 
-    let preparation = (operation.phase == Phase::Stopping).then(|| stopping(cluster, name, volume, operation));
-    Some(preparation.flatten().unwrap_or_else(|| run(cluster, name, operation)))
+    if operation.phase == Phase::Stopping
+        && let Some(step) = stopping(cluster, name, volume, operation)
+    {
+        return Some(step);
+    }
+    Some(run(cluster, name, operation))
 }
 
 /// Returns the task of an operation's current phase.
@@ -102,9 +113,13 @@ pub(crate) fn task(operation: &Operation) -> Option<Task> {
         (Phase::Copying, Some(origin)) => Some(Task::Restore(number, origin.clone())),
         (Phase::Stopping, None) => Some(send(true)),
         (Phase::Installing, origin) if !operation.is_installed => {
-            let adoption = operation.adopts.clone().map(|path| Task::Adopt(number, path));
-            let dump = origin.as_ref().and_then(Origin::dump_directory).map(|name| Task::InstallDump(number, name));
-            Some(adoption.or(dump).unwrap_or(Task::Install(number)))
+            if let Some(path) = &operation.adopts {
+                return Some(Task::Adopt(number, path.clone()));
+            }
+            match origin.as_ref().and_then(Origin::dump_directory) {
+                Some(directory) => Some(Task::InstallDump(number, directory)),
+                None => Some(Task::Install(number)),
+            }
         }
         _ => None,
     }
@@ -134,11 +149,13 @@ fn stopping(cluster: &Cluster, name: &str, volume: &Volume, operation: &Operatio
         return Some(Step::StopPods(None));
     }
 
-    is_restore.then(|| {
-        let mut changes = Changes::default();
-        changes.edit(cluster, name).operation = Some(Operation { phase: Phase::Installing, ..operation.clone() });
-        Step::Save(changes)
-    })
+    if !is_restore {
+        return None;
+    }
+
+    let mut changes = Changes::default();
+    changes.edit(cluster, name).operation = Some(Operation { phase: Phase::Installing, ..operation.clone() });
+    Some(Step::Save(changes))
 }
 
 fn finishing(cluster: &Cluster, name: &str, operation: &Operation) -> Step {
@@ -176,14 +193,22 @@ fn obstacle(cluster: &Cluster, operation: &Operation) -> Option<String> {
         Phase::Installing if from == to => i64::MAX,
         _ => STOPPED_TIMEOUT,
     };
-    let source = (operation.origin.is_none() && *phase < Phase::Installing).then_some(from);
-    let lost = [to].into_iter().chain(source).find(|node| cluster.is_down_for(node, timeout))?;
-    Some(format!("node {lost} is unreachable"))
+    if cluster.is_down_for(to, timeout) {
+        return Some(format!("node {to} is unreachable"));
+    }
+
+    let needs_source = operation.origin.is_none() && *phase < Phase::Installing;
+    if needs_source && cluster.is_down_for(from, timeout) {
+        return Some(format!("node {from} is unreachable"));
+    }
+    None
 }
 
 pub(crate) fn apply(cluster: &Cluster, name: &str, done: &Task, report: &Report, changes: &mut Changes) {
-    let operation = changes.edit(cluster, name).operation.as_mut();
-    let Some(operation) = operation.filter(|operation| task(operation).as_ref() == Some(done)) else { return };
+    let Some(operation) = &mut changes.edit(cluster, name).operation else { return };
+    if task(operation).as_ref() != Some(done) {
+        return;
+    }
 
     operation.failure.clone_from(&report.error);
     if report.error.is_some() {
@@ -199,7 +224,9 @@ pub(crate) fn apply(cluster: &Cluster, name: &str, done: &Task, report: &Report,
         Phase::Installing | Phase::Finishing => operation.is_installed = true,
     }
 
-    if let Some((origin, backup)) = operation.origin.as_mut().zip(report.restored.as_ref()) {
+    if let Some(origin) = &mut operation.origin
+        && let Some(backup) = &report.restored
+    {
         origin.id.clone_from(&backup.id);
         origin.time = backup.time;
         operation.was_empty = report.is_volume_empty;

@@ -1,5 +1,6 @@
 //! What a StorageClass and a claim request for a volume, with keys that start with `local.mesh.dev/`.
 
+use std::ops::RangeInclusive;
 use std::path::{Component, Path};
 
 use api::kinds::read::entries;
@@ -9,10 +10,16 @@ use api_json::Value;
 
 use crate::record::Parameters;
 use crate::retention::Retention;
-use crate::values::{HOUR, MINUTE, boolean, millis, seconds};
+use crate::values::{HOUR, MINUTE, SettingError, boolean, millis, seconds};
 
 /// The prefix of the keys.
 pub const PREFIX: &str = "local.mesh.dev/";
+
+/// The allowed values of `max-pause`.
+const MAX_PAUSE_MILLIS: RangeInclusive<i64> = 100..=10 * MINUTE * 1000;
+
+/// The least `restore-after`, in seconds.
+const RESTORE_AFTER_MIN: i64 = 30;
 
 /// How a volume is protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +83,9 @@ impl Policy {
             for (key, value) in parameters {
                 if let Err(why) = policy.set(key, value, is_class) {
                     policy.errors.push(format!("{key} is ignored: it {why}"));
-                    policy.is_retention_valid &= !key.contains("/keep-");
+                    if key.contains("/keep-") {
+                        policy.is_retention_valid = false;
+                    }
                 }
             }
         }
@@ -92,26 +101,40 @@ impl Policy {
     ///
     /// # Errors
     /// Returns what is wrong with it, as a phrase that starts with a verb.
-    pub fn set(&mut self, full_key: &str, value: &str, is_class: bool) -> Result<(), String> {
+    pub fn set(&mut self, full_key: &str, value: &str, is_class: bool) -> Result<(), SettingError> {
         let value = value.trim();
-        let Some(key) = full_key.strip_prefix(PREFIX).filter(|_| !value.is_empty()) else { return Ok(()) };
+        let Some(key) = full_key.strip_prefix(PREFIX) else { return Ok(()) };
+        if value.is_empty() {
+            return Ok(());
+        }
+
         let is_drain = full_key == LOCAL_MOVE_ON_DRAIN;
         match key {
-            "backup" => {
-                (self.peers, self.s3) = destinations(value)?;
-                self.is_explicit = true;
-            }
+            "backup" => self.set_destinations(value)?,
             "backup-interval" => self.interval = seconds(value, MINUTE)?,
-            "max-pause" => self.max_pause_millis = Some(millis(value, 100..=10 * MINUTE * 1000)?),
+            "max-pause" => self.max_pause_millis = Some(millis(value, MAX_PAUSE_MILLIS)?),
             "backup-path" => self.path = relative_path(value)?,
             _ if !is_class && (is_drain || key == "restore-after") => {
-                return Err("can be set only on a StorageClass".into());
+                return Err(SettingError::OnlyOnClass);
             }
-            "restore-after" => self.restore_after = Some(seconds(value, 30)?),
+            "restore-after" => self.restore_after = Some(seconds(value, RESTORE_AFTER_MIN)?),
             // The API server reads it, when a pod is evicted.
             _ if is_drain => drop(boolean(value)?),
-            _ => self.retention.set(key, value).unwrap_or_else(|| Err(UNKNOWN.into()))?,
+            _ => self.retention.set(key, value).unwrap_or(Err(SettingError::UnknownKey(KEYS)))?,
         }
+        Ok(())
+    }
+
+    fn set_destinations(&mut self, text: &str) -> Result<(), SettingError> {
+        let text = text.to_ascii_lowercase();
+        let destinations: Vec<&str> = text.split(',').map(str::trim).collect();
+        if !matches!(destinations[..], ["none" | "peer" | "s3"] | ["peer", "s3"] | ["s3", "peer"]) {
+            return Err(SettingError::Destinations);
+        }
+
+        self.peers = usize::from(destinations.contains(&"peer"));
+        self.s3 = destinations.contains(&"s3");
+        self.is_explicit = true;
         Ok(())
     }
 
@@ -122,25 +145,13 @@ impl Policy {
     }
 }
 
-const UNKNOWN: &str = "is not a known setting; the settings are backup, backup-interval, backup-path, keep-last, keep-daily, \
-                       keep-weekly, max-pause, move-on-drain and restore-after";
+const KEYS: &str = "backup, backup-interval, backup-path, keep-last, keep-daily, keep-weekly, max-pause, \
+                    move-on-drain and restore-after";
 
-fn destinations(text: &str) -> Result<(usize, bool), String> {
-    let text = text.to_ascii_lowercase();
-    match text.split(',').map(str::trim).collect::<Vec<_>>()[..] {
-        ["none"] => Ok((0, false)),
-        ["peer"] => Ok((1, false)),
-        ["s3"] => Ok((0, true)),
-        ["peer", "s3"] | ["s3", "peer"] => Ok((1, true)),
-        _ => Err(r#"must be "peer", "s3", "peer,s3" or "none""#.into()),
-    }
-}
-
-fn relative_path(text: &str) -> Result<String, String> {
-    match Path::new(text).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
-        true => Ok(text.to_owned()),
-        false => Err("must be a path relative to the volume's root, without \"..\"".into()),
-    }
+fn relative_path(text: &str) -> Result<String, SettingError> {
+    let stays_inside =
+        Path::new(text).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+    if stays_inside { Ok(text.to_owned()) } else { Err(SettingError::RelativePath) }
 }
 
 #[cfg(test)]
@@ -177,7 +188,7 @@ mod tests {
             ("backups", "peer", "not a known setting"),
         ] {
             let error = Policy::default().set(&format!("{PREFIX}{key}"), value, true).unwrap_err();
-            assert!(error.contains(expected), "{key}: {error}");
+            assert!(error.to_string().contains(expected), "{key}: {error}");
         }
     }
 }

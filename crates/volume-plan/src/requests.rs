@@ -73,32 +73,37 @@ impl Cluster {
             Action::Move { to, force } => return start::relocate(self, name, to.as_deref(), *force, placement),
             Action::Restore(options) => return start::restore(self, name, options, false, placement),
             Action::Cancel => return self.cancel(name),
-            Action::Accept => {
-                let record = changes.edit(self, name);
-                if record.operation.is_some() {
-                    return Err(Rejection::Busy);
-                }
+            Action::Accept => return self.accept(name),
+        }
 
-                // The operator gets one interval to load the dump, before the empty application is backed up.
-                if matches!(record.block, Some(Block::Dump(_))) {
-                    for target in &mut record.targets {
-                        target.attempted_at = self.now;
-                        target.backup_requests = record.backup_requests;
-                        target.failures = 0;
-                    }
-                }
+        Ok(changes)
+    }
 
-                // Letting the pods start does not yet give up the last full backup.
-                if record.block.take().is_none() {
-                    record.last_full = None;
-                    record.vanished = None;
-                }
-                if *record == self.records[name] {
-                    return Err(Rejection::NothingToAccept);
-                }
+    fn accept(&self, name: &str) -> Result<Changes, Rejection> {
+        let mut changes = Changes::default();
+        let record = changes.edit(self, name);
+        if record.operation.is_some() {
+            return Err(Rejection::Busy);
+        }
+
+        // The operator gets one interval to load the dump, before the empty application is backed up.
+        if matches!(record.block, Some(Block::Dump(_))) {
+            for target in &mut record.targets {
+                target.attempted_at = self.now;
+                target.backup_requests = record.backup_requests;
+                target.failures = 0;
             }
         }
 
+        // Letting the pods start does not yet give up the last full backup.
+        if record.block.take().is_none() {
+            record.last_full = None;
+            record.vanished = None;
+        }
+
+        if *record == self.records[name] {
+            return Err(Rejection::NothingToAccept);
+        }
         Ok(changes)
     }
 
@@ -108,7 +113,7 @@ impl Cluster {
 
         let is_committed = members.iter().any(|member| member.operation.phase == Phase::Finishing);
         let is_installing = members.iter().all(|member| member.operation.phase == Phase::Installing);
-        if is_committed || is_installing && self.is_up(&operation.to) {
+        if is_committed || (is_installing && self.is_up(&operation.to)) {
             return Err(Rejection::TooLate);
         }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::record::Backup;
-use crate::values::{DAY, HOUR, count};
+use crate::values::{DAY, HOUR, SettingError, count};
 
 /// The most backups that one rule may keep. Every backup is listed in the replicated state.
 const KEEP_MAX: usize = 100;
@@ -35,7 +35,7 @@ impl Retention {
     pub(crate) const ALL: Self = Self { last: u32::MAX as usize, daily: 0, weekly: 0 };
 
     /// Sets the rule `keep-last`, `keep-daily` or `keep-weekly`. Returns `None` for any other key.
-    pub(crate) fn set(&mut self, key: &str, value: &str) -> Option<Result<(), String>> {
+    pub(crate) fn set(&mut self, key: &str, value: &str) -> Option<Result<(), SettingError>> {
         let (field, least) = match key {
             "keep-last" => (&mut self.last, 1),
             "keep-daily" => (&mut self.daily, 0),
@@ -70,7 +70,11 @@ struct Rule {
 
 impl Rule {
     fn kept<'a>(&self, newest_first: &[&'a Backup], uptime: i64) -> Vec<&'a str> {
-        let Some(newest) = newest_first.first().filter(|_| self.count > 0) else { return Vec::new() };
+        let Some(newest) = newest_first.first() else { return Vec::new() };
+        if self.count == 0 {
+            return Vec::new();
+        }
+
         let mut kept = vec![newest.id.as_str()];
         let mut periods = 1;
 

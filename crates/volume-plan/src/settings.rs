@@ -9,7 +9,7 @@ use api_json::Value;
 
 pub use self::s3::{S3, UrlError};
 use crate::policy::Policy;
-use crate::values::{DAY, MINUTE, boolean, bytes, count, seconds};
+use crate::values::{DAY, MINUTE, SettingError, boolean, bytes, count, seconds};
 
 /// The namespace of the Secret.
 pub const NAMESPACE: &str = "kube-system";
@@ -17,12 +17,17 @@ pub const NAMESPACE: &str = "kube-system";
 /// The name of the Secret.
 pub const NAME: &str = "mesh-backup";
 
-const UNKNOWN: &str = "is not a known setting; the settings are interval, peers, keep-last, keep-daily, keep-weekly, \
-                       keep-deleted, rate-limit, s3-url, s3-virtual-host, s3-region, s3-access-key-id, \
-                       s3-secret-access-key, s3-session-token and s3-ca.crt";
+const KEYS: &str = "interval, peers, keep-last, keep-daily, keep-weekly, keep-deleted, rate-limit, s3-url, \
+                    s3-virtual-host, s3-region, s3-access-key-id, s3-secret-access-key, s3-session-token and s3-ca.crt";
+
+/// The most members that can store backups of the cluster's state.
+const PEERS_MAX: usize = 5;
+
+/// The lowest `rate-limit`, in bytes per second.
+const RATE_LIMIT_MIN: u64 = 64 << 10;
 
 /// Each invalid key, with what is wrong.
-type KeyErrors = Vec<(String, String)>;
+type KeyErrors = Vec<(String, SettingError)>;
 
 /// The cluster-wide backup settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,8 +57,10 @@ impl Settings {
     /// Reads the Secret. Also returns each invalid key with what is wrong; its default applies.
     #[must_use]
     pub fn of_secret(secret: &Value) -> (Self, KeyErrors) {
-        let text =
-            |key: &str| Some(api::encoding::decode(&api::kinds::secret::decoded(secret, key)?).ok()?.into_owned());
+        let text = |key: &str| {
+            let bytes = api::kinds::secret::decoded(secret, key)?;
+            Some(api::encoding::decode(&bytes).ok()?.into_owned())
+        };
 
         // A value that is not text must be invalid, not absent.
         let data: Vec<_> =
@@ -82,23 +89,23 @@ impl Settings {
         (settings, errors)
     }
 
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+    fn set(&mut self, key: &str, value: &str) -> Result<(), SettingError> {
         match key {
             "interval" => self.cluster.interval = seconds(value, MINUTE)?,
-            "peers" => self.cluster.peers = count(value, 0..=5)?,
+            "peers" => self.cluster.peers = count(value, 0..=PEERS_MAX)?,
             "keep-deleted" => self.keep_deleted = seconds(value, 1)?,
             "rate-limit" => {
-                let rate = bytes(value).filter(|rate| *rate == 0 || *rate >= 64 << 10);
-                self.rate_limit = rate.ok_or("must be bytes per second from 64Ki, such as 10Mi, or 0 for no limit")?;
+                let rate = bytes(value).filter(|rate| *rate == 0 || *rate >= RATE_LIMIT_MIN);
+                self.rate_limit = rate.ok_or(SettingError::Rate)?;
             }
             // The S3 keys depend on each other, so `read_s3` applies them.
             "s3-ca.crt" if !value.contains("-----BEGIN CERTIFICATE-----") => {
-                return Err("must be certificates in PEM".into());
+                return Err(SettingError::Certificates);
             }
             "s3-virtual-host" => boolean(value).map(drop)?,
             "s3-url" | "s3-region" | "s3-access-key-id" | "s3-secret-access-key" | "s3-session-token" | "s3-ca.crt" => {
             }
-            _ => self.cluster.retention.set(key, value).unwrap_or_else(|| Err(UNKNOWN.into()))?,
+            _ => self.cluster.retention.set(key, value).unwrap_or(Err(SettingError::UnknownKey(KEYS)))?,
         }
 
         Ok(())
@@ -113,7 +120,7 @@ fn read_s3(values: &BTreeMap<&str, &str>, errors: &mut KeyErrors) -> Option<S3> 
 
     for key in ["s3-url", "s3-access-key-id", "s3-secret-access-key"] {
         if !values.contains_key(key) {
-            errors.push((key.to_owned(), "is required for S3".to_owned()));
+            errors.push((key.to_owned(), SettingError::RequiredForS3));
         }
     }
 
@@ -122,7 +129,7 @@ fn read_s3(values: &BTreeMap<&str, &str>, errors: &mut KeyErrors) -> Option<S3> 
     let location = match S3::parse_with_style(&get("s3-url")?, virtual_host) {
         Ok(location) => location,
         Err(error) => {
-            errors.push(("s3-url".to_owned(), error.to_string()));
+            errors.push(("s3-url".to_owned(), error.into()));
             return None;
         }
     };
@@ -147,7 +154,7 @@ mod tests {
             Settings::read([("s3-url", "https://h/b\r\n"), ("s3-access-key-id", "a"), ("s3-secret-access-key", "\n")]);
 
         assert_eq!(settings.s3, None);
-        assert_eq!(errors, [("s3-secret-access-key".into(), "is required for S3".into())]);
+        assert_eq!(errors, [("s3-secret-access-key".into(), SettingError::RequiredForS3)]);
     }
 
     #[test]

@@ -46,7 +46,7 @@ impl Cluster {
         let step = operation::cleanup::next(self, name)
             .or_else(|| backups::targets::next(self, name))
             .or_else(|| operation::next(self, name, placement))
-            .or_else(|| self.measurement(name).filter(|_| is_unmeasured))
+            .or_else(|| if is_unmeasured { self.measurement(name) } else { None })
             .or_else(|| backups::next(self, name))
             .or_else(|| self.measurement(name));
 

@@ -89,7 +89,11 @@ impl Cluster {
 
     /// Returns `None` unless the item is a repository of this cluster.
     fn repository(&self, node: &str, item: &Item) -> Option<Repository> {
-        let (cluster, path) = item.name.split_once('/').filter(|_| item.kind == Kind::Repository)?;
+        if item.kind != Kind::Repository {
+            return None;
+        }
+
+        let (cluster, path) = item.name.split_once('/')?;
         (cluster == self.id).then(|| Repository { location: Location::Peer(node.to_owned()), path: path.to_owned() })
     }
 
@@ -112,8 +116,8 @@ impl Cluster {
 
         let targets = self.group(name).into_iter().flat_map(|name| &self.records[&name].targets);
         let missing = targets.filter(|target| target.location.peer() == Some(node)).flat_map(|target| {
-            let found = self.surveyed(survey, target);
-            target.backups.iter().map(|backup| &backup.id).filter(move |id| !found.contains(id))
+            let on_disk = self.surveyed(survey, target);
+            target.backups.iter().map(|backup| &backup.id).filter(move |id| !on_disk.contains(id))
         });
 
         missing.collect()
@@ -130,10 +134,10 @@ impl Cluster {
         for (name, record) in &self.records {
             for target in &record.targets {
                 let here = Repository { location: Location::Peer(node.to_owned()), path: target.path.clone() };
-                let found = self.surveyed(survey, target);
-                let common = target.backups.iter().filter(|backup| found.contains(&backup.id)).count();
+                let on_disk = self.surveyed(survey, target);
+                let common = target.backups.iter().filter(|backup| on_disk.contains(&backup.id)).count();
 
-                let differs = common < target.backups.len() || target.backups.is_empty() && !found.is_empty();
+                let differs = common < target.backups.len() || (target.backups.is_empty() && !on_disk.is_empty());
                 let is_outdated = target.is(&here) && differs && !target.needs_listing;
                 let has_moved = !self.knows(&target.location) && common > 0;
                 if is_outdated || has_moved {

@@ -48,6 +48,7 @@ fn labels(host: &dyn Host, subjects: &[Subject], existing: &[Vec<Snapshot>], pin
     let latest: Vec<Option<Backup>> = existing.iter().map(|snapshots| tags::decode(snapshots).pop()).collect();
     let options = &subjects[0].backup;
 
+    // All volumes get the same number and time, which follow those of each volume's latest backup.
     let least = subjects.iter().map(|subject| subject.backup.sequence).max().unwrap_or(0);
     let sequence = latest.iter().flatten().map(|backup| backup.sequence.saturating_add(1)).fold(least, u64::max);
     let next_times = latest.iter().flatten().map(|backup| backup.time + 1);
@@ -111,6 +112,8 @@ fn capture(host: &dyn Host, subjects: &[Subject], labels: Vec<Label>) -> io::Res
         }
         host.back_up(captures, has_run, pause_limit(subjects))
     });
+
+    // The post hooks undo what the pre hooks did, so they also run after a failure.
     let undone = host.run_hooks(Hook::Post);
 
     let pause = saved?;

@@ -71,13 +71,18 @@ impl Disk {
     }
 
     fn directory(&self, path: &Path, kind: Kind, handle: &str) -> io::Result<Item> {
+        // A rename updates the change time.
+        let set_aside_at = match kind {
+            Kind::SetAside => path.metadata().ok().map(|metadata| metadata.ctime()),
+            _ => None,
+        };
+
         Ok(Item {
             path: relative(path, &self.0),
             kind,
             name: handle.to_owned(),
             claim: self.volume(handle).ok().and_then(|dir| dir.claim()),
-            // A rename updates the change time.
-            set_aside_at: (kind == Kind::SetAside).then(|| path.metadata().ok()).flatten().map(|found| found.ctime()),
+            set_aside_at,
             is_empty: is_empty(path)?,
             backups: Vec::new(),
         })

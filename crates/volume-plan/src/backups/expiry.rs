@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, STATE};
 use crate::deletion::{Grounds, Order, Witness};
+use crate::policy::Policy;
 use crate::record::{Backup, Record, Repository, Target};
 use crate::task::{Assignment, Task};
 
@@ -50,7 +51,7 @@ pub(crate) fn grounds(cluster: &Cluster, name: &str, target: &Target) -> Option<
 
     // A repository that only looks empty may be damaged, or in the middle of being copied to a new bucket.
     let was_never_used = record.vanished.is_none() && record.backups().next().is_none();
-    if is_only_snapshots || volume.is_none() && was_never_used {
+    if is_only_snapshots || (volume.is_none() && was_never_used) {
         return Some(Grounds::Ordered(Order::DeleteSnapshots));
     }
     if !has_waited(cluster, target) {
@@ -68,6 +69,11 @@ pub(crate) fn grounds(cluster: &Cluster, name: &str, target: &Target) -> Option<
         return has_data.then(|| Grounds::Redundant(Witness::Volume(volume.node.clone())));
     }
 
+    superseded(cluster, record, &policy, target)
+}
+
+/// Returns the grounds that an active repository has taken the place of a retired one.
+fn superseded(cluster: &Cluster, record: &Record, policy: &Policy, target: &Target) -> Option<Grounds> {
     let is_sound = |other: &&Target| cluster.reaches(other) && other.verify_failure.is_none();
     let is_newer = |other: &&Target| other.backups.last().map(Backup::order) > target.backups.last().map(Backup::order);
     let successor = record.active_targets().filter(is_sound).find(is_newer)?;
@@ -97,7 +103,8 @@ pub(crate) fn mark(cluster: &Cluster, name: &str, repository: &Repository, chang
     // A backup is useless without those that were captured with it, so an instant stays while any volume keeps it.
     let companions: BTreeSet<&String> = target.backups.iter().flat_map(|backup| &backup.companions).collect();
     let mut instants = BTreeSet::new();
-    for (companion, record) in companions.into_iter().filter_map(|name| Some((name, latest(name)?))) {
+    for companion in companions {
+        let Some(record) = latest(companion) else { continue };
         for target in &record.targets {
             let kept = self::kept(cluster, companion, record, target);
             let backups = target.backups.iter().filter(|backup| kept.contains(backup.id.as_str()));

@@ -32,6 +32,7 @@ pub(crate) fn heir<'a>(cluster: &'a Cluster, name: &str, target: &Target) -> Opt
         node.stores_backups && !node.is_leaving && node.down_for.is_none() && target.location.peer() != Some(&node.name)
     };
 
+    // A node that already gets the volume's new backups comes first.
     cluster.nodes.iter().filter(is_candidate).min_by_key(|node| {
         let successor = cluster.records[name].active_targets().find(|other| other.location.peer() == Some(&node.name));
         let is_home = cluster.volumes.get(name).is_some_and(|volume| volume.node == node.name);

@@ -17,13 +17,16 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report,
     let name = assignment.parts[0].name();
     let Some(repository) = &assignment.parts[0].repository else { return };
 
-    if let (Task::HandOver, Some(Some(_))) = (&assignment.task, report.other_backups.first()) {
+    let is_copy_listed = report.other_backups.first().is_some_and(Option::is_some);
+    if assignment.task == Task::HandOver && is_copy_listed {
         add_copy(cluster, repository, &assignment.parts[1], changes);
     }
 
     let listings = std::iter::once(&report.backups).chain(&report.other_backups);
     for (part, listing) in assignment.parts.iter().zip(listings) {
-        if let Some((repository, listing)) = part.repository.as_ref().zip(listing.as_ref()) {
+        if let Some(repository) = &part.repository
+            && let Some(listing) = listing
+        {
             record_listing(cluster, part.name(), repository, listing, changes);
         }
     }
@@ -37,6 +40,18 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report,
         return;
     }
 
+    record_upkeep(cluster, name, repository, &assignment.task, report, changes);
+}
+
+/// Records the result of a verification, listing, removal or handover.
+fn record_upkeep(
+    cluster: &Cluster,
+    name: &str,
+    repository: &Repository,
+    task: &Task,
+    report: &Report,
+    changes: &mut Changes,
+) {
     let record = changes.edit(cluster, name);
     if report.is_copy_missing {
         record.targets.iter_mut().for_each(Target::request_listing);
@@ -44,7 +59,7 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report,
 
     let Some(target) = record.target_mut(repository) else { return };
     let location = &repository.location;
-    match (&assignment.task, &report.error) {
+    match (task, &report.error) {
         (Task::Verify { requests, .. }, error) => {
             target.checked_at = cluster.now;
             target.verify_requests = *requests;
@@ -108,15 +123,7 @@ fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listin
     let record = changes.edit(cluster, name);
     let previous = record.newest().cloned();
 
-    // A backup that another location also has was handed over, even if the result of that was lost.
-    let is_elsewhere = |id: &str| {
-        record.targets.iter().any(|other| !other.is(repository) && cluster.knows(&other.location) && other.has(id))
-    };
-    let Some(target) = record.target(repository) else { return };
-    let gone = target.backups.iter().filter(|backup| !is_listed(&backup.id) && !is_elsewhere(&backup.id));
-    // A VolumeSnapshot reports the loss of its backup itself.
-    let count = gone.filter(|backup| backup.pin.is_none()).count();
-
+    let Some(count) = count_vanished(cluster, record, repository, listing) else { return };
     let Some(target) = record.target_mut(repository) else { return };
     if count > 0 || !is_owned {
         target.expired.clear();
@@ -151,11 +158,29 @@ fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listin
     }
 }
 
+/// Counts the recorded backups that a listing lacks. Returns `None` if the record does not have the repository.
+fn count_vanished(cluster: &Cluster, record: &Record, repository: &Repository, listing: &[Backup]) -> Option<usize> {
+    let is_listed = |id: &str| listing.iter().any(|backup| backup.id == id);
+    // A backup that another location also has was handed over, even if the result of that was lost.
+    let is_elsewhere = |id: &str| {
+        record.targets.iter().any(|other| !other.is(repository) && cluster.knows(&other.location) && other.has(id))
+    };
+
+    // A VolumeSnapshot reports the loss of its backup itself.
+    let scheduled = record.target(repository)?.backups.iter().filter(|backup| backup.pin.is_none());
+    Some(scheduled.filter(|backup| !is_listed(&backup.id) && !is_elsewhere(&backup.id)).count())
+}
+
 /// Compares the newest backup with `previous` and those after it. Returns the last full one if the volume has shrunk.
 fn track_size(record: &mut Record, previous: &Backup) -> Option<Backup> {
     // The cluster's state shrinks whenever its Events expire.
-    let newest = record.newest().filter(|_| !record.handle.is_empty())?.clone();
+    let is_cluster_state = record.handle.is_empty();
+    if is_cluster_state {
+        return None;
+    }
 
+    // The volume is no longer nearly empty once it has regained half of its size.
+    let newest = record.newest()?.clone();
     record.last_full.take_if(|full| newest.bytes >= full.bytes.div_ceil(2));
     if record.last_full.is_some() {
         return None;
@@ -204,7 +229,9 @@ fn record_backup(cluster: &Cluster, part: &Part, is_snapshot: bool, report: &Rep
         target.first_saved_at = cluster.now;
     }
 
-    record.is_replaced &= is_snapshot;
+    if !is_snapshot {
+        record.is_replaced = false;
+    }
 
     // The state has several locations, and replacing a machine routinely costs it one of them.
     if name == STATE {

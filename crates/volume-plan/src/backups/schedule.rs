@@ -11,6 +11,9 @@ use crate::values::{DAY, HOUR};
 /// Seconds before the first retry of a backup. It doubles with each failure, up to the backup interval.
 const RETRY_DELAY: i64 = 30;
 
+/// Keeps the doubled delay from overflowing.
+const DOUBLINGS_MAX: u32 = 16;
+
 /// The least seconds between backups of the state that changes to volumes cause.
 const STATE_DELAY: i64 = 2;
 
@@ -34,7 +37,11 @@ pub(crate) fn pending_pin<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a St
 
 /// A VolumeSnapshot is of one volume. It goes to the last target, which is S3 if the volume is backed up there.
 fn snapshot(cluster: &Cluster, name: &str, volume: &Volume) -> Option<Assignment> {
-    let pin = pending_pin(cluster, name).filter(|_| has_content(volume))?;
+    if !has_content(volume) {
+        return None;
+    }
+
+    let pin = pending_pin(cluster, name)?;
     let target = cluster.records[name].active_targets().next_back().filter(|target| cluster.reaches(target))?;
     if target.failures > 0 && !may_retry(cluster, name, target) {
         return None;
@@ -62,6 +69,7 @@ fn backup(cluster: &Cluster, name: &str, volume: &Volume, target: &Target) -> Op
             return None;
         }
 
+        // Prefer the same type of location as the first volume's.
         let reachable = record.active_targets().filter(|other| cluster.reaches(other));
         let alike = reachable.max_by_key(|other| other.location.is_s3() == target.location.is_s3())?;
         assignment.parts.push(cluster.part(&companion, Some(alike.repository())));
@@ -82,7 +90,7 @@ fn is_due(cluster: &Cluster, name: &str, target: &Target) -> bool {
         return may_retry(cluster, name, target);
     }
 
-    cluster.has_passed(target.attempted_at, policy.interval) || name == STATE && is_state_outdated(cluster, target)
+    cluster.has_passed(target.attempted_at, policy.interval) || (name == STATE && is_state_outdated(cluster, target))
 }
 
 /// A recovery causes many backups in a short time. They must not push out those from before the accident.
@@ -105,7 +113,7 @@ fn is_state_outdated(cluster: &Cluster, target: &Target) -> bool {
 }
 
 fn may_retry(cluster: &Cluster, name: &str, target: &Target) -> bool {
-    let backoff = RETRY_DELAY << target.failures.saturating_sub(1).min(16);
+    let backoff = RETRY_DELAY << target.failures.saturating_sub(1).min(DOUBLINGS_MAX);
     cluster.has_passed(target.finished_at, backoff.min(cluster.policy(name).interval))
 }
 

@@ -26,7 +26,8 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
 
     // `keep-deleted` counts from the deletion, also for a repository that was retired earlier.
     let is_deleted = !cluster.volumes.contains_key(name);
-    if std::mem::replace(&mut record.is_deleted, is_deleted) != is_deleted {
+    if record.is_deleted != is_deleted {
+        record.is_deleted = is_deleted;
         record.targets.iter_mut().for_each(|target| target.retired_uptime = None);
     }
 
@@ -47,8 +48,9 @@ fn update(cluster: &Cluster, target: &mut Target, is_wanted: bool) {
         target.attempted_at = 0;
     }
 
-    if target.is_retired == is_wanted {
-        target.is_retired = !is_wanted;
+    let should_retire = !is_wanted;
+    if target.is_retired != should_retire {
+        target.is_retired = should_retire;
         target.since = cluster.now;
     }
 
@@ -77,7 +79,8 @@ pub(crate) fn search_new_bucket(cluster: &Cluster, record: &mut Record) {
 
     let mut paths = Vec::new();
     for target in record.targets.iter_mut().filter(|target| target.location.is_s3() && target.location != bucket) {
-        if target.searched.replace(bucket.clone()).as_ref() != Some(&bucket) {
+        if target.searched.as_ref() != Some(&bucket) {
+            target.searched = Some(bucket.clone());
             paths.push(target.path.clone());
         }
     }
@@ -103,13 +106,19 @@ fn is_forgotten(cluster: &Cluster, name: &str, target: &Target) -> bool {
 }
 
 fn wanted_locations(cluster: &Cluster, name: &str) -> Vec<Location> {
-    let Some(volume) = cluster.volumes.get(name).filter(|_| !cluster.ownership.is_drill) else { return Vec::new() };
+    let Some(volume) = cluster.volumes.get(name) else { return Vec::new() };
+    if cluster.ownership.is_drill {
+        return Vec::new();
+    }
+
     let policy = cluster.policy(name);
+    let bucket = if policy.s3 { cluster.s3() } else { None };
 
-    let bucket = cluster.s3().filter(|_| policy.s3);
-    let for_snapshot = usize::from(bucket.is_none() && schedule::pending_pin(cluster, name).is_some());
+    // A VolumeSnapshot needs a location even if the volume has no scheduled backups.
+    let snapshot_needs_peer = bucket.is_none() && schedule::pending_pin(cluster, name).is_some();
+    let peers = if snapshot_needs_peer { policy.peers.max(1) } else { policy.peers };
 
-    let mut wanted = choose_peers(cluster, name, volume, policy.peers.max(for_snapshot));
+    let mut wanted = choose_peers(cluster, name, volume, peers);
     wanted.extend(bucket);
     wanted
 }
@@ -140,7 +149,7 @@ fn choose_peers(cluster: &Cluster, name: &str, volume: &Volume, count: usize) ->
         hasher.finish()
     };
 
-    let home = cluster.node(&volume.node).filter(|_| name != STATE);
+    let home = if name == STATE { None } else { cluster.node(&volume.node) };
     let mut chosen: Vec<&Node> = Vec::new();
     for _ in 0..count {
         let candidates = cluster.nodes.iter().filter(|node| may_store(cluster, name, volume, node) && is_alive(node));

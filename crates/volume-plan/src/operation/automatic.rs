@@ -24,10 +24,10 @@ enum Recovery {
 
 pub(super) fn next(cluster: &Cluster, name: &str, volume: &Volume, placement: &dyn Placement) -> Option<Step> {
     let record = &cluster.records[name];
-    let mut changes = Changes::default();
 
     let recovery = recovery(cluster, name, volume);
     if recovery == Recovery::Unnecessary {
+        let mut changes = Changes::default();
         changes.edit(cluster, name).recovered = cluster.total_loss_at;
         return Some(Step::Save(changes));
     }
@@ -55,14 +55,17 @@ pub(super) fn next(cluster: &Cluster, name: &str, volume: &Volume, placement: &d
         }
     };
 
-    Some(Step::Save(started.unwrap_or_else(|why| {
-        let message = format!("Cannot restore the volume: {why}");
-        let outcome =
-            Outcome { number: cluster.revision, at: cluster.now, is_success: false, message: message.clone() };
-        changes.edit(cluster, name).outcome = Some(outcome);
-        changes.warn(name, "VolumeRestoreFailed", message);
-        changes
-    })))
+    Some(Step::Save(started.unwrap_or_else(|why| record_failure(cluster, name, &why))))
+}
+
+fn record_failure(cluster: &Cluster, name: &str, why: &Rejection) -> Changes {
+    let message = format!("Cannot restore the volume: {why}");
+    let outcome = Outcome { number: cluster.revision, at: cluster.now, is_success: false, message: message.clone() };
+
+    let mut changes = Changes::default();
+    changes.edit(cluster, name).outcome = Some(outcome);
+    changes.warn(name, "VolumeRestoreFailed", message);
+    changes
 }
 
 fn recovery(cluster: &Cluster, name: &str, volume: &Volume) -> Recovery {

@@ -52,7 +52,8 @@ fn ready<'a>(cluster: &'a Cluster, name: &'a str) -> impl Iterator<Item = &'a Cl
 }
 
 pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report, changes: &mut Changes) {
-    let (Some(node), Task::Clean(operation, _)) = (&assignment.node, &assignment.task) else { return };
+    let Some(node) = &assignment.node else { return };
+    let Task::Clean(operation, _) = &assignment.task else { return };
     let name = assignment.parts[0].name();
 
     let cleanups = &mut changes.edit(cluster, name).cleanups;
@@ -76,7 +77,7 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report,
 impl Cleanup {
     /// Returns whether it deletes a copy that is redundant only if the volume still exists.
     fn needs_witness(&self) -> bool {
-        self.kind == CleanupKind::Moved || self.kind == CleanupKind::Discard && self.is_after_move
+        self.kind == CleanupKind::Moved || (self.kind == CleanupKind::Discard && self.is_after_move)
     }
 }
 
@@ -86,7 +87,10 @@ impl Record {
 
         // A later cleanup of the same kind also covers the earlier one, so repeated failures add nothing.
         let last = self.cleanups.iter_mut().rfind(|cleanup| cleanup.node == node);
-        if let Some(last) = last.filter(|last| last.kind == kind && kind != CleanupKind::Moved) {
+        if let Some(last) = last
+            && last.kind == kind
+            && kind != CleanupKind::Moved
+        {
             last.operation = operation.number;
             last.is_after_move |= is_after_move;
             return;

@@ -18,7 +18,7 @@ pub(super) fn commit(cluster: &Cluster, members: &[Member<'_>]) -> Changes {
         let Some(origin) = &operation.origin else { continue };
         let was_only_dump = matches!(record.block, Some(Block::Dump(_)));
         let lacks_files = operation.was_empty || operation.from != operation.to || was_only_dump;
-        record.block = origin.dump_directory().filter(|_| lacks_files).map(Block::Dump);
+        record.block = if lacks_files { origin.dump_directory().map(Block::Dump) } else { None };
     }
 
     changes
@@ -37,14 +37,20 @@ pub(super) fn finish(cluster: &Cluster, name: &str, operation: &Operation) -> Ch
         }
     };
 
-    let dump = operation.origin.as_ref().and_then(Origin::dump_directory);
-    let dump = dump.map(|directory| format!("the dump is in {directory}, and the other files are unchanged"));
-    for remark in record.block.as_ref().map(health::blocked).or(dump).iter().chain(&operation.caveat) {
-        message += &format!("; {remark}");
+    if let Some(block) = &record.block {
+        message += &format!("; {}", health::blocked(block));
+    } else if let Some(directory) = operation.origin.as_ref().and_then(Origin::dump_directory) {
+        message += &format!("; the dump is in {directory}, and the other files are unchanged");
+    }
+    if let Some(caveat) = &operation.caveat {
+        message += &format!("; {caveat}");
     }
 
-    let newest = record.newest().map(|backup| &backup.id);
-    if operation.origin.as_ref().is_some_and(|origin| !origin.is_dump && newest.is_some_and(|id| *id != origin.id)) {
+    // If the newest backup no longer has the volume's content, the next one is due at once.
+    if let Some(origin) = &operation.origin
+        && !origin.is_dump
+        && record.newest().is_some_and(|newest| newest.id != origin.id)
+    {
         record.is_replaced = true;
         record.targets.iter_mut().for_each(|target| target.attempted_at = 0);
     }

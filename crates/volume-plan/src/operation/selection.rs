@@ -29,7 +29,9 @@ pub(super) fn next(cluster: &Cluster, name: &str, members: &[Member<'_>]) -> Opt
     let mut searches: Vec<Search> = Vec::new();
     let mut has_failed = false;
     for operation in members.iter().map(|member| member.operation) {
-        let Some((mut search, origin)) = operation.search.clone().zip(operation.origin.as_ref()) else { continue };
+        let Some(mut search) = operation.search.clone() else { continue };
+        let Some(origin) = &operation.origin else { continue };
+
         let is_failing = operation.failures >= FAILURES_PER_LOCATION || !cluster.knows(&origin.location);
         if search.is_done && operation.phase == Phase::Copying && is_failing {
             search.failed.push(origin.repository());
@@ -42,8 +44,10 @@ pub(super) fn next(cluster: &Cluster, name: &str, members: &[Member<'_>]) -> Opt
         return None;
     }
 
-    let own = cluster.records[name].operation.as_ref()?.search.as_ref();
-    if let Some(listing) = own.and_then(|search| backups::requested_listing(cluster, &search.volume)) {
+    let operation = cluster.records[name].operation.as_ref()?;
+    if let Some(search) = &operation.search
+        && let Some(listing) = backups::requested_listing(cluster, &search.volume)
+    {
         return Some(listing.into());
     }
     if searches.iter().any(|search| backups::requested_listing(cluster, &search.volume).is_some()) {
@@ -71,7 +75,10 @@ fn record(cluster: &Cluster, members: &[Member<'_>], searches: &[Search], select
             operation.number = cluster.revision;
         }
 
-        if let Some(search) = member.operation.search.as_ref().and_then(|_| searches.next()) {
+        // `searches` has an entry for each member that has a search, in the same order.
+        if member.operation.search.is_some()
+            && let Some(search) = searches.next()
+        {
             let Candidate { target, backup } = selection[&search.volume];
             let origin = Origin { is_dump: is_dump(cluster, &search.volume, backup), ..Origin::of(target, backup) };
             let message =
@@ -116,10 +123,15 @@ fn caveat(
     let wants_newest =
         members.iter().filter_map(|member| member.operation.search.as_ref()).all(|search| search.id.is_empty());
     let source = &cluster.records[&search.volume];
-    if let Some(newest) = source.newest().filter(|newest| wants_newest && newest.order() > backup.order()) {
+    if wants_newest
+        && let Some(newest) = source.newest()
+        && newest.order() > backup.order()
+    {
         remarks.push(format!("the newer backup {:.8} is unavailable, damaged or incomplete", newest.id));
     }
-    if let Some(full) = source.last_full.as_ref().filter(|full| full.order() < backup.order()) {
+    if let Some(full) = &source.last_full
+        && full.order() < backup.order()
+    {
         remarks.push(format!("this backup is nearly empty, and the last full one is {:.8}", full.id));
     }
 
@@ -150,26 +162,38 @@ pub(crate) fn select<'a>(cluster: &'a Cluster, searches: &[Search]) -> Result<Se
             continue;
         }
 
-        let with_companions = |candidate: &Candidate<'a>| {
-            let mut instant = Selection::from([(search.volume.clone(), *candidate)]);
-            for companion in &candidate.backup.companions {
-                let Some(others) = candidates.get(companion.as_str()) else { continue };
-                let same = others.iter().find(|other| other.backup.instant == candidate.backup.instant);
-                let same = same.filter(|_| !selection.contains_key(companion));
-                instant.insert(
-                    companion.clone(),
-                    *same.ok_or_else(|| Rejection::NoCommonInstant(cluster.describe(companion)))?,
-                );
+        let mut instant = Err(Rejection::NoBackup);
+        for candidate in &candidates[search.volume.as_str()] {
+            instant = with_companions(cluster, &search.volume, *candidate, &candidates, &selection);
+            if instant.is_ok() {
+                break;
             }
-            Ok::<_, Rejection>(instant)
-        };
-
-        let attempts = candidates[search.volume.as_str()].iter().map(with_companions);
-        let instant = attempts.reduce(Result::or).unwrap_or(Err(Rejection::NoBackup))?;
-        selection.extend(instant);
+        }
+        selection.extend(instant?);
     }
 
     Ok(selection)
+}
+
+/// Completes a volume's candidate with the backups of the same instant of the other searched volumes.
+fn with_companions<'a>(
+    cluster: &Cluster,
+    name: &str,
+    candidate: Candidate<'a>,
+    candidates: &BTreeMap<&str, Vec<Candidate<'a>>>,
+    selected: &Selection<'a>,
+) -> Result<Selection<'a>, Rejection> {
+    let mut instant = Selection::from([(name.to_owned(), candidate)]);
+
+    for companion in &candidate.backup.companions {
+        let Some(others) = candidates.get(companion.as_str()) else { continue };
+        match others.iter().find(|other| other.backup.instant == candidate.backup.instant) {
+            Some(same) if !selected.contains_key(companion) => instant.insert(companion.clone(), *same),
+            _ => return Err(Rejection::NoCommonInstant(cluster.describe(companion))),
+        };
+    }
+
+    Ok(instant)
 }
 
 /// Returns the usable backups, best first. There is at least one.

@@ -22,7 +22,7 @@ pub(crate) fn relocate(
     let group = cluster.group(name);
 
     let mut pods = group.iter().flat_map(|name| &cluster.volumes[name].pods);
-    if let Some(pod) = pods.find(|pod| !pod.has_controller && !force) {
+    if !force && let Some(pod) = pods.find(|pod| !pod.has_controller) {
         return Err(Rejection::BarePod(pod.name.clone()));
     }
 
@@ -139,7 +139,7 @@ fn sources(cluster: &Cluster, name: &str, options: &RestoreOptions) -> Result<BT
         let record = &cluster.records[&member];
         if source == name {
             let is_protected = cluster.policy(&member).has_backups() && record.newest().is_some();
-            if captured.contains(&member) || options.backup.is_empty() && is_protected {
+            if captured.contains(&member) || (options.backup.is_empty() && is_protected) {
                 sources.insert(member.clone(), member);
             }
             continue;
