@@ -64,6 +64,7 @@ pub(crate) async fn run(
             return Err(Rejection::Denied(error));
         }
     };
+    tracing::Span::current().record("user", caller.name.as_str());
     if caller.name != ANONYMOUS {
         session.mark_authenticated();
     }

@@ -12,7 +12,7 @@ use futures::{FutureExt, StreamExt, stream};
 use http::{HeaderValue, Request, Response, header};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use tracing::error;
+use tracing::{Instrument, error};
 
 use crate::aggregation::proxy;
 use crate::credentials::client_certificates::RequestLifetime;
@@ -37,6 +37,7 @@ use crate::streams::{self, StreamRequest};
 use crate::{audit, dashboard, discovery, images, monitoring, resource_metrics};
 
 mod large_writes;
+mod span;
 
 /// Maximum number of bytes of a denied request's body to discard, as in Go's server. A client that sends more is cut
 /// off.
@@ -86,9 +87,15 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     if let Some(file) = dashboard::handle(&head) {
         return file;
     }
+
     let mut route = Route::of(shared, &mut head);
-    let (warnings, mut trail) = (Warnings::default(), AuditTrail::default());
-    let outcome = dispatch(shared, session, &mut head, &mut route, (body, upgrade), (&warnings, &mut trail)).await;
+    let warnings = Warnings::default();
+    let mut trail = AuditTrail::default();
+    let span = span::for_request(&route.destination.attributes(&User::default(), &head));
+    let outcome = dispatch(shared, session, &mut head, &mut route, (body, upgrade), (&warnings, &mut trail))
+        .instrument(span)
+        .await;
+
     match &outcome {
         Ok(response) => audit::record_code(&trail, response.status().as_u16()),
         Err(error) => audit::record_error(&trail, error),
