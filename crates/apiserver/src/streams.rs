@@ -117,7 +117,9 @@ async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<
         conversions: Conversions::default(),
         audit: req.audit.clone(),
     };
-    webhooks::admit_unstored(shared, &request, (true, false), options).await.map(drop)
+    webhooks::admit_unstored(shared, &request, webhooks::Unstored { connects: true, dry_run: false }, options)
+        .await
+        .map(drop)
 }
 
 /// Handles an authorized stream request.

@@ -73,7 +73,7 @@ impl Prerequisite {
 
 fn requires_class(spec: &PersistentVolumeClaimSpec) -> bool {
     // Many operators shorten the field's name.
-    let names_class = spec.storage_class_name() == CLASS || spec["storageClass"] == CLASS;
+    let names_class = spec.storage_class_name() == CLASS || spec.as_value()["storageClass"] == CLASS;
     names_class && spec.volume_name().is_empty()
 }
 

@@ -86,9 +86,13 @@ impl Version {
         if text == "latest" {
             return Some(Self::Latest);
         }
+
         let minor = text.strip_prefix("v1.")?;
-        let plain = minor.bytes().all(|byte| byte.is_ascii_digit()) && (minor == "0" || !minor.starts_with('0'));
-        minor.parse().ok().filter(|_| plain).map(Self::Minor)
+        let has_leading_zero = minor != "0" && minor.starts_with('0');
+        if has_leading_zero || !minor.bytes().all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        minor.parse().ok().map(Self::Minor)
     }
 }
 
@@ -125,7 +129,7 @@ impl Policy {
     /// Returns whether all three modes are `privileged`.
     #[must_use]
     pub fn is_privileged(&self) -> bool {
-        [self.enforce, self.audit, self.warn].iter().all(|one| one.level == Level::Privileged)
+        [self.enforce, self.audit, self.warn].iter().all(|mode| mode.level == Level::Privileged)
     }
 }
 

@@ -82,7 +82,7 @@ pub fn self_rules(mut review: Value, user: &User, index: &RbacIndex) -> Value {
 pub fn validate_access(review: &Value, kind: &str, errors: &mut Errors) {
     let review = SubjectAccessReview::of(review);
     let spec = Path::new("spec");
-    let part = |name: &str| review.pointer(&format!("/spec/{name}")).filter(|part| part.is_object());
+    let part = |name: &str| review.as_value().pointer(&format!("/spec/{name}")).filter(|part| part.is_object());
     let (resource, path) = (part("resourceAttributes"), part("nonResourceAttributes"));
     match (resource, path) {
         (Some(_), Some(both)) => errors.invalid(
@@ -105,7 +105,7 @@ pub fn validate_access(review: &Value, kind: &str, errors: &mut Errors) {
         selectors::validate(resource, &spec.child("resourceAttributes"), errors);
     }
     let local = kind == "LocalSubjectAccessReview";
-    validate_metadata(review, local, errors);
+    validate_metadata(review.as_value(), local, errors);
     if local {
         validate_local(review, (resource, path), errors);
     }
@@ -148,7 +148,7 @@ fn validate_local(
 }
 
 fn access(mut review: Value, user: &User, authorizer: &dyn Authorizer) -> Value {
-    let selectors = Selectors::of(SubjectAccessReview::of(&review).spec().resource_attributes());
+    let selectors = Selectors::of(SubjectAccessReview::of(&review).spec().resource_attributes().as_value());
     let result = authorizer.authorize(&attributes(SubjectAccessReview::of(&review), &selectors, user));
     review["status"] = status(&result, &selectors);
     review

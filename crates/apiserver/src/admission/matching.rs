@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use api::kinds::Kind;
 use api::kinds::namespace::NAMESPACE;
-use api::kinds::read::{items, text};
 use api::meta;
 use api_cel::authorizer::AccessCheck;
 use api_cel::{Datum, Rule, Steps};
 use api_json::{Value, json};
+use api_views::NamedRuleWithOperations;
 use auth::{Attributes, User};
 use store::View;
 
@@ -76,7 +76,6 @@ impl Change<'_> {
 impl AdmissionRequest<'_> {
     /// Returns the CEL `authorizer` variable.
     pub(crate) fn authorizer(&self) -> Datum {
-        let (authorizers, user) = (Arc::clone(&self.shared.authorizers), Arc::clone(&self.request.user));
         let target = &self.request.target;
         let request = AccessCheck {
             group: target.kind.group.to_owned(),
@@ -86,6 +85,9 @@ impl AdmissionRequest<'_> {
             name: self.name().to_owned(),
             ..AccessCheck::default()
         };
+
+        let authorizers = Arc::clone(&self.shared.authorizers);
+        let user = Arc::clone(&self.request.user);
         let authorize = Arc::new(move |input: &AccessCheck| {
             let account = input.account.as_ref().map(|(namespace, name)| User::service_account(namespace, name, ""));
             let attributes = Attributes {
@@ -102,6 +104,7 @@ impl AdmissionRequest<'_> {
                 field_selector: &input.fields,
                 label_selector: &input.labels,
             };
+
             let decision = authorizers.authorize(&attributes);
             (decision.is_allowed(), decision.reason.clone())
         });
@@ -135,7 +138,10 @@ impl AdmissionRequest<'_> {
 
     /// Returns the object's name, or else the name in the path.
     fn name(&self) -> &str {
-        Some(meta::name(self.change.subject())).filter(|name| !name.is_empty()).unwrap_or(&self.request.target.name)
+        match meta::name(self.change.subject()) {
+            "" => &self.request.target.name,
+            name => name,
+        }
     }
 
     /// Returns the options of the operation. A patch has those of the create or update that it causes.
@@ -146,11 +152,14 @@ impl AdmissionRequest<'_> {
             Operation::Delete => ("DeleteOptions", &[]),
             Operation::Connect => return Value::Null,
         };
+
         let mut options = match self.operation {
             Operation::Delete => DeleteOptions::of(self.request).map_or(Value::Null, |options| options.to_json()),
             _ => Value::Null,
         };
-        (options["apiVersion"], options["kind"]) = ("meta.k8s.io/v1".into(), kind.into());
+        options["apiVersion"] = "meta.k8s.io/v1".into();
+        options["kind"] = kind.into();
+
         for name in parameters {
             if let Some(value) = self.request.query.get(name) {
                 options[name] = value.into();
@@ -159,29 +168,34 @@ impl AdmissionRequest<'_> {
         if self.dry_run {
             options["dryRun"] = json!(["All"]);
         }
+
         options
     }
 
     /// Returns the request without its objects, as used in an AdmissionReview and in the CEL `request` variable.
     pub(crate) fn info(&self) -> Value {
-        let (target, user) = (&self.request.target, &self.request.user);
-        let kind_and_resource = |kind: &Kind| {
-            let own = match target.sub {
-                Some(sub) if sub.version.is_empty() => (kind.group, kind.version, sub.kind),
-                Some(sub) => (sub.group, sub.version, sub.kind),
-                None => (kind.group, kind.version, kind.kind),
-            };
-            let resource = json!({ "group": kind.group, "version": kind.version, "resource": kind.plural });
-            (json!({ "group": own.0, "version": own.1, "kind": own.2 }), resource)
+        let target = &self.request.target;
+        let user = &self.request.user;
+        let resource = |kind: &Kind| json!({ "group": kind.group, "version": kind.version, "resource": kind.plural });
+        let body_kind = |kind: &Kind| match target.sub {
+            Some(sub) if sub.version.is_empty() => {
+                json!({ "group": kind.group, "version": kind.version, "kind": sub.kind })
+            }
+            Some(sub) => json!({ "group": sub.group, "version": sub.version, "kind": sub.kind }),
+            None => json!({ "group": kind.group, "version": kind.version, "kind": kind.kind }),
         };
-        let ((kind, resource), (request_kind, request_resource)) =
-            (kind_and_resource(self.version), kind_and_resource(target.kind));
+
         let mut info = json!({
-            "kind": kind, "resource": resource, "requestKind": request_kind, "requestResource": request_resource,
+            "kind": body_kind(self.version),
+            "resource": resource(self.version),
+            "requestKind": body_kind(target.kind),
+            "requestResource": resource(target.kind),
             "operation": self.operation.as_str(),
             "userInfo": { "username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra },
-            "dryRun": self.dry_run, "options": self.options(),
+            "dryRun": self.dry_run,
+            "options": self.options(),
         });
+
         if !self.name().is_empty() {
             info["name"] = self.name().into();
         }
@@ -203,17 +217,20 @@ impl AdmissionRequest<'_> {
 pub(crate) fn conditions_hold(conditions: &[Rule], variables: &[(&str, &Datum)]) -> Result<bool, String> {
     /// Cost units for all conditions of a policy or webhook, as upstream.
     const COST_MAX: i64 = 2_500_000;
-    let (steps, mut outcome) = (Steps::new(COST_MAX), Ok(true));
+
+    let steps = Steps::new(COST_MAX);
+    let mut first_error = None;
     for condition in conditions {
-        let holds = condition.evaluate(variables, &steps);
-        match holds
-            .and_then(|value| value.as_bool().ok_or_else(|| "a match condition must evaluate to bool".to_owned()))
-        {
-            Ok(false) => return Ok(false),
-            other => outcome = outcome.and(other),
-        }
+        let error = match condition.evaluate(variables, &steps).map(|value| value.as_bool()) {
+            Ok(Some(true)) => continue,
+            Ok(Some(false)) => return Ok(false),
+            Ok(None) => "a match condition must evaluate to bool".to_owned(),
+            Err(error) => error,
+        };
+        first_error.get_or_insert(error);
     }
-    outcome
+
+    first_error.map_or(Ok(true), Err)
 }
 
 impl MatchCriteria {
@@ -221,25 +238,33 @@ impl MatchCriteria {
     /// selectors apply.
     pub(crate) fn matching_version(&self, input: &AdmissionRequest<'_>, view: &View) -> Option<&'static Kind> {
         let version = self.version(input)?;
-        let objects = [input.change.new, input.change.old];
-        let is_match = !self.excluded.iter().any(|rule| rule_matches(rule, input, version))
-            && self.matches_namespace(input, view)
-            && objects.into_iter().any(|object| !object.is_null() && self.objects.matches(&labels(object)));
+        let is_excluded =
+            self.excluded.iter().any(|rule| rule_matches(NamedRuleWithOperations::of(rule), input, version));
+        if is_excluded || !self.matches_namespace(input, view) {
+            return None;
+        }
+
+        let is_selected = |object: &Value| !object.is_null() && self.objects.matches(&labels(object));
+        let is_match = is_selected(input.change.new) || is_selected(input.change.old);
         is_match.then_some(version)
     }
 
     /// Returns the request's version if a rule matches it, or else an equivalent version that a rule matches.
     fn version(&self, input: &AdmissionRequest<'_>) -> Option<&'static Kind> {
-        let (own, is_part) = (input.request.target.kind, input.request.target.sub.is_some());
-        let named = |kind: &&'static Kind| {
-            self.rules.is_empty() || self.rules.iter().any(|rule| rule_matches(rule, input, kind))
-        };
-        if named(&own) || self.exact || is_part {
-            return Some(own).filter(named);
+        let target = &input.request.target;
+        let has_rule =
+            |kind: &Kind| self.rules.iter().any(|rule| rule_matches(NamedRuleWithOperations::of(rule), input, kind));
+        if self.rules.is_empty() || has_rule(target.kind) {
+            return Some(target.kind);
         }
-        let of = |kind: &Kind| kind.storage.as_ref().map(|storage| storage.prefix);
+        if self.exact || target.sub.is_some() {
+            return None;
+        }
+
+        // Versions are equivalent if they share their stored objects.
+        let storage_prefix = |kind: &Kind| kind.storage.as_ref().map(|storage| storage.prefix);
         let served = input.shared.catalogs.current();
-        served.catalog.kinds().filter(|kind| of(kind) == of(own)).find(named)
+        served.catalog.kinds().find(|kind| storage_prefix(kind) == storage_prefix(target.kind) && has_rule(kind))
     }
 
     fn matches_namespace(&self, input: &AdmissionRequest<'_>, view: &View) -> bool {
@@ -250,6 +275,7 @@ impl MatchCriteria {
         if !target.kind.namespaced {
             return true;
         }
+
         let namespace = view.get(&object::key(&NAMESPACE, "", &target.namespace));
         namespace.is_none_or(|namespace| self.namespaces.matches(&namespace.labels))
     }
@@ -260,25 +286,25 @@ pub(crate) fn labels(object: &Value) -> Vec<(&str, &str)> {
 }
 
 /// Returns whether `rule` matches the request, treated as a request for `kind`.
-fn rule_matches(rule: &Value, input: &AdmissionRequest<'_>, kind: &Kind) -> bool {
-    let has = |field: &str, value: &str| items(rule, field).iter().any(|one| one == "*" || one == value);
-    let target = &input.request.target;
-    let sub = target.sub.map_or("", |sub| sub.name);
-    let resource = |named: &Value| {
-        let (plural, part) =
-            named.as_str().and_then(|name| name.split_once('/')).unwrap_or((named.as_str().unwrap_or_default(), ""));
-        (plural == "*" || plural == kind.plural) && (part == sub || part == "*")
+fn rule_matches(rule: &NamedRuleWithOperations, input: &AdmissionRequest<'_>, kind: &Kind) -> bool {
+    let includes = |patterns: &[Value], value: &str| patterns.iter().any(|pattern| pattern == "*" || pattern == value);
+    let subresource = input.request.target.sub.map_or("", |sub| sub.name);
+    let matches_resource = |pattern: &Value| {
+        let pattern = pattern.as_str().unwrap_or_default();
+        let (plural, sub) = pattern.split_once('/').unwrap_or((pattern, ""));
+        (plural == "*" || plural == kind.plural) && (sub == "*" || sub == subresource)
     };
-    let scope = match text(rule, "/scope") {
+    let matches_scope = match rule.scope() {
         "Cluster" => !kind.namespaced,
         "Namespaced" => kind.namespaced,
         _ => true,
     };
-    let names = items(rule, "/resourceNames");
-    scope
-        && has("/operations", input.operation.as_str())
-        && has("/apiGroups", kind.group)
-        && has("/apiVersions", kind.version)
-        && items(rule, "/resources").iter().any(resource)
+    let names = rule.resource_names();
+
+    matches_scope
+        && includes(rule.operations(), input.operation.as_str())
+        && includes(rule.api_groups(), kind.group)
+        && includes(rule.api_versions(), kind.version)
+        && rule.resources().iter().any(matches_resource)
         && (names.is_empty() || names.iter().any(|name| name == input.name()))
 }

@@ -54,6 +54,9 @@ use api::kinds::secret::SECRET;
 use api::kinds::service::SERVICE;
 use api::kinds::volume_attributes_class::VOLUME_ATTRIBUTES_CLASS;
 use api_json::Value;
+use api_views::{
+    CertificateSigningRequest, Ingress, Node, PersistentVolumeClaim, Pod, PriorityClass, ResourceClaim, Service,
+};
 use store::{Guard, View};
 
 use self::Hook::{Create, Delete, Mutate, Update};
@@ -136,7 +139,7 @@ pub(super) static PLUGINS: &[Plugin] = &[
     Plugin {
         name: "CertificateSubjectRestriction",
         hooks: &[Create(Only(&CERTIFICATE_SIGNING_REQUEST), |cx, new| {
-            unguarded(certificates::create(cx.request, new))
+            unguarded(certificates::create(cx.request, CertificateSigningRequest::of(new)))
         })],
     },
     Plugin {
@@ -153,14 +156,14 @@ pub(super) static PLUGINS: &[Plugin] = &[
         hooks: &[
             Create(All, |cx, new| unguarded(dra_admin_access::admin_access(cx.view, cx.request.target.kind, new))),
             Update(Subresource(&RESOURCE_CLAIM, "status"), |cx, old, new| {
-                unguarded(dra_admin_access::allocation(cx.view, old, new))
+                unguarded(dra_admin_access::allocation(cx.view, ResourceClaim::of(old), ResourceClaim::of(new)))
             }),
         ],
     },
     Plugin {
         name: "DRAResourceClaimGranularStatusAuthorization",
         hooks: &[Update(Subresource(&RESOURCE_CLAIM, "status"), |cx, old, new| {
-            unguarded(dra_status::authorize(cx, old, new))
+            unguarded(dra_status::authorize(cx, ResourceClaim::of(old), ResourceClaim::of(new)))
         })],
     },
     Plugin {
@@ -188,12 +191,15 @@ pub(super) static PLUGINS: &[Plugin] = &[
     },
     Plugin {
         name: "TaintNodesByCondition",
-        hooks: &[Mutate(&NODE, |_, view, node| taint_nodes_by_condition::complete(view, node))],
+        hooks: &[Mutate(&NODE, |_, _, node| {
+            taint_nodes_by_condition::add_not_ready_taint(Node::of_mut(node));
+            Ok(Vec::new())
+        })],
     },
     Plugin {
         name: "DefaultTolerationSeconds",
         hooks: &[Mutate(&POD, |config, view, pod| {
-            default_toleration_seconds::fill(config, view, pod);
+            default_toleration_seconds::fill(config, view, Pod::of_mut(pod));
             Ok(Vec::new())
         })],
     },
@@ -202,47 +208,58 @@ pub(super) static PLUGINS: &[Plugin] = &[
         name: "HardenedProfile",
         hooks: &[
             Mutate(&POD, |_, view, pod| {
-                hardened::default_pod(view, pod);
+                hardened::default_pod(view, Pod::of_mut(pod));
                 Ok(Vec::new())
             }),
-            Create(Main(&SERVICE), |cx, new| unguarded(hardened::deny_external_ips(cx, new, None))),
-            Update(Main(&SERVICE), |cx, old, new| unguarded(hardened::deny_external_ips(cx, new, Some(old)))),
+            Create(Main(&SERVICE), |cx, new| unguarded(hardened::deny_external_ips(cx, Service::of(new), None))),
+            Update(Main(&SERVICE), |cx, old, new| {
+                unguarded(hardened::deny_external_ips(cx, Service::of(new), Some(Service::of(old))))
+            }),
             Create(All, |cx, new| unguarded(hardened::limit_events(cx, new))),
         ],
     },
     Plugin {
         name: "ServiceAccount",
         hooks: &[
-            Mutate(&POD, |_, view, pod| service_account::service_account(view, pod)),
+            Mutate(&POD, |_, view, pod| service_account::service_account(view, Pod::of_mut(pod))),
             Update(Subresource(&POD, "ephemeralcontainers"), |cx, _, new| {
-                unguarded(service_account::check_ephemeral_containers(cx.view, new))
+                unguarded(service_account::check_ephemeral_containers(cx.view, Pod::of(new)))
             }),
         ],
     },
     Plugin {
         name: "Priority",
         hooks: &[
-            Mutate(&POD, |_, view, pod| priority::priority(view, pod)),
-            Create(Only(&PRIORITY_CLASS), |cx, new| unguarded(priority::check_single_default(cx.view, new))),
-            Update(Only(&PRIORITY_CLASS), |cx, _, new| unguarded(priority::check_single_default(cx.view, new))),
+            Mutate(&POD, |_, view, pod| priority::priority(view, Pod::of_mut(pod))),
+            Create(Only(&PRIORITY_CLASS), |cx, new| {
+                unguarded(priority::check_single_default(cx.view, PriorityClass::of(new)))
+            }),
+            Update(Only(&PRIORITY_CLASS), |cx, _, new| {
+                unguarded(priority::check_single_default(cx.view, PriorityClass::of(new)))
+            }),
         ],
     },
     Plugin {
         name: "LimitRanger",
         hooks: &[
-            Mutate(&POD, |_, view, pod| limit_ranger::limit_ranges(view, pod)),
-            Update(Subresource(&POD, "resize"), |cx, _, new| limit_ranger::resize(cx.view, new)),
-            Create(Only(&PERSISTENT_VOLUME_CLAIM), |cx, new| storage::check_limit_ranges(cx.view, new)),
+            Mutate(&POD, |_, view, pod| limit_ranger::limit_ranges(view, Pod::of_mut(pod))),
+            Update(Subresource(&POD, "resize"), |cx, _, new| limit_ranger::resize(cx.view, Pod::of(new))),
+            Create(Only(&PERSISTENT_VOLUME_CLAIM), |cx, new| {
+                storage::check_limit_ranges(cx.view, PersistentVolumeClaim::of(new))
+            }),
         ],
     },
     Plugin {
         name: "PodTopologyLabels",
         hooks: &[Mutate(&POD, |_, view, pod| {
-            pod_topology_labels::copy_topology_labels(view, pod);
+            pod_topology_labels::copy_topology_labels(view, Pod::of_mut(pod));
             Ok(Vec::new())
         })],
     },
-    Plugin { name: "RuntimeClass", hooks: &[Mutate(&POD, |_, view, pod| runtime_class::runtime_class(view, pod))] },
+    Plugin {
+        name: "RuntimeClass",
+        hooks: &[Mutate(&POD, |_, view, pod| runtime_class::runtime_class(view, Pod::of_mut(pod)))],
+    },
     Plugin {
         name: "PodSecurity",
         hooks: &[
@@ -252,36 +269,44 @@ pub(super) static PLUGINS: &[Plugin] = &[
     },
     Plugin {
         name: "DefaultIngressClass",
-        hooks: &[Mutate(&INGRESS, |_, view, ingress| default_ingress_class::complete(view, ingress))],
+        hooks: &[Mutate(&INGRESS, |_, view, ingress| {
+            default_ingress_class::set_default_class(view, Ingress::of_mut(ingress));
+            Ok(Vec::new())
+        })],
     },
     Plugin {
         name: "StorageObjectInUseProtection",
         hooks: &[
             Mutate(&PERSISTENT_VOLUME_CLAIM, |_, _, claim| storage::protect_claim(claim)),
-            Mutate(&PERSISTENT_VOLUME, |_, view, volume| storage::complete_volume(view, volume)),
-            Mutate(&VOLUME_ATTRIBUTES_CLASS, |_, view, class| storage::complete_attributes(view, class)),
+            Mutate(&PERSISTENT_VOLUME, |_, _, volume| storage::protect_volume(volume)),
+            Mutate(&VOLUME_ATTRIBUTES_CLASS, |_, _, class| storage::protect_attributes_class(class)),
         ],
     },
     Plugin {
         name: "DefaultStorageClass",
-        hooks: &[Mutate(&PERSISTENT_VOLUME_CLAIM, |_, view, claim| storage::complete_claim(view, claim))],
+        hooks: &[Mutate(&PERSISTENT_VOLUME_CLAIM, |_, view, claim| {
+            storage::set_default_class(view, PersistentVolumeClaim::of_mut(claim));
+            Ok(Vec::new())
+        })],
     },
     // `check_claim_update` also checks the new size against LimitRanges.
     Plugin {
         name: "PersistentVolumeClaimResize",
-        hooks: &[Update(Main(&PERSISTENT_VOLUME_CLAIM), |cx, old, new| storage::check_claim_update(cx.view, old, new))],
+        hooks: &[Update(Main(&PERSISTENT_VOLUME_CLAIM), |cx, old, new| {
+            storage::check_claim_update(cx.view, PersistentVolumeClaim::of(old), PersistentVolumeClaim::of(new))
+        })],
     },
     // Only a resize can make an existing pod require a feature.
     Plugin {
         name: "NodeDeclaredFeatureValidator",
         hooks: &[Update(Subresource(&POD, "resize"), |cx, old, new| {
-            unguarded(node_declared_features::check_update(cx.view, old, new))
+            unguarded(node_declared_features::check_update(cx.view, Pod::of(old), Pod::of(new)))
         })],
     },
     Plugin {
         name: "PodResizeValidator",
         hooks: &[Update(Subresource(&POD, "resize"), |cx, old, new| {
-            unguarded(pod_resize::check_fit(cx.view, old, new))
+            unguarded(pod_resize::check_fit(cx.view, Pod::of(old), Pod::of(new)))
         })],
     },
     // Upstream has no such plugin.
@@ -306,5 +331,7 @@ pub(super) static PLUGINS: &[Plugin] = &[
 ];
 
 fn check_signer(cx: &Context<'_>, old: &Value, new: &Value) -> Verdict {
+    let old = CertificateSigningRequest::of(old);
+    let new = CertificateSigningRequest::of(new);
     unguarded(certificates::update(cx.shared, cx.request, old, new))
 }

@@ -10,12 +10,12 @@ use api::kinds::Kind;
 use api::kinds::admission_policy::{VALIDATING_ADMISSION_POLICY, check_types};
 use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 use api::kinds::namespace::NAMESPACE;
-use api::kinds::read::text;
 use api::selector::Labels;
 use api::status::{Cause, Status};
 use api::{meta, patch};
 use api_cel::{Datum, Rule, Steps};
 use api_json::Value;
+use api_views::ParamRef;
 use store::View;
 
 use super::matching::{AdmissionRequest, Change, conditions_hold};
@@ -41,6 +41,7 @@ impl Activation {
     fn of(input: &AdmissionRequest<'_>, view: &View, parameters: Option<&Value>) -> Self {
         let namespace = view.get(&object::key(&NAMESPACE, "", &input.request.target.namespace));
         let namespace = namespace.map_or(Value::Null, |record| object::decode(record));
+
         Self {
             variables: vec![
                 ("object", Datum::json(input.change.new)),
@@ -71,13 +72,16 @@ impl Activation {
     }
 
     fn evaluate_variables(&mut self, policy: &Policy) {
-        let (mut own, outer) = (Vec::new(), self.variables.len());
+        let base_count = self.variables.len();
+        let mut evaluated = Vec::new();
         for (name, rule) in &policy.variables {
             // An error counts only in the expressions that read the variable.
             let failed = |why| Datum::error(&format!("composited variable {name:?} fails to evaluate: {why}"));
-            own.push((name.clone(), self.evaluate(rule).unwrap_or_else(failed)));
-            self.variables.truncate(outer);
-            self.variables.push(("variables", Datum::map(own.iter().cloned())));
+            evaluated.push((name.clone(), self.evaluate(rule).unwrap_or_else(failed)));
+
+            // Each variable can read those before it.
+            self.variables.truncate(base_count);
+            self.variables.push(("variables", Datum::map(evaluated.iter().cloned())));
         }
     }
 
@@ -115,78 +119,104 @@ pub(crate) fn mutate(shared: &ServerState, view: &View, input: &AdmissionRequest
     if object.is_null() {
         return Ok(object);
     }
-    let all = shared.policies.of(view);
+
+    let policies = shared.policies.of(view);
     let mut to_reinvoke = Vec::new();
-    for policy in all.iter().filter(|policy| policy.mutates) {
-        let changed = run_mutating_policy(shared, view, input, policy, &mut object)?;
+    for policy in policies.iter().filter(|policy| policy.mutates) {
+        let changed = run_mutating_policy(view, input, policy, &mut object)?;
         if changed {
             // Earlier policies with `reinvocationPolicy: IfNeeded` run once more.
-            to_reinvoke.extend(all.iter().take_while(|one| !std::ptr::eq(*one, policy)).filter(|one| one.reinvoked));
+            let earlier = policies.iter().take_while(|other| !std::ptr::eq(*other, policy));
+            to_reinvoke.extend(earlier.filter(|other| other.reinvoked));
         }
     }
+
     to_reinvoke.dedup_by_key(|policy| std::ptr::from_ref(*policy));
     for policy in to_reinvoke {
-        run_mutating_policy(shared, view, input, policy, &mut object)?;
+        run_mutating_policy(view, input, policy, &mut object)?;
     }
     Ok(object)
 }
 
 /// Runs one mutating policy. Returns whether it changed the object.
 fn run_mutating_policy(
-    shared: &ServerState,
     view: &View,
     input: &AdmissionRequest<'_>,
     policy: &Policy,
     object: &mut Value,
 ) -> Result<bool, ApiError> {
     let Some(version) = policy.matching.matching_version(input, view) else { return Ok(false) };
-    let (before, old) = (input.in_version(version, object)?, input.in_version(version, input.change.old)?);
-    let (output, object) = (object, &mut before.clone());
+    let before = input.in_version(version, object)?;
+    let old = input.in_version(version, input.change.old)?;
+
+    let mut mutated = before.clone();
     for binding in &policy.bindings {
-        let now = object.clone();
-        let input = AdmissionRequest { change: Change { new: &now, old: &old }, version, ..*input };
-        let failed = |why: &str| {
-            let whole = format!("policy {:?} with binding {:?} cannot be applied: {why}", policy.name, binding.name);
-            if policy.ignore_failure { Ok(()) } else { Err(ApiError::internal(whole)) }
-        };
-        for parameters in parameters(shared, view, &input, policy, binding)? {
-            let mut activation = Activation::of(&input, view, parameters.as_ref());
-            match activation.enter(policy) {
-                Ok(true) => {}
-                Ok(false) => continue,
-                Err(why) => {
-                    failed(&why)?;
-                    continue;
-                }
-            }
-            for (index, (how, rule)) in policy.mutations.iter().enumerate() {
-                // Each mutation sees the results of the previous ones.
-                if index > 0 || *object != now {
-                    activation.set_object(policy, object);
-                }
-                let patch = activation.evaluate(rule).and_then(|patch| patch.to_json());
-                let done = patch.and_then(|patch| change(version, *how, object, &patch));
-                if let Err(why) = done {
-                    failed(&why)?;
-                }
-            }
-        }
+        let input = AdmissionRequest { change: Change { new: &mutated, old: &old }, version, ..*input };
+        mutated = run_mutating_binding(view, &input, policy, binding)?;
     }
-    let is_changed = *object != before;
-    *output = input.convert_back(version, std::mem::take(object))?;
+
+    let is_changed = mutated != before;
+    *object = input.convert_back(version, mutated)?;
     Ok(is_changed)
 }
 
-fn change(kind: &Kind, how: MutationType, object: &mut Value, mutation: &Value) -> Result<(), String> {
-    let done = match (how, api::type_info::ty(kind.type_name)) {
+/// Applies a policy's mutations once for each parameter of a binding, and returns the resulting object.
+fn run_mutating_binding(
+    view: &View,
+    input: &AdmissionRequest<'_>,
+    policy: &Policy,
+    binding: &Binding,
+) -> Result<Value, ApiError> {
+    let fail_unless_ignored = |why: &str| {
+        let message = format!("policy {:?} with binding {:?} cannot be applied: {why}", policy.name, binding.name);
+        if policy.ignore_failure { Ok(()) } else { Err(ApiError::internal(message)) }
+    };
+
+    let mut object = input.change.new.clone();
+    for parameters in parameters(view, input, policy, binding)? {
+        let mut activation = Activation::of(input, view, parameters.as_ref());
+        match activation.enter(policy) {
+            Ok(true) => {}
+            Ok(false) => continue,
+            Err(why) => {
+                fail_unless_ignored(&why)?;
+                continue;
+            }
+        }
+
+        for (index, (mutation_type, rule)) in policy.mutations.iter().enumerate() {
+            // Each mutation sees the results of the previous ones.
+            if index > 0 || object != *input.change.new {
+                activation.set_object(policy, &object);
+            }
+
+            let patch = activation.evaluate(rule).and_then(|patch| patch.to_json());
+            let applied = patch.and_then(|patch| apply_mutation(input.version, *mutation_type, &mut object, &patch));
+            if let Err(why) = applied {
+                fail_unless_ignored(&why)?;
+            }
+        }
+    }
+    Ok(object)
+}
+
+fn apply_mutation(
+    kind: &Kind,
+    mutation_type: MutationType,
+    object: &mut Value,
+    mutation: &Value,
+) -> Result<(), String> {
+    let patched = match (mutation_type, api::type_info::ty(kind.type_name)) {
         (MutationType::Patch, _) => patch::json(object, mutation.to_string().as_bytes()),
-        (MutationType::Merge, Some(of)) if kind.hooks.custom.is_none() => patch::strategic_parsed(object, mutation, of),
+        (MutationType::Merge, Some(schema)) if kind.hooks.custom.is_none() => {
+            patch::strategic_parsed(object, mutation, schema)
+        }
         (MutationType::Merge, _) => {
             patch::merge_parsed(object, mutation);
             Ok(())
         }
     };
-    done.map_err(|status| status.message)
+    patched.map_err(|status| status.message)
 }
 
 /// Runs the validating policies and returns their warnings.
@@ -197,64 +227,95 @@ pub(crate) fn check(shared: &ServerState, view: &View, input: &AdmissionRequest<
     let mut warnings = Vec::new();
     for policy in shared.policies.of(view).iter().filter(|policy| !policy.mutates) {
         let Some(version) = policy.matching.matching_version(input, view) else { continue };
-        let (new, old) = (input.in_version(version, input.change.new)?, input.in_version(version, input.change.old)?);
+        let new = input.in_version(version, input.change.new)?;
+        let old = input.in_version(version, input.change.old)?;
         let input = &AdmissionRequest { change: Change { new: &new, old: &old }, version, ..*input };
+
         for binding in &policy.bindings {
-            for parameters in parameters(shared, view, input, policy, binding)? {
-                let mut activation = Activation::of(input, view, parameters.as_ref());
-                let (failures, annotation_error): (Vec<_>, _) = match activation.enter(policy) {
-                    Ok(true) => {
-                        let failures =
-                            policy.validations.iter().filter_map(|one| one.failure(&activation, policy.ignore_failure));
-                        (failures.collect(), audit_annotations(input.request, policy, binding, &activation))
-                    }
-                    Ok(false) => (Vec::new(), None),
-                    Err(_) if policy.ignore_failure => (Vec::new(), None),
-                    Err(why) => (vec![(why, "Invalid")], None),
-                };
-                for (why, reason) in failures {
-                    if binding.warns {
-                        let warning = format!(
-                            "Validation failed for ValidatingAdmissionPolicy '{}' with binding '{}': {why}",
-                            policy.name, binding.name
-                        );
-                        warnings.push(warning);
-                    }
-                    if binding.audits {
-                        let failure =
-                            || api_json::json!({ "message": why, "policy": policy.name, "binding": binding.name });
-                        input
-                            .request
-                            .audit
-                            .annotate_list("validation.policy.admission.k8s.io/validation_failure", failure);
-                        tracing::info!(
-                            policy = policy.name,
-                            binding = binding.name,
-                            why,
-                            "admission policy audit: validation failed"
-                        );
-                    }
-                    if binding.denies {
-                        return Err(denied(input, policy, binding, &why, reason));
-                    }
-                }
-                // As upstream, this denies the request whatever the binding's actions are.
-                if let Some(why) = annotation_error.filter(|_| !policy.ignore_failure) {
-                    return Err(denied(input, policy, binding, &why, "Invalid"));
-                }
+            for parameters in parameters(view, input, policy, binding)? {
+                let activation = Activation::of(input, view, parameters.as_ref());
+                validate(input, policy, binding, activation, &mut warnings)?;
             }
         }
     }
     Ok(warnings)
 }
 
-/// Writes the policy's audit annotations to the audit log and the server's log. Returns the first evaluation error.
-fn audit_annotations(
-    request: &crate::request::Request,
+/// Why a request does not satisfy a policy.
+struct Failure {
+    message: String,
+    /// The reason in the Status of a denial.
+    reason: &'static str,
+}
+
+impl Failure {
+    fn invalid(message: String) -> Self {
+        Self { message, reason: "Invalid" }
+    }
+}
+
+/// Evaluates a validating policy for one binding and parameter.
+fn validate(
+    input: &AdmissionRequest<'_>,
     policy: &Policy,
     binding: &Binding,
-    activation: &Activation,
-) -> Option<String> {
+    mut activation: Activation,
+    warnings: &mut Vec<String>,
+) -> Result<(), ApiError> {
+    match activation.enter(policy) {
+        Ok(true) => {}
+        Ok(false) => return Ok(()),
+        Err(_) if policy.ignore_failure => return Ok(()),
+        Err(why) => return take_actions(input, policy, binding, &Failure::invalid(why), warnings),
+    }
+
+    let validations = policy.validations.iter();
+    let failures: Vec<Failure> =
+        validations.filter_map(|validation| validation.failure(&activation, policy.ignore_failure)).collect();
+    let annotation_error = audit_annotations(input.request, policy, binding, &activation);
+    for failure in &failures {
+        take_actions(input, policy, binding, failure, warnings)?;
+    }
+
+    // As upstream, this denies the request whatever the binding's actions are.
+    if !policy.ignore_failure
+        && let Some(why) = annotation_error
+    {
+        return Err(denied(input, policy, binding, &Failure::invalid(why)));
+    }
+    Ok(())
+}
+
+/// Takes the binding's `validationActions` for a failure.
+fn take_actions(
+    input: &AdmissionRequest<'_>,
+    policy: &Policy,
+    binding: &Binding,
+    failure: &Failure,
+    warnings: &mut Vec<String>,
+) -> Result<(), ApiError> {
+    let why = &failure.message;
+    if binding.warns {
+        warnings.push(format!(
+            "Validation failed for ValidatingAdmissionPolicy '{}' with binding '{}': {why}",
+            policy.name, binding.name
+        ));
+    }
+
+    if binding.audits {
+        let entry = || api_json::json!({ "message": why, "policy": policy.name, "binding": binding.name });
+        input.request.audit.annotate_list("validation.policy.admission.k8s.io/validation_failure", entry);
+        tracing::info!(policy = policy.name, binding = binding.name, why, "admission policy audit: validation failed");
+    }
+
+    if binding.denies {
+        return Err(denied(input, policy, binding, failure));
+    }
+    Ok(())
+}
+
+/// Writes the policy's audit annotations to the audit log and the server's log. Returns the first evaluation error.
+fn audit_annotations(request: &Request, policy: &Policy, binding: &Binding, activation: &Activation) -> Option<String> {
     let mut first_error = None;
     for (key, rule, source) in &policy.audit_annotations {
         match activation.evaluate(rule) {
@@ -287,20 +348,20 @@ fn audit_annotations(
 
 impl policies::Validation {
     /// Returns the message and reason if the validation fails.
-    fn failure(&self, activation: &Activation, may_fail: bool) -> Option<(String, &'static str)> {
+    fn failure(&self, activation: &Activation, may_fail: bool) -> Option<Failure> {
         match activation.evaluate(&self.rule) {
             Ok(evaluated) if evaluated.as_bool() == Some(true) => None,
-            Ok(_) => Some((self.failure_message(activation), self.reason)),
+            Ok(_) => Some(Failure { message: self.failure_message(activation), reason: self.reason }),
             Err(_) if may_fail => None,
-            Err(why) => Some((format!("expression '{}' resulted in error: {why}", self.text), "Invalid")),
+            Err(why) => Some(Failure::invalid(format!("expression '{}' resulted in error: {why}", self.text))),
         }
     }
 
     fn failure_message(&self, activation: &Activation) -> String {
-        let made = self.message_expression.as_ref().and_then(|rule| activation.evaluate(rule).ok());
-        let made = made.as_ref().and_then(Datum::as_message);
-        match (made, self.message.as_str()) {
-            (Some(made), _) => made.to_owned(),
+        let computed = self.message_expression.as_ref().and_then(|rule| activation.evaluate(rule).ok());
+        let computed = computed.as_ref().and_then(Datum::as_message);
+        match (computed, self.message.as_str()) {
+            (Some(computed), _) => computed.to_owned(),
             (None, "") => format!("failed expression: {}", self.text),
             (None, message) => message.to_owned(),
         }
@@ -310,61 +371,69 @@ impl policies::Validation {
 /// Returns the parameters to evaluate a binding with, one entry per evaluation. Empty if the binding does not match the
 /// request.
 fn parameters(
-    shared: &ServerState,
     view: &View,
     input: &AdmissionRequest<'_>,
     policy: &Policy,
     binding: &Binding,
 ) -> Result<Vec<Option<Value>>, ApiError> {
-    if binding.matching.as_ref().is_some_and(|own| own.matching_version(input, view).is_none()) {
+    if binding.matching.as_ref().is_some_and(|criteria| criteria.matching_version(input, view).is_none()) {
         return Ok(Vec::new());
     }
-    let (Some((version, kind)), Some(reference)) = (&policy.parameters, &binding.parameters) else {
-        return Ok(vec![None]);
+
+    let Some((api_version, kind)) = &policy.parameters else { return Ok(vec![None]) };
+    let Some(reference) = binding.parameters.as_ref().map(ParamRef::of) else { return Ok(vec![None]) };
+    let missing = |why: &str| {
+        if policy.ignore_failure {
+            return Ok(Vec::new());
+        }
+        Err(denied(input, policy, binding, &Failure::invalid(format!("failed to configure binding: {why}"))))
     };
-    let (group, version) = version.split_once('/').unwrap_or(("", version));
-    let missing = |why: &str| match policy.ignore_failure {
-        true => Ok(Vec::new()),
-        false => Err(denied(input, policy, binding, &format!("failed to configure binding: {why}"), "Invalid")),
-    };
-    let Some(kind) = shared.catalogs.current().catalog.by_kind(group, version, kind) else {
+
+    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    let Some(kind) = input.shared.catalogs.current().catalog.by_kind(group, version, kind) else {
         return missing(&format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={kind}'"));
     };
-    let namespace = match (kind.namespaced, text(reference, "/namespace")) {
-        (false, _) => "",
-        (true, "") => &input.request.target.namespace,
-        (true, named) => named,
-    };
-    let found: Vec<Option<Value>> = match reference.get("selector") {
-        None => {
-            let record = view.get(&object::key(kind, namespace, text(reference, "/name")));
-            record.map(|record| Some(object::served(kind, record))).into_iter().collect()
-        }
-        Some(selector) => {
-            let labels = Labels::from_object(selector).unwrap_or_else(|_| Labels::nothing());
-            let prefix = object::prefix(kind, namespace);
-            let all = view.range(&prefix, None).filter(|record| labels.matches(&record.labels));
-            all.map(|record| Some(object::served(kind, record))).collect()
-        }
-    };
-    if found.is_empty() && text(reference, "/parameterNotFoundAction") == "Deny" {
+
+    let objects = referenced_objects(view, kind, reference, &input.request.target.namespace);
+    if objects.is_empty() && reference.parameter_not_found_action() == "Deny" {
         return missing("no params found for policy binding with `Deny` parameterNotFoundAction");
     }
-    Ok(found)
+    Ok(objects.into_iter().map(Some).collect())
 }
 
-fn denied(input: &AdmissionRequest<'_>, policy: &Policy, binding: &Binding, why: &str, reason: &str) -> ApiError {
+/// Returns the objects that a `paramRef` names or selects.
+fn referenced_objects(view: &View, kind: &'static Kind, reference: &ParamRef, request_namespace: &str) -> Vec<Value> {
+    let namespace = match reference.namespace() {
+        _ if !kind.namespaced => "",
+        "" => request_namespace,
+        named => named,
+    };
+
+    let Some(selector) = reference.selector_opt() else {
+        let record = view.get(&object::key(kind, namespace, reference.name()));
+        return Vec::from_iter(record.map(|record| object::served(kind, record)));
+    };
+
+    let labels = Labels::from_object(selector.as_value()).unwrap_or_else(|_| Labels::nothing());
+    let prefix = object::prefix(kind, namespace);
+    let selected = view.range(&prefix, None).filter(|record| labels.matches(&record.labels));
+    selected.map(|record| object::served(kind, record)).collect()
+}
+
+fn denied(input: &AdmissionRequest<'_>, policy: &Policy, binding: &Binding, failure: &Failure) -> ApiError {
+    let why = &failure.message;
     let message =
         format!("ValidatingAdmissionPolicy '{}' with binding '{}' denied request: {why}", policy.name, binding.name);
     let kind = input.request.target.kind;
     let mut status = Status::forbidden(resource(kind), meta::name(input.change.subject()), &message);
-    status.code = match reason {
+
+    status.code = match failure.reason {
         "Unauthorized" => 401,
         "Forbidden" => 403,
         "RequestEntityTooLarge" => 413,
         _ => 422,
     };
-    reason.clone_into(&mut status.reason);
+    failure.reason.clone_into(&mut status.reason);
     if let Some(details) = &mut status.details {
         details.causes.push(Cause { message, ..Cause::default() });
     }

@@ -57,11 +57,14 @@ impl<'a> DynamicAdmission<'a> {
     }
 
     fn operation(&self, change: Change<'_>) -> Operation {
-        match (self.deletes, change.old.is_null()) {
-            _ if self.connects => Operation::Connect,
-            (true, _) => Operation::Delete,
-            (false, true) => Operation::Create,
-            (false, false) => Operation::Update,
+        if self.connects {
+            Operation::Connect
+        } else if self.deletes {
+            Operation::Delete
+        } else if change.old.is_null() {
+            Operation::Create
+        } else {
+            Operation::Update
         }
     }
 
@@ -71,15 +74,20 @@ impl<'a> DynamicAdmission<'a> {
     /// Fails if a conversion is still pending.
     pub(crate) fn change(&self, view: &View, op: &Op) -> Result<(Value, Value), ApiError> {
         let (Op::Put { key, .. } | Op::Delete(key)) = op else { return Ok(Default::default()) };
-        let stored = view.get(key).filter(|_| self.request.verb != Verb::Create);
-        let old = stored.map_or(Ok(Value::Null), |record| self.request.served(record))?;
-        let put = (!self.deletes).then(|| object::record(op.clone(), None, Revision(0))).flatten();
-        let new = put.map_or(Ok(Value::Null), |record| {
-            let mut object = self.request.served(&record)?;
-            let version = (!old.is_null()).then(|| meta::resource_version(&old).into());
-            meta::set(&mut object, "resourceVersion", version);
-            Ok::<_, ApiError>(object)
-        })?;
+        let old = match view.get(key) {
+            Some(record) if self.request.verb != Verb::Create => self.request.served(record)?,
+            _ => Value::Null,
+        };
+        if self.deletes {
+            return Ok((Value::Null, old));
+        }
+
+        let Some(record) = object::record(op.clone(), None, Revision(0)) else { return Ok((Value::Null, old)) };
+        let mut new = self.request.served(&record)?;
+
+        // The write has no revision until it is committed.
+        let version = if old.is_null() { None } else { Some(meta::resource_version(&old).into()) };
+        meta::set(&mut new, "resourceVersion", version);
         Ok((new, old))
     }
 
@@ -93,7 +101,8 @@ impl<'a> DynamicAdmission<'a> {
     }
 
     fn admission_request<'b>(&'b self, shared: &'b ServerState, change: Change<'b>) -> AdmissionRequest<'b> {
-        let (operation, version) = (self.operation(change), self.request.target.kind);
+        let operation = self.operation(change);
+        let version = self.request.target.kind;
         AdmissionRequest { request: self.request, operation, change, dry_run: self.dry_run, version, shared }
     }
 
@@ -108,25 +117,31 @@ impl<'a> DynamicAdmission<'a> {
         whole: &Value,
         old: &Value,
     ) -> Result<Value, ApiError> {
-        let all = shared.webhooks.of(view);
-        let (new, old) = (self.visible_object(whole), self.visible_object(old));
+        let webhooks = shared.webhooks.of(view);
+        let new = self.visible_object(whole);
+        let old = self.visible_object(old);
+
         let mut object =
             policies::mutate(shared, view, &self.admission_request(shared, Change { new: &new, old: &old }))?;
         if object != new {
             self.normalize(&mut object)?;
         }
-        let mutating: Vec<&Webhook> = all.iter().filter(|webhook| webhook.mutates).collect();
+
+        let mutating: Vec<&Webhook> = webhooks.iter().filter(|webhook| webhook.mutates).collect();
         let mut changed_after = vec![false; mutating.len()];
         for (index, webhook) in mutating.iter().enumerate() {
             if self.call_mutating(shared, view, webhook, &mut object, &old).await? {
                 changed_after[..index].fill(true);
             }
         }
+
         // Webhooks with `reinvocationPolicy: IfNeeded` run once more if a later one changed the object.
-        let again = mutating.iter().zip(&changed_after).filter(|(webhook, changed)| webhook.reinvoked && **changed);
-        for (webhook, _) in again {
-            self.call_mutating(shared, view, webhook, &mut object, &old).await?;
+        for (webhook, is_outdated) in mutating.iter().zip(changed_after) {
+            if webhook.reinvoked && is_outdated {
+                self.call_mutating(shared, view, webhook, &mut object, &old).await?;
+            }
         }
+
         if !self.is_scale() {
             return Ok(object);
         }
@@ -150,12 +165,17 @@ impl<'a> DynamicAdmission<'a> {
         if self.deletes {
             self.mutate(shared, view, change.new, change.old).await?;
         }
-        let (all, change) = (shared.webhooks.of(view), Change { new: &objects.0, old: &objects.1 });
+
+        let webhooks = shared.webhooks.of(view);
+        let (new, old) = &objects;
+        let change = Change { new, old };
         let policy_warnings = policies::check(shared, view, &self.admission_request(shared, change))?;
         self.request.warnings.add(policy_warnings);
-        let validating: Vec<&Webhook> = all.iter().filter(|webhook| !webhook.mutates).collect();
+
+        let validating: Vec<&Webhook> = webhooks.iter().filter(|webhook| !webhook.mutates).collect();
         let calls = validating.iter().map(|webhook| self.call_webhook(shared, view, webhook, change));
         try_join_all(calls).await?;
+
         self.allowed = Some(objects);
         Ok(())
     }
@@ -166,10 +186,7 @@ impl<'a> DynamicAdmission<'a> {
 
     /// Returns the object as admission sees it. For `scale`, that is the Scale.
     fn visible_object(&self, object: &Value) -> Value {
-        match self.is_scale() && !object.is_null() {
-            true => scale::of(self.request.target.kind, object),
-            false => object.clone(),
-        }
+        if self.is_scale() && !object.is_null() { scale::of(self.request.target.kind, object) } else { object.clone() }
     }
 
     /// Drops unknown fields from a mutated object and applies defaults, so that the next webhook sees a well-formed one.
@@ -179,6 +196,7 @@ impl<'a> DynamicAdmission<'a> {
         if !object.is_object() {
             return Err(ApiError::internal("the result of mutating admission is not an object"));
         }
+
         if body_kind == kind.kind {
             kind.conform(object).map_err(ApiError::internal)?;
             kind.default(object);
@@ -204,11 +222,13 @@ impl<'a> DynamicAdmission<'a> {
             let why = "attempted to modify the object, which is not supported for this operation";
             return Err(ApiError::internal(format!("admission webhook {:?} {why}", webhook.name)));
         }
+
         let input = self.admission_request(shared, Change { new: object, old });
-        let mut seen = input.in_version(version, object)?;
-        api::patch::json(&mut seen, &patch).map_err(|status| webhook.failed(&status.message))?;
-        let mut changed = input.convert_back(version, seen)?;
+        let mut patched = input.in_version(version, object)?;
+        api::patch::json(&mut patched, &patch).map_err(|status| webhook.failed(&status.message))?;
+        let mut changed = input.convert_back(version, patched)?;
         self.normalize(&mut changed)?;
+
         let is_changed = changed != *object;
         *object = changed;
         Ok(is_changed)
@@ -224,8 +244,10 @@ impl<'a> DynamicAdmission<'a> {
     ) -> Result<Option<(call::AdmissionResponse, &'static Kind)>, ApiError> {
         let input = self.admission_request(shared, change);
         let Some(version) = webhook.matching.matching_version(&input, view) else { return Ok(None) };
-        let (new, old) = (input.in_version(version, change.new)?, input.in_version(version, change.old)?);
+        let new = input.in_version(version, change.new)?;
+        let old = input.in_version(version, change.old)?;
         let input = AdmissionRequest { change: Change { new: &new, old: &old }, version, ..input };
+
         if !webhook.conditions_match(&input)? {
             return Ok(None);
         }
@@ -233,18 +255,20 @@ impl<'a> DynamicAdmission<'a> {
             let message = format!("admission webhook {:?} does not support dry run", webhook.name);
             return Err(ApiError::bad_request(message));
         }
+
         let uid = uuid::Uuid::new_v4().to_string();
         let mut outcome = call::invoke(shared, webhook, &review(webhook, &uid, &input), &uid).await;
         if let Ok(response) = &mut outcome {
             self.request.warnings.add(std::mem::take(&mut response.warnings));
         }
+
         match outcome {
             Ok(response) if response.allowed => Ok(Some((response, version))),
-            Ok(response) => Err(denied(&webhook.name, &response.status)),
+            Ok(response) => Err(denied(&webhook.name, api_views::Status::of(&response.status))),
             Err(why) if webhook.ignore_failure => {
                 tracing::warn!(
                     webhook = webhook.name,
-                    why,
+                    why = why.to_string(),
                     "webhook call failed; ignored because of its failure policy"
                 );
                 Ok(None)
@@ -252,6 +276,14 @@ impl<'a> DynamicAdmission<'a> {
             Err(why) => Err(webhook.failed(&format!("failed to call webhook: {why}"))),
         }
     }
+}
+
+/// How to admit an object that is not stored.
+#[derive(Clone, Copy)]
+pub(crate) struct Unstored {
+    /// Whether the operation is `CONNECT` instead of `CREATE`.
+    pub(crate) connects: bool,
+    pub(crate) dry_run: bool,
 }
 
 /// Runs admission on an object that is not stored: an eviction, a binding, a token request or connect options. Returns
@@ -262,10 +294,10 @@ impl<'a> DynamicAdmission<'a> {
 pub(crate) async fn admit_unstored(
     shared: &ServerState,
     request: &Request,
-    (connects, dry_run): (bool, bool),
+    options: Unstored,
     object: Value,
 ) -> Result<Value, ApiError> {
-    prepare_and_admit_unstored(shared, request, (connects, dry_run), object, Ok).await
+    prepare_and_admit_unstored(shared, request, options, object, Ok).await
 }
 
 /// Like [`admit_unstored`], but calls `prepare` between mutating and validating admission.
@@ -275,7 +307,7 @@ pub(crate) async fn admit_unstored(
 pub(crate) async fn prepare_and_admit_unstored(
     shared: &ServerState,
     request: &Request,
-    (connects, dry_run): (bool, bool),
+    Unstored { connects, dry_run }: Unstored,
     object: Value,
     prepare: impl FnOnce(Value) -> Result<Value, ApiError>,
 ) -> Result<Value, ApiError> {
@@ -284,6 +316,7 @@ pub(crate) async fn prepare_and_admit_unstored(
     if !admission.may_apply(shared, &view) {
         return prepare(object);
     }
+
     let object = prepare(admission.mutate(shared, &view, &object, &Value::Null).await?)?;
     admission.validate(shared, &view, Change { new: &object, old: &Value::Null }).await?;
     Ok(object)
@@ -299,17 +332,19 @@ fn review(webhook: &Webhook, uid: &str, input: &AdmissionRequest<'_>) -> Value {
 }
 
 /// Returns the error for a webhook's denial.
-fn denied(webhook: &str, status: &Value) -> ApiError {
-    let text = |field: &str| status.get(field).and_then(Value::as_str).unwrap_or_default();
-    let by = format!("admission webhook {webhook:?} denied the request");
-    let message = match (text("message"), text("reason")) {
-        ("", "") => format!("{by} without explanation"),
-        ("", reason) => format!("{by}: {reason}"),
-        (message, _) => format!("{by}: {message}"),
+fn denied(webhook: &str, status: &api_views::Status) -> ApiError {
+    let denial = format!("admission webhook {webhook:?} denied the request");
+    let message = match (status.message(), status.reason()) {
+        ("", "") => format!("{denial} without explanation"),
+        ("", reason) => format!("{denial}: {reason}"),
+        (message, _) => format!("{denial}: {message}"),
     };
-    let code = status.get("code").and_then(Value::as_u64).and_then(|code| u16::try_from(code).ok());
-    let code = code.filter(|code| (400..600).contains(code)).unwrap_or(400);
-    Status::failure(code, text("reason"), message, None).into()
+
+    let code = match u16::try_from(status.code()) {
+        Ok(code @ 400..600) => code,
+        _ => 400,
+    };
+    Status::failure(code, status.reason(), message, None).into()
 }
 
 impl Webhook {
@@ -318,10 +353,13 @@ impl Webhook {
         if self.conditions.is_empty() {
             return Ok(true);
         }
-        let (new, old) = (Datum::json(input.change.new), Datum::json(input.change.old));
+
+        let new = Datum::json(input.change.new);
+        let old = Datum::json(input.change.old);
         let request = Datum::json(&input.info());
         let authorizer = input.authorizer();
         let variables = [("object", &new), ("oldObject", &old), ("request", &request), ("authorizer", &authorizer)];
+
         match conditions_hold(&self.conditions, &variables) {
             Err(_) if self.ignore_failure => Ok(false),
             holds => holds.map_err(|why| self.failed(&format!("a match condition cannot be evaluated: {why}"))),

@@ -30,7 +30,13 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let mut binding = decode::object(&request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut binding)?;
-    let binding = webhooks::admit_unstored(shared, &request, (false, options.dry_run), binding).await?;
+    let binding = webhooks::admit_unstored(
+        shared,
+        &request,
+        webhooks::Unstored { connects: false, dry_run: options.dry_run },
+        binding,
+    )
+    .await?;
     let name = meta::name(&binding).to_owned();
     let mut errors = Errors::new();
     validate(&binding, &mut errors);

@@ -43,7 +43,13 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
     }
     decode::check_name_and_namespace(target, &mut eviction)?;
-    let eviction = webhooks::admit_unstored(shared, &request, (false, write.dry_run), eviction).await?;
+    let eviction = webhooks::admit_unstored(
+        shared,
+        &request,
+        webhooks::Unstored { connects: false, dry_run: write.dry_run },
+        eviction,
+    )
+    .await?;
     let delete_options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
     let mut options = DeleteOptions::read(delete_options, &request.query)?;
     options.dry_run |= write.dry_run;

@@ -36,9 +36,14 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let account = stored(&view, "serviceaccounts", &request.target.namespace, &request.target.name)?;
     let prepare = |mutated: Value| prepare(shared, &request, &account, mutated);
-    let mut token_request =
-        webhooks::prepare_and_admit_unstored(shared, &request, (false, options.dry_run), token_request, prepare)
-            .await?;
+    let mut token_request = webhooks::prepare_and_admit_unstored(
+        shared,
+        &request,
+        webhooks::Unstored { connects: false, dry_run: options.dry_run },
+        token_request,
+        prepare,
+    )
+    .await?;
     let mut spec = read_request(&token_request, shared.tokens.audiences());
     spec.seconds = spec.seconds.min(i64::try_from(shared.config.max_token_seconds).unwrap_or(i64::MAX));
     let token = mint(shared, &request, &view, &account, &mut spec)?;

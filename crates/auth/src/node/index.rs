@@ -50,14 +50,15 @@ impl NodeIndex {
     /// Adds or updates a pod.
     pub fn put(&mut self, pod: &Value) {
         let pod = Pod::of(pod);
-        let (namespace, name) = (meta::namespace(pod), meta::name(pod));
+        let namespace = pod.metadata().namespace();
+        let name = pod.metadata().name();
         self.remove(namespace, name);
         let node = pod.spec().node_name().to_owned();
         if node.is_empty() {
             return;
         }
         // A mirror pod grants access to no other object.
-        let mut uses = if meta::annotation(pod, MIRROR).is_some() { HashSet::new() } else { uses(pod) };
+        let mut uses = if meta::annotation(pod.as_value(), MIRROR).is_some() { HashSet::new() } else { uses(pod) };
         uses.insert(("pods", name.to_owned()));
         let used = self.used.entry(node.clone()).or_default();
         for of in &uses {
@@ -119,7 +120,7 @@ impl NodeIndex {
     /// Records the node of a VolumeAttachment.
     pub fn put_attachment(&mut self, attachment: &Value) {
         let attachment = VolumeAttachment::of(attachment);
-        self.attachments.insert(meta::name(attachment).to_owned(), attachment.spec().node_name().to_owned());
+        self.attachments.insert(attachment.metadata().name().to_owned(), attachment.spec().node_name().to_owned());
     }
 
     /// Removes a VolumeAttachment.
@@ -201,13 +202,13 @@ pub(super) fn uses(pod: &Pod) -> HashSet<ObjectRef> {
             add("secrets", source.secret().name());
             add("configmaps", source.config_map().name());
         }
-        if let Some(claim) = claim_name(pod, volume) {
+        if let Some(claim) = claim_name(pod.as_value(), volume.as_value()) {
             add("persistentvolumeclaims", &claim);
         }
     }
-    claims_of_pod(pod).for_each(|claim| add("resourceclaims", claim));
+    claims_of_pod(pod.as_value()).for_each(|claim| add("resourceclaims", claim));
     add("resourceclaims", pod.status().extended_resource_claim_status().resource_claim_name());
-    let ephemeral = pod.spec().ephemeral_containers().iter().map(|container| Container::of(container));
+    let ephemeral = pod.spec().ephemeral_containers().iter().map(|container| Container::of(container.as_value()));
     for container in pod.spec().containers().iter().chain(pod.spec().init_containers()).chain(ephemeral) {
         for source in container.env_from() {
             add("secrets", source.secret_ref().name());

@@ -130,7 +130,7 @@ fn signing_request(node: &str, write: &Write<'_>) -> Verdict {
     let (Operation::Create, Some(new)) = (write.operation, write.new.map(CertificateSigningRequest::of)) else {
         return Ok(());
     };
-    let request = certificate_signing_request::read(new)
+    let request = certificate_signing_request::read(new.as_value())
         .map_err(|why| RestrictionError(format!("unable to parse csr: {why}")))?;
     match request.name.strip_prefix("system:node:") {
         Some(named) if named == node => Ok(()),
@@ -169,10 +169,10 @@ fn own_node(node: &str, write: &Write<'_>) -> Verdict {
         return deny(format!("node {node:?} is not allowed to modify node {requested:?}"));
     }
     match (write.operation, write.new.map(Node::of), write.old.map(Node::of)) {
-        (Operation::Create, Some(new), _) => create_node(node, new),
+        (Operation::Create, Some(new), _) => create_node(node, new.as_value()),
         (Operation::Update, Some(new), Some(old)) => update_node(node, new, old),
         // RBAC can grant nodes the deletion, after which the node would register without the label.
-        (Operation::Delete, _, Some(old)) if meta::label(old, BACKUP_TARGET).is_some() => {
+        (Operation::Delete, _, Some(old)) if meta::label(old.as_value(), BACKUP_TARGET).is_some() => {
             deny(format!("node {node:?} is not allowed to delete a node with the label {BACKUP_TARGET}"))
         }
         _ => Ok(()),
@@ -191,13 +191,14 @@ fn create_node(node: &str, new: &Value) -> Verdict {
 }
 
 fn update_node(node: &str, new: &Node, old: &Node) -> Verdict {
-    if meta::owner_references(new) != meta::owner_references(old) {
+    if new.metadata().owner_references() != old.metadata().owner_references() {
         return deny(format!("node {node:?} is not allowed to modify ownerReferences"));
     }
     if new.spec().taints() != old.spec().taints() {
         return deny(format!("node {node:?} is not allowed to modify taints"));
     }
-    let labels: BTreeSet<&str> = changed_labels(new, old).filter(|key| is_forbidden(key)).collect();
+    let labels: BTreeSet<&str> =
+        changed_labels(new.as_value(), old.as_value()).filter(|key| is_forbidden(key)).collect();
     if labels.is_empty() {
         return Ok(());
     }
@@ -237,7 +238,7 @@ fn pod(node: &str, write: &Write<'_>) -> Verdict {
 }
 
 fn create_pod(node: &str, new: &Pod) -> Verdict {
-    if meta::annotation(new, MIRROR).is_none() {
+    if meta::annotation(new.as_value(), MIRROR).is_none() {
         return deny(format!("pod does not have {MIRROR:?} annotation, node {node:?} can only create mirror pods"));
     }
     if new.spec().node_name() != node {

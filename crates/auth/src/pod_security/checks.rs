@@ -23,7 +23,7 @@ mod seccomp_profile_set;
 mod sysctls;
 mod windows_host_process;
 
-use api_json::Value;
+use api_views::Pod;
 
 use super::{Level, LevelVersion, Version};
 
@@ -38,7 +38,7 @@ struct Check {
 }
 
 /// Checks a pod or a pod template.
-type Test = fn(&Value) -> Option<Violation>;
+type Test = fn(&Pod) -> Option<Violation>;
 
 /// A violation of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,30 +85,38 @@ impl Check {
 
 /// Returns all of a pod's violations of a level.
 #[must_use]
-pub fn evaluate(of: LevelVersion, pod: &Value) -> Vec<Violation> {
-    let minor = match of.version {
+pub fn evaluate(standard: LevelVersion, pod: &Pod) -> Vec<Violation> {
+    let minor = match standard.version {
         Version::Minor(minor) => minor,
         Version::Latest => u32::MAX,
     };
-    let restricted: &[&Check] = if of.level == Level::Restricted { &RESTRICTED } else { &[] };
-    let replaced = |check: &Check| restricted.iter().any(|by| by.overrides == check.id && by.test(minor).is_some());
-    let baseline: &[&Check] = if of.level == Level::Privileged { &[] } else { &BASELINE };
-    let checks = baseline.iter().filter(|check| !replaced(check)).chain(restricted);
-    checks.filter_map(|check| check.test(minor)?(pod)).collect()
+    let restricted: &[&Check] = match standard.level {
+        Level::Privileged => return Vec::new(),
+        Level::Baseline => &[],
+        Level::Restricted => &RESTRICTED,
+    };
+
+    let is_overridden = |check: &Check| {
+        restricted.iter().any(|stricter| stricter.overrides == check.id && stricter.test(minor).is_some())
+    };
+    let checks = BASELINE.iter().filter(|check| !is_overridden(check)).chain(restricted);
+    let tests = checks.filter_map(|check| check.test(minor));
+    tests.filter_map(|test| test(pod)).collect()
 }
 
 /// Returns the short descriptions, or `None` if there are no violations.
 #[must_use]
 pub fn reasons(violations: &[Violation]) -> Option<String> {
-    let all: Vec<&str> = violations.iter().map(|one| one.reason).collect();
-    (!all.is_empty()).then(|| all.join(", "))
+    let descriptions: Vec<&str> = violations.iter().map(|violation| violation.reason).collect();
+    (!descriptions.is_empty()).then(|| descriptions.join(", "))
 }
 
 /// Returns the descriptions with the details needed to fix the pod, or `None` if there are no violations.
 #[must_use]
 pub fn detail(violations: &[Violation]) -> Option<String> {
-    let all: Vec<String> = violations.iter().map(|one| format!("{} ({})", one.reason, one.detail)).collect();
-    (!all.is_empty()).then(|| all.join(", "))
+    let descriptions: Vec<String> =
+        violations.iter().map(|violation| format!("{} ({})", violation.reason, violation.detail)).collect();
+    (!descriptions.is_empty()).then(|| descriptions.join(", "))
 }
 
 #[cfg(test)]

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::kinds::read::text;
-use api::meta;
-use api_json::Value;
+use api_views::Pod;
 
 use super::{Exemptions, LevelVersion, checks};
 
@@ -18,8 +16,15 @@ pub struct ExistingPods<'a> {
     exemptions: &'a Exemptions,
     seen: usize,
     exempt: usize,
-    /// For each violation, the number of pods and the alphabetically first name.
-    violations: BTreeMap<String, (usize, String)>,
+    /// The violating pods, by the description of their violations.
+    violations: BTreeMap<String, Offenders>,
+}
+
+#[derive(Clone, Debug)]
+struct Offenders {
+    count: usize,
+    /// The alphabetically first pod name.
+    first: String,
 }
 
 impl<'a> ExistingPods<'a> {
@@ -30,18 +35,19 @@ impl<'a> ExistingPods<'a> {
     }
 
     /// Checks one pod.
-    pub fn check(&mut self, pod: &Value) {
+    pub fn check(&mut self, pod: &Pod) {
         self.seen += 1;
-        if self.exemptions.has_class(text(pod, "/spec/runtimeClassName")) {
+        if self.exemptions.has_class(pod.spec().runtime_class_name()) {
             self.exempt += 1;
             return;
         }
+
         let Some(why) = checks::reasons(&checks::evaluate(self.level, pod)) else { return };
-        let name = meta::name(pod);
-        let (count, first) = self.violations.entry(why).or_insert_with(|| (0, name.to_owned()));
-        *count += 1;
-        if name < first.as_str() {
-            name.clone_into(first);
+        let name = pod.metadata().name();
+        let offenders = self.violations.entry(why).or_insert_with(|| Offenders { count: 0, first: name.to_owned() });
+        offenders.count += 1;
+        if name < offenders.first.as_str() {
+            name.clone_into(&mut offenders.first);
         }
     }
 
@@ -50,7 +56,8 @@ impl<'a> ExistingPods<'a> {
     pub fn warnings(self, namespace: &str, total: usize) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.seen < total {
-            let (seen, total) = (self.seen - self.exempt, total - self.exempt);
+            let seen = self.seen - self.exempt;
+            let total = total - self.exempt;
             warnings.push(format!(
                 "new PodSecurity enforce level only checked against the first {seen} of {total} existing pods"
             ));
@@ -61,10 +68,11 @@ impl<'a> ExistingPods<'a> {
                 "existing pods in namespace {namespace:?} violate the new PodSecurity enforce level \"{level}\""
             ));
         }
-        let per_violation = self.violations.into_iter().map(|(why, (count, name))| match count {
-            1 => format!("{name}: {why}"),
-            2 => format!("{name} (and 1 other pod): {why}"),
-            count => format!("{name} (and {} other pods): {why}", count - 1),
+
+        let per_violation = self.violations.into_iter().map(|(why, Offenders { count, first })| match count {
+            1 => format!("{first}: {why}"),
+            2 => format!("{first} (and 1 other pod): {why}"),
+            count => format!("{first} (and {} other pods): {why}", count - 1),
         });
         let mut per_violation: Vec<String> = per_violation.collect();
         per_violation.sort_unstable();

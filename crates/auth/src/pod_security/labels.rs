@@ -20,20 +20,23 @@ pub(super) const VERSIONS: &str = r#"must be "latest" or "v1.x""#;
 /// an invalid audit or warn level as `privileged`.
 pub fn policy<'a>(label: impl Fn(&str) -> Option<&'a str>, defaults: Policy, errors: &mut Errors) -> Policy {
     let mut policy = defaults;
-    let known = errors.0.len();
+
     let enforce = level(&label, "enforce", errors);
-    let is_clear = errors.0.len() == known;
     policy.enforce.level = enforce.map_or(policy.enforce.level, |level| level.unwrap_or(Level::Restricted));
     policy.enforce.version = version(&label, "enforce-version", errors).unwrap_or(policy.enforce.version);
+
     let audit = level(&label, "audit", errors);
     policy.audit.level = audit.map_or(policy.audit.level, Option::unwrap_or_default);
     policy.audit.version = version(&label, "audit-version", errors).unwrap_or(policy.audit.version);
+
     let warn = level(&label, "warn", errors);
     policy.warn.level = warn.map_or(policy.warn.level, Option::unwrap_or_default);
     let warn_version = version(&label, "warn-version", errors);
     policy.warn.version = warn_version.unwrap_or(policy.warn.version);
+
     // Default `warn` to the enforced level, so that workloads whose pods will be rejected get a warning.
-    if warn.is_none() && enforce.is_some() && is_clear && policy.enforce.level > policy.warn.level {
+    let has_valid_enforce_label = matches!(enforce, Some(Some(_)));
+    if warn.is_none() && has_valid_enforce_label && policy.enforce.level > policy.warn.level {
         policy.warn.level = policy.enforce.level;
         policy.warn.version = warn_version.unwrap_or(policy.enforce.version);
     }
@@ -61,6 +64,6 @@ fn version<'a>(label: impl Fn(&str) -> Option<&'a str>, name: &str, errors: &mut
 }
 
 fn add_invalid(name: &str, text: &str, why: &str, errors: &mut Errors) {
-    let (metadata, label) = (Path::new("metadata"), format!("{PREFIX}{name}"));
-    errors.invalid(&metadata.child("labels").key(&label), text, why);
+    let label = format!("{PREFIX}{name}");
+    errors.invalid(&Path::new("metadata").child("labels").key(&label), text, why);
 }

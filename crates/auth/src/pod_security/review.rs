@@ -1,8 +1,11 @@
 //! Pod security admission decisions for pods, workload templates and namespace label changes.
 
 use api::field::Errors;
-use api::kinds::read::{items, text};
 use api_json::Value;
+use api_views::{
+    Container, CronJob, DaemonSet, Deployment, EphemeralContainer, Job, Pod, PodTemplate, ReplicaSet,
+    ReplicationController, StatefulSet,
+};
 
 use super::{Level, LevelVersion, Policy, Settings, checks, labels};
 
@@ -28,61 +31,56 @@ pub struct NamespaceVerdict {
     pub stricter: Option<LevelVersion>,
 }
 
-/// The kinds with a pod template: the group, the plural and the template's location.
-const TEMPLATES: &[(&str, &str, &str)] = &[
-    ("", "replicationcontrollers", "/spec/template"),
-    ("", "podtemplates", "/template"),
-    ("apps", "replicasets", "/spec/template"),
-    ("apps", "deployments", "/spec/template"),
-    ("apps", "statefulsets", "/spec/template"),
-    ("apps", "daemonsets", "/spec/template"),
-    ("batch", "jobs", "/spec/template"),
-    ("batch", "cronjobs", "/spec/jobTemplate/spec/template"),
-];
-
-/// Returns an object's pod template, if its kind has one.
+/// Returns an object's pod template, if its kind has one. A template has the metadata and the spec of a pod.
 #[must_use]
-pub fn template<'a>(group: &str, plural: &str, object: &'a Value) -> Option<&'a Value> {
-    let (.., pointer) = TEMPLATES.iter().find(|(of, name, _)| (*of, *name) == (group, plural))?;
-    object.pointer(pointer)
+pub fn template<'a>(group: &str, plural: &str, object: &'a Value) -> Option<&'a Pod> {
+    let template = match (group, plural) {
+        ("", "replicationcontrollers") => ReplicationController::of(object).spec().template_opt(),
+        ("", "podtemplates") => PodTemplate::of(object).template_opt(),
+        ("apps", "replicasets") => ReplicaSet::of(object).spec().template_opt(),
+        ("apps", "deployments") => Deployment::of(object).spec().template_opt(),
+        ("apps", "statefulsets") => StatefulSet::of(object).spec().template_opt(),
+        ("apps", "daemonsets") => DaemonSet::of(object).spec().template_opt(),
+        ("batch", "jobs") => Job::of(object).spec().template_opt(),
+        ("batch", "cronjobs") => CronJob::of(object).spec().job_template().spec().template_opt(),
+        _ => None,
+    };
+    template.map(|template| Pod::of(template.as_value()))
 }
 
 /// Evaluates a pod (with `enforce` set) or a workload's template, which is never denied.
 #[must_use]
-pub fn evaluate_pod(policy: &Policy, pod: &Value, enforce: bool) -> Verdict {
-    let violations = |of: LevelVersion| checks::detail(&checks::evaluate(of, pod));
+pub fn evaluate_pod(policy: &Policy, pod: &Pod, enforce: bool) -> Verdict {
+    let violations = |standard: LevelVersion| checks::detail(&checks::evaluate(standard, pod));
     let enforced = if enforce { violations(policy.enforce) } else { None };
-    let audited = match enforce && policy.audit == policy.enforce {
-        true => enforced.clone(),
-        false => violations(policy.audit),
-    };
-    let warned = match policy.warn == policy.audit {
-        true => audited.clone(),
-        false => violations(policy.warn),
-    };
-    let would = |of: LevelVersion, why: Option<String>| Some(format!("would violate PodSecurity \"{of}\": {}", why?));
+
+    // The modes often have the same level, which is then evaluated only once.
+    let audited = if enforce && policy.audit == policy.enforce { enforced.clone() } else { violations(policy.audit) };
+    let warned = if policy.warn == policy.audit { audited.clone() } else { violations(policy.warn) };
+
+    let would_violate =
+        |standard: LevelVersion, why: String| format!("would violate PodSecurity \"{standard}\": {why}");
     Verdict {
-        audit: would(policy.audit, audited),
+        audit: audited.map(|why| would_violate(policy.audit, why)),
         // A denial already contains the reason.
-        warning: would(policy.warn, warned).filter(|_| enforced.is_none()),
+        warning: if enforced.is_some() { None } else { warned.map(|why| would_violate(policy.warn, why)) },
         denied: enforced.map(|why| format!("violates PodSecurity \"{}\": {why}", policy.enforce)),
     }
 }
 
 /// Returns whether a pod update needs evaluation, because it adds a container or changes an image.
 #[must_use]
-pub fn is_significant_update(new: &Value, old: &Value) -> bool {
-    let changed = |list: &str| {
-        let (new, old) = (items(new, list), items(old, list));
-        new.len() != old.len() || new.iter().zip(old).any(|(new, old)| text(new, "/image") != text(old, "/image"))
+pub fn is_significant_update(new: &Pod, old: &Pod) -> bool {
+    let images_differ =
+        |new: &[Container], old: &[Container]| new.iter().map(Container::image).ne(old.iter().map(Container::image));
+    let is_added_or_changed = |container: &EphemeralContainer| {
+        let previous = old.spec().ephemeral_containers().iter().find(|old| old.name() == container.name());
+        previous.is_none_or(|previous| previous.image() != container.image())
     };
-    let added = |one: &Value| {
-        let known = items(old, "/spec/ephemeralContainers").iter().find(|old| text(old, "/name") == text(one, "/name"));
-        known.is_none_or(|known| text(known, "/image") != text(one, "/image"))
-    };
-    changed("/spec/containers")
-        || changed("/spec/initContainers")
-        || items(new, "/spec/ephemeralContainers").iter().any(added)
+
+    images_differ(new.spec().containers(), old.spec().containers())
+        || images_differ(new.spec().init_containers(), old.spec().init_containers())
+        || new.spec().ephemeral_containers().iter().any(is_added_or_changed)
 }
 
 /// Evaluates a namespace's labels. `old` holds the previous labels on update.
@@ -92,49 +90,60 @@ pub fn namespace<'a>(
     new: impl Fn(&str) -> Option<&'a str>,
     old: Option<impl Fn(&str) -> Option<&'a str>>,
 ) -> NamespaceVerdict {
-    let (defaults, mut errors) = (settings.policy(), Errors::new());
+    let defaults = settings.policy();
+    let mut errors = Errors::new();
     let policy = labels::policy(&new, defaults, &mut errors);
-    let exempt = settings.exemptions.namespaces.iter().any(|one| one == name);
-    let warning = || exempt.then(|| ignored(name, &policy, &defaults, &new)).flatten();
+    let is_exempt = settings.exemptions.namespaces.iter().any(|exempt| exempt == name);
+    let warning = || exemption_warning(name, &policy, &defaults, &new);
+
     let Some(old) = old else {
-        let warning = if errors.is_empty() { warning() } else { None };
+        let warning = if is_exempt && errors.is_empty() { warning() } else { None };
         return NamespaceVerdict { errors, warning, stricter: None };
     };
+
+    // Labels that were already invalid do not block other updates.
     let mut old_errors = Errors::new();
     let before = labels::policy(old, defaults, &mut old_errors);
     if !errors.is_empty() && errors != old_errors {
         return NamespaceVerdict { errors, ..NamespaceVerdict::default() };
     }
-    let (now, before) = (policy.enforce, before.enforce);
-    let relaxed = now.version == before.version && now.level <= before.level;
-    if now.level == Level::Privileged || relaxed {
+
+    let enforce = policy.enforce;
+    let is_relaxed = enforce.version == before.enforce.version && enforce.level <= before.enforce.level;
+    if enforce.level == Level::Privileged || is_relaxed {
         return NamespaceVerdict::default();
     }
-    match exempt {
-        true => NamespaceVerdict { warning: warning(), ..NamespaceVerdict::default() },
-        false => NamespaceVerdict { stricter: Some(now), ..NamespaceVerdict::default() },
+    if is_exempt {
+        return NamespaceVerdict { warning: warning(), ..NamespaceVerdict::default() };
     }
+    NamespaceVerdict { stricter: Some(enforce), ..NamespaceVerdict::default() }
 }
 
 /// Returns the warning that an exempt namespace's labels are ignored.
-fn ignored<'a>(
+fn exemption_warning<'a>(
     name: &str,
     policy: &Policy,
     defaults: &Policy,
     label: impl Fn(&str) -> Option<&'a str>,
 ) -> Option<String> {
-    let modes = |policy: &Policy| [("enforce", policy.enforce), ("audit", policy.audit), ("warn", policy.warn)];
-    let restricts = |of: &LevelVersion| of.level != Level::Privileged;
-    let mut both = modes(policy).into_iter().zip(modes(defaults));
-    if both.all(|((_, now), (_, usual))| now == usual || !restricts(&now) && !restricts(&usual))
-        || policy.is_privileged()
-    {
+    let restricts = |standard: LevelVersion| standard.level != Level::Privileged;
+    let is_equivalent = |left, right| left == right || (!restricts(left) && !restricts(right));
+    let is_default = is_equivalent(policy.enforce, defaults.enforce)
+        && is_equivalent(policy.audit, defaults.audit)
+        && is_equivalent(policy.warn, defaults.warn);
+    if is_default || policy.is_privileged() {
         return None;
     }
-    let has_label =
-        |mode: &str| ["", "-version"].iter().any(|end| label(&format!("{}{mode}{end}", labels::PREFIX)).is_some());
-    let labeled = modes(policy).into_iter().filter(|(mode, of)| restricts(of) && has_label(mode));
-    let labeled: Vec<String> = labeled.map(|(mode, of)| format!("{mode}={of}")).collect();
+
+    let mut labeled = Vec::new();
+    for (mode, standard) in [("enforce", policy.enforce), ("audit", policy.audit), ("warn", policy.warn)] {
+        let key = format!("{}{mode}", labels::PREFIX);
+        let has_label = label(&key).is_some() || label(&format!("{key}-version")).is_some();
+        if has_label && restricts(standard) {
+            labeled.push(format!("{mode}={standard}"));
+        }
+    }
+
     let labeled = labeled.join(", ");
     Some(format!("namespace {name:?} is exempt from Pod Security, and the policy ({labeled}) will be ignored"))
 }

@@ -54,28 +54,31 @@ impl Settings {
     #[must_use]
     pub fn first_invalid(&self) -> Option<(String, &'static str)> {
         let Exemptions { usernames, runtime_classes, namespaces } = &self.exemptions;
-        let namespace = namespaces.iter().find(|name| !names::dns1123_label(name).is_empty());
-        let class = runtime_classes.iter().find(|name| !names::dns1123_subdomain(name).is_empty());
-        let found = |name: Option<&String>, remedy| name.map(|name| (format!("{name:?}"), remedy));
-        found(namespace, "must be a valid namespace name")
-            .or_else(|| found(class, "must be a valid runtime class name"))
-            .or_else(|| found(usernames.iter().find(|name| name.is_empty()), "must be a non-empty user name"))
-            .or_else(|| {
-                [usernames, runtime_classes, namespaces]
-                    .into_iter()
-                    .find_map(|list| found(first_duplicate(list), "must be listed only once"))
-            })
+        let invalid = |name: &String, remedy| Some((format!("{name:?}"), remedy));
+
+        if let Some(name) = namespaces.iter().find(|name| !names::dns1123_label(name).is_empty()) {
+            return invalid(name, "must be a valid namespace name");
+        }
+        if let Some(name) = runtime_classes.iter().find(|name| !names::dns1123_subdomain(name).is_empty()) {
+            return invalid(name, "must be a valid runtime class name");
+        }
+        if let Some(name) = usernames.iter().find(|name| name.is_empty()) {
+            return invalid(name, "must be a non-empty user name");
+        }
+
+        let duplicate = [usernames, runtime_classes, namespaces].into_iter().find_map(|list| first_duplicate(list))?;
+        invalid(duplicate, "must be listed only once")
     }
 
     /// Returns the policy for namespaces without labels.
     #[must_use]
     pub fn policy(&self) -> Policy {
-        let of = |level, version| LevelVersion { level, version };
-        let own = &self.defaults;
+        let standard = |level, version| LevelVersion { level, version };
+        let defaults = &self.defaults;
         Policy {
-            enforce: of(own.enforce, own.enforce_version),
-            audit: of(own.audit, own.audit_version),
-            warn: of(own.warn, own.warn_version),
+            enforce: standard(defaults.enforce, defaults.enforce_version),
+            audit: standard(defaults.audit, defaults.audit_version),
+            warn: standard(defaults.warn, defaults.warn_version),
         }
     }
 }
@@ -84,17 +87,17 @@ impl Exemptions {
     /// Returns whether the namespace or the user is exempt.
     #[must_use]
     pub fn has(&self, namespace: &str, user: &str) -> bool {
-        self.namespaces.iter().any(|one| one == namespace) || self.usernames.iter().any(|one| one == user)
+        self.namespaces.iter().any(|exempt| exempt == namespace) || self.usernames.iter().any(|exempt| exempt == user)
     }
 
     /// Returns whether the runtime class is exempt.
     #[must_use]
     pub fn has_class(&self, class: &str) -> bool {
-        self.runtime_classes.iter().any(|one| one == class)
+        self.runtime_classes.iter().any(|exempt| exempt == class)
     }
 }
 
 fn first_duplicate(list: &[String]) -> Option<&String> {
     let mut seen = BTreeSet::new();
-    list.iter().find(|one| !seen.insert(*one))
+    list.iter().find(|name| !seen.insert(*name))
 }

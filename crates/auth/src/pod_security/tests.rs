@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::field::Errors;
 use api_json::{Value, json};
+use api_views::Pod;
 
 use super::*;
 
@@ -62,7 +63,7 @@ fn policy(text: &str) -> Policy {
 fn violation_is_denied_warned_or_audited() {
     let pod = json!({ "spec": { "hostPID": true, "containers": [{ "name": "c" }] } });
     let check = |text: &str, enforce: bool, expect: [Option<&str>; 3]| {
-        let verdict = evaluate_pod(&policy(text), &pod, enforce);
+        let verdict = evaluate_pod(&policy(text), Pod::of(&pod), enforce);
         let got = [verdict.denied, verdict.warning, verdict.audit];
         assert_eq!(got.each_ref().map(Option::as_deref), expect, "{text} {enforce}");
     };
@@ -87,7 +88,7 @@ fn only_image_changes_need_evaluation() {
         json!({ "spec": { "containers": [{ "name": "c", "image": image }], "ephemeralContainers": ephemeral } })
     };
     let check = |new: Value, old: Value, expect: bool| {
-        assert_eq!(review::is_significant_update(&new, &old), expect, "{new} {old}")
+        assert_eq!(review::is_significant_update(Pod::of(&new), Pod::of(&old)), expect, "{new} {old}")
     };
     check(pod("a", &[]), pod("a", &[]), false);
     check(pod("a", &[]), pod("b", &[]), true);
@@ -136,7 +137,7 @@ fn reports_each_existing_violation_once() {
         ("ok", &json!({})),
         ("vm", &json!({ "hostPID": true, "runtimeClassName": "vm" })),
     ];
-    pods.into_iter().for_each(|(name, spec)| existing.check(&pod(name, spec.clone())));
+    pods.into_iter().for_each(|(name, spec)| existing.check(&pod(name, spec.clone()).into()));
     assert_eq!(
         existing.clone().warnings("n", 6),
         [

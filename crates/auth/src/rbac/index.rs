@@ -248,7 +248,7 @@ impl Binding {
         };
         Self {
             namespace: namespace.to_owned(),
-            name: meta::name(object).to_owned(),
+            name: object.metadata().name().to_owned(),
             role_kind: object.role_ref().kind().to_owned(),
             role: object.role_ref().name().to_owned(),
             subjects: object.subjects().iter().map(subject).collect(),

@@ -41,7 +41,7 @@ impl Rule {
     /// Returns the rules of a role object.
     #[must_use]
     pub fn of_role(role: &Value) -> Vec<Self> {
-        ClusterRole::of(role).rules().iter().map(|rule| Self::from_value(rule)).collect()
+        ClusterRole::of(role).rules().iter().map(|rule| Self::from_value(rule.as_value())).collect()
     }
 
     /// Returns the rule as JSON. Empty lists are omitted, except for `verbs`.

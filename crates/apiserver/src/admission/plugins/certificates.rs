@@ -1,9 +1,8 @@
 //! Admission for CertificateSigningRequests: CertificateSubjectRestriction, CertificateApproval and CertificateSigning.
 
 use api::kinds::certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST, has_condition, read};
-use api::kinds::read::text;
-use api::meta;
 use api_json::{Value, json};
+use api_views::CertificateSigningRequest;
 use auth::Attributes;
 
 use crate::request::Request;
@@ -15,41 +14,53 @@ const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
 /// Records the requesting user in the spec, overwriting any values that the client sent.
 pub(crate) fn set_requester(request: &Request, object: &mut Value) {
-    if !std::ptr::eq(request.target.kind, &CERTIFICATE_SIGNING_REQUEST) || !object["spec"].is_object() {
+    if !std::ptr::eq(request.target.kind, &CERTIFICATE_SIGNING_REQUEST) {
         return;
     }
+    let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else { return };
+
     let user = &request.user;
-    object["spec"]["username"] = user.name.as_str().into();
-    object["spec"]["groups"] = json!(user.groups);
-    for (field, value) in [("uid", json!(user.uid)), ("extra", json!(user.extra))] {
-        match value == "" || value == json!({}) {
-            true => _ = object["spec"].as_object_mut().map(|spec| spec.remove(field)),
-            false => object["spec"][field] = value,
-        }
+    spec.insert("username", user.name.as_str().into());
+    spec.insert("groups", json!(user.groups));
+
+    if user.uid.is_empty() {
+        spec.remove("uid");
+    } else {
+        spec.insert("uid", json!(user.uid));
+    }
+    if user.extra.is_empty() {
+        spec.remove("extra");
+    } else {
+        spec.insert("extra", json!(user.extra));
     }
 }
 
 /// Rejects requests for a client certificate in the `system:masters` group.
-pub(crate) fn create(request: &Request, object: &Value) -> Result<(), ApiError> {
-    let csr = read(object).unwrap_or_default();
-    if text(object, "/spec/signerName") == CLIENT_SIGNER && csr.organizations.iter().any(|one| one == "system:masters")
-    {
+pub(crate) fn create(request: &Request, object: &CertificateSigningRequest) -> Result<(), ApiError> {
+    let csr = read(object.as_value()).unwrap_or_default();
+    if object.spec().signer_name() == CLIENT_SIGNER && csr.organizations.iter().any(|group| group == "system:masters") {
         let why = format!("use of {CLIENT_SIGNER} signer with system:masters group is not allowed");
-        return Err(ApiError::forbidden(request.target.kind, meta::name(object), why));
+        return Err(ApiError::forbidden(request.target.kind, object.metadata().name(), why));
     }
     Ok(())
 }
 
 /// Checks that the user has the `approve` or `sign` permission for the signer.
-pub(crate) fn update(shared: &ServerState, request: &Request, old: &Value, new: &Value) -> Result<(), ApiError> {
-    let signs = text(old, "/status/certificate") != text(new, "/status/certificate")
-        || has_condition(new, "Failed") != has_condition(old, "Failed");
+pub(crate) fn update(
+    shared: &ServerState,
+    request: &Request,
+    old: &CertificateSigningRequest,
+    new: &CertificateSigningRequest,
+) -> Result<(), ApiError> {
+    let signs = old.status().certificate() != new.status().certificate()
+        || has_condition(new.as_value(), "Failed") != has_condition(old.as_value(), "Failed");
     let verb = match request.target.sub.map(|sub| sub.name) {
         Some(APPROVAL) => "approve",
         Some("status") if signs => "sign",
         _ => return Ok(()),
     };
-    let signer = text(old, "/spec/signerName");
+
+    let signer = old.spec().signer_name();
     let domain = signer.split('/').next().unwrap_or_default();
     let is_allowed = |name: &str| {
         let attributes = Attributes::resource(&request.user, verb, "certificates.k8s.io", "signers", "", name);
@@ -58,6 +69,7 @@ pub(crate) fn update(shared: &ServerState, request: &Request, old: &Value, new: 
     if is_allowed(signer) || is_allowed(&format!("{domain}/*")) {
         return Ok(());
     }
+
     let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
-    Err(ApiError::forbidden(request.target.kind, meta::name(new), why))
+    Err(ApiError::forbidden(request.target.kind, new.metadata().name(), why))
 }

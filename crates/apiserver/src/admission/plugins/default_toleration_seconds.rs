@@ -4,16 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use api::kinds::Kind;
-use api::kinds::persistent_volume::PERSISTENT_VOLUME;
-use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::tolerations;
-use api::kinds::read::{is_true, items, text};
-use api::meta;
-use api_json::Value;
+use api_views::{NodeSelectorRequirement, Pod};
 use store::View;
 
-use crate::{Config, object};
+use super::pod::bound_volume;
+use crate::Config;
 
 /// API version and kind of the controllers that replace a pod without waiting for it to terminate.
 const REPLACING: [(&str, &str); 2] = [("apps/v1", "ReplicaSet"), ("v1", "ReplicationController")];
@@ -21,47 +17,47 @@ const REPLACING: [(&str, &str); 2] = [("apps/v1", "ReplicaSet"), ("v1", "Replica
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Adds the default tolerations that a new pod lacks.
-pub(super) fn fill(config: &Config, view: &View, pod: &mut Value) {
-    let seconds = match has_replacing_controller(pod) && !is_pinned(pod) && !has_node_bound_volume(view, pod) {
-        true => config.replaceable_toleration_seconds,
-        false => config.unreachable_toleration_seconds,
-    };
-    tolerations::fill(pod, seconds);
+pub(super) fn fill(config: &Config, view: &View, pod: &mut Pod) {
+    let is_replaceable = has_replacing_controller(pod) && !is_pinned(pod) && !has_node_bound_volume(view, pod);
+    let seconds =
+        if is_replaceable { config.replaceable_toleration_seconds } else { config.unreachable_toleration_seconds };
+    tolerations::fill(pod.as_value_mut(), seconds);
 }
 
-fn has_replacing_controller(pod: &Value) -> bool {
-    let mut controllers = meta::owner_references(pod).iter().filter(|owner| is_true(owner, "/controller"));
-    controllers.any(|owner| REPLACING.contains(&(text(owner, "/apiVersion"), text(owner, "/kind"))))
+fn has_replacing_controller(pod: &Pod) -> bool {
+    let mut controllers = pod.metadata().owner_references().iter().filter(|owner| owner.controller());
+    controllers.any(|owner| REPLACING.contains(&(owner.api_version(), owner.kind())))
 }
 
 /// Whether the pod is pinned to a single node. Its replacement would be pinned to the same node.
-fn is_pinned(pod: &Value) -> bool {
-    const TERMS: &str = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
-    let names_one_node = |requirement: &Value| {
-        [HOSTNAME, "metadata.name"].contains(&text(requirement, "/key"))
-            && text(requirement, "/operator") == "In"
-            && items(requirement, "/values").len() == 1
-    };
-    let has_affinity = match items(pod, TERMS) {
-        [term] => items(term, "/matchExpressions").iter().chain(items(term, "/matchFields")).any(names_one_node),
-        _ => false,
-    };
-    has_affinity || !text(pod, "/spec/nodeName").is_empty() || pod["spec"]["nodeSelector"].get(HOSTNAME).is_some()
+fn is_pinned(pod: &Pod) -> bool {
+    let spec = pod.spec();
+    if !spec.node_name().is_empty() || spec.node_selector().contains_key(HOSTNAME) {
+        return true;
+    }
+
+    let required = spec.affinity().node_affinity().required_during_scheduling_ignored_during_execution();
+    let [term] = required.node_selector_terms() else { return false };
+    term.match_expressions().iter().chain(term.match_fields()).any(names_one_node)
+}
+
+fn names_one_node(requirement: &NodeSelectorRequirement) -> bool {
+    [HOSTNAME, "metadata.name"].contains(&requirement.key())
+        && requirement.operator() == "In"
+        && requirement.values().len() == 1
 }
 
 /// A claim that is not bound yet counts as node-bound, because it may get a local volume.
-fn has_node_bound_volume(view: &View, pod: &Value) -> bool {
-    let get = |kind: &Kind, name: &str| {
-        view.get(&object::key(kind, meta::namespace(pod), name)).map(|one| object::decode(one))
-    };
-    let is_portable = |claim: &str| {
-        let claim = get(&PERSISTENT_VOLUME_CLAIM, claim);
-        let volume = claim.and_then(|claim| get(&PERSISTENT_VOLUME, text(&claim, "/spec/volumeName")));
-        volume
-            .is_some_and(|volume| ["nodeAffinity", "hostPath"].iter().all(|field| volume["spec"].get(field).is_none()))
-    };
-    let volumes = items(pod, "/spec/volumes");
+fn has_node_bound_volume(view: &View, pod: &Pod) -> bool {
+    let volumes = pod.spec().volumes();
+    if volumes.iter().any(|volume| volume.host_path_opt().is_some()) {
+        return true;
+    }
+
     let claims: BTreeSet<&str> =
-        volumes.iter().filter_map(|volume| volume.pointer("/persistentVolumeClaim/claimName")?.as_str()).collect();
-    volumes.iter().any(|volume| volume.get("hostPath").is_some()) || !claims.into_iter().all(is_portable)
+        volumes.iter().filter_map(|volume| volume.persistent_volume_claim().claim_name_opt()).collect();
+    claims.into_iter().any(|claim| {
+        let Some(volume) = bound_volume(view, pod.metadata().namespace(), claim) else { return true };
+        volume.spec().node_affinity_opt().is_some() || volume.spec().host_path_opt().is_some()
+    })
 }

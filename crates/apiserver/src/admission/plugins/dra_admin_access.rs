@@ -5,10 +5,10 @@
 use api::field::{Errors, Path};
 use api::kinds::Kind;
 use api::kinds::namespace::NAMESPACE;
-use api::kinds::read::items;
 use api::kinds::resource_claim::{RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE};
 use api::meta;
 use api_json::Value;
+use api_views::{ResourceClaim, ResourceClaimTemplate};
 use store::View;
 
 use crate::object;
@@ -22,13 +22,17 @@ const LABEL: &str = "resource.kubernetes.io/admin-access";
 /// # Errors
 /// 422 if the namespace does not allow it.
 pub(super) fn admin_access(view: &View, kind: &Kind, object: &Value) -> Result<(), ApiError> {
-    let requests = match kind {
-        kind if std::ptr::eq(kind, &RESOURCE_CLAIM) => "/spec/devices/requests",
-        kind if std::ptr::eq(kind, &RESOURCE_CLAIM_TEMPLATE) => "/spec/spec/devices/requests",
-        _ => return Ok(()),
+    let claim_spec = if std::ptr::eq(kind, &RESOURCE_CLAIM) {
+        ResourceClaim::of(object).spec()
+    } else if std::ptr::eq(kind, &RESOURCE_CLAIM_TEMPLATE) {
+        ResourceClaimTemplate::of(object).spec().spec()
+    } else {
+        return Ok(());
     };
-    let requests_admin_access = |one: &Value| one.pointer("/exactly/adminAccess") == Some(&Value::Bool(true));
-    let Some(index) = items(object, requests).iter().position(requests_admin_access) else { return Ok(()) };
+
+    let requests = claim_spec.devices().requests();
+    let Some(index) = requests.iter().position(|request| request.exactly().admin_access()) else { return Ok(()) };
+
     let spec = Path::new("spec");
     let devices = spec.child("devices");
     check_namespace(view, kind, object, &devices.child("requests").index(index).child("adminAccess"))
@@ -38,15 +42,19 @@ pub(super) fn admin_access(view: &View, kind: &Kind, object: &Value) -> Result<(
 ///
 /// # Errors
 /// 422 if the namespace does not allow it.
-pub(super) fn allocation(view: &View, old: &Value, new: &Value) -> Result<(), ApiError> {
-    let granted = |claim: &Value| {
-        items(claim, "/status/allocation/devices/results").iter().position(|result| result["adminAccess"] == true)
+pub(super) fn allocation(view: &View, old: &ResourceClaim, new: &ResourceClaim) -> Result<(), ApiError> {
+    let granted = |claim: &ResourceClaim| {
+        claim.status().allocation().devices().results().iter().position(|result| result.admin_access())
     };
-    let (None, Some(index)) = (granted(old), granted(new)) else { return Ok(()) };
+    if granted(old).is_some() {
+        return Ok(());
+    }
+    let Some(index) = granted(new) else { return Ok(()) };
+
     let status = Path::new("status");
     let allocation = status.child("allocation");
     let devices = allocation.child("devices");
-    check_namespace(view, &RESOURCE_CLAIM, new, &devices.child("results").index(index).child("adminAccess"))
+    check_namespace(view, &RESOURCE_CLAIM, new.as_value(), &devices.child("results").index(index).child("adminAccess"))
 }
 
 fn check_namespace(view: &View, kind: &Kind, object: &Value, path: &Path<'_>) -> Result<(), ApiError> {
@@ -54,6 +62,7 @@ fn check_namespace(view: &View, kind: &Kind, object: &Value, path: &Path<'_>) ->
     if namespace.is_some_and(|record| meta::label(&object::decode(record), LABEL) == Some("true")) {
         return Ok(());
     }
+
     let mut errors = Errors::new();
     errors.forbidden(
         path,

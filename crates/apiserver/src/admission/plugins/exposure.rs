@@ -53,7 +53,7 @@ pub(crate) fn admit(
     }
 
     if adds_claim && claimant == Claimant::Service {
-        service::restrict(&cx, old.map(Service::of), new.to_mut())?;
+        service::restrict(&cx, old.map(Service::of), Service::of_mut(new.to_mut()))?;
     }
     new.to_mut()["metadata"]["annotations"][RESTRICTED] = "true".into();
     Ok(())

@@ -21,9 +21,12 @@ pub(super) fn check(cx: &Context<'_>, new: &Value, old: Option<&Value>) -> Resul
         if old.is_none_or(|old| old.get("data") != new.get("data")) {
             errors = access::validate(new, &cx.shared.config);
         }
-    } else if let Some(lint) = cx.shared.linter.get().filter(|_| target.sub.is_none()) {
+    } else if target.sub.is_none()
+        && let Some(lint) = cx.shared.linter.get()
+    {
         cx.request.warnings.add(lint(cx.view, target.kind, new, old, &mut errors));
     }
+
     decode::reject_if_invalid(target.kind, meta::name(new), &errors)
 }
 
@@ -43,6 +46,7 @@ fn require_administrator(cx: &Context<'_>, secret: &Value) -> Result<(), ApiErro
     if cx.shared.authorizers.authorize(&Attributes::resource(&cx.request.user, "*", "*", "*", "", "")).is_allowed() {
         return Ok(());
     }
+
     let why = "it controls access to the cluster, so only a user with the permissions of cluster-admin can change it";
     Err(ApiError::forbidden(&SECRET, meta::name(secret), why))
 }

@@ -21,18 +21,21 @@ pub fn check_namespace_active(view: &View, kind: &Kind, namespace: &str, name: &
     if !kind.namespaced {
         return Ok(Vec::new());
     }
+
     let key = object::key(&NAMESPACE, "", namespace);
     let record = view.get(&key).ok_or_else(|| ApiError::not_found(&NAMESPACE, namespace))?;
     let phase = record.fields.iter().find(|(field, _)| &**field == "status.phase");
     if phase.is_some_and(|(_, phase)| &**phase == "Terminating") {
         return Err(terminating(kind, namespace, name));
     }
+
     Ok(vec![Guard::Unchanged(key, record.modified)])
 }
 
 fn terminating(kind: &Kind, namespace: &str, name: &str) -> ApiError {
     let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
     let mut status = Status::forbidden(resource(kind), name, why);
+
     let cause = Cause {
         reason: "NamespaceTerminating".into(),
         message: format!("namespace {namespace} is being terminated"),

@@ -11,12 +11,12 @@ use api::field::Errors;
 use api::kinds::OWNER_INDEX;
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::meta;
 use api_json::Value;
+use api_views::Pod;
 use auth::pod_security::existing::PODS_MAX;
 use auth::pod_security::review::{is_significant_update, template};
-use auth::pod_security::{ExistingPods, LevelVersion, Settings, Verdict, evaluate_pod, labels, namespace};
+use auth::pod_security::{ExistingPods, LevelVersion, Policy, Settings, Verdict, evaluate_pod, labels, namespace};
 use store::{Freshness, Record, View};
 use tracing::info;
 
@@ -41,8 +41,8 @@ const IGNORED_SUBRESOURCES: [&str; 8] =
 impl AdmissionWarnings {
     /// Returns the warnings to send after the write has been committed.
     pub(crate) async fn warnings(&self, shared: &ServerState) -> Vec<String> {
-        let remark = self.0.lock().take();
-        match remark {
+        let pending = self.0.lock().take();
+        match pending {
             None => Vec::new(),
             Some(PendingWarning::Warning(warning)) => vec![warning],
             Some(PendingWarning::Stricter(namespace, level)) => existing_violations(shared, &namespace, level).await,
@@ -61,53 +61,86 @@ pub(crate) fn check(
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    let (kind, part) = (request.target.kind, request.target.sub.map_or("", |sub| sub.name));
+    let kind = request.target.kind;
+    if std::ptr::eq(kind, &NAMESPACE) && request.target.sub.is_none() {
+        return check_namespace_labels(&settings(shared, view), request, new, old);
+    }
+    let Some(pod) = pod_or_template(request, new) else { return Ok(()) };
     let is_pod = std::ptr::eq(kind, &POD);
-    let pod = match part {
-        "" if std::ptr::eq(kind, &NAMESPACE) => {
-            return check_namespace_labels(&settings(shared, view), request, new, old);
-        }
-        part if is_pod => Some(new).filter(|_| !IGNORED_SUBRESOURCES.contains(&part)),
-        "" => template(kind.group, kind.plural, new),
-        _ => None,
-    };
-    let Some(pod) = pod else { return Ok(()) };
-    let (settings, namespace_name) = (settings(shared, view), meta::namespace(new));
-    let record = view.get(&object::key(&NAMESPACE, "", namespace_name));
-    let labels = record.map(|record| record.labels.as_slice()).unwrap_or_default();
-    let label = |name: &str| labels.iter().find(|(known, _)| **known == *name).map(|(_, value)| &**value);
-    let policy = labels::policy(label, settings.policy(), &mut Errors::new());
-    let exempt = settings.exemptions.has(namespace_name, &request.user.name)
-        || settings.exemptions.has_class(text(pod, "/spec/runtimeClassName"));
-    let same = is_pod && old.is_some_and(|old| !is_significant_update(new, old));
-    if policy.is_privileged() || exempt || same {
+
+    let settings = settings(shared, view);
+    let namespace = meta::namespace(new);
+    let policy = namespace_policy(view, &settings, namespace);
+    let is_exempt = settings.exemptions.has(namespace, &request.user.name)
+        || settings.exemptions.has_class(pod.spec().runtime_class_name());
+    let is_minor_update = is_pod && old.is_some_and(|old| !is_significant_update(pod, Pod::of(old)));
+    if policy.is_privileged() || is_exempt || is_minor_update {
         request.admission_warnings.set(None);
         return Ok(());
     }
-    let Verdict { denied: refused, warning, audit } = evaluate_pod(&policy, pod, is_pod);
-    let (name, is_new) = (meta::name(new), old.is_none());
+
+    let verdict = evaluate_pod(&policy, pod, is_pod);
+    apply_verdict(shared, request, &policy, verdict, new, old.is_none())
+}
+
+/// Returns the pod or the pod template that a request writes.
+fn pod_or_template<'a>(request: &Request, object: &'a Value) -> Option<&'a Pod> {
+    let kind = request.target.kind;
+    match request.target.sub {
+        Some(sub) if IGNORED_SUBRESOURCES.contains(&sub.name) => None,
+        _ if std::ptr::eq(kind, &POD) => Some(Pod::of(object)),
+        Some(_) => None,
+        None => template(kind.group, kind.plural, object),
+    }
+}
+
+fn namespace_policy(view: &View, settings: &Settings, namespace: &str) -> Policy {
+    let record = view.get(&object::key(&NAMESPACE, "", namespace));
+    let labels = record.map(|record| record.labels.as_slice()).unwrap_or_default();
+    let label = |name: &str| labels.iter().find(|(key, _)| **key == *name).map(|(_, value)| &**value);
+    labels::policy(label, settings.policy(), &mut Errors::new())
+}
+
+/// Records a verdict in the metrics and the audit log, and then denies the request or sets its warning.
+fn apply_verdict(
+    shared: &ServerState,
+    request: &Request,
+    policy: &Policy,
+    verdict: Verdict,
+    object: &Value,
+    is_new: bool,
+) -> Result<(), ApiError> {
+    let Verdict { denied, warning, audit } = verdict;
+    let kind = request.target.kind;
+    let name = meta::name(object);
+    let is_pod = std::ptr::eq(kind, &POD);
+    let part = request.target.sub.map_or("", |sub| sub.name);
     let count = |mode, of, denied| {
         shared.metrics.observe_pod_security(&PodSecurityEvaluation { mode, of, denied, is_new, is_pod, part })
     };
+
     if is_pod {
-        count("enforce", policy.enforce, refused.is_some());
+        count("enforce", policy.enforce, denied.is_some());
         request.audit.annotate("pod-security.kubernetes.io/enforce-policy", || policy.enforce.to_string());
     }
+
     if let Some(why) = audit {
         count("audit", policy.audit, true);
         request.audit.annotate("pod-security.kubernetes.io/audit-violations", || why.clone());
         info!(
             user = request.user.name,
             resource = kind.plural,
-            namespace = namespace_name,
+            namespace = meta::namespace(object),
             name,
             why,
             "pod security audit violation"
         );
     }
-    if let Some(why) = refused {
+
+    if let Some(why) = denied {
         return Err(ApiError::forbidden(kind, name, why));
     }
+
     if warning.is_some() {
         count("warn", policy.warn, true);
     }
@@ -127,9 +160,11 @@ fn check_namespace_labels(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let name = meta::name(new);
-    let (now, before) = (|key: &str| meta::label(new, key), old.map(|old| move |key: &str| meta::label(old, key)));
-    let verdict = namespace(settings, name, now, before);
+    let new_labels = |key: &str| meta::label(new, key);
+    let old_labels = old.map(|old| move |key: &str| meta::label(old, key));
+    let verdict = namespace(settings, name, new_labels, old_labels);
     decode::reject_if_invalid(&NAMESPACE, name, &verdict.errors)?;
+
     let stricter = verdict.stricter.map(|level| PendingWarning::Stricter(name.to_owned(), level));
     request.admission_warnings.set(stricter.or(verdict.warning.map(PendingWarning::Warning)));
     Ok(())
@@ -140,21 +175,26 @@ async fn existing_violations(shared: &ServerState, namespace: &str, level: Level
     let Ok(view) = shared.storage.read(Freshness::Any).await else {
         return vec!["failed to list pods while checking new PodSecurity enforce level".to_owned()];
     };
-    let (prefix, mut owners) = (object::prefix(&POD, namespace), HashSet::new());
+
+    let prefix = object::prefix(&POD, namespace);
+    let mut owners = HashSet::new();
     // Pods of one workload are alike, so check one pod per owner first.
     let (first, others): (Vec<_>, Vec<_>) =
         view.range(&prefix, None).partition(|&record| owner(record).is_none_or(|owner| owners.insert(owner)));
-    let (started, total) = (Instant::now(), first.len() + others.len());
+
+    let started = Instant::now();
+    let total = first.len() + others.len();
     let mut existing = ExistingPods::new(level, &shared.config.pod_security.exemptions);
-    for (at, record) in first.into_iter().chain(others).take(PODS_MAX).enumerate() {
-        existing.check(&object::decode(record));
-        if at % YIELD_INTERVAL == YIELD_INTERVAL - 1 {
+    for (index, record) in first.into_iter().chain(others).take(PODS_MAX).enumerate() {
+        existing.check(&Pod::from(object::decode(record)));
+        if index % YIELD_INTERVAL == YIELD_INTERVAL - 1 {
             tokio::task::yield_now().await;
         }
         if started.elapsed() > POD_CHECK_TIMEOUT {
             break;
         }
     }
+
     existing.warnings(namespace, total)
 }
 

@@ -1,9 +1,9 @@
 //! PodTopologyLabels: copies a node's region and zone labels to the pods that are bound to it.
 
 use api::kinds::node::NODE;
-use api::kinds::read::text;
 use api::meta;
 use api_json::Value;
+use api_views::Pod;
 use store::View;
 
 use crate::object;
@@ -21,9 +21,9 @@ pub(crate) fn inherit_topology(binding: &mut Value, node: &Value) {
 }
 
 /// Copies the node's topology labels to a pod that is created with `nodeName`, as a binding would.
-pub(super) fn copy_topology_labels(view: &View, pod: &mut Value) {
-    let key = object::key(&NODE, "", text(pod, "/spec/nodeName"));
+pub(super) fn copy_topology_labels(view: &View, pod: &mut Pod) {
+    let key = object::key(&NODE, "", pod.spec().node_name());
     if let Some(node) = view.get(&key) {
-        inherit_topology(pod, &object::decode(node));
+        inherit_topology(pod.as_value_mut(), &object::decode(node));
     }
 }

@@ -1,6 +1,6 @@
 //! Prevents users from granting RBAC permissions that they do not have.
 
-use api::kinds::read::text;
+use api::meta;
 use api_json::Value;
 
 use crate::request::Request;
@@ -21,12 +21,14 @@ pub(super) fn escalation(
     if kind.group != auth::rbac::GROUP {
         return Ok(());
     }
-    let checked = shared.authorizers.with(|index, all| match kind.kind {
-        "Role" | "ClusterRole" => auth::rbac::check_role(index, all, &request.user, new, old),
-        _ => auth::rbac::check_binding(index, all, &request.user, new, old),
+
+    let checked = shared.authorizers.with(|index, authorizer| match kind.kind {
+        "Role" | "ClusterRole" => auth::rbac::check_role(index, authorizer, &request.user, new, old),
+        _ => auth::rbac::check_binding(index, authorizer, &request.user, new, old),
     });
+
     checked.map_err(|error| match error {
-        auth::rbac::EscalationError::Forbidden(why) => ApiError::forbidden(kind, text(new, "/metadata/name"), why),
+        auth::rbac::EscalationError::Forbidden(why) => ApiError::forbidden(kind, meta::name(new), why),
         missing @ auth::rbac::EscalationError::NoRole { .. } => {
             api::status::Status::failure(404, "NotFound", missing.to_string(), None).into()
         }

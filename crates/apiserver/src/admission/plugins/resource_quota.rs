@@ -12,11 +12,11 @@ use std::sync::Arc;
 use api::kinds::Kind;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
-use api::kinds::read::entries;
 use api::kinds::resource_quota::RESOURCE_QUOTA;
 use api::kinds::service::SERVICE;
 use api::{meta, quota};
 use api_json::Value;
+use api_views::{Pod, ResourceQuota};
 use store::{Freshness, Guard, Key, Op, View};
 use tokio::sync::OwnedMutexGuard;
 
@@ -38,14 +38,17 @@ pub(crate) async fn lock_namespace(
     if !kind.namespaced {
         return Ok(None);
     }
+
     let view = shared.storage.read(Freshness::Any).await?;
-    let counts = |limit: &Value| entries(limit, "/spec/hard").any(|(name, _)| quota::tracks(kind, name));
-    let limited =
-        view.range(&object::prefix(&RESOURCE_QUOTA, namespace), None).any(|record| counts(&object::decode(record)));
+    let limited = view.range(&object::prefix(&RESOURCE_QUOTA, namespace), None).any(|record| {
+        let limit = ResourceQuota::from(object::decode(record));
+        limit.spec().hard().keys().any(|name| quota::tracks(kind, name))
+    });
     drop(view);
     if !limited {
         return Ok(None);
     }
+
     let mut hasher = DefaultHasher::new();
     namespace.hash(&mut hasher);
     let shard = usize::try_from(hasher.finish() % (LOCK_COUNT as u64)).unwrap_or_default();
@@ -53,19 +56,19 @@ pub(crate) async fn lock_namespace(
 }
 
 /// Returns whether an update can increase usage, which applies to Services, claims and pod resizes.
-pub(crate) fn can_increase_usage(kind: &Kind, part: &str) -> bool {
-    let is = |known: &Kind| std::ptr::eq(kind, known);
-    match part {
+pub(crate) fn can_increase_usage(kind: &Kind, subresource: &str) -> bool {
+    let is = |other: &Kind| std::ptr::eq(kind, other);
+    match subresource {
         "" => is(&SERVICE) || is(&PERSISTENT_VOLUME_CLAIM),
         // The status holds the resources allocated to the claim during an expansion.
         "status" => is(&PERSISTENT_VOLUME_CLAIM),
-        part => part == "resize",
+        subresource => subresource == "resize",
     }
 }
 
 /// Returns whether an update moves a pod from the `NotTerminating` scope to `Terminating`.
 fn enters_scope(kind: &Kind, old: &Value, new: &Value) -> bool {
-    let has_deadline = |pod: &Value| pod.pointer("/spec/activeDeadlineSeconds").is_some();
+    let has_deadline = |pod: &Value| Pod::of(pod).spec().active_deadline_seconds_opt().is_some();
     std::ptr::eq(kind, &POD) && !has_deadline(old) && has_deadline(new)
 }
 
@@ -99,23 +102,28 @@ pub fn charge(
     new: &Value,
 ) -> Result<(Vec<Guard>, Vec<Op>), ApiError> {
     let namespace = meta::namespace(new);
-    let part = request.target.sub.map_or("", |sub| sub.name);
-    if !kind.namespaced || old.is_some_and(|old| !can_increase_usage(kind, part) && !enters_scope(kind, old, new)) {
+    let subresource = request.target.sub.map_or("", |sub| sub.name);
+    if !kind.namespaced
+        || old.is_some_and(|old| !can_increase_usage(kind, subresource) && !enters_scope(kind, old, new))
+    {
         return Ok((Vec::new(), Vec::new()));
     }
-    let seen = view.flag(&flag(namespace));
-    let mut guards = vec![Guard::Flag(flag(namespace), seen.into())];
+
+    let flag_value = view.flag(&flag(namespace));
+    let mut guards = vec![Guard::Flag(flag(namespace), flag_value.into())];
     let mut ops = Vec::new();
     if old.is_none() && std::ptr::eq(kind, &RESOURCE_QUOTA) {
         ops.push(Op::SetFlag(flag(namespace), meta::uid(new).into()));
     }
+
     for record in view.range(&object::prefix(&RESOURCE_QUOTA, namespace), None) {
         let limit = object::decode(record);
-        let refused = |why| ApiError::forbidden(kind, meta::name(new), why);
-        if let Some(counted) = quota::charge(&Stored(view), &limit, kind, old, new, request.now).map_err(refused)? {
+        let forbidden = |why| ApiError::forbidden(kind, meta::name(new), why);
+        if let Some(charged) = quota::charge(&Stored(view), &limit, kind, old, new, request.now).map_err(forbidden)? {
             guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
-            ops.push(object::put(&RESOURCE_QUOTA, Arc::clone(&record.key), &counted));
+            ops.push(object::put(&RESOURCE_QUOTA, Arc::clone(&record.key), &charged));
         }
     }
+
     Ok((guards, ops))
 }

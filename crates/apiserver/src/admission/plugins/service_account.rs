@@ -1,11 +1,11 @@
 //! ServiceAccount: gives a new pod its ServiceAccount, API token volume and image pull secrets.
 
 use api::kinds::pod::MIRROR;
-use api::kinds::read::{items, text};
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api::status::{GroupResource, Status};
 use api::{meta, names};
 use api_json::{Value, json};
+use api_views::{Container, Pod, ServiceAccount};
 use store::View;
 
 use super::pod::{Guards, forbidden, push, read};
@@ -24,27 +24,34 @@ const TOKEN_VOLUME: &str = "kube-api-access-";
 /// tokens.
 const TOKEN_SECONDS: i64 = 3607;
 
-pub(super) fn service_account(view: &View, pod: &mut Value) -> Guards {
-    if meta::annotation(pod, MIRROR).is_some() {
+pub(super) fn service_account(view: &View, pod: &mut Pod) -> Guards {
+    if meta::annotation(pod.as_value(), MIRROR).is_some() {
         return check_mirror_pod(pod).map(|()| Vec::new());
     }
-    if text(pod, "/spec/serviceAccountName").is_empty() {
-        pod["spec"]["serviceAccountName"] = "default".into();
+
+    if pod.spec().service_account_name().is_empty() {
+        pod.spec_mut().set_service_account_name("default");
     }
-    let (namespace, name) = (meta::namespace(pod), text(pod, "/spec/serviceAccountName").to_owned());
+    let namespace = pod.metadata().namespace();
+    let name = pod.spec().service_account_name().to_owned();
     let Some((account, guard)) = read(view, &SERVICE_ACCOUNT, namespace, &name) else {
         let missing = Status::not_found(GroupResource::new("", "serviceaccount"), &name).message;
         return Err(forbidden(pod, &format!("error looking up service account {namespace}/{name}: {missing}")));
     };
-    pod["spec"]["serviceAccount"] = name.into();
+
+    // This field is the deprecated alias of `serviceAccountName`.
+    pod.spec_mut().set_service_account(name);
     if mounts_token(pod, &account) {
         mount_token(pod);
     }
-    let secrets = items(&account, "/imagePullSecrets");
-    if items(pod, "/spec/imagePullSecrets").is_empty() && !secrets.is_empty() {
-        pod["spec"]["imagePullSecrets"] = secrets.iter().map(|one| json!({ "name": text(one, "/name") })).collect();
+
+    let secrets = account.image_pull_secrets();
+    if pod.spec().image_pull_secrets().is_empty() && !secrets.is_empty() {
+        let references: Value = secrets.iter().map(|secret| json!({ "name": secret.name() })).collect();
+        pod.spec_mut().set_image_pull_secrets(references);
     }
-    mountable_secrets::check(&account, pod, mountable_secrets::NEW).map_err(|why| forbidden(pod, &why))?;
+
+    mountable_secrets::check_new_pod(&account, pod).map_err(|error| forbidden(pod, &error.to_string()))?;
     Ok(vec![guard])
 }
 
@@ -52,54 +59,61 @@ pub(super) fn service_account(view: &View, pod: &mut Value) -> Guards {
 ///
 /// # Errors
 /// 403 if they do not.
-pub(crate) fn check_ephemeral_containers(view: &View, pod: &Value) -> Result<(), ApiError> {
-    let account = read(view, &SERVICE_ACCOUNT, meta::namespace(pod), text(pod, "/spec/serviceAccountName"));
+pub(crate) fn check_ephemeral_containers(view: &View, pod: &Pod) -> Result<(), ApiError> {
+    let account = read(view, &SERVICE_ACCOUNT, pod.metadata().namespace(), pod.spec().service_account_name());
     let Some((account, _)) = account else { return Ok(()) };
-    mountable_secrets::check(&account, pod, mountable_secrets::EPHEMERAL).map_err(|why| forbidden(pod, &why))
+    mountable_secrets::check_ephemeral_containers(&account, pod).map_err(|error| forbidden(pod, &error.to_string()))
 }
 
 /// Checks that a mirror pod references no ServiceAccount, secret or token.
-fn check_mirror_pod(pod: &Value) -> Result<(), ApiError> {
-    if !text(pod, "/spec/serviceAccountName").is_empty() {
+fn check_mirror_pod(pod: &Pod) -> Result<(), ApiError> {
+    if !pod.spec().service_account_name().is_empty() {
         return Err(forbidden(pod, "a mirror pod may not reference service accounts"));
     }
-    if auth::node::refers_to_secrets(pod) {
+    if auth::node::refers_to_secrets(pod.as_value()) {
         return Err(forbidden(pod, "a mirror pod may not reference secrets"));
     }
-    let sources = |volume: &Value| items(volume, "/projected/sources").to_vec();
-    let mut volumes = items(pod, "/spec/volumes").iter();
-    if volumes.any(|volume| sources(volume).iter().any(|source| source.get("serviceAccountToken").is_some())) {
+
+    let mut sources = pod.spec().volumes().iter().flat_map(|volume| volume.projected().sources());
+    if sources.any(|source| source.service_account_token_opt().is_some()) {
         return Err(forbidden(pod, "a mirror pod may not use ServiceAccountToken volume projections"));
     }
     Ok(())
 }
 
 /// The pod's setting takes precedence over the ServiceAccount's. The default is `true`.
-fn mounts_token(pod: &Value, account: &Value) -> bool {
-    let bool_at = |object: &Value, pointer: &str| object.pointer(pointer).and_then(Value::as_bool);
-    let field = "automountServiceAccountToken";
-    bool_at(pod, &format!("/spec/{field}")).or_else(|| bool_at(account, &format!("/{field}"))).unwrap_or(true)
+fn mounts_token(pod: &Pod, account: &ServiceAccount) -> bool {
+    pod.spec().automount_service_account_token_opt().or(account.automount_service_account_token_opt()).unwrap_or(true)
 }
 
-fn mount_token(pod: &mut Value) {
-    let present = |volume: &&Value| text(volume, "/name").starts_with(TOKEN_VOLUME);
-    let known = items(pod, "/spec/volumes").iter().find(present).map(|volume| text(volume, "/name").to_owned());
-    let has = known.is_some();
-    let name = known.unwrap_or_else(|| names::generate(TOKEN_VOLUME, rand::random()));
-    let mut mounted = false;
-    for list in ["initContainers", "containers"] {
-        let containers = pod.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut);
-        for container in containers.into_iter().flatten().filter(|container| container.is_object()) {
-            if items(container, "/volumeMounts").iter().all(|mount| text(mount, "/mountPath") != TOKEN_PATH) {
-                let mount = json!({ "mountPath": TOKEN_PATH, "name": name, "readOnly": true });
-                push(container, "volumeMounts", mount);
-                mounted = true;
-            }
+fn mount_token(pod: &mut Pod) {
+    let spec = pod.spec_mut();
+    let existing = spec.volumes().iter().find(|volume| volume.name().starts_with(TOKEN_VOLUME));
+    let has_volume = existing.is_some();
+    let name = match existing {
+        Some(volume) => volume.name().to_owned(),
+        None => names::generate(TOKEN_VOLUME, rand::random()),
+    };
+
+    let mut is_mounted = add_token_mounts(spec.init_containers_mut(), &name);
+    is_mounted |= add_token_mounts(spec.containers_mut(), &name);
+    if is_mounted && !has_volume {
+        push(spec.as_value_mut(), "volumes", token_volume(&name));
+    }
+}
+
+/// Mounts a volume in each container that has nothing at the token's path. Returns whether there was such a container.
+fn add_token_mounts(containers: &mut [Container], volume_name: &str) -> bool {
+    let mut is_mounted = false;
+    // The pod has not been validated yet.
+    for container in containers.iter_mut().filter(|container| container.as_value().is_object()) {
+        if container.volume_mounts().iter().all(|mount| mount.mount_path() != TOKEN_PATH) {
+            let mount = json!({ "mountPath": TOKEN_PATH, "name": volume_name, "readOnly": true });
+            push(container.as_value_mut(), "volumeMounts", mount);
+            is_mounted = true;
         }
     }
-    if mounted && !has {
-        push(&mut pod["spec"], "volumes", token_volume(&name));
-    }
+    is_mounted
 }
 
 fn token_volume(name: &str) -> Value {

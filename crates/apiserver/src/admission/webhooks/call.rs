@@ -19,42 +19,51 @@ pub(super) struct AdmissionResponse {
     pub(super) warnings: Vec<String>,
 }
 
+/// Why a call produced no usable response.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CallError {
+    #[error("{0}")]
+    Request(String),
+    #[error("cannot parse the response: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("the AdmissionReview has no response field")]
+    NoResponse,
+    #[error("expected response.uid={expected:?}, got {actual}")]
+    WrongUid { expected: String, actual: Value },
+    #[error("cannot decode the patch: {0}")]
+    PatchEncoding(#[from] base64::DecodeError),
+    #[error("unsupported patch type {0:?}")]
+    PatchType(String),
+}
+
 /// Calls the webhook with its configured timeout.
-///
-/// # Errors
-/// The reason that the call failed.
 pub(super) async fn invoke(
     shared: &ServerState,
     webhook: &Webhook,
     review: &Value,
     uid: &str,
-) -> Result<AdmissionResponse, String> {
+) -> Result<AdmissionResponse, CallError> {
     let trust = TlsOptions { ca_bundle: &webhook.ca_bundle, ..TlsOptions::default() };
-    let body = ExternalServer::of(&webhook.client).post_json(shared, trust, webhook.seconds, review).await?;
+    let server = ExternalServer::of(&webhook.client);
+    let body = server.post_json(shared, trust, webhook.seconds, review).await.map_err(CallError::Request)?;
     read(&body, uid)
 }
 
-fn read(body: &[u8], uid: &str) -> Result<AdmissionResponse, String> {
-    let review: Value = serde_json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))?;
-    let response = review.get("response").ok_or("the AdmissionReview has no response field")?;
+fn read(body: &[u8], uid: &str) -> Result<AdmissionResponse, CallError> {
+    let review: Value = serde_json::from_slice(body)?;
+    let response = review.get("response").ok_or(CallError::NoResponse)?;
     if response["uid"] != uid {
-        return Err(format!("expected response.uid={uid:?}, got {}", response["uid"]));
+        return Err(CallError::WrongUid { expected: uid.to_owned(), actual: response["uid"].clone() });
     }
+
     let string_field = |field: &str| response.get(field).and_then(Value::as_str).unwrap_or_default();
     let patch = match (string_field("patch"), string_field("patchType")) {
         ("", _) => None,
-        (patch, "JSONPatch") => {
-            Some(STANDARD.decode(patch).map_err(|error| format!("cannot decode the patch: {error}"))?)
-        }
-        (_, other) => return Err(format!("unsupported patch type {other:?}")),
+        (patch, "JSONPatch") => Some(STANDARD.decode(patch)?),
+        (_, other) => return Err(CallError::PatchType(other.to_owned())),
     };
-    let warnings = response
-        .get("warnings")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str)
-        .map(str::to_owned);
+
+    let warnings = response["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned);
     Ok(AdmissionResponse {
         allowed: response.get("allowed") == Some(&Value::Bool(true)),
         status: response.get("status").cloned().unwrap_or_default(),

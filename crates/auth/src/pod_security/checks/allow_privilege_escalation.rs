@@ -1,8 +1,8 @@
 //! Requires `allowPrivilegeEscalation: false`.
 
-use api_json::Value;
+use api_views::Pod;
 
-use super::helpers::{is_windows, listed, names};
+use super::helpers::{containers_where, is_windows, listed};
 use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
@@ -11,9 +11,13 @@ pub(super) const CHECK: Check = Check {
     overrides: "",
 };
 
-fn test(pod: &Value) -> Option<Violation> {
-    let field = "/securityContext/allowPrivilegeEscalation";
-    let bad = names(pod, |container| container.pointer(field) != Some(&Value::Bool(false)));
-    let detail = format!("{} must set securityContext.allowPrivilegeEscalation=false", listed(&bad));
-    (!bad.is_empty()).then_some(Violation { reason: "allowPrivilegeEscalation != false", detail })
+fn test(pod: &Pod) -> Option<Violation> {
+    let offenders =
+        containers_where(pod, |container| container.security_context().allow_privilege_escalation_opt() != Some(false));
+    if offenders.is_empty() {
+        return None;
+    }
+
+    let detail = format!("{} must set securityContext.allowPrivilegeEscalation=false", listed(&offenders));
+    Some(Violation { reason: "allowPrivilegeEscalation != false", detail })
 }

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use api::gotext::quote;
-use api::kinds::read::text;
 use api::meta;
-use api_json::Value;
+use api_views::{AppArmorProfile, Pod};
 
-use super::helpers::{given, names, plural, quoted, setters};
+use super::helpers::{containers_where, plural, quoted, setters};
 use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check { id: "appArmorProfile", since: &[(0, test)], overrides: "" };
@@ -15,27 +14,43 @@ pub(super) const CHECK: Check = Check { id: "appArmorProfile", since: &[(0, test
 /// The annotation prefix. The container name follows it.
 const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
-fn test(pod: &Value) -> Option<Violation> {
-    let mut values = BTreeSet::new();
-    let mut bad = |context: Option<&'_ Value>| {
-        let kind = context.and_then(|context| given(context, "/appArmorProfile")).map(|profile| text(profile, "/type"));
-        let kind = kind.filter(|kind| !matches!(*kind, "RuntimeDefault" | "Localhost"));
-        values.extend(kind.map(str::to_owned));
-        kind.is_some()
-    };
-    let by_pod = bad(pod.pointer("/spec/securityContext"));
-    let by_containers = names(pod, |container| bad(container.pointer("/securityContext")));
-    let allowed =
-        |profile: &str| profile.is_empty() || profile == "runtime/default" || profile.starts_with("localhost/");
-    let annotations = meta::annotations(pod).filter(|(key, profile)| key.starts_with(ANNOTATION) && !allowed(profile));
-    let mut annotations: Vec<String> = annotations.map(|(key, profile)| format!("{key}={}", quote(profile))).collect();
-    annotations.sort_unstable();
-    let by_annotations =
-        (!annotations.is_empty()).then(|| plural("annotation", "annotations", annotations.len()).to_owned());
-    let setters: Vec<String> = setters(by_pod, &by_containers).into_iter().chain(by_annotations).collect();
-    let values: Vec<String> = values.into_iter().chain(annotations).collect();
+fn test(pod: &Pod) -> Option<Violation> {
+    let pod_type = forbidden_type(pod.spec().security_context().app_armor_profile_opt());
+    let mut types = BTreeSet::from_iter(pod_type);
+    let offenders = containers_where(pod, |container| {
+        let container_type = forbidden_type(container.security_context().app_armor_profile_opt());
+        types.extend(container_type);
+        container_type.is_some()
+    });
+    let annotations = forbidden_annotations(pod);
+
+    let mut setters = Vec::from_iter(setters(pod_type.is_some(), &offenders));
+    if !annotations.is_empty() {
+        setters.push(plural("annotation", "annotations", annotations.len()).to_owned());
+    }
+    if setters.is_empty() {
+        return None;
+    }
+
+    let values: Vec<&str> = types.into_iter().chain(annotations.iter().map(String::as_str)).collect();
     let reason = plural("forbidden AppArmor profile", "forbidden AppArmor profiles", values.len());
-    let values = quoted(values.iter().map(String::as_str));
-    let detail = format!("{} must not set AppArmor profile type to {values}", setters.join(" and "));
-    (!setters.is_empty()).then_some(Violation { reason, detail })
+    let detail = format!("{} must not set AppArmor profile type to {}", setters.join(" and "), quoted(values));
+    Some(Violation { reason, detail })
+}
+
+fn forbidden_type(profile: Option<&AppArmorProfile>) -> Option<&str> {
+    match profile?.type_() {
+        "RuntimeDefault" | "Localhost" => None,
+        forbidden => Some(forbidden),
+    }
+}
+
+/// Returns the offending annotations as `key="value"`.
+fn forbidden_annotations(pod: &Pod) -> BTreeSet<String> {
+    let is_allowed =
+        |profile: &str| profile.is_empty() || profile == "runtime/default" || profile.starts_with("localhost/");
+    meta::annotations(pod.as_value())
+        .filter(|(key, profile)| key.starts_with(ANNOTATION) && !is_allowed(profile))
+        .map(|(key, profile)| format!("{key}={}", quote(profile)))
+        .collect()
 }

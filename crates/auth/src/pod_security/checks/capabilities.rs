@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use api::kinds::read::items;
-use api_json::Value;
+use api_views::Pod;
 
-use super::helpers::{each, listed, names};
+use super::helpers::{containers_where, listed, quoted};
 use super::{Check, Violation};
 
 pub(super) const ID: &str = "capabilities_baseline";
@@ -28,20 +27,27 @@ const DEFAULT_CAPABILITIES: [&str; 13] = [
     "SYS_CHROOT",
 ];
 
-fn test(pod: &Value) -> Option<Violation> {
+fn test(pod: &Pod) -> Option<Violation> {
     let detail = added(pod, &DEFAULT_CAPABILITIES)?;
     Some(Violation { reason: "non-default capabilities", detail })
 }
 
 /// Describes the containers that add a capability outside `allowed`.
-pub(super) fn added(pod: &Value, allowed: &[&str]) -> Option<String> {
-    let mut others = BTreeSet::new();
-    let bad = names(pod, |container| {
-        let added = items(container, "/securityContext/capabilities/add").iter().filter_map(Value::as_str);
-        let added: Vec<&str> = added.filter(|one| !allowed.contains(one)).collect();
-        others.extend(added.iter().copied());
-        !added.is_empty()
+pub(super) fn added(pod: &Pod, allowed: &[&str]) -> Option<String> {
+    let mut capabilities = BTreeSet::new();
+    let offenders = containers_where(pod, |container| {
+        let added = container.security_context().capabilities().add().iter().filter_map(|name| name.as_str());
+        let forbidden: Vec<&str> = added.filter(|name| !allowed.contains(name)).collect();
+        capabilities.extend(forbidden.iter().copied());
+        !forbidden.is_empty()
     });
-    let (containers, others) = (listed(&bad), each(&others));
-    (!bad.is_empty()).then(|| format!("{containers} must not include {others} in securityContext.capabilities.add"))
+    if offenders.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "{} must not include {} in securityContext.capabilities.add",
+        listed(&offenders),
+        quoted(capabilities)
+    ))
 }

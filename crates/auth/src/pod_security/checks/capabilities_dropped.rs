@@ -1,10 +1,9 @@
 //! Requires dropping all capabilities, and allows adding only `NET_BIND_SERVICE`.
 
-use api::kinds::read::items;
-use api_json::Value;
+use api_views::Pod;
 
 use super::capabilities::{self, added};
-use super::helpers::{is_windows, listed, names};
+use super::helpers::{containers_where, is_windows, listed};
 use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
@@ -13,12 +12,20 @@ pub(super) const CHECK: Check = Check {
     overrides: capabilities::ID,
 };
 
-fn test(pod: &Value) -> Option<Violation> {
-    let keeps =
-        |container: &Value| items(container, "/securityContext/capabilities/drop").iter().all(|one| one != "ALL");
-    let keeping = names(pod, keeps);
-    let keeping = (!keeping.is_empty())
-        .then(|| format!(r#"{} must set securityContext.capabilities.drop=["ALL"]"#, listed(&keeping)));
-    let details: Vec<String> = keeping.into_iter().chain(added(pod, &["NET_BIND_SERVICE"])).collect();
-    (!details.is_empty()).then(|| Violation { reason: "unrestricted capabilities", detail: details.join("; ") })
+fn test(pod: &Pod) -> Option<Violation> {
+    let offenders = containers_where(pod, |container| {
+        let dropped = container.security_context().capabilities().drop();
+        !dropped.iter().any(|name| name == "ALL")
+    });
+
+    let mut details = Vec::new();
+    if !offenders.is_empty() {
+        details.push(format!(r#"{} must set securityContext.capabilities.drop=["ALL"]"#, listed(&offenders)));
+    }
+    details.extend(added(pod, &["NET_BIND_SERVICE"]));
+    if details.is_empty() {
+        return None;
+    }
+
+    Some(Violation { reason: "unrestricted capabilities", detail: details.join("; ") })
 }

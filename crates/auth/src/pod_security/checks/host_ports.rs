@@ -2,25 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use api::kinds::read::items;
-use api_json::Value;
+use api_views::Pod;
 
-use super::helpers::{listed, names, plural};
+use super::helpers::{containers_where, listed, plural};
 use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check { id: "hostPorts", since: &[(0, test)], overrides: "" };
 
-fn test(pod: &Value) -> Option<Violation> {
+fn test(pod: &Pod) -> Option<Violation> {
     let mut ports = BTreeSet::new();
-    let bad = names(pod, |container| {
-        let taken = items(container, "/ports").iter().filter_map(|port| port.get("hostPort")?.as_i64());
-        let taken: Vec<String> = taken.filter(|port| *port != 0).map(|port| port.to_string()).collect();
-        let any = !taken.is_empty();
-        ports.extend(taken);
-        any
+    let offenders = containers_where(pod, |container| {
+        let host_ports: Vec<i64> =
+            container.ports().iter().map(|port| port.host_port()).filter(|port| *port != 0).collect();
+        ports.extend(host_ports.iter().map(i64::to_string));
+        !host_ports.is_empty()
     });
-    let (uses, word) = (plural("uses", "use", bad.len()), plural("hostPort", "hostPorts", ports.len()));
-    let ports: Vec<String> = ports.into_iter().collect();
-    let detail = format!("{} {uses} {word} {}", listed(&bad), ports.join(", "));
-    (!bad.is_empty()).then_some(Violation { reason: "hostPort", detail })
+    if offenders.is_empty() {
+        return None;
+    }
+
+    let uses = plural("uses", "use", offenders.len());
+    let noun = plural("hostPort", "hostPorts", ports.len());
+    let detail = format!("{} {uses} {noun} {}", listed(&offenders), Vec::from_iter(ports).join(", "));
+    Some(Violation { reason: "hostPort", detail })
 }

@@ -2,29 +2,42 @@
 
 use std::collections::BTreeSet;
 
-use api::kinds::read::text;
-use api_json::Value;
+use api_views::{Container, Pod};
 
-use super::helpers::{each, listed, names, plural};
+use super::helpers::{containers, listed, plural, quoted};
 use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check { id: "hostProbesAndHostLifecycle", since: &[(34, test)], overrides: "" };
 
-const HANDLERS: [&str; 5] =
-    ["/livenessProbe", "/readinessProbe", "/startupProbe", "/lifecycle/postStart", "/lifecycle/preStop"];
-
-fn test(pod: &Value) -> Option<Violation> {
+fn test(pod: &Pod) -> Option<Violation> {
     let mut hosts = BTreeSet::new();
-    let bad = names(pod, |container| {
-        let targets =
-            HANDLERS.iter().flat_map(|from| ["httpGet", "tcpSocket"].map(|action| format!("{from}/{action}/host")));
-        let targets: Vec<&str> = targets.map(|field| text(container, &field)).filter(|host| !host.is_empty()).collect();
-        hosts.extend(targets.iter().copied());
-        !targets.is_empty()
-    });
-    let bad: Vec<&str> = BTreeSet::from_iter(bad).into_iter().collect();
-    let (uses, phrases) = (plural("uses", "use", bad.len()), ("probe or lifecycle host", "probe or lifecycle hosts"));
-    let word = plural(phrases.0, phrases.1, hosts.len());
-    let detail = format!("{} {uses} {word} {}", listed(&bad), each(&hosts));
-    (!bad.is_empty()).then_some(Violation { reason: phrases.0, detail })
+    let mut offenders = BTreeSet::new();
+    for container in containers(pod) {
+        for host in handler_hosts(container) {
+            hosts.insert(host);
+            offenders.insert(container.name());
+        }
+    }
+    if offenders.is_empty() {
+        return None;
+    }
+
+    let uses = plural("uses", "use", offenders.len());
+    let noun = plural("probe or lifecycle host", "probe or lifecycle hosts", hosts.len());
+    let detail = format!("{} {uses} {noun} {}", listed(&Vec::from_iter(offenders)), quoted(hosts));
+    Some(Violation { reason: "probe or lifecycle host", detail })
+}
+
+/// Returns the hosts that a container's probes and lifecycle hooks name.
+fn handler_hosts(container: &Container) -> Vec<&str> {
+    let mut hosts = Vec::new();
+    for probe in [container.liveness_probe(), container.readiness_probe(), container.startup_probe()] {
+        hosts.extend([probe.http_get().host(), probe.tcp_socket().host()]);
+    }
+    for hook in [container.lifecycle().post_start(), container.lifecycle().pre_stop()] {
+        hosts.extend([hook.http_get().host(), hook.tcp_socket().host()]);
+    }
+
+    hosts.retain(|host| !host.is_empty());
+    hosts
 }

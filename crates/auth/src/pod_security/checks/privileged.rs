@@ -1,15 +1,18 @@
 //! Forbids privileged containers.
 
-use api::kinds::read::is_true;
-use api_json::Value;
+use api_views::Pod;
 
-use super::helpers::{listed, names};
+use super::helpers::{containers_where, listed};
 use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check { id: "privileged", since: &[(0, test)], overrides: "" };
 
-fn test(pod: &Value) -> Option<Violation> {
-    let bad = names(pod, |container| is_true(container, "/securityContext/privileged"));
-    let detail = format!("{} must not set securityContext.privileged=true", listed(&bad));
-    (!bad.is_empty()).then_some(Violation { reason: "privileged", detail })
+fn test(pod: &Pod) -> Option<Violation> {
+    let offenders = containers_where(pod, |container| container.security_context().privileged());
+    if offenders.is_empty() {
+        return None;
+    }
+
+    let detail = format!("{} must not set securityContext.privileged=true", listed(&offenders));
+    Some(Violation { reason: "privileged", detail })
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use api_json::Value;
+use api_views::Pod;
 
-use super::helpers::{each, given, has_user_namespace, listed, names};
+use super::helpers::{containers, has_user_namespace, listed, quoted};
 use super::{Check, Violation};
 
 pub(super) const BASELINE: Check = Check {
@@ -15,15 +15,21 @@ pub(super) const BASELINE: Check = Check {
 
 pub(super) const RESTRICTED: Check = Check { id: "procMount_restricted", since: &[(35, test)], overrides: BASELINE.id };
 
-fn test(pod: &Value) -> Option<Violation> {
+fn test(pod: &Pod) -> Option<Violation> {
     let mut types = BTreeSet::new();
-    let bad = names(pod, |container| {
-        let other = given(container, "/securityContext/procMount")
-            .and_then(Value::as_str)
-            .filter(|mount_type| *mount_type != "Default");
-        types.extend(other);
-        other.is_some()
-    });
-    let detail = format!("{} must not set securityContext.procMount to {}", listed(&bad), each(&types));
-    (!bad.is_empty()).then_some(Violation { reason: "procMount", detail })
+    let mut offenders = Vec::new();
+    for container in containers(pod) {
+        if let Some(mount_type) = container.security_context().proc_mount_opt()
+            && mount_type != "Default"
+        {
+            types.insert(mount_type);
+            offenders.push(container.name());
+        }
+    }
+    if offenders.is_empty() {
+        return None;
+    }
+
+    let detail = format!("{} must not set securityContext.procMount to {}", listed(&offenders), quoted(types));
+    Some(Violation { reason: "procMount", detail })
 }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use api::kinds::read::{items, text};
-use api_json::Value;
+use api_views::Pod;
 
-use super::helpers::{each, given, plural, quoted};
+use super::helpers::{plural, quoted};
 use super::{Check, Violation, host_path_volumes};
 
 pub(super) const CHECK: Check =
@@ -48,15 +47,23 @@ const OTHERS: [&str; 21] = [
     "storageos",
 ];
 
-fn test(pod: &Value) -> Option<Violation> {
-    let has = |volume: &Value, source: &str| given(volume, &format!("/{source}")).is_some();
-    let bad = items(pod, "/spec/volumes").iter().filter(|volume| !ALLOWED.iter().any(|source| has(volume, source)));
-    let bad: Vec<&Value> = bad.collect();
-    let of = |volume: &&Value| OTHERS.into_iter().find(|source| has(volume, source)).unwrap_or("unknown");
-    let sources: BTreeSet<&str> = bad.iter().map(of).collect();
-    let volumes = quoted(bad.iter().map(|volume| text(volume, "/name")));
-    let (volume, uses) = (plural("volume", "volumes", bad.len()), plural("uses", "use", bad.len()));
-    let word = plural("restricted volume type", "restricted volume types", sources.len());
-    let detail = format!("{volume} {volumes} {uses} {word} {}", each(&sources));
-    (!bad.is_empty()).then_some(Violation { reason: "restricted volume types", detail })
+fn test(pod: &Pod) -> Option<Violation> {
+    let mut types = BTreeSet::new();
+    let mut offenders = Vec::new();
+    for volume in pod.spec().volumes() {
+        let has_type = |name: &str| !volume.as_value()[name].is_null();
+        if !ALLOWED.into_iter().any(has_type) {
+            types.insert(OTHERS.into_iter().find(|name| has_type(name)).unwrap_or("unknown"));
+            offenders.push(volume.name());
+        }
+    }
+    if offenders.is_empty() {
+        return None;
+    }
+
+    let volume = plural("volume", "volumes", offenders.len());
+    let uses = plural("uses", "use", offenders.len());
+    let noun = plural("restricted volume type", "restricted volume types", types.len());
+    let detail = format!("{volume} {} {uses} {noun} {}", quoted(offenders), quoted(types));
+    Some(Violation { reason: "restricted volume types", detail })
 }

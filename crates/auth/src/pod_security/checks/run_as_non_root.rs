@@ -1,8 +1,8 @@
 //! Requires `runAsNonRoot: true`.
 
-use api_json::Value;
+use api_views::Pod;
 
-use super::helpers::{has_user_namespace, listed, names, setters};
+use super::helpers::{containers_where, has_user_namespace, listed, setters};
 use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
@@ -11,18 +11,19 @@ pub(super) const CHECK: Check = Check {
     overrides: "",
 };
 
-fn test(pod: &Value) -> Option<Violation> {
-    let bool_at = |object: &Value, pointer: &str| object.pointer(pointer).and_then(Value::as_bool);
-    let own = |container: &Value| bool_at(container, "/securityContext/runAsNonRoot");
-    let by_pod = bool_at(pod, "/spec/securityContext/runAsNonRoot");
+fn test(pod: &Pod) -> Option<Violation> {
     let violation = |detail| Some(Violation { reason: "runAsNonRoot != true", detail });
-    let bad = names(pod, |container| own(container) == Some(false));
-    if let Some(setters) = setters(by_pod == Some(false), &bad) {
+    let pod_setting = pod.spec().security_context().run_as_non_root_opt();
+
+    let offenders =
+        containers_where(pod, |container| container.security_context().run_as_non_root_opt() == Some(false));
+    if let Some(setters) = setters(pod_setting == Some(false), &offenders) {
         return violation(format!("{setters} must not set securityContext.runAsNonRoot=false"));
     }
-    let unset = names(pod, |container| own(container).is_none() && by_pod != Some(true));
-    match unset.is_empty() {
-        true => None,
-        false => violation(format!("pod or {} must set securityContext.runAsNonRoot=true", listed(&unset))),
+
+    let unset = containers_where(pod, |container| container.security_context().run_as_non_root_opt().is_none());
+    if pod_setting == Some(true) || unset.is_empty() {
+        return None;
     }
+    violation(format!("pod or {} must set securityContext.runAsNonRoot=true", listed(&unset)))
 }

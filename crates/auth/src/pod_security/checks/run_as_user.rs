@@ -1,8 +1,8 @@
 //! Forbids `runAsUser: 0`.
 
-use api_json::Value;
+use api_views::Pod;
 
-use super::helpers::{has_user_namespace, names, setters};
+use super::helpers::{containers_where, has_user_namespace, setters};
 use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
@@ -11,9 +11,10 @@ pub(super) const CHECK: Check = Check {
     overrides: "",
 };
 
-fn test(pod: &Value) -> Option<Violation> {
-    let root = |object: &Value, pointer: &str| object.pointer(pointer).and_then(Value::as_i64) == Some(0);
-    let bad = names(pod, |container| root(container, "/securityContext/runAsUser"));
-    let setters = setters(root(pod, "/spec/securityContext/runAsUser"), &bad)?;
+fn test(pod: &Pod) -> Option<Violation> {
+    let by_pod = pod.spec().security_context().run_as_user_opt() == Some(0);
+    let offenders = containers_where(pod, |container| container.security_context().run_as_user_opt() == Some(0));
+
+    let setters = setters(by_pod, &offenders)?;
     Some(Violation { reason: "runAsUser=0", detail: format!("{setters} must not set runAsUser=0") })
 }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use api::kinds::read::text;
-use api_json::Value;
+use api_views::{Pod, SELinuxOptions};
 
-use super::helpers::{each, given, names, plural, setters};
+use super::helpers::{containers, containers_where, plural, quoted, setters};
 use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
@@ -16,25 +15,30 @@ pub(super) const CHECK: Check = Check {
 
 const TYPES: [&str; 5] = ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
 
-fn test(pod: &Value, allowed: &[&str]) -> Option<Violation> {
-    let (mut types, mut user, mut role) = (BTreeSet::new(), false, false);
-    let mut bad = |context: Option<&'_ Value>| {
-        let Some(options) = context.and_then(|context| given(context, "/seLinuxOptions")) else { return false };
-        let own = text(options, "/type");
-        let (has_forbidden_type, has_user, has_role) =
-            (!allowed.contains(&own), !text(options, "/user").is_empty(), !text(options, "/role").is_empty());
-        types.extend(has_forbidden_type.then(|| own.to_owned()));
-        (user, role) = (user || has_user, role || has_role);
-        has_forbidden_type || has_user || has_role
+fn test(pod: &Pod, allowed: &[&str]) -> Option<Violation> {
+    let is_forbidden = |options: &SELinuxOptions| {
+        !allowed.contains(&options.type_()) || !options.user().is_empty() || !options.role().is_empty()
     };
-    let by_pod = bad(pod.pointer("/spec/securityContext"));
-    let by_containers = names(pod, |container| bad(container.pointer("/securityContext")));
-    let setters = setters(by_pod, &by_containers)?;
-    let types: BTreeSet<&str> = types.iter().map(String::as_str).collect();
-    let types = (!types.is_empty()).then(|| format!("{} {}", plural("type", "types", types.len()), each(&types)));
-    let user = user.then(|| "user may not be set".to_owned());
-    let role = role.then(|| "role may not be set".to_owned());
-    let what: Vec<String> = [types, user, role].into_iter().flatten().collect();
-    let detail = format!("{setters} set forbidden securityContext.seLinuxOptions: {}", what.join("; "));
+    let pod_options = pod.spec().security_context().se_linux_options();
+    let offenders = containers_where(pod, |container| is_forbidden(container.security_context().se_linux_options()));
+    let setters = setters(is_forbidden(pod_options), &offenders)?;
+
+    let mut all_options = vec![pod_options];
+    all_options.extend(containers(pod).map(|container| container.security_context().se_linux_options()));
+    let types: BTreeSet<&str> =
+        all_options.iter().map(|options| options.type_()).filter(|name| !allowed.contains(name)).collect();
+
+    let mut problems = Vec::new();
+    if !types.is_empty() {
+        problems.push(format!("{} {}", plural("type", "types", types.len()), quoted(types)));
+    }
+    if all_options.iter().any(|options| !options.user().is_empty()) {
+        problems.push("user may not be set".to_owned());
+    }
+    if all_options.iter().any(|options| !options.role().is_empty()) {
+        problems.push("role may not be set".to_owned());
+    }
+
+    let detail = format!("{setters} set forbidden securityContext.seLinuxOptions: {}", problems.join("; "));
     Some(Violation { reason: "seLinuxOptions", detail })
 }

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use api::gotext::quote;
-use api::kinds::read::text;
 use api::meta;
-use api_json::Value;
+use api_views::{Pod, SeccompProfile};
 
-use super::helpers::{containers, given, names, plural, quoted, setters};
+use super::helpers::{containers, containers_where, plural, quoted, setters};
 use super::{Check, Violation};
 
 pub(super) const ID: &str = "seccompProfile_baseline";
@@ -21,41 +20,46 @@ const OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
 /// The annotation prefix. The container name follows it.
 const OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
-fn by_annotations(pod: &Value) -> Option<Violation> {
-    let allowed =
+fn by_annotations(pod: &Pod) -> Option<Violation> {
+    let is_allowed =
         |profile: &str| matches!(profile, "runtime/default" | "docker/default") || profile.starts_with("localhost/");
-    let of_containers = containers(pod).map(|container| format!("{OF_CONTAINER}{}", text(container, "/name")));
-    let bad = of_containers.chain([OF_POD.to_owned()]).filter_map(|key| {
-        let profile = meta::annotation(pod, &key).filter(|profile| !allowed(profile))?;
-        Some(format!("{key}={}", quote(profile)))
-    });
-    let bad: Vec<String> = BTreeSet::from_iter(bad).into_iter().collect();
-    let detail = format!("forbidden {} {}", plural("annotation", "annotations", bad.len()), bad.join(", "));
-    (!bad.is_empty()).then_some(Violation { reason: REASON, detail })
-}
+    let container_keys = containers(pod).map(|container| format!("{OF_CONTAINER}{}", container.name()));
 
-/// Checks for fields that set an unconfined profile.
-pub(super) fn by_fields(pod: &Value) -> Option<Violation> {
-    let mut types = BTreeSet::new();
-    let mut bad = |context: Option<&'_ Value>| {
-        let own = context.and_then(profile).filter(|own| !confines(own));
-        types.extend(own.map(str::to_owned));
-        own.is_some()
-    };
-    let by_pod = bad(pod.pointer("/spec/securityContext"));
-    let by_containers = names(pod, |container| bad(container.pointer("/securityContext")));
-    let setters = setters(by_pod, &by_containers)?;
-    let types = quoted(types.iter().map(String::as_str));
-    let detail = format!("{setters} must not set securityContext.seccompProfile.type to {types}");
+    let mut forbidden = BTreeSet::new();
+    for key in container_keys.chain([OF_POD.to_owned()]) {
+        if let Some(profile) = meta::annotation(pod.as_value(), &key)
+            && !is_allowed(profile)
+        {
+            forbidden.insert(format!("{key}={}", quote(profile)));
+        }
+    }
+    if forbidden.is_empty() {
+        return None;
+    }
+
+    let noun = plural("annotation", "annotations", forbidden.len());
+    let detail = format!("forbidden {noun} {}", Vec::from_iter(forbidden).join(", "));
     Some(Violation { reason: REASON, detail })
 }
 
-/// Returns the seccomp profile type of a security context.
-pub(super) fn profile(context: &Value) -> Option<&str> {
-    given(context, "/seccompProfile").map(|profile| text(profile, "/type"))
+/// Checks for fields that set an unconfined profile.
+pub(super) fn by_fields(pod: &Pod) -> Option<Violation> {
+    let pod_type = forbidden_type(pod.spec().security_context().seccomp_profile_opt());
+    let mut types = BTreeSet::from_iter(pod_type);
+    let offenders = containers_where(pod, |container| {
+        let container_type = forbidden_type(container.security_context().seccomp_profile_opt());
+        types.extend(container_type);
+        container_type.is_some()
+    });
+
+    let setters = setters(pod_type.is_some(), &offenders)?;
+    let detail = format!("{setters} must not set securityContext.seccompProfile.type to {}", quoted(types));
+    Some(Violation { reason: REASON, detail })
 }
 
-/// Returns whether a profile type confines the container.
-pub(super) fn confines(profile: &str) -> bool {
-    matches!(profile, "Localhost" | "RuntimeDefault")
+fn forbidden_type(profile: Option<&SeccompProfile>) -> Option<&str> {
+    match profile?.type_() {
+        "Localhost" | "RuntimeDefault" => None,
+        forbidden => Some(forbidden),
+    }
 }

@@ -1,9 +1,9 @@
 //! Requires a seccomp profile on the pod or on every container.
 
-use api_json::Value;
+use api_views::Pod;
 
-use super::helpers::{is_windows, listed, names};
-use super::seccomp_profile::{self, REASON, by_fields, profile};
+use super::helpers::{containers_where, is_windows, listed};
+use super::seccomp_profile::{self, REASON, by_fields};
 use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
@@ -12,16 +12,21 @@ pub(super) const CHECK: Check = Check {
     overrides: seccomp_profile::ID,
 };
 
-fn test(pod: &Value) -> Option<Violation> {
+fn test(pod: &Pod) -> Option<Violation> {
     if let Some(violation) = by_fields(pod) {
         return Some(violation);
     }
-    if pod.pointer("/spec/securityContext").and_then(profile).is_some() {
+    if pod.spec().security_context().seccomp_profile_opt().is_some() {
         return None;
     }
-    let unset = names(pod, |container| container.pointer("/securityContext").and_then(profile).is_none());
-    let who = listed(&unset);
+
+    let unset = containers_where(pod, |container| container.security_context().seccomp_profile_opt().is_none());
+    if unset.is_empty() {
+        return None;
+    }
+
+    let unset = listed(&unset);
     let detail =
-        format!(r#"pod or {who} must set securityContext.seccompProfile.type to "RuntimeDefault" or "Localhost""#);
-    (!unset.is_empty()).then_some(Violation { reason: REASON, detail })
+        format!(r#"pod or {unset} must set securityContext.seccompProfile.type to "RuntimeDefault" or "Localhost""#);
+    Some(Violation { reason: REASON, detail })
 }

@@ -1,7 +1,6 @@
 //! Allows only the safe sysctls, which affect nothing outside the pod.
 
-use api::kinds::read::{items, text};
-use api_json::Value;
+use api_views::Pod;
 
 use super::{Check, Violation};
 
@@ -32,8 +31,12 @@ const SAFE: [&str; 12] = [
     "net.ipv4.tcp_wmem",
 ];
 
-fn test(pod: &Value, safe: &[&str]) -> Option<Violation> {
-    let set = items(pod, "/spec/securityContext/sysctls").iter().map(|sysctl| text(sysctl, "/name"));
-    let bad: Vec<&str> = set.filter(|name| !safe.contains(name)).collect();
-    (!bad.is_empty()).then(|| Violation { reason: "forbidden sysctls", detail: bad.join(", ") })
+fn test(pod: &Pod, safe: &[&str]) -> Option<Violation> {
+    let requested = pod.spec().security_context().sysctls().iter().map(|sysctl| sysctl.name());
+    let forbidden: Vec<&str> = requested.filter(|name| !safe.contains(name)).collect();
+    if forbidden.is_empty() {
+        return None;
+    }
+
+    Some(Violation { reason: "forbidden sysctls", detail: forbidden.join(", ") })
 }

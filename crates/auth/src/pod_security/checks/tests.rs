@@ -11,7 +11,7 @@ fn check(minor: u32, spec: Value, container: Value, expect: &str) {
 }
 
 fn check_at(level: Level, minor: u32, pod: Value, expect: &str) {
-    let found = evaluate(LevelVersion { level, version: Version::Minor(minor) }, &pod);
+    let found = evaluate(LevelVersion { level, version: Version::Minor(minor) }, Pod::of(&pod));
     assert_eq!(detail(&found).unwrap_or_default(), expect, "{level:?} 1.{minor} {pod}");
 }
 

@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use api::kinds::Kind;
 use api::kinds::node::NODE;
 use api::kinds::service::SERVICE;
-use api::meta;
 use api_json::Value;
 use api_views::{Node, Service};
 use store::View;
@@ -42,7 +41,7 @@ pub(super) fn of_services_outside(view: &View, namespace: &str) -> BTreeSet<IpAd
     let services = list::<Service>(view, &SERVICE, "");
 
     let mut addresses = BTreeSet::new();
-    for service in services.iter().filter(|service| meta::namespace(service) != namespace) {
+    for service in services.iter().filter(|service| service.metadata().namespace() != namespace) {
         let listed = service.spec().cluster_ips().iter().chain(service.spec().external_ips());
         addresses.extend(listed.filter_map(|ip| parse(ip.as_str()?)));
         addresses.extend(of_load_balancer(service));

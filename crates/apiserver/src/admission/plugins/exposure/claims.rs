@@ -62,7 +62,7 @@ fn of_service(service: &Service) -> Claims {
         }
         "LoadBalancer" => {
             claims.insert(format!("load balancer {}", spec.load_balancer_ip()));
-            let requests = meta::annotations(service).filter(|(key, _)| key.starts_with("metallb."));
+            let requests = meta::annotations(service.as_value()).filter(|(key, _)| key.starts_with("metallb."));
             claims.extend(requests.map(|(key, value)| format!("{key}={value}")));
         }
         _ if claims.is_empty() => return claims,
@@ -77,17 +77,18 @@ fn of_service(service: &Service) -> Claims {
 }
 
 fn of_ingress(view: &View, ingress: &Ingress) -> Claims {
-    let urls = meta::annotations(ingress).filter(|(key, _)| key.ends_with("/auth-url"));
+    let urls = meta::annotations(ingress.as_value()).filter(|(key, _)| key.ends_with("/auth-url"));
     let mut claims: Claims = urls.map(|(key, url)| format!("{key}={url}")).collect();
 
-    let middlewares = meta::annotations(ingress).filter(|(key, _)| key.to_lowercase().ends_with("/router.middlewares"));
+    let middlewares =
+        meta::annotations(ingress.as_value()).filter(|(key, _)| key.to_lowercase().ends_with("/router.middlewares"));
     claims.extend(middlewares.flat_map(|(_, list)| list.split(',')).map(|name| format!("middleware {}", name.trim())));
 
     let spec = ingress.spec();
     let paths = spec.rules().iter().flat_map(|rule| rule.http().paths());
     for backend in paths.map(|path| path.backend()).chain(spec.default_backend_opt()) {
         let backend = backend.service();
-        if chooses_external_port(view, meta::namespace(ingress), backend) {
+        if chooses_external_port(view, ingress.metadata().namespace(), backend) {
             claims.insert(format!("backend {}:{}", backend.name(), backend.port().number()));
         }
     }

@@ -1,8 +1,7 @@
 //! Handles the claims in a tenant's Service that the data plane would serve before any controller has seen them.
 
 use api::kinds::service::SERVICE;
-use api::meta;
-use api_json::{Value, json};
+use api_json::json;
 use api_views::Service;
 use auth::exposure::{INGRESS_PORTS, RESTRICTED, is_restricted};
 use store::View;
@@ -11,8 +10,7 @@ use super::{Context, addresses};
 use crate::status::ApiError;
 
 /// Checks a write by which a tenant adds a claim.
-pub(super) fn restrict(cx: &Context<'_>, old: Option<&Service>, new: &mut Value) -> Result<(), ApiError> {
-    let service = Service::of(new);
+pub(super) fn restrict(cx: &Context<'_>, old: Option<&Service>, service: &mut Service) -> Result<(), ApiError> {
     if !service.spec().external_ips().is_empty() {
         return Err(forbidden(service, "spec.externalIPs can intercept the traffic to any address"));
     }
@@ -26,7 +24,7 @@ pub(super) fn restrict(cx: &Context<'_>, old: Option<&Service>, new: &mut Value)
 
     if adds_port(old, service) && has_shared_address(cx.view, service) {
         // The new port may be someone else's, so the load balancer must assign the addresses again.
-        new["status"]["loadBalancer"] = json!({});
+        service.status_mut().set_load_balancer(json!({}));
     }
     Ok(())
 }
@@ -36,7 +34,7 @@ fn forbidden(service: &Service, why: &str) -> ApiError {
         "{why}, so only an administrator, or a user who may patch services/status in this namespace, can set its \
          addresses, ports and selector"
     );
-    ApiError::forbidden(&SERVICE, meta::name(service), &reason)
+    ApiError::forbidden(&SERVICE, service.metadata().name(), &reason)
 }
 
 /// The proxy enforces this when it resolves the name. The warning explains its 503 in advance.
@@ -56,7 +54,7 @@ fn has_ingress_port(service: &Service) -> bool {
 }
 
 fn receives_ingress_traffic(view: &View, service: &Service) -> bool {
-    if is_restricted(service) || !has_ingress_port(service) {
+    if is_restricted(service.as_value()) || !has_ingress_port(service) {
         return false;
     }
 
@@ -71,6 +69,6 @@ fn adds_port(old: &Service, new: &Service) -> bool {
 
 fn has_shared_address(view: &View, service: &Service) -> bool {
     let mut shared = addresses::of_nodes(view);
-    shared.extend(addresses::of_services_outside(view, meta::namespace(service)));
+    shared.extend(addresses::of_services_outside(view, service.metadata().namespace()));
     addresses::of_load_balancer(service).any(|ip| shared.contains(&ip))
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use api::kinds::Kind;
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api::meta;
 use api_json::Value;
+use api_views::Pod;
 use store::Freshness;
 
 use crate::object;
@@ -26,13 +26,12 @@ const DEFAULT: &str = "default";
 
 /// Waits up to 1.5 s for the namespace's default ServiceAccount to exist, if the pod uses it.
 pub async fn await_default(shared: &Arc<ServerState>, kind: &Kind, pod: &Value) {
-    if kind.kind != POD.kind || !["", DEFAULT].contains(&text(pod, "/spec/serviceAccountName")) {
+    if kind.kind != POD.kind || !["", DEFAULT].contains(&Pod::of(pod).spec().service_account_name()) {
         return;
     }
-    let (account, namespace) = (
-        object::key(&SERVICE_ACCOUNT, meta::namespace(pod), DEFAULT),
-        object::key(&NAMESPACE, "", meta::namespace(pod)),
-    );
+
+    let account = object::key(&SERVICE_ACCOUNT, meta::namespace(pod), DEFAULT);
+    let namespace = object::key(&NAMESPACE, "", meta::namespace(pod));
     for _ in 0..MAX_ATTEMPTS {
         let Ok(view) = shared.storage.read(Freshness::Any).await else { return };
         if view.get(&account).is_some() || view.get(&namespace).is_none() {

@@ -2,66 +2,93 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/security/service-accounts/#enforce-mountable-secrets>.
 
-use api::kinds::read::{items, text};
 use api::meta;
-use api_json::Value;
+use api_views::{Container, Pod, ServiceAccount};
 
 /// The annotation with which a ServiceAccount opts in.
 const ANNOTATION: &str = "kubernetes.io/enforce-mountable-secrets";
 
-/// The container lists of a new pod, each with the name used in error messages.
-pub(crate) const NEW: &[(&str, &str)] =
-    &[("/spec/initContainers", "init container"), ("/spec/containers", "container")];
+/// A reference to a secret that the ServiceAccount does not list. The messages are upstream's.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnlistedSecret {
+    #[error(
+        "{referrer} secret.secretName=\"{name}\" is not allowed because service account {account} does not reference \
+         that secret"
+    )]
+    Mounted { referrer: String, name: String, account: String },
+    #[error(
+        "imagePullSecrets[{index}].name=\"{name}\" is not allowed because service account {account} does not \
+         reference that imagePullSecret"
+    )]
+    ImagePull { index: usize, name: String, account: String },
+}
 
-/// The container list that can grow after the pod is created.
-pub(crate) const EPHEMERAL: &[(&str, &str)] = &[("/spec/ephemeralContainers", "ephemeral container")];
-
-/// Checks that the pod references only secrets that its ServiceAccount lists.
-///
-/// # Errors
-/// Upstream's message for the first secret that is not listed.
-pub(crate) fn check(account: &Value, pod: &Value, containers: &[(&str, &str)]) -> Result<(), String> {
-    if !matches!(meta::annotation(account, ANNOTATION), Some("1" | "t" | "T" | "true" | "TRUE" | "True")) {
+/// Checks that a new pod references only secrets that its ServiceAccount lists.
+pub(super) fn check_new_pod(account: &ServiceAccount, pod: &Pod) -> Result<(), UnlistedSecret> {
+    if !is_enforced(account) {
         return Ok(());
     }
-    let by = meta::name(account);
-    let listed = |list: &str, name: &str| items(account, list).iter().any(|one| text(one, "/name") == name);
-    let allowed = |who: &str, name: &str| match name.is_empty() || listed("/secrets", name) {
-        true => Ok(()),
-        false => Err(format!(
-            "{who} secret.secretName=\"{name}\" is not allowed because service account {by} does not reference that secret"
-        )),
-    };
-    for (list, what) in containers {
-        for container in items(pod, list) {
-            let own = text(container, "/name");
-            for variable in items(container, "/env") {
-                let who = format!("{what} {own} with envVar {} referencing", text(variable, "/name"));
-                allowed(&who, text(variable, "/valueFrom/secretKeyRef/name"))?;
-            }
-            for source in items(container, "/envFrom") {
-                allowed(&format!("{what} {own} with envFrom referencing"), text(source, "/secretRef/name"))?;
-            }
+
+    let spec = pod.spec();
+    for container in spec.init_containers() {
+        check_container(account, "init container", container)?;
+    }
+    for container in spec.containers() {
+        check_container(account, "container", container)?;
+    }
+    for volume in spec.volumes() {
+        check_secret(account, "volume with".to_owned(), volume.secret().secret_name())?;
+    }
+
+    for (index, secret) in spec.image_pull_secrets().iter().enumerate() {
+        if !account.image_pull_secrets().iter().any(|listed| listed.name() == secret.name()) {
+            let account = account.metadata().name().to_owned();
+            return Err(UnlistedSecret::ImagePull { index, name: secret.name().to_owned(), account });
         }
     }
-    if containers == EPHEMERAL {
+    Ok(())
+}
+
+/// Checks the containers that can be added after the pod is created.
+pub(super) fn check_ephemeral_containers(account: &ServiceAccount, pod: &Pod) -> Result<(), UnlistedSecret> {
+    if !is_enforced(account) {
         return Ok(());
     }
-    items(pod, "/spec/volumes")
-        .iter()
-        .try_for_each(|volume| allowed("volume with", text(volume, "/secret/secretName")))?;
-    let pulls = items(pod, "/spec/imagePullSecrets").iter().map(|secret| text(secret, "/name")).enumerate();
-    match pulls.into_iter().find(|(_, name)| !listed("/imagePullSecrets", name)) {
-        None => Ok(()),
-        Some((at, name)) => Err(format!(
-            "imagePullSecrets[{at}].name=\"{name}\" is not allowed because service account {by} does not reference that imagePullSecret"
-        )),
+
+    for container in pod.spec().ephemeral_containers() {
+        check_container(account, "ephemeral container", Container::of(container.as_value()))?;
     }
+    Ok(())
+}
+
+fn is_enforced(account: &ServiceAccount) -> bool {
+    matches!(meta::annotation(account.as_value(), ANNOTATION), Some("1" | "t" | "T" | "true" | "TRUE" | "True"))
+}
+
+/// `noun` is the type of the container, for the error message.
+fn check_container(account: &ServiceAccount, noun: &str, container: &Container) -> Result<(), UnlistedSecret> {
+    for variable in container.env() {
+        let referrer = format!("{noun} {} with envVar {} referencing", container.name(), variable.name());
+        check_secret(account, referrer, variable.value_from().secret_key_ref().name())?;
+    }
+
+    for source in container.env_from() {
+        let referrer = format!("{noun} {} with envFrom referencing", container.name());
+        check_secret(account, referrer, source.secret_ref().name())?;
+    }
+    Ok(())
+}
+
+fn check_secret(account: &ServiceAccount, referrer: String, name: &str) -> Result<(), UnlistedSecret> {
+    if name.is_empty() || account.secrets().iter().any(|listed| listed.name() == name) {
+        return Ok(());
+    }
+    Err(UnlistedSecret::Mounted { referrer, name: name.to_owned(), account: account.metadata().name().to_owned() })
 }
 
 #[cfg(test)]
 mod tests {
-    use api_json::json;
+    use api_json::{Value, json};
 
     use super::*;
 
@@ -72,7 +99,8 @@ mod tests {
             "secrets": [{ "name": "own" }], "imagePullSecrets": [{ "name": "pull" }] })
         };
         let check = |enforce: &str, spec: Value, expect: &str| {
-            let message = check(&account(enforce), &json!({ "spec": spec }), NEW).err().unwrap_or_default();
+            let result = check_new_pod(&account(enforce).into(), &json!({ "spec": spec }).into());
+            let message = result.err().map(|error| error.to_string()).unwrap_or_default();
             assert_eq!(message, expect);
         };
         let volume = |name: &str| json!({ "volumes": [{ "secret": { "secretName": name } }, { "emptyDir": {} }] });
