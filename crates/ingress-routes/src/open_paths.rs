@@ -120,9 +120,9 @@ mod tests {
             let protected = web(path, 2021, annotations);
             let name = Name::new("a", "ingresses/protected");
 
-            let public = ingress::read(&web("/", 2020, json!({}))).source;
+            let public = ingress::read(web("/", 2020, json!({})).as_value()).source;
             let mut sources = BTreeMap::from([(Name::new("a", "ingresses/public"), public)]);
-            sources.extend(is_served.then(|| (name.clone(), ingress::read(&protected).source)));
+            sources.extend(is_served.then(|| (name.clone(), ingress::read(protected.as_value()).source)));
 
             assert_eq!(OpenPaths::new(&sources).find(&name, &protected).as_deref(), expected, "{path} {is_regex}");
         }

@@ -45,7 +45,7 @@ fn web(name: &str, class: &str, url: &str) -> Ingress {
 
 fn annotated(mut ingress: Ingress, name: &str, value: &str) -> Ingress {
     let name = if name.contains('/') { name.to_owned() } else { format!("{NGINX_PREFIX}{name}") };
-    ingress["metadata"]["annotations"][name] = value.into();
+    ingress.as_value_mut()["metadata"]["annotations"][name] = value.into();
     ingress
 }
 
@@ -76,7 +76,7 @@ fn adopts_classes_whose_controller_is_not_installed() {
 #[test]
 fn a_class_follows_the_controller_in_its_annotation_or_name() {
     let mut lan = class(&("lan", DEDICATED_CONTROLLER));
-    lan["metadata"]["annotations"][RULES_ANNOTATION] = "traefik".into();
+    lan.as_value_mut()["metadata"]["annotations"][RULES_ANNOTATION] = "traefik".into();
     let settings = Settings::default().with_classes(&[lan, class(&OWN)]);
     let of_class = |class| web("a", class, "a.test/");
 
@@ -88,7 +88,7 @@ fn a_class_follows_the_controller_in_its_annotation_or_name() {
         (annotated(of_class("mesh"), handover::ORIGINAL_CLASS, "traefik"), Dialect::Traefik),
         (annotated(of_class("nginx"), handover::ORIGINAL_CLASS, "traefik"), Dialect::Nginx),
     ] {
-        assert_eq!(settings.classes.dialect(&ingress), expected, "{ingress:?}");
+        assert_eq!(settings.classes.dialect(ingress.as_value()), expected, "{ingress:?}");
     }
 }
 
@@ -102,11 +102,15 @@ fn a_dedicated_class_is_served_only_at_its_address_and_keeps_tenants_apart() {
         web("late", "internal", "internal.test/late"),
         web("hostless", "internal", "/rest"),
     ]) {
-        let mut source = ingress::read(&ingress).source;
-        if ingress::class(&ingress) == "internal" {
+        let mut source = ingress::read(ingress.as_value()).source;
+        if ingress::class(ingress.as_value()) == "internal" {
             dedicate(&mut source, "internal");
         }
-        registry.set(Key { plural: "ingresses", name: Name::new(meta::name(&ingress), "web") }, Some(source), revision);
+        registry.set(
+            Key { plural: "ingresses", name: Name::new(ingress.metadata().name(), "web") },
+            Some(source),
+            revision,
+        );
     }
     registry.resolve();
 
@@ -156,7 +160,7 @@ fn a_protected_ingress_is_never_stored_for_traefik() {
 
         if let Some(stored) = stored {
             assert!(!installed.is_for_traefik(&stored), "{stored:?}");
-            assert_eq!(ingress::class(&original(&stored, &installed)), ingress::class(&new));
+            assert_eq!(ingress::class(original(&stored, &installed).as_value()), ingress::class(new.as_value()));
         }
     }
 
@@ -192,7 +196,7 @@ fn shared_ports_are_divided_by_the_most_specific_host() {
         web("b", "mesh", "owned.test/"),
         protected(web("a", "nginx", "private.test/")),
     ]
-    .map(|ingress| ingress::read(&ingress).source);
+    .map(|ingress| ingress::read(ingress.as_value()).source);
     let rule = "Host(`X.apps.test`, `owned.test`) || (Host(`both.test`, \"private.test\") && PathPrefix(`/a`))";
     let route = json!({ "spec": { "routes": [{ "match": rule }, { "match": "HostSNI(`*`)" }] } });
 
@@ -227,7 +231,7 @@ fn shared_ports_format_is_stable() {
 
 #[test]
 fn acme_challenges_are_answered_at_the_address_of_a_class() {
-    let mut source = ingress::read(&protected(web("a", "nginx", "a.test/"))).source;
+    let mut source = ingress::read(protected(web("a", "nginx", "a.test/")).as_value()).source;
     dedicate(&mut source, "nginx");
     let challenges = crate::acme::challenge_source("thumbprint", ["a.test".to_owned()].into()).expect("a source");
     let address = address_source("nginx", vec![ADDRESS]);
