@@ -87,7 +87,7 @@ impl Kinds {
     #[must_use]
     pub fn includes(self, kind: &Kind) -> bool {
         match self {
-            Self::One(one) => std::ptr::eq(one, kind),
+            Self::One(watched) => std::ptr::eq(watched, kind),
             Self::Namespaced => kind.namespaced,
             Self::Owned => is_owned(kind),
             Self::Scalable => kind.namespaced && kind.subresource("scale").is_some(),

@@ -8,11 +8,11 @@ use api::kinds::Kind;
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::node::NODE;
 use api::kinds::storage_class::{LOCAL, STORAGE_CLASS};
-use api::meta;
 use api_json::{Value, json};
 use auth::k3s_compat::{self, CLASS, Prerequisite};
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch};
 
 /// The controller for k3s compatibility. It has a single key.
@@ -33,11 +33,15 @@ fn reconcile(view: &dyn View, _: &Key, _: Timestamp) -> Plan {
 
     let mut actions = Vec::new();
     for (prerequisite, annotation) in Prerequisite::ALL {
-        let Some(value) = meta::annotation(&namespace, annotation) else { continue };
+        let Some(value) = namespace.annotation(annotation) else { continue };
 
         // A request is used once, so that it does not bring back what an administrator removes later.
         if exists(view, prerequisite) {
-            actions.push(patch_metadata(&NAMESPACE, &namespace, &json!({ "annotations": { annotation: null } })));
+            actions.push(patch_metadata(
+                &NAMESPACE,
+                namespace.as_value(),
+                &json!({ "annotations": { annotation: null } }),
+            ));
             continue;
         }
 
@@ -54,7 +58,7 @@ fn exists(view: &dyn View, prerequisite: Prerequisite) -> bool {
     match prerequisite {
         Prerequisite::StorageClass => view.storage_classes().get("", CLASS).is_some(),
         // Once any node has the label, the administrator decides which nodes do.
-        Prerequisite::NodeLabel(label) => view.nodes().list("").any(|node| meta::label(&node, label).is_some()),
+        Prerequisite::NodeLabel(label) => view.nodes().list("").any(|node| node.label(label).is_some()),
     }
 }
 
@@ -73,7 +77,7 @@ fn label_voters(view: &dyn View, label: &str, value: &str) -> Vec<Action> {
     let voters = cluster.members.iter().filter(|member| cluster.voters.contains(&member.id));
     let nodes = voters.filter_map(|voter| view.nodes().get("", &voter.name));
 
-    nodes.map(|node| patch_metadata(&NODE, &node, &json!({ "labels": { label: value } }))).collect()
+    nodes.map(|node| patch_metadata(&NODE, node.as_value(), &json!({ "labels": { label: value } }))).collect()
 }
 
 fn patch_metadata(kind: &'static Kind, object: &Value, metadata: &Value) -> Action {

@@ -20,6 +20,7 @@ mod lister;
 mod machinery;
 mod node;
 pub mod plan;
+mod resource_ext;
 mod routing;
 mod service;
 mod storage;
@@ -142,7 +143,7 @@ impl Controller {
     /// Returns whether several keys can be reconciled concurrently.
     #[must_use]
     pub fn has_independent_keys(&self) -> bool {
-        INDEPENDENT.iter().any(|one| one.name == self.name)
+        INDEPENDENT.iter().any(|controller| controller.name == self.name)
     }
 }
 

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use api::kinds::{self, Kind};
 use api::selector::Labels;
 use api_json::Value;
-use api_views::{Condition, OwnerReference};
+use api_views::OwnerReference;
 
 use crate::{Change, Object, View};
 
@@ -127,11 +127,6 @@ fn typed<T: Stored>(objects: Vec<Object>) -> Vec<T> {
 /// Returns the reference to an object's controller.
 pub(crate) fn controller_of(object: &Value) -> Option<&OwnerReference> {
     api::meta::controller_of(object).map(OwnerReference::of)
-}
-
-/// Returns the condition of this type, with the fields that the conditions of all kinds have.
-pub(crate) fn condition_of<'a>(object: &'a Value, kind: &str) -> Option<&'a Condition> {
-    api::condition::of(object, kind).map(Condition::of)
 }
 
 /// Returns the references to all of an object's owners.

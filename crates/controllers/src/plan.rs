@@ -140,10 +140,20 @@ pub struct Event {
 }
 
 impl Action {
-    /// Chains `that` to run after this action succeeds.
+    /// Deletes an object with the default propagation, unless another object has taken its name.
+    pub(crate) fn delete(kind: &'static Kind, object: &Value) -> Self {
+        Self::Delete { target: Target::of(kind, object), only: Preconditions::uid(object), propagation: None }
+    }
+
+    /// Like [`Self::delete`], but only if the object has not changed since it was read.
+    pub(crate) fn delete_unchanged(kind: &'static Kind, object: &Value) -> Self {
+        Self::Delete { target: Target::of(kind, object), only: Preconditions::unchanged(object), propagation: None }
+    }
+
+    /// Chains `next` to run after this action succeeds.
     #[must_use]
-    pub fn then(self, that: Self) -> Self {
-        Self::Then(Box::new(self), Box::new(that))
+    pub fn then(self, next: Self) -> Self {
+        Self::Then(Box::new(self), Box::new(next))
     }
 
     /// Splits the action into its first step and an optional follow-up.
@@ -200,6 +210,7 @@ fn merge_with_preconditions(mut patch: Value, only: &Preconditions) -> Value {
 
 fn json_with_preconditions(patch: &Value, only: &Preconditions) -> Value {
     let test = |field: &str, value: &str| json!({ "op": "test", "path": format!("/metadata/{field}"), "value": value });
+
     let mut steps = vec![test("uid", &only.uid)];
     steps.extend(only.version.as_deref().map(|version| test("resourceVersion", version)));
     steps.extend(patch.as_array().into_iter().flatten().cloned());

@@ -88,15 +88,15 @@ pub trait View {
 
     /// Lists the objects in a namespace that have all these labels. Implementations can skip decoding the others.
     fn labelled<'a>(&'a self, kind: &'a Kind, namespace: &'a str, labels: &'a [(&'a str, &'a str)]) -> Vec<Object> {
-        let fits = |object: &Object| labels.iter().all(|(key, value)| api::meta::label(object, key) == Some(value));
-        self.list(kind, namespace).filter(fits).collect()
+        let matches = |object: &Object| labels.iter().all(|(key, value)| api::meta::label(object, key) == Some(value));
+        self.list(kind, namespace).filter(matches).collect()
     }
 
     /// Lists the objects in a namespace that a label selector matches.
     fn matching(&self, kind: &Kind, namespace: &str, selector: &Labels) -> Vec<Object> {
-        let mut found = self.labelled(kind, namespace, &selector.required_labels());
-        found.retain(|object| selector.matches(&api::meta::labels(object).collect::<Vec<_>>()));
-        found
+        let mut objects = self.labelled(kind, namespace, &selector.required_labels());
+        objects.retain(|object| selector.matches(&api::meta::labels(object).collect::<Vec<_>>()));
+        objects
     }
 
     /// Lists the objects in all namespaces that match a field selector. Implementations can skip decoding the others.
@@ -106,8 +106,9 @@ pub trait View {
         field: &'static str,
         value: &'static str,
     ) -> Box<dyn ExactSizeIterator<Item = Object>> {
-        let fits = |object: &Object| kind.fields.iter().any(|row| row.stored == field && row.value(object) == value);
-        Box::new(self.list(kind, "").filter(fits).collect::<Vec<_>>().into_iter())
+        let matches =
+            |object: &Object| kind.fields.iter().any(|entry| entry.stored == field && entry.value(object) == value);
+        Box::new(self.list(kind, "").filter(matches).collect::<Vec<_>>().into_iter())
     }
 
     /// Lists the objects of any kind that have an owner reference with this UID.

@@ -5,12 +5,12 @@ use api::kinds::Kind;
 use api::kinds::pod::{self, POD};
 use api::meta;
 use api_json::{Value, json};
-use api_views::{Deployment, OwnerReference, Pod};
+use api_views::{OwnerReference, Pod, PodTemplateSpec};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::lister::Stored;
-use crate::lister::condition_of;
 use crate::lister::{controller_of, owners_of};
+use crate::resource_ext::ResourceExt;
 use crate::view::Object;
 use crate::{Action, Event, Patch, Preconditions, Target, View};
 
@@ -40,12 +40,15 @@ const STEM_BYTES: usize = 63 - SUFFIX;
 pub(crate) struct Hash(u32);
 
 impl Hash {
+    const OFFSET_BASIS: u32 = 0x811c_9dc5;
+    const PRIME: u32 = 0x0100_0193;
+
     pub(crate) const fn new() -> Self {
-        Self(0x811c_9dc5)
+        Self(Self::OFFSET_BASIS)
     }
 
     pub(crate) fn add(self, bytes: impl AsRef<[u8]>) -> Self {
-        Self(bytes.as_ref().iter().fold(self.0, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)))
+        Self(bytes.as_ref().iter().fold(self.0, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(Self::PRIME)))
     }
 
     /// Encodes the hash's decimal digits in the name alphabet.
@@ -59,53 +62,60 @@ impl Hash {
     }
 
     fn suffix(self) -> String {
-        let letter = |at: u32| char::from(LETTERS[(self.0 / 27u32.pow(at)) as usize % LETTERS.len()]);
+        let base = LETTERS.len() as u32;
+        let letter = |position: u32| char::from(LETTERS[(self.0 / base.pow(position) % base) as usize]);
         (0..SUFFIX as u32).map(letter).collect()
     }
 }
 
 /// Generates an unused name from the owner's name. The suffix depends on the view's revision, so applying a plan twice
 /// creates the same object.
-pub(crate) fn fresh_name(view: &dyn View, kind: &Kind, owner: &Value, at: usize) -> String {
+pub(crate) fn fresh_name(view: &dyn View, kind: &Kind, owner: &Value, batch_index: usize) -> String {
     let stem: String = format!("{}-", meta::name(owner)).chars().take(STEM_BYTES).collect();
-    fresh_name_from(view, kind, owner, &stem, at)
+    fresh_name_from(view, kind, owner, &stem, batch_index)
 }
 
 /// Like [`fresh_name`], with a custom prefix that must leave space for the suffix.
-pub(crate) fn fresh_name_from(view: &dyn View, kind: &Kind, owner: &Value, stem: &str, at: usize) -> String {
-    let start = Hash::new().add(meta::uid(owner)).add(view.revision().to_string()).add(at.to_string());
-    let names = (0u8..=u8::MAX).map(|salt| format!("{stem}{}", start.add([0, salt]).suffix()));
-    let free = |name: &String| view.get(kind, meta::namespace(owner), name).is_none();
-    let mut names = names.filter(free);
-    names.next().unwrap_or_else(|| format!("{stem}{}", start.name()))
+pub(crate) fn fresh_name_from(view: &dyn View, kind: &Kind, owner: &Value, stem: &str, batch_index: usize) -> String {
+    let start = Hash::new().add(meta::uid(owner)).add(view.revision().to_string()).add(batch_index.to_string());
+
+    for salt in 0..=u8::MAX {
+        let name = format!("{stem}{}", start.add([0, salt]).suffix());
+        if view.get(kind, meta::namespace(owner), &name).is_none() {
+            return name;
+        }
+    }
+    format!("{stem}{}", start.name())
 }
 
 /// Strips the generated suffix from an object name in an error message, so that the message is the same on every retry.
-pub(crate) fn strip_generated_suffix(why: &str, owner: &Value) -> String {
-    let start: String = format!("\"{}-", meta::name(owner)).chars().take(STEM_BYTES + 1).collect();
-    let Some(at) = why.find(&start).map(|at| at + start.len()) else { return why.to_owned() };
-    let made = why[at..].bytes().take_while(|byte| LETTERS.contains(byte)).count();
-    if made != SUFFIX || !why[at + made..].starts_with('"') {
-        return why.to_owned();
+pub(crate) fn strip_generated_suffix(message: &str, owner: &Value) -> String {
+    let quoted_stem: String = format!("\"{}-", meta::name(owner)).chars().take(STEM_BYTES + 1).collect();
+    let Some(start) = message.find(&quoted_stem) else { return message.to_owned() };
+    let (before, rest) = message.split_at(start + quoted_stem.len());
+
+    let suffix_len = rest.bytes().take_while(|byte| LETTERS.contains(byte)).count();
+    let after = &rest[suffix_len..];
+    if suffix_len != SUFFIX || !after.starts_with('"') {
+        return message.to_owned();
     }
-    format!("{}{}", &why[..at], &why[at + made..])
+    format!("{before}{after}")
 }
 
 /// Returns whether a pod is neither terminal nor being deleted.
 pub(crate) fn is_active(pod: &Pod) -> bool {
-    !pod::is_terminal(pod) && !meta::is_being_deleted(pod)
+    !pod::is_terminal(pod.as_value()) && !pod.is_being_deleted()
 }
 
 /// Returns whether a pod is being deleted but is not yet terminal.
 pub(crate) fn is_terminating(pod: &Pod) -> bool {
-    !pod::is_terminal(pod) && meta::is_being_deleted(pod)
+    !pod::is_terminal(pod.as_value()) && pod.is_being_deleted()
 }
 
 /// Returns when a pod became ready, or `None` if it is not ready. A missing timestamp counts as the distant past.
 pub(crate) fn ready_since(pod: &Pod) -> Option<Timestamp> {
-    let ready = condition_of(pod, "Ready")?;
-    let since = || meta::parse_time(ready.last_transition_time()).unwrap_or(Timestamp::MIN);
-    (ready.status() == "True").then(since)
+    let ready = pod.condition("Ready").filter(|ready| ready.status() == "True")?;
+    Some(meta::parse_time(ready.last_transition_time()).unwrap_or(Timestamp::MIN))
 }
 
 /// Returns when a ready pod becomes available.
@@ -118,7 +128,7 @@ pub(crate) fn available_at(view: &dyn View, pod: &Pod, min_ready_seconds: i64) -
     let mut since = view.rebase(reported);
     // The node's clock is or was ahead. The pod's creation was dated by another clock, and is a lower bound.
     if since < reported
-        && let Some(created) = meta::parse_time(meta::creation_timestamp(pod))
+        && let Some(created) = meta::parse_time(pod.metadata().creation_timestamp())
     {
         since = since.max(view.rebase(created));
     }
@@ -160,12 +170,12 @@ pub(crate) fn labels(object: &Value) -> Vec<(&str, &str)> {
 pub(crate) fn adopt(kind: &'static Kind, orphan: &Value, owner: &Value) -> Action {
     let mut owners = other_owners(orphan, owner);
     owners.push(owner_reference(owner));
-    owned_by(kind, orphan, owners)
+    set_owners(kind, orphan, owners)
 }
 
 /// Removes the owner reference from an object that no longer matches.
 pub(crate) fn release(kind: &'static Kind, object: &Value, owner: &Value) -> Action {
-    owned_by(kind, object, other_owners(object, owner))
+    set_owners(kind, object, other_owners(object, owner))
 }
 
 fn other_owners(object: &Value, owner: &Value) -> Vec<Value> {
@@ -173,7 +183,7 @@ fn other_owners(object: &Value, owner: &Value) -> Vec<Value> {
     others.map(OwnerReference::to_value).collect()
 }
 
-fn owned_by(kind: &'static Kind, object: &Value, owners: Vec<Value>) -> Action {
+fn set_owners(kind: &'static Kind, object: &Value, owners: Vec<Value>) -> Action {
     let owners = if owners.is_empty() { Value::Null } else { owners.into() };
     Action::Patch {
         target: Target::of(kind, object),
@@ -189,15 +199,16 @@ pub(crate) fn batch(existing: usize, missing: usize, failed: bool) -> usize {
 }
 
 /// Creates a pod from its owner's template.
-pub(crate) fn pod_of(owner: &Value, template: &Value, name: String) -> Action {
+pub(crate) fn pod_of(owner: &Value, template: &PodTemplateSpec, name: String) -> Action {
     let mut metadata = json!({ "name": name, "ownerReferences": [owner_reference(owner)] });
     metadata["generateName"] = format!("{}-", meta::name(owner)).into();
     for field in ["labels", "annotations", "finalizers"] {
-        if let Some(value) = template.pointer(&format!("/metadata/{field}")) {
+        if let Some(value) = template.metadata().as_value().get(field) {
             metadata[field] = value.clone();
         }
     }
-    let spec = template.get("spec").cloned().unwrap_or_default();
+
+    let spec = template.spec();
     let namespace = meta::namespace(owner).to_owned();
     Action::Create { kind: &POD, namespace, object: json!({ "metadata": metadata, "spec": spec }) }
 }
@@ -220,17 +231,19 @@ impl PendingEvent {
     }
 
     /// Returns the action that records this Event for an object.
-    pub(crate) fn record(self, about: &Value, component: &'static str) -> Action {
+    pub(crate) fn record(self, about: &impl AsRef<Value>, component: &'static str) -> Action {
         let Self { severity, reason, message } = self;
-        Action::Event(Event { about: about.clone(), component, severity, reason, message })
+        Action::Event(Event { about: about.as_ref().clone(), component, severity, reason, message })
     }
 }
 
 /// Writes the status if it differs from the stored one.
-pub(crate) fn write_status(kind: &'static Kind, object: &Value, status: Value) -> Option<Action> {
+pub(crate) fn write_status(kind: &'static Kind, object: &impl AsRef<Value>, status: Value) -> Option<Action> {
+    let object = object.as_ref();
     if object.get("status") == Some(&status) {
         return None;
     }
+
     let mut new = object.clone();
     new["status"] = status;
     Some(Action::Update { kind, part: "status", object: new })
@@ -248,7 +261,7 @@ pub(crate) fn set_count(status: &mut Value, field: &str, count: i64) {
 
 /// Deletes a pod, then records the Event.
 pub(crate) fn delete_pod_then(pod: &Pod, event: Action) -> Action {
-    Action::Delete { target: Target::of(&POD, pod), only: Preconditions::uid(pod), propagation: None }.then(event)
+    Action::delete(&POD, pod.as_value()).then(event)
 }
 
 /// Returns whether a pod is bound to a node.
@@ -257,11 +270,27 @@ pub(crate) fn is_bound(pod: &Pod) -> bool {
 }
 
 /// Returns the earlier of two wake-up times.
-pub(crate) fn sooner(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
-    one.into_iter().chain(other).min()
+pub(crate) fn sooner(first: Option<Timestamp>, second: Option<Timestamp>) -> Option<Timestamp> {
+    first.into_iter().chain(second).min()
 }
 
-/// Returns whether `spec.paused` is set.
-pub(crate) fn is_paused(object: &Deployment) -> bool {
-    object.spec().paused()
+/// Converts a length to a count for a status.
+pub(crate) fn to_count(length: usize) -> i64 {
+    i64::try_from(length).unwrap_or(i64::MAX)
+}
+
+/// The limits of a rolling update, in pods.
+pub(crate) struct RollingLimits {
+    pub(crate) max_surge: i64,
+    pub(crate) max_unavailable: i64,
+}
+
+impl RollingLimits {
+    pub(crate) fn new(max_surge: i64, max_unavailable: i64) -> Self {
+        // With both at 0, the rollout could never take a step.
+        if max_surge == 0 && max_unavailable == 0 {
+            return Self { max_surge, max_unavailable: 1 };
+        }
+        Self { max_surge, max_unavailable }
+    }
 }

@@ -26,17 +26,18 @@ fn keys(_: &dyn Change, keys: &mut Vec<Key>) {
 
 fn reconcile(view: &dyn View, _: &Key, _: Timestamp) -> Plan {
     let roles: Vec<Object> = view.list(&CLUSTER_ROLE, "").collect();
-    let all: Vec<&Value> = roles.iter().map(|role| &**role).collect();
-    let actions = all.iter().filter_map(|role| fill(role, &all));
+    let roles: Vec<&Value> = roles.iter().map(|role| &**role).collect();
+    let actions = roles.iter().filter_map(|role| fill(role, &roles));
     Plan { actions: actions.collect(), wake_at: None }
 }
 
 /// Returns the patch that brings an aggregated role up to date, if it needs one.
-fn fill(role: &Value, all: &[&Value]) -> Option<Action> {
-    let rules = desired_rules(role, all)?;
+fn fill(role: &Value, roles: &[&Value]) -> Option<Action> {
+    let rules = desired_rules(role, roles)?;
     if rules == Rule::of_role(role) {
         return None;
     }
+
     let rules: Vec<Value> = rules.iter().map(Rule::to_value).collect();
     Some(Action::Patch {
         target: Target::of(&CLUSTER_ROLE, role),

@@ -7,8 +7,10 @@ use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::namespace::NAMESPACE;
 use api::meta;
 use api_json::{Value, json};
+use api_views::ConfigMap;
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 /// The root CA publisher.
@@ -40,21 +42,22 @@ fn published(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let live = view.namespaces().get("", &key.name).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
-    let data = json!({ "ca.crt": view.cluster().root_ca_pem });
-    if !live || view.cluster().root_ca_pem.is_empty() {
+    let is_active = view.namespaces().get("", &key.name).is_some_and(|namespace| !namespace.is_being_deleted());
+    if !is_active || view.cluster().root_ca_pem.is_empty() {
         return Plan::default();
     }
+
+    let data = json!({ "ca.crt": view.cluster().root_ca_pem });
     let action = match view.config_maps().get(&key.name, NAME) {
         None => create(&key.name, &data),
-        Some(present) if is_up_to_date(&present, &data) => return Plan::default(),
-        Some(present) => repair(&present, data),
+        Some(existing) if is_up_to_date(&existing, &data) => return Plan::default(),
+        Some(existing) => repair(&existing, data),
     };
     Plan { actions: vec![action], wake_at: None }
 }
 
-fn is_up_to_date(present: &Value, data: &Value) -> bool {
-    present.get("data") == Some(data) && meta::annotation(present, ANNOTATION) == Some(DESCRIPTION)
+fn is_up_to_date(existing: &ConfigMap, data: &Value) -> bool {
+    existing.as_value().get("data") == Some(data) && existing.annotation(ANNOTATION) == Some(DESCRIPTION)
 }
 
 fn create(namespace: &str, data: &Value) -> Action {
@@ -63,14 +66,13 @@ fn create(namespace: &str, data: &Value) -> Action {
 }
 
 /// Uses an update, because the controller's role cannot patch.
-fn repair(present: &Value, data: Value) -> Action {
-    let mut object = present.clone();
+fn repair(existing: &ConfigMap, data: Value) -> Action {
+    let mut annotations = existing.metadata().annotations().clone();
+    annotations.insert(ANNOTATION, DESCRIPTION.into());
+
+    let mut object = existing.to_value();
     object["data"] = data;
-    let described = json!({ ANNOTATION: DESCRIPTION });
-    let annotations = meta::get(present).and_then(|metadata| metadata.get("annotations")).and_then(Value::as_object);
-    let mut all = annotations.cloned().unwrap_or_default();
-    all.extend(described.as_object().cloned().unwrap_or_default());
-    meta::set(&mut object, "annotations", Some(all.into()));
+    meta::set(&mut object, "annotations", Some(annotations.into()));
     Action::Update { kind: &CONFIG_MAP, part: "", object }
 }
 
@@ -98,7 +100,9 @@ mod tests {
     #[test]
     fn repairs_config_map_and_preserves_other_fields() {
         let modified = json!({ "data": {}, "metadata": { "annotations": { "own": "1" }, "name": NAME } });
-        let Action::Update { object, .. } = repair(&modified, json!({ "ca.crt": "PEM" })) else { panic!("no update") };
+        let Action::Update { object, .. } = repair(ConfigMap::of(&modified), json!({ "ca.crt": "PEM" })) else {
+            panic!("no update")
+        };
         assert_eq!(object["data"], json!({ "ca.crt": "PEM" }));
         assert_eq!(meta::annotation(&object, "own"), Some("1"));
         assert_eq!(meta::annotation(&object, ANNOTATION), Some(DESCRIPTION));

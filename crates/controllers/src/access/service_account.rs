@@ -3,10 +3,10 @@
 
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::service_account::SERVICE_ACCOUNT;
-use api::meta;
 use api_json::json;
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 /// The ServiceAccount controller.
@@ -31,10 +31,11 @@ fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let live = view.namespaces().get("", &key.name).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
-    if !live || view.service_accounts().get(&key.name, DEFAULT).is_some() {
+    let is_active = view.namespaces().get("", &key.name).is_some_and(|namespace| !namespace.is_being_deleted());
+    if !is_active || view.service_accounts().get(&key.name, DEFAULT).is_some() {
         return Plan::default();
     }
+
     let object = json!({ "metadata": { "name": DEFAULT } });
     let create = Action::Create { kind: &SERVICE_ACCOUNT, namespace: key.name.clone(), object };
     Plan { actions: vec![create], wake_at: None }

@@ -5,11 +5,11 @@
 
 use api::kinds::secret::{ACCOUNT_NAME, ACCOUNT_UID, SECRET, TOKEN, decoded};
 use api::kinds::service_account::SERVICE_ACCOUNT;
-use api::meta;
 use api_json::{Value, json};
 use api_views::{ObjectReference, Secret, ServiceAccount};
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
 /// The ServiceAccount token controller.
@@ -30,33 +30,35 @@ fn is_token(secret: &Secret) -> bool {
 
 /// The key includes the account's name, which is otherwise unknown once the Secret is deleted.
 fn key_of(secret: &Secret) -> Key {
-    let account = meta::annotation(secret, ACCOUNT_NAME).unwrap_or_default();
-    Key::new(meta::namespace(secret), format!("{}/{account}", meta::name(secret)))
+    let account = secret.annotation(ACCOUNT_NAME).unwrap_or_default();
+    Key::new(secret.namespace(), format!("{}/{account}", secret.name()))
 }
 
 fn of_secret(change: &dyn Change, keys: &mut Vec<Key>) {
-    keys.extend(
-        change.after_as::<Secret>().or_else(|| change.before_as::<Secret>()).filter(is_token).map(|one| key_of(&one)),
-    );
+    let Some(secret) = change.after_as::<Secret>().or_else(|| change.before_as()) else { return };
+    if is_token(&secret) {
+        keys.push(key_of(&secret));
+    }
 }
 
 /// Enqueues the tokens of a deleted account.
 fn of_account(change: &dyn Change, keys: &mut Vec<Key>) {
-    let its = |secret: &Secret| is_token(secret) && meta::annotation(secret, ACCOUNT_NAME) == Some(change.name());
+    let is_its_token = |secret: &Secret| is_token(secret) && secret.annotation(ACCOUNT_NAME) == Some(change.name());
     if change.removed() {
-        keys.extend(change.list::<Secret>().into_iter().filter(its).map(|secret| key_of(&secret)));
+        keys.extend(change.list::<Secret>().into_iter().filter(is_its_token).map(|secret| key_of(&secret)));
     }
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let Some((name, account)) = key.name.split_once('/') else { return Plan::default() };
+
     let action = match view.secrets().get(&key.namespace, name) {
         None => remove_reference(view, &key.namespace, account, name),
-        Some(secret) if !is_token(&secret) || meta::is_being_deleted(&secret) => None,
+        Some(secret) if !is_token(&secret) || secret.is_being_deleted() => None,
         Some(secret) => match owner(view, &secret) {
             None => Some(Action::Delete {
-                target: Target::of(&SECRET, &secret),
-                only: Preconditions::uid(&secret),
+                target: Target::of(&SECRET, secret.as_value()),
+                only: Preconditions::uid(secret.as_value()),
                 propagation: Some(Propagation::Background),
             }),
             Some(account) => fill(&secret, &account, &view.cluster().root_ca_pem),
@@ -67,46 +69,55 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 
 /// Returns the token's account. An account with the same name but another UID does not match.
 fn owner(view: &dyn View, secret: &Secret) -> Option<ServiceAccount> {
-    let annotation = |name| meta::annotation(secret, name).unwrap_or_default();
-    let account = view.service_accounts().get(meta::namespace(secret), annotation(ACCOUNT_NAME))?;
+    let annotation = |name| secret.annotation(name).unwrap_or_default();
+    let account = view.service_accounts().get(secret.namespace(), annotation(ACCOUNT_NAME))?;
     let uid = annotation(ACCOUNT_UID);
-    (uid.is_empty() || uid == meta::uid(&account)).then_some(account)
+    (uid.is_empty() || uid == account.uid()).then_some(account)
 }
 
 /// Removes a deleted token from the account's `secrets`.
 fn remove_reference(view: &dyn View, namespace: &str, account: &str, secret: &str) -> Option<Action> {
     let account = view.service_accounts().get(namespace, account)?;
     let listed = account.secrets();
-    let others: Vec<ObjectReference> = listed.iter().filter(|one| one.name() != secret).cloned().collect();
+    let others: Vec<ObjectReference> = listed.iter().filter(|reference| reference.name() != secret).cloned().collect();
     if others.len() == listed.len() {
         return None;
     }
-    let mut object = Value::clone(&account);
+
+    let mut object = account.to_value();
     object["secrets"] = if others.is_empty() { Value::Null } else { others.into() };
     Some(Action::Update { kind: &SERVICE_ACCOUNT, part: "", object })
 }
 
 /// Adds the missing data. Skips immutable Secrets, and waits while the CA is unknown just after startup.
 fn fill(secret: &Secret, account: &ServiceAccount, ca: &str) -> Option<Action> {
-    let lacks = |key| decoded(secret, key).is_none_or(|bytes| bytes.is_empty());
-    let other_ca = decoded(secret, "ca.crt").as_deref() != Some(ca.as_bytes());
-    if ca.is_empty() || secret.immutable() || !(lacks("token") || lacks("namespace") || other_ca) {
+    if ca.is_empty() || secret.immutable() {
         return None;
     }
-    let mut object = secret.clone();
+
+    let lacks = |key| decoded(secret.as_value(), key).is_none_or(|bytes| bytes.is_empty());
+    let has_ca = decoded(secret.as_value(), "ca.crt").as_deref() == Some(ca.as_bytes());
+    if has_ca && !lacks("token") && !lacks("namespace") {
+        return None;
+    }
+
+    let mut object = secret.to_value();
     object["stringData"] = json!({ "ca.crt": ca });
     if lacks("namespace") {
-        object["stringData"]["namespace"] = meta::namespace(secret).into();
+        object["stringData"]["namespace"] = secret.namespace().into();
     }
-    object["metadata"]["annotations"][ACCOUNT_UID] = meta::uid(account).into();
-    Some(match lacks("token") {
-        true => Action::SignToken(object.into()),
-        false => Action::Update { kind: &SECRET, part: "", object: object.into() },
-    })
+    object["metadata"]["annotations"][ACCOUNT_UID] = account.uid().into();
+
+    if lacks("token") {
+        return Some(Action::SignToken(object));
+    }
+    Some(Action::Update { kind: &SECRET, part: "", object })
 }
 
 #[cfg(test)]
 mod tests {
+    use api::meta;
+
     use super::*;
     use crate::world::World;
 

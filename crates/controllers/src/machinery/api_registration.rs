@@ -36,24 +36,21 @@ fn versions(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let found = view.get(&API_SERVICE, "", &key.name);
-    let ours = |one: &Value| meta::label(one, AUTOMANAGED) == Some(MANAGED_BY_CRD);
-    let actions = match (found, desired_spec(view, &key.name)) {
+    let existing = view.get(&API_SERVICE, "", &key.name);
+    let is_managed = |service: &Value| meta::label(service, AUTOMANAGED) == Some(MANAGED_BY_CRD);
+
+    let actions = match (existing, desired_spec(view, &key.name)) {
         (None, Some(spec)) => {
             let object =
                 json!({ "metadata": { "name": key.name, "labels": { AUTOMANAGED: MANAGED_BY_CRD } }, "spec": spec });
             vec![Action::Create { kind: &API_SERVICE, namespace: String::new(), object }]
         }
-        (Some(one), None) if ours(&one) => vec![Action::Delete {
-            target: Target::of(&API_SERVICE, &one),
-            only: Preconditions::unchanged(&one),
-            propagation: None,
-        }],
-        (Some(one), Some(spec)) if ours(&one) && one["spec"] != spec => vec![Action::Patch {
-            target: Target::of(&API_SERVICE, &one),
+        (Some(service), None) if is_managed(&service) => vec![Action::delete_unchanged(&API_SERVICE, &service)],
+        (Some(service), Some(spec)) if is_managed(&service) && service["spec"] != spec => vec![Action::Patch {
+            target: Target::of(&API_SERVICE, &service),
             part: "",
             patch: Patch::Json(json!([{ "op": "replace", "path": "/spec", "value": spec }])),
-            only: Preconditions::unchanged(&one),
+            only: Preconditions::unchanged(&service),
         }],
         _ => Vec::new(),
     };
@@ -63,11 +60,13 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 /// Returns the APIService spec if a CRD serves this version.
 fn desired_spec(view: &dyn View, name: &str) -> Option<Value> {
     let (version, group) = name.split_once('.')?;
-    let is_served = |one: &CustomResourceDefinitionVersion| one.name() == version && one.served();
+    let is_served = |defined: &CustomResourceDefinitionVersion| defined.name() == version && defined.served();
     let mut definitions = view.custom_resource_definitions().by_index(VERSION_INDEX, name);
-    definitions
-        .any(|definition| definition.spec().versions().iter().any(is_served))
-        .then(|| json!({ "group": group, "version": version, "groupPriorityMinimum": 1000, "versionPriority": 100 }))
+    if !definitions.any(|definition| definition.spec().versions().iter().any(is_served)) {
+        return None;
+    }
+
+    Some(json!({ "group": group, "version": version, "groupPriorityMinimum": 1000, "versionPriority": 100 }))
 }
 
 #[cfg(test)]

@@ -4,12 +4,12 @@
 use api::custom::definition::FINALIZER;
 use api::custom::{self};
 use api::kinds::custom_resource_definition::{CUSTOM_RESOURCE_DEFINITION as DEFINITION, NAMES_INDEX, names};
-use api::kinds::read::text;
 use api::{condition, meta};
 use api_json::{Value, json};
 use api_views::CustomResourceDefinition;
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::{
     Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Propagation, Target, View, Watch, change,
 };
@@ -33,14 +33,14 @@ const MAX_DELETES: usize = 500;
 /// Enqueues the CRD. If it was removed, also enqueues the CRDs that want its names.
 fn itself_or_conflicting(change: &dyn Change, keys: &mut Vec<Key>) {
     change::itself(change, keys);
-    if change.removed() {
-        let given_up = change
-            .before_as::<CustomResourceDefinition>()
-            .iter()
-            .flat_map(|definition| names(definition))
-            .collect::<Vec<_>>();
-        let rivals = given_up.iter().flat_map(|name| change.indexed::<CustomResourceDefinition>(NAMES_INDEX, name));
-        keys.extend(rivals.map(|rival| Key::new("", meta::name(&rival))));
+
+    if change.removed()
+        && let Some(removed) = change.before()
+    {
+        for name in names(&removed) {
+            let rivals = change.indexed::<CustomResourceDefinition>(NAMES_INDEX, &name);
+            keys.extend(rivals.iter().map(|rival| Key::new("", rival.name())));
+        }
     }
 }
 
@@ -54,79 +54,111 @@ fn emptied(change: &dyn Change, keys: &mut Vec<Key>) {
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(definition) = view.custom_resource_definitions().get("", &key.name) else { return Plan::default() };
-    let actions = match meta::is_being_deleted(&definition) {
-        true => finalize(view, &definition, now),
-        false => accept(view, &definition, now).into_iter().collect(),
+
+    let actions = if definition.is_being_deleted() {
+        finalize(view, &definition, now)
+    } else {
+        accept(view, &definition, now).into_iter().collect()
     };
     Plan { actions, wake_at: None }
 }
 
 /// Accepts the names unless another CRD in the group uses them.
 fn accept(view: &dyn View, definition: &CustomResourceDefinition, now: Timestamp) -> Option<Action> {
-    let conflict = conflict(view, definition);
-    let mut status = definition.get("status").cloned().unwrap_or_else(|| json!({}));
-    match &conflict {
+    let mut status = definition.as_value().get("status").cloned().unwrap_or_else(|| json!({}));
+    match conflict(view, definition) {
         None => {
             status["acceptedNames"] = definition.spec().names().to_value();
-            set(&mut status, "NamesAccepted", true, "NoConflicts", "no conflicts found", now);
-            set(&mut status, "Established", true, "InitialNamesAccepted", "the initial names have been accepted", now);
+            set(&mut status, "NamesAccepted", "True", "NoConflicts", "no conflicts found", now);
+            set(
+                &mut status,
+                "Established",
+                "True",
+                "InitialNamesAccepted",
+                "the initial names have been accepted",
+                now,
+            );
         }
-        Some((reason, name)) => {
+        Some(NameConflict { reason, name }) => {
             let message = format!("{name:?} is already in use");
-            set(&mut status, "NamesAccepted", false, reason, &message, now);
-            if !condition::holds(definition, "Established") {
-                set(&mut status, "Established", false, "NotAccepted", "not all names are accepted", now);
+            set(&mut status, "NamesAccepted", "False", reason, &message, now);
+            if !condition::holds(definition.as_value(), "Established") {
+                set(&mut status, "Established", "False", "NotAccepted", "not all names are accepted", now);
             }
         }
     }
-    (definition.get("status") != Some(&status)).then(|| patch(definition, json!({ "status": status })))
+
+    update_status(definition, &status)
 }
 
-/// Returns the reason and the first name that conflicts with another CRD in the group.
-fn conflict(view: &dyn View, definition: &CustomResourceDefinition) -> Option<(&'static str, String)> {
-    let rivals = |name: &String| view.custom_resource_definitions().by_index(NAMES_INDEX, name).collect::<Vec<_>>();
-    let mut others: Vec<_> = names(definition).iter().flat_map(rivals).collect();
-    others.retain(|one| meta::name(one) != meta::name(definition));
-    let resource = |name: &str| {
-        others.iter().any(|one| {
-            let short = one.status().accepted_names().short_names().iter().any(|other| other == name);
-            short || ["plural", "singular"].iter().any(|field| text(one, &accepted(field)) == name)
-        })
+fn update_status(definition: &CustomResourceDefinition, status: &Value) -> Option<Action> {
+    if status == definition.status() {
+        return None;
+    }
+    Some(patch(definition, json!({ "status": status })))
+}
+
+/// A name that another CRD in the group has.
+struct NameConflict<'a> {
+    reason: &'static str,
+    name: &'a str,
+}
+
+/// Returns the first conflict. Resource names conflict only with resource names, and kinds only with kinds.
+fn conflict<'a>(view: &dyn View, definition: &'a CustomResourceDefinition) -> Option<NameConflict<'a>> {
+    let mut others = Vec::new();
+    for name in names(definition.as_value()) {
+        others.extend(view.custom_resource_definitions().by_index(NAMES_INDEX, &name));
+    }
+    others.retain(|other| other.name() != definition.name());
+
+    let accepted = || others.iter().map(|other| other.status().accepted_names());
+    let check_resource = |reason, name: &'a str| {
+        let is_taken = accepted().any(|other| {
+            other.plural() == name || other.singular() == name || other.short_names().iter().any(|short| short == name)
+        });
+        is_taken.then_some(NameConflict { reason, name })
     };
-    let kind =
-        |name: &str| others.iter().any(|one| ["kind", "listKind"].iter().any(|of| text(one, &accepted(of)) == name));
-    let named = |field: &str| text(definition, &format!("/spec/names/{field}")).to_owned();
-    let short = definition.spec().names().short_names().iter().filter_map(Value::as_str);
-    let mut requested = vec![("PluralConflict", named("plural"), true), ("SingularConflict", named("singular"), true)];
-    requested.extend(short.map(|name| ("ShortNamesConflict", name.to_owned(), true)));
-    requested.extend([("KindConflict", named("kind"), false), ("ListKindConflict", named("listKind"), false)]);
-    let taken = |(_, name, is_resource): &(_, String, bool)| if *is_resource { resource(name) } else { kind(name) };
-    requested.into_iter().find(taken).map(|(reason, name, _)| (reason, name))
-}
+    let check_kind = |reason, name: &'a str| {
+        let is_taken = accepted().any(|other| other.kind() == name || other.list_kind() == name);
+        is_taken.then_some(NameConflict { reason, name })
+    };
 
-fn accepted(field: &str) -> String {
-    format!("/status/acceptedNames/{field}")
+    let requested = definition.spec().names();
+    let mut short_names = requested.short_names().iter().filter_map(Value::as_str);
+    check_resource("PluralConflict", requested.plural())
+        .or_else(|| check_resource("SingularConflict", requested.singular()))
+        .or_else(|| short_names.find_map(|name| check_resource("ShortNamesConflict", name)))
+        .or_else(|| check_kind("KindConflict", requested.kind()))
+        .or_else(|| check_kind("ListKindConflict", requested.list_kind()))
 }
 
 /// Deletes the CRD's remaining objects, then removes its finalizer.
 fn finalize(view: &dyn View, definition: &CustomResourceDefinition, now: Timestamp) -> Vec<Action> {
-    if !meta::finalizers(definition).any(|one| one == FINALIZER) {
+    if !meta::finalizers(definition.as_value()).any(|finalizer| finalizer == FINALIZER) {
         return Vec::new();
     }
-    let known = !text(definition, &accepted("plural")).is_empty();
-    let Some(kind) = custom::stored(definition).filter(|_| known && condition::holds(definition, "Established")) else {
-        return vec![remove_finalizer(definition)];
-    };
-    let mut left = view.list(kind, "").peekable();
-    if left.peek().is_none() {
+
+    // A kind that was never served has no objects.
+    if definition.status().accepted_names().plural().is_empty()
+        || !condition::holds(definition.as_value(), "Established")
+    {
         return vec![remove_finalizer(definition)];
     }
+    let Some(kind) = custom::stored(definition.as_value()) else { return vec![remove_finalizer(definition)] };
+
+    let mut remaining = view.list(kind, "").peekable();
+    if remaining.peek().is_none() {
+        return vec![remove_finalizer(definition)];
+    }
+
     let mut status = definition.status().to_value();
     let message = "CustomResource deletion is in progress";
-    set(&mut status, "Terminating", true, "InstanceDeletionInProgress", message, now);
-    let update = (status != *definition.status()).then(|| patch(definition, json!({ "status": status })));
+    set(&mut status, "Terminating", "True", "InstanceDeletionInProgress", message, now);
+    let update = update_status(definition, &status);
+
     let deletes =
-        left.filter(|object| !meta::is_being_deleted(object)).take(MAX_DELETES).map(|object| Action::Delete {
+        remaining.filter(|object| !meta::is_being_deleted(object)).take(MAX_DELETES).map(|object| Action::Delete {
             target: Target::of(kind, &object),
             only: Preconditions::uid(&object),
             propagation: Some(Propagation::Background),
@@ -135,23 +167,26 @@ fn finalize(view: &dyn View, definition: &CustomResourceDefinition, now: Timesta
 }
 
 fn remove_finalizer(definition: &CustomResourceDefinition) -> Action {
-    let others: Vec<&str> = meta::finalizers(definition).filter(|one| *one != FINALIZER).collect();
+    let others: Vec<&str> =
+        meta::finalizers(definition.as_value()).filter(|finalizer| *finalizer != FINALIZER).collect();
     patch(definition, json!({ "metadata": { "finalizers": others } }))
 }
 
 /// Patches through the status subresource, which policies for CRDs do not apply to.
 fn patch(definition: &CustomResourceDefinition, patch: Value) -> Action {
-    let (target, only) = (Target::of(&DEFINITION, definition), Preconditions::unchanged(definition));
+    let target = Target::of(&DEFINITION, definition.as_value());
+    let only = Preconditions::unchanged(definition.as_value());
     Action::Patch { target, part: "status", patch: Patch::Merge(patch), only }
 }
 
-fn set(status: &mut Value, kind: &str, is: bool, reason: &str, message: &str, now: Timestamp) {
-    let value = if is { "True" } else { "False" };
+fn set(status: &mut Value, kind: &str, value: &str, reason: &str, message: &str, now: Timestamp) {
     condition::set(status, json!({ "type": kind, "status": value, "reason": reason, "message": message }), now);
 }
 
 #[cfg(test)]
 mod tests {
+    use api::kinds::read::text;
+
     use super::*;
     use crate::world::{World, dying};
 

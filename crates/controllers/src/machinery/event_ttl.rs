@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::kinds::read::{items, text};
 use api::meta;
 use api_json::Value;
+use api_views::Event;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::Object;
@@ -64,8 +64,8 @@ impl Expiry {
     pub fn due(&mut self, now: Timestamp, ttl: SignedDuration, read: impl Fn(&str) -> Option<Object>) -> Due {
         let mut due = Due { expired: Vec::new(), next: None };
         for ((revision, key), written) in &mut self.events {
-            let own = || read(key).and_then(|event| last_write(&event)).unwrap_or(self.since).min(self.since);
-            let expires_at = written.get_or_insert_with(own).saturating_add(ttl).unwrap_or(Timestamp::MAX);
+            let stored_time = || read(key).and_then(|event| last_write(&event)).unwrap_or(self.since).min(self.since);
+            let expires_at = written.get_or_insert_with(stored_time).saturating_add(ttl).unwrap_or(Timestamp::MAX);
             if expires_at > now || due.expired.len() == BATCH {
                 due.next = Some(expires_at);
                 break;
@@ -78,10 +78,17 @@ impl Expiry {
 
 /// Returns the latest timestamp in the Event.
 fn last_write(event: &Value) -> Option<Timestamp> {
-    let own = ["/metadata/creationTimestamp", "/eventTime", "/lastTimestamp", "/series/lastObservedTime"];
-    let own = own.iter().map(|pointer| text(event, pointer));
-    let managed = items(event, "/metadata/managedFields").iter().map(|entry| text(entry, "/time"));
-    own.chain(managed).filter_map(meta::parse_time).max()
+    let event = Event::of(event);
+    let metadata = event.metadata();
+
+    let times = [
+        metadata.creation_timestamp(),
+        event.event_time(),
+        event.last_timestamp(),
+        event.series().last_observed_time(),
+    ];
+    let managed = metadata.managed_fields().iter().map(|entry| entry.time());
+    times.into_iter().chain(managed).filter_map(meta::parse_time).max()
 }
 
 #[cfg(test)]

@@ -51,27 +51,33 @@ fn keys(change: &dyn Change, keys: &mut Vec<Key>) {
     if !change.removed() && !change.may_have("ownerReferences") && !change.may_have("deletionTimestamp") {
         return;
     }
-    let (old, new) = (change.before(), change.after());
-    let own = || key_of(change.kind(), change.namespace(), change.name());
-    let Some(new) = new else {
+
+    let old = change.before();
+    let Some(new) = change.after() else {
         let Some(old) = old else { return };
         keys.push(Key::new("", format!("{DELETED_UID}{}", meta::uid(&old))));
         keys.extend(owner::keys(change.catalog(), &old));
         return;
     };
+
     let changed = |old: &Object| owners_of(old) != owners_of(&new);
     let has_new_owners = old.as_ref().is_none_or(changed) && !owners_of(&new).is_empty();
     if let Some(old) = old.filter(changed) {
         keys.extend(owner::keys(change.catalog(), &old));
     }
+
     if has_new_owners || waits(&new, FOREGROUND) || waits(&new, ORPHAN) {
-        keys.extend(own());
+        keys.extend(key_of(change.kind(), change.namespace(), change.name()));
     }
 }
 
 /// Returns whether the object is terminating and has this finalizer.
 fn waits(object: &Value, finalizer: &str) -> bool {
-    meta::is_being_deleted(object) && meta::finalizers(object).any(|one| one == finalizer)
+    meta::is_being_deleted(object) && has_finalizer(object, finalizer)
+}
+
+fn has_finalizer(object: &Value, finalizer: &str) -> bool {
+    meta::finalizers(object).any(|name| name == finalizer)
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
@@ -104,18 +110,20 @@ fn sync_object(view: &dyn View, object: &Value) -> Vec<Action> {
 fn orphan(view: &dyn View, owner: &Value) -> Vec<Action> {
     let uid = meta::uid(owner);
     let dependents = view.by_owner(uid).take(MAX_DEPENDENTS);
-    let freed: Vec<Action> = dependents.filter_map(|one| keep_owners(view, &one, |r| r.uid() != uid)).collect();
+    let freed: Vec<Action> =
+        dependents.filter_map(|dependent| keep_owners(view, &dependent, |reference| reference.uid() != uid)).collect();
     if freed.is_empty() { without_finalizer(view, owner, ORPHAN).into_iter().collect() } else { freed }
 }
 
 /// Deletes the dependents that block an owner. Removes the owner's finalizer once none remain.
 fn delete_foreground(view: &dyn View, owner: &Value) -> Vec<Action> {
     let uid = meta::uid(owner);
-    let mut holding = view.by_owner(uid).filter(|one| owner::blocks(one, uid)).peekable();
-    if holding.peek().is_none() {
+    let mut blocking = view.by_owner(uid).filter(|dependent| owner::blocks(dependent, uid)).peekable();
+    if blocking.peek().is_none() {
         return without_finalizer(view, owner, FOREGROUND).into_iter().collect();
     }
-    let deletions = collect_all(view, holding, None);
+
+    let deletions = collect_all(view, blocking, None);
     if deletions.is_empty() { cycle::break_cycle(view, owner) } else { deletions }
 }
 
@@ -131,6 +139,7 @@ fn collect(view: &dyn View, object: &Value, deleted: Option<&str>) -> Vec<Action
     if meta::is_being_deleted(object) || owners_of(object).is_empty() {
         return Vec::new();
     }
+
     let owners = Owners::of(view, object, deleted);
     if let Some(event) = owners.misplaced(object) {
         return vec![Action::Event(event)];
@@ -144,22 +153,22 @@ fn collect(view: &dyn View, object: &Value, deleted: Option<&str>) -> Vec<Action
         let solid = owners.solid();
         return keep_owners(view, object, |reference| solid.contains(reference.as_ref())).into_iter().collect();
     }
-    let has_dependents = || view.by_owner(meta::uid(object)).next().is_some();
-    let propagation = match owners.any_waiting() && has_dependents() {
-        true => Propagation::Foreground,
-        false => by_finalizers(object),
-    };
+
+    let passes_on_foreground = owners.any_waiting() && view.by_owner(meta::uid(object)).next().is_some();
+    let propagation = if passes_on_foreground { Propagation::Foreground } else { by_finalizers(object) };
+
     let Some(target) = target(view, object) else { return Vec::new() };
     vec![Action::Delete { target, only: Preconditions::unchanged(object), propagation: Some(propagation) }]
 }
 
 /// Returns the propagation policy that the object's finalizers imply.
 fn by_finalizers(object: &Value) -> Propagation {
-    let has = |name: &str| meta::finalizers(object).any(|one| one == name);
-    match (has(ORPHAN), has(FOREGROUND)) {
-        (true, _) => Propagation::Orphan,
-        (_, true) => Propagation::Foreground,
-        _ => Propagation::Background,
+    if has_finalizer(object, ORPHAN) {
+        Propagation::Orphan
+    } else if has_finalizer(object, FOREGROUND) {
+        Propagation::Foreground
+    } else {
+        Propagation::Background
     }
 }
 
@@ -169,24 +178,21 @@ fn target(view: &dyn View, object: &Value) -> Option<Target> {
 
 /// Removes the owner references that `keep` rejects. Returns `None` if there are none.
 fn keep_owners(view: &dyn View, object: &Value, keep: impl Fn(&OwnerReference) -> bool) -> Option<Action> {
-    let all = owners_of(object);
-    let remaining: Vec<Value> = all.iter().filter(|reference| keep(reference)).map(OwnerReference::to_value).collect();
-    if remaining.len() == all.len() {
+    let owners = owners_of(object);
+    let remaining: Vec<Value> =
+        owners.iter().filter(|reference| keep(reference)).map(OwnerReference::to_value).collect();
+    if remaining.len() == owners.len() {
         return None;
     }
-    metadata(view, object, "ownerReferences", remaining)
+    patch_metadata(view, object, "ownerReferences", remaining)
 }
 
 fn without_finalizer(view: &dyn View, object: &Value, finalizer: &str) -> Option<Action> {
-    metadata(
-        view,
-        object,
-        "finalizers",
-        meta::finalizers(object).filter(|one| *one != finalizer).map(Value::from).collect(),
-    )
+    let others = meta::finalizers(object).filter(|name| *name != finalizer).map(Value::from).collect();
+    patch_metadata(view, object, "finalizers", others)
 }
 
-fn metadata(view: &dyn View, object: &Value, field: &str, list: Vec<Value>) -> Option<Action> {
+fn patch_metadata(view: &dyn View, object: &Value, field: &str, list: Vec<Value>) -> Option<Action> {
     let list = if list.is_empty() { Value::Null } else { list.into() };
     let patch = Patch::Merge(json!({ "metadata": { field: list } }));
     Some(Action::Patch { target: target(view, object)?, part: "", patch, only: Preconditions::unchanged(object) })

@@ -10,6 +10,7 @@ use api_json::Value;
 use api_views::Namespace;
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
 mod conditions;
@@ -39,62 +40,74 @@ fn of_removed(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let dying = view.namespaces().get("", &key.name).filter(|namespace| meta::is_being_deleted(namespace));
-    let Some(namespace) = dying else { return Plan::default() };
-    let (mut actions, left) = contents(view, &key.name);
-    let Some(left) = left else { return Plan { actions, wake_at: Some(now) } };
-    actions.extend(match actions.is_empty() && left.is_empty() {
-        true => finalize(&namespace).or_else(|| update_conditions(&namespace, &left, now)),
-        false => update_conditions(&namespace, &left, now),
-    });
+    let terminating = view.namespaces().get("", &key.name).filter(|namespace| namespace.is_being_deleted());
+    let Some(namespace) = terminating else { return Plan::default() };
+
+    let (mut actions, remaining) = contents(view, &key.name);
+    let Some(remaining) = remaining else { return Plan { actions, wake_at: Some(now) } };
+
+    if actions.is_empty()
+        && remaining.is_empty()
+        && let Some(finalize) = finalize(&namespace)
+    {
+        actions.push(finalize);
+    } else {
+        actions.extend(update_conditions(&namespace, &remaining, now));
+    }
     Plan { actions, wake_at: None }
 }
 
 /// Returns the deletions, and the objects that will remain for a while after deletion. Those are unknown if
 /// there is more to delete than fits in one run.
 fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Option<RemainingContent>) {
-    let (mut deletes, mut left) = (Vec::new(), RemainingContent::default());
+    let mut deletes = Vec::new();
+    let mut remaining = RemainingContent::default();
     let has_pods = view.pods().list(namespace).next().is_some();
+
     for kind in Kinds::Namespaced.each(view.catalog()).filter(|kind| !has_pods || std::ptr::eq(*kind, &raw const POD)) {
         for object in view.list(kind, namespace) {
-            let dying = meta::is_being_deleted(&object);
-            if dying || meta::finalizers(&object).next().is_some() {
-                left.add(kind, &object);
+            let is_terminating = meta::is_being_deleted(&object);
+            if is_terminating || meta::finalizers(&object).next().is_some() {
+                remaining.add(kind, &object);
             }
-            if !dying {
-                if deletes.len() == MAX_DELETES {
-                    return (deletes, None);
-                }
-                deletes.push(Action::Delete {
-                    target: Target::of(kind, &object),
-                    only: Preconditions::uid(&object),
-                    propagation: Some(Propagation::Background),
-                });
+            if is_terminating {
+                continue;
             }
+
+            if deletes.len() == MAX_DELETES {
+                return (deletes, None);
+            }
+            deletes.push(Action::Delete {
+                target: Target::of(kind, &object),
+                only: Preconditions::uid(&object),
+                propagation: Some(Propagation::Background),
+            });
         }
     }
-    (deletes, Some(left))
+    (deletes, Some(remaining))
 }
 
 /// Removes this controller's finalizer, if present.
 fn finalize(namespace: &Namespace) -> Option<Action> {
     let finalizers = namespace.spec().finalizers();
-    let others: Vec<Value> = finalizers.iter().filter(|one| *one != FINALIZER).cloned().collect();
+    let others: Vec<Value> = finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).cloned().collect();
     if others.len() == finalizers.len() {
         return None;
     }
+
     let mut object = namespace.clone();
-    object["spec"]["finalizers"] = others.into();
+    object.spec_mut().set_finalizers(others);
     Some(Action::Update { kind: &NAMESPACE, part: "finalize", object: object.into() })
 }
 
 /// Updates the status conditions if anything blocks or has blocked the deletion.
-fn update_conditions(namespace: &Namespace, left: &RemainingContent, now: Timestamp) -> Option<Action> {
-    if left.is_empty() && namespace.status().conditions().is_empty() {
+fn update_conditions(namespace: &Namespace, remaining: &RemainingContent, now: Timestamp) -> Option<Action> {
+    if remaining.is_empty() && namespace.status().conditions().is_empty() {
         return None;
     }
+
     let mut object = namespace.clone();
-    conditions::set_all(&mut object["status"], &left.conditions(), now);
+    conditions::set_all(object.status_mut().as_value_mut(), &remaining.conditions(), now);
     (object != *namespace).then_some(Action::Update { kind: &NAMESPACE, part: "status", object: object.into() })
 }
 

@@ -19,6 +19,7 @@ use api_json::{Value, json};
 use api_views::ResourceQuota;
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::view::Object;
 use crate::workload::{sooner, write_status};
 use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
@@ -40,27 +41,34 @@ pub const CONTROLLER: Controller = Controller {
 /// claim shrank.
 fn of_reduced_usage(change: &dyn Change, keys: &mut Vec<Key>) {
     let kind = change.kind();
-    let may_shrink = [&POD, &SERVICE, &PERSISTENT_VOLUME_CLAIM].into_iter().any(|one| std::ptr::eq(kind, one));
+    let may_shrink = [&POD, &SERVICE, &PERSISTENT_VOLUME_CLAIM].into_iter().any(|other| std::ptr::eq(kind, other));
     if std::ptr::eq(kind, &RESOURCE_QUOTA) || !(change.removed() || may_shrink) {
         return;
     }
+
     for limit in change.list::<ResourceQuota>() {
         let counts = limit.spec().hard().keys().any(|name| quota::tracks(kind, name));
         if counts && (change.removed() || shrank(change, &limit)) {
-            keys.push(Key::new(change.namespace(), meta::name(&limit)));
+            keys.push(Key::new(change.namespace(), limit.name()));
         }
     }
 }
 
 fn shrank(change: &dyn Change, limit: &ResourceQuota) -> bool {
-    let (Some(before), Some(after)) = (change.before(), change.after()) else { return false };
+    let Some(before) = change.before() else { return false };
+    let Some(after) = change.after() else { return false };
+
     // A terminating pod stops counting at its deadline, so a wake-up must be scheduled.
-    let begins_to_end = !meta::is_being_deleted(&before) && meta::is_being_deleted(&after);
-    let kind = change.kind();
+    if !meta::is_being_deleted(&before) && meta::is_being_deleted(&after) {
+        return true;
+    }
+
     // An object may also leave the quota's scope.
-    let used =
-        |object: &Value| quota::in_scope(limit, kind, object).then(|| quota::usage(kind, object, Timestamp::MIN));
-    begins_to_end || used(&before) != used(&after)
+    let kind = change.kind();
+    let used = |object: &Value| {
+        quota::in_scope(limit.as_value(), kind, object).then(|| quota::usage(kind, object, Timestamp::MIN))
+    };
+    used(&before) != used(&after)
 }
 
 /// Enqueues the quotas that count ResourceClaims, because a class decides which extended resource they count toward.
@@ -68,7 +76,7 @@ fn of_device_class(change: &dyn Change, keys: &mut Vec<Key>) {
     // A class has no namespace, so this lists the quotas of all namespaces.
     for limit in change.list::<ResourceQuota>() {
         if limit.spec().hard().keys().any(|name| quota::tracks(&RESOURCE_CLAIM, name)) {
-            keys.push(Key::new(meta::namespace(&limit), meta::name(&limit)));
+            keys.push(Key::new(limit.namespace(), limit.name()));
         }
     }
 }
@@ -88,19 +96,25 @@ impl quota::Lookup for Snapshot<'_> {
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(limit) = view.resource_quotas().get(&key.namespace, &key.name) else { return Plan::default() };
-    let mut wake_at = None;
     let hard = Value::from(limit.spec().hard().clone());
     let names: Vec<&str> = limit.spec().hard().keys().map(String::as_str).collect();
+
     // Resources that no kind tracks get no usage entry.
-    let counted = |name: &&&str| Kinds::Namespaced.each(view.catalog()).any(|kind| quota::tracks(kind, name));
-    let zero = |name: &&str| ((*name).to_owned(), Quantity::from_nanos(0, Format::DecimalSi));
-    let mut used: Amounts = names.iter().filter(counted).map(zero).collect();
+    let mut used = Amounts::new();
+    for &name in &names {
+        if Kinds::Namespaced.each(view.catalog()).any(|kind| quota::tracks(kind, name)) {
+            used.insert(name.to_owned(), Quantity::from_nanos(0, Format::DecimalSi));
+        }
+    }
+
+    let mut wake_at = None;
     for kind in Kinds::Namespaced.each(view.catalog()) {
         let tracked: Vec<&str> = names.iter().copied().filter(|name| quota::tracks(kind, name)).collect();
         if tracked.is_empty() {
             continue;
         }
-        for object in view.list(kind, &key.namespace).filter(|object| quota::in_scope(&limit, kind, object)) {
+
+        for object in view.list(kind, &key.namespace).filter(|object| quota::in_scope(limit.as_value(), kind, object)) {
             let usage = quota::total_usage(&Snapshot(view), kind, &object, now);
             for (name, amount) in tracked.iter().filter_map(|name| usage.get_key_value(*name)) {
                 let sum = used[name].plus(amount);
@@ -111,6 +125,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
             }
         }
     }
+
     let status = json!({ "hard": hard, "used": quota::to_json(&used) });
     Plan { actions: write_status(&RESOURCE_QUOTA, &limit, status).into_iter().collect(), wake_at }
 }

@@ -6,11 +6,11 @@
 
 use api::kinds::resource_claim::{POOL_INDEX, RESOURCE_CLAIM, pool_of};
 use api::kinds::resource_slice::RESOURCE_SLICE;
-use api::meta;
 use api_json::json;
 use api_views::{DeviceRequestAllocationResult, DeviceTaint, Pod, ResourceClaim, ResourceSlice, Taint};
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::taint_eviction::{Evictor, Tolerance, evict};
 use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
@@ -44,23 +44,26 @@ fn of_slices(change: &dyn Change, keys: &mut Vec<Key>) {
     if !devices.iter().any(|device| device.taints().iter().any(|taint| evicts(&taint))) {
         return;
     }
+
     let pool = format!("{}/{}", slice.spec().driver(), slice.spec().pool().name());
     let claims = change.indexed::<ResourceClaim>(POOL_INDEX, &pool);
-    keys.extend(claims.iter().map(|claim| Key::new(meta::namespace(claim), meta::name(claim))));
+    keys.extend(claims.iter().map(|claim| Key::new(claim.namespace(), claim.name())));
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let Some(claim) = view.resource_claims().get(&key.namespace, &key.name) else { return plan };
-    let users = claim.status().reserved_for();
-    if users.is_empty() {
+    let consumers = claim.status().reserved_for();
+    if consumers.is_empty() {
         return plan;
     }
-    let until = claim.status().allocation().devices().results().iter().filter_map(|one| eviction_time(view, one)).min();
+
+    let devices = claim.status().allocation().devices().results();
+    let until = devices.iter().filter_map(|device| eviction_time(view, device)).min();
     match until {
         Some(at) if at <= now => {
-            let pods = users.iter().filter_map(|one| view.pods().get(&key.namespace, one.name()));
-            let pods = pods.filter(|pod| !meta::is_being_deleted(pod));
+            let pods = consumers.iter().filter_map(|consumer| view.pods().get(&key.namespace, consumer.name()));
+            let pods = pods.filter(|pod| !pod.is_being_deleted());
             plan.actions = pods.flat_map(|pod| evict(&pod, now, &MANAGER)).collect();
         }
         until => plan.wake_at = until,
@@ -70,13 +73,14 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
 /// Returns when the claim stops tolerating the allocated device's taints.
 fn eviction_time(view: &dyn View, allocated: &DeviceRequestAllocationResult) -> Option<Timestamp> {
-    let slices: Vec<_> = view.resource_slices().by_index(POOL_INDEX, &pool_of(allocated)).collect();
+    let slices: Vec<_> = view.resource_slices().by_index(POOL_INDEX, &pool_of(allocated.as_value())).collect();
     let generation = |slice: &ResourceSlice| slice.spec().pool().generation_opt();
     let newest = slices.iter().map(generation).max()?;
     let current = slices.iter().filter(|slice| generation(slice) == newest);
-    let device = current.flat_map(|slice| slice.spec().devices()).find(|one| one.name() == allocated.device())?;
+    let device = current.flat_map(|slice| slice.spec().devices()).find(|device| device.name() == allocated.device())?;
+
     // Devices have the same taints and tolerations as nodes and pods.
-    let taints: Vec<&Taint> = device.taints().iter().filter(evicts).map(|taint| Taint::of(taint)).collect();
+    let taints: Vec<&Taint> = device.taints().iter().filter(evicts).map(|taint| Taint::of(taint.as_value())).collect();
     let tolerating = json!({ "spec": { "tolerations": allocated.tolerations() } });
     match Tolerance::of(view, Pod::of(&tolerating), &taints) {
         Tolerance::Until(at) if !taints.is_empty() => Some(at),

@@ -19,6 +19,7 @@ use api_json::json;
 use api_views::{Node, Pod};
 use jiff::{SignedDuration, Timestamp};
 
+use crate::resource_ext::ResourceExt;
 use crate::view::Outage;
 use crate::workload::PendingEvent;
 use crate::{Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
@@ -67,18 +68,18 @@ fn leases(change: &dyn Change, keys: &mut Vec<Key>) {
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(node) = view.nodes().get("", &key.name) else { return Plan::default() };
     if is_former(view.cluster(), &node) {
-        let delete =
-            Action::Delete { target: Target::of(&NODE, &node), only: Preconditions::uid(&node), propagation: None };
-        return Plan { actions: vec![delete], wake_at: None };
+        return Plan { actions: vec![Action::delete(&NODE, node.as_value())], wake_at: None };
     }
-    let (is_down, wake_at) = match down_at(view, &node) {
-        Some(at) if at > now => (false, Some(at)),
-        is_down => (is_down.is_some(), None),
-    };
+
+    let down_at = down_at(view, &node);
+    let is_down = down_at.is_some_and(|at| at <= now);
+    let wake_at = down_at.filter(|at| *at > now);
+
     let outage = view.cluster().member(&key.name).and_then(|member| member.outage);
     let reachable = outage.is_some_and(|outage| outage.data_plane_reachable);
     let grace_ends = outage.filter(|outage| outage.is_site_cut_off).map(|outage| after(outage.since, SITE_GRACE));
     let grace_ends = grace_ends.filter(|at| *at > now);
+
     let mut actions = Vec::new();
     if is_down && let Some(unknown) = conditions::unknown(&node, now) {
         let patch = Patch::Merge(json!({ "status": { "conditions": unknown } }));
@@ -89,6 +90,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         // triggers.
         actions.push(patched(&node, "", Patch::Merge(json!({ "spec": { "taints": desired } }))));
     }
+
     if is_down && !reachable {
         actions.extend(view.pods().by_index(NODE_INDEX, &key.name).filter_map(|pod| not_ready(&pod, now)));
     }
@@ -101,16 +103,17 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
 /// Returns whether the node's member has left or was removed.
 fn is_former(cluster: &Cluster, node: &Node) -> bool {
-    let id = meta::annotation(node, MEMBER_ID);
+    let id = node.annotation(MEMBER_ID);
     id.is_some_and(|id| !cluster.members.is_empty() && !cluster.members.iter().any(|member| member.id == id))
 }
 
 /// Returns when the node counts as down, or `None` while it is reachable.
 fn down_at(view: &dyn View, node: &Node) -> Option<Timestamp> {
-    if let Some(member) = view.cluster().member(meta::name(node)) {
+    if let Some(member) = view.cluster().member(node.name()) {
         return member.outage.map(|outage| after(outage.since, MEMBER_GRACE));
     }
-    let lease = view.leases().get(LEASES, meta::name(node))?;
+
+    let lease = view.leases().get(LEASES, node.name())?;
     let renewed = meta::parse_time(lease.spec().renew_time())?;
 
     // A fresh Lease is checked again when it would expire. A node whose clock is ahead must not count as down.
@@ -127,11 +130,16 @@ fn after(at: Timestamp, wait: SignedDuration) -> Timestamp {
 }
 
 fn patched(node: &Node, part: &'static str, patch: Patch) -> Action {
-    Action::Patch { target: Target::of(&NODE, node), part, patch, only: Preconditions::unchanged(node) }
+    Action::Patch {
+        target: Target::of(&NODE, node.as_value()),
+        part,
+        patch,
+        only: Preconditions::unchanged(node.as_value()),
+    }
 }
 
 fn not_ready_event(node: &Node) -> Action {
-    let message = format!("Node {} status is now: NodeNotReady", meta::name(node));
+    let message = format!("Node {} status is now: NodeNotReady", node.name());
     PendingEvent::normal("NodeNotReady", message).record(node, "node-controller")
 }
 
@@ -139,7 +147,12 @@ fn not_ready_event(node: &Node) -> Action {
 fn not_ready(pod: &Pod, now: Timestamp) -> Option<Action> {
     let conditions = conditions::not_ready(pod, now)?;
     let patch = Patch::Merge(json!({ "status": { "conditions": conditions } }));
-    Some(Action::Patch { target: Target::of(&POD, pod), part: "status", patch, only: Preconditions::unchanged(pod) })
+    Some(Action::Patch {
+        target: Target::of(&POD, pod.as_value()),
+        part: "status",
+        patch,
+        only: Preconditions::unchanged(pod.as_value()),
+    })
 }
 
 #[cfg(test)]

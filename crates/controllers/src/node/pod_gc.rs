@@ -12,7 +12,7 @@ use api_json::json;
 use api_views::{Node, OwnerReference, Pod};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::lister::controller_of;
+use crate::resource_ext::ResourceExt;
 use crate::workload::sooner;
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
@@ -47,10 +47,11 @@ fn of_nodes(change: &dyn Change, keys: &mut Vec<Key>) {
 /// Enqueues the pod's node, the key for terminated pods if the pod is terminal, and the pod itself if it is to be deleted.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let Some(pod) = change.after_as::<Pod>() else { return };
-    if meta::is_being_deleted(&pod) || change.before_as::<Pod>().is_none() || is_terminal(&pod) {
+
+    if pod.is_being_deleted() || change.before_as::<Pod>().is_none() || is_terminal(pod.as_value()) {
         keys.push(Key::new("", pod.spec().node_name()));
     }
-    if is_terminal(&pod) {
+    if is_terminal(pod.as_value()) {
         keys.push(Key::new("", TERMINATED_KEY));
     }
     if is_replica_lost_to_shutdown(&pod) {
@@ -59,11 +60,12 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
+    if !key.namespace.is_empty() {
+        let lost = view.pods().get(&key.namespace, &key.name).filter(is_replica_lost_to_shutdown);
+        return Plan { actions: lost.iter().map(remove).collect(), wake_at: None };
+    }
+
     match key.name.as_str() {
-        pod if !key.namespace.is_empty() => {
-            let lost = view.pods().get(&key.namespace, pod).filter(is_replica_lost_to_shutdown);
-            Plan { actions: lost.iter().map(remove).collect(), wake_at: None }
-        }
         TERMINATED_KEY => Plan { actions: collect_terminated(view), wake_at: None },
         "" => Plan::default(),
         node => match view.nodes().get("", node) {
@@ -77,10 +79,11 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 /// Force-deletes the terminating pods of an out-of-service node.
 fn collect_out_of_service(view: &dyn View, node: &Node) -> Vec<Action> {
     let has_taint = |key: &str| node.spec().taints().iter().any(|taint| taint.key() == key);
-    if condition::holds(node, "Ready") || !has_taint(OUT_OF_SERVICE) {
+    if condition::holds(node.as_value(), "Ready") || !has_taint(OUT_OF_SERVICE) {
         return Vec::new();
     }
-    let pods = view.pods().by_index(NODE_INDEX, meta::name(node)).filter(|pod| meta::is_being_deleted(pod));
+
+    let pods = view.pods().by_index(NODE_INDEX, node.name()).filter(|pod| pod.is_being_deleted());
     pods.take(BURST).map(|pod| remove(&pod)).collect()
 }
 
@@ -94,13 +97,14 @@ fn is_gone(view: &dyn View, node: &str) -> bool {
 fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     for pod in view.pods().by_index(NODE_INDEX, node).take(BURST) {
-        if is_terminal(&pod) && condition::of(&pod, "DisruptionTarget").is_some() {
+        if is_terminal(pod.as_value()) && condition::of(pod.as_value(), "DisruptionTarget").is_some() {
             plan.actions.push(remove(&pod));
             continue;
         }
+
         let at = quarantine_end(view, &pod, now);
         if at <= now {
-            plan.actions.push(if is_terminal(&pod) { remove(&pod) } else { failed(&pod, now) });
+            plan.actions.push(if is_terminal(pod.as_value()) { remove(&pod) } else { mark_failed(&pod, now) });
         } else {
             plan.wake_at = sooner(plan.wake_at, Some(at));
         }
@@ -111,7 +115,7 @@ fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
 /// Returns when the pod's quarantine expires. The Node's deletion time is not recorded, so the wait starts at the pod's
 /// deletion timestamp, or else its creation.
 fn quarantine_end(view: &dyn View, pod: &Pod, now: Timestamp) -> Timestamp {
-    let times = [meta::deletion_timestamp(pod), meta::creation_timestamp(pod)];
+    let times = [pod.metadata().deletion_timestamp(), pod.metadata().creation_timestamp()];
     let since = times.into_iter().find_map(meta::parse_time).unwrap_or(now);
 
     // A deletion timestamp lies one grace period after the request.
@@ -120,22 +124,23 @@ fn quarantine_end(view: &dyn View, pod: &Pod, now: Timestamp) -> Timestamp {
     requested.saturating_add(grace.saturating_add(QUARANTINE)).unwrap_or(now)
 }
 
-fn failed(pod: &Pod, now: Timestamp) -> Action {
+fn mark_failed(pod: &Pod, now: Timestamp) -> Action {
     let mut changed = pod.clone();
     let disrupted = Condition {
         r#type: "DisruptionTarget",
         status: "True",
         reason: "DeletionByPodGC",
         message: "PodGC: node no longer exists",
-        observed_generation: meta::generation(pod),
+        observed_generation: pod.metadata().generation(),
     };
-    pod::set_condition(&mut changed, disrupted, now);
-    let conditions = changed.pointer("/status/conditions").cloned();
+    pod::set_condition(changed.as_value_mut(), disrupted, now);
+
+    let conditions = changed.status().conditions();
     Action::Patch {
-        target: Target::of(&POD, pod),
+        target: Target::of(&POD, pod.as_value()),
         part: "status",
         patch: Patch::Merge(json!({ "status": { "phase": "Failed", "conditions": conditions } })),
-        only: Preconditions::unchanged(pod),
+        only: Preconditions::unchanged(pod.as_value()),
     }
 }
 
@@ -144,27 +149,31 @@ fn failed(pod: &Pod, now: Timestamp) -> Action {
 fn is_replica_lost_to_shutdown(pod: &Pod) -> bool {
     let is_replica = |owner: &OwnerReference| ["ReplicaSet", "ReplicationController"].contains(&owner.kind());
     ["Terminated", "NodeShutdown"].contains(&pod.status().reason())
-        && is_terminal(pod)
-        && controller_of(pod).is_some_and(is_replica)
-        && !meta::is_being_deleted(pod)
+        && is_terminal(pod.as_value())
+        && pod.controller_ref().is_some_and(is_replica)
+        && !pod.is_being_deleted()
 }
 
 /// Deletes the terminated pods above the threshold: evicted pods first, then the oldest.
 fn collect_terminated(view: &dyn View) -> Vec<Action> {
-    let [succeeded, failed] = ["Succeeded", "Failed"].map(|phase| view.pods().selected("status.phase", phase));
+    let succeeded = view.pods().selected("status.phase", "Succeeded");
+    let failed = view.pods().selected("status.phase", "Failed");
     let surplus = (succeeded.len() + failed.len()).saturating_sub(MAX_TERMINATED);
     if surplus == 0 {
         return Vec::new();
     }
-    let mut all: Vec<Pod> = succeeded.chain(failed).collect();
+
+    let mut terminated: Vec<Pod> = succeeded.chain(failed).collect();
     let evicted = |pod: &Pod| pod.status().reason() == "Evicted";
-    all.sort_by_cached_key(|pod| (!evicted(pod), meta::creation_timestamp(pod).to_owned(), meta::name(pod).to_owned()));
-    all.iter().take(surplus.min(BURST)).map(remove).collect()
+    terminated.sort_by_cached_key(|pod| {
+        (!evicted(pod), pod.metadata().creation_timestamp().to_owned(), pod.name().to_owned())
+    });
+    terminated.iter().take(surplus.min(BURST)).map(remove).collect()
 }
 
 /// Deletes a pod without a grace period, because no kubelet will terminate it.
 fn remove(pod: &Pod) -> Action {
-    Action::ForceDelete { target: Target::of(&POD, pod), only: Preconditions::uid(pod) }
+    Action::ForceDelete { target: Target::of(&POD, pod.as_value()), only: Preconditions::uid(pod.as_value()) }
 }
 
 #[cfg(test)]

@@ -8,10 +8,10 @@ use api::kinds::pod::{POD, is_terminal};
 use api::kinds::resource_claim::{FINALIZER, POD_CLAIM_NAME, RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE, claim_of_pod};
 use api::meta;
 use api_json::{Value, json};
-use api_views::{Pod, ResourceClaim, ResourceClaimConsumerReference};
+use api_views::{Pod, PodResourceClaim, ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
 use jiff::Timestamp;
 
-use crate::lister::controller_of;
+use crate::resource_ext::ResourceExt;
 use crate::workload::{
     PendingEvent, controlled, fresh_name_from, is_controlled_by, owner_reference, strip_generated_suffix,
 };
@@ -39,8 +39,8 @@ const CLAIMS: &str = "resourceclaims/";
 /// The maximum length of a generated claim name before its suffix.
 const STEM_BYTES: usize = 57;
 
-fn key(namespace: &str, sort: &str, name: &str) -> Key {
-    Key::new(namespace, format!("{sort}{name}"))
+fn key(namespace: &str, prefix: &str, name: &str) -> Key {
+    Key::new(namespace, format!("{prefix}{name}"))
 }
 
 /// Enqueues a running pod, or the claims of a finished or deleted one.
@@ -50,9 +50,11 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     if requested.is_empty() && pod.status().extended_resource_claim_status_opt().is_none() {
         return;
     }
+
     if change.removed() || is_done(&pod) {
         let extended = pod.status().extended_resource_claim_status().resource_claim_name_opt();
-        let claims = requested.iter().filter_map(|one| claim_of_pod(&pod, one)).chain(extended);
+        let claims =
+            requested.iter().filter_map(|reference| claim_of_pod(pod.as_value(), reference.as_value())).chain(extended);
         keys.extend(claims.map(|claim| key(change.namespace(), CLAIMS, claim)));
     } else {
         keys.push(key(change.namespace(), PODS, change.name()));
@@ -62,8 +64,9 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 /// Enqueues the claim and the pod that owns it.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(key(change.namespace(), CLAIMS, change.name()));
+
     let claim = change.after_as::<ResourceClaim>().or_else(|| change.before_as::<ResourceClaim>());
-    let owner = claim.as_deref().and_then(controller_of).filter(|owner| owner.kind() == "Pod");
+    let owner = claim.as_ref().and_then(|claim| claim.controller_ref()).filter(|owner| owner.kind() == "Pod");
     keys.extend(owner.map(|owner| key(change.namespace(), PODS, owner.name())));
 }
 
@@ -72,25 +75,30 @@ fn of_templates(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() {
         return;
     }
+
     let waits = |pod: &Pod| {
         let mut requested = pod.spec().resource_claims().iter();
-        requested.any(|one| one.resource_claim_template_name() == change.name() && claim_of_pod(pod, one).is_none())
+        requested.any(|reference| {
+            reference.resource_claim_template_name() == change.name()
+                && claim_of_pod(pod.as_value(), reference.as_value()).is_none()
+        })
     };
     let pods = change.list::<Pod>().into_iter().filter(waits);
-    keys.extend(pods.map(|pod| key(change.namespace(), PODS, meta::name(&pod))));
+    keys.extend(pods.map(|pod| key(change.namespace(), PODS, pod.name())));
 }
 
 /// Returns whether the pod is not running and never will be.
 fn is_done(pod: &Pod) -> bool {
-    is_terminal(pod) || meta::is_being_deleted(pod) && pod.spec().node_name().is_empty()
+    is_terminal(pod.as_value()) || (pod.is_being_deleted() && pod.spec().node_name().is_empty())
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let named = |sort: &str| key.name.strip_prefix(sort);
-    let actions = match (named(PODS), named(CLAIMS)) {
-        (Some(name), _) => view.pods().get(&key.namespace, name).map(|pod| sync_pod(view, &pod)),
-        (_, Some(name)) => view.resource_claims().get(&key.namespace, name).map(|claim| sync_claim(view, &claim)),
-        _ => None,
+    let actions = if let Some(name) = key.name.strip_prefix(PODS) {
+        view.pods().get(&key.namespace, name).map(|pod| sync_pod(view, &pod))
+    } else if let Some(name) = key.name.strip_prefix(CLAIMS) {
+        view.resource_claims().get(&key.namespace, name).map(|claim| sync_claim(view, &claim))
+    } else {
+        None
     };
     Plan { actions: actions.unwrap_or_default(), wake_at: None }
 }
@@ -98,78 +106,94 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 /// Creates a pod's missing claims, records their names in its status, and reserves claims that no scheduler has
 /// reserved.
 fn sync_pod(view: &dyn View, pod: &Pod) -> Vec<Action> {
-    if meta::is_being_deleted(pod) || is_done(pod) {
+    if pod.is_being_deleted() || is_done(pod) {
         return Vec::new();
     }
-    let made = controlled::<ResourceClaim>(view, pod);
-    let (mut actions, mut statuses) = (Vec::new(), pod.status().resource_claim_statuses().to_vec());
-    for (at, requested) in pod.spec().resource_claims().iter().enumerate() {
-        let existing =
-            claim_of_pod(pod, requested).and_then(|name| view.resource_claims().get(meta::namespace(pod), name));
-        let is_there = existing.as_ref().is_some_and(|claim| is_controlled_by(claim, pod));
-        let (name, template) = (requested.name(), requested.resource_claim_template_name());
-        if template.is_empty() || is_there {
+
+    let generated = controlled::<ResourceClaim>(view, pod.as_value());
+    let mut actions = Vec::new();
+    let mut statuses = pod.status().resource_claim_statuses().to_vec();
+    for (index, requested) in pod.spec().resource_claims().iter().enumerate() {
+        let existing = claim_of_pod(pod.as_value(), requested.as_value())
+            .and_then(|name| view.resource_claims().get(pod.namespace(), name));
+        let is_generated = existing.as_ref().is_some_and(|claim| is_controlled_by(claim.as_value(), pod.as_value()));
+        if requested.resource_claim_template_name().is_empty() || is_generated {
             actions.extend(existing.and_then(|claim| reserve(pod, &claim)));
             continue;
         }
-        match made.iter().find(|claim| meta::annotation(claim, POD_CLAIM_NAME) == Some(name)) {
+
+        let name = requested.name();
+        match generated.iter().find(|claim| claim.annotation(POD_CLAIM_NAME) == Some(name)) {
             Some(claim) => {
-                statuses.retain(|one| one.name() != name);
-                statuses.push(json!({ "name": name, "resourceClaimName": meta::name(claim) }).into());
+                statuses.retain(|status| status.name() != name);
+                statuses.push(json!({ "name": name, "resourceClaimName": claim.name() }).into());
             }
-            None => actions.extend(create(view, pod, (name, template), at)),
+            None => actions.extend(create(view, pod, requested, index)),
         }
     }
+
     if statuses != pod.status().resource_claim_statuses() {
         let change = Patch::Merge(json!({ "status": { "resourceClaimStatuses": statuses } }));
-        let only = Preconditions::uid(pod);
-        actions.push(Action::Patch { target: Target::of(&POD, pod), part: "status", patch: change, only });
+        let only = Preconditions::uid(pod.as_value());
+        actions.push(Action::Patch { target: Target::of(&POD, pod.as_value()), part: "status", patch: change, only });
     }
     actions
 }
 
 /// Reserves an allocated claim for a pod that was bound without the scheduler.
 fn reserve(pod: &Pod, claim: &ResourceClaim) -> Option<Action> {
-    let reserved = claim.status().reserved_for();
-    let is_free = claim.status().allocation_opt().is_some() && !pod.spec().node_name().is_empty();
-    if !is_free || reserved.iter().any(|one| one.uid() == meta::uid(pod)) {
+    if claim.status().allocation_opt().is_none() || pod.spec().node_name().is_empty() {
         return None;
     }
-    let own = json!({ "resource": "pods", "name": meta::name(pod), "uid": meta::uid(pod) });
-    let all: Vec<Value> = reserved.iter().map(|one| one.to_value()).chain([own]).collect();
-    Some(status(claim, json!({ "reservedFor": all })))
+
+    let reserved = claim.status().reserved_for();
+    if reserved.iter().any(|consumer| consumer.uid() == pod.uid()) {
+        return None;
+    }
+
+    let added = json!({ "resource": "pods", "name": pod.name(), "uid": pod.uid() });
+    let consumers: Vec<Value> = reserved.iter().map(|consumer| consumer.to_value()).chain([added]).collect();
+    Some(patch_status(claim, json!({ "reservedFor": consumers })))
 }
 
-fn status(claim: &ResourceClaim, change: Value) -> Action {
+fn patch_status(claim: &ResourceClaim, change: Value) -> Action {
     let patch = Patch::Merge(json!({ "status": change }));
-    let only = Preconditions::unchanged(claim);
-    Action::Patch { target: Target::of(&RESOURCE_CLAIM, claim), part: "status", patch, only }
+    let only = Preconditions::unchanged(claim.as_value());
+    Action::Patch { target: Target::of(&RESOURCE_CLAIM, claim.as_value()), part: "status", patch, only }
 }
 
-fn create(view: &dyn View, pod: &Pod, (name, template): (&str, &str), at: usize) -> Vec<Action> {
-    let unable = |why: String| {
+fn create(view: &dyn View, pod: &Pod, requested: &PodResourceClaim, index: usize) -> Vec<Action> {
+    let name = requested.name();
+    let template = requested.resource_claim_template_name();
+    let failure_event = |why: String| {
         let message = format!("PodResourceClaim {name}: {why}");
         PendingEvent::warning("FailedResourceClaimCreation", message).record(pod, "resource_claim")
     };
-    let namespace = meta::namespace(pod);
-    let Some(found) = view.get(&RESOURCE_CLAIM_TEMPLATE, namespace, template) else {
+
+    let namespace = pod.namespace();
+    let Some(stored) = view.get(&RESOURCE_CLAIM_TEMPLATE, namespace, template) else {
         let why = format!(
             "resource claim template {template:?}: resourceclaimtemplate.resource.k8s.io {template:?} not found"
         );
-        return vec![unable(why)];
+        return vec![failure_event(why)];
     };
-    let mut object = json!({ "spec": found["spec"]["spec"] });
+
+    let template = ResourceClaimTemplate::of(&stored).spec();
+    let mut object = json!({ "spec": template.spec() });
     for field in ["labels", "annotations"] {
-        if let Some(value) = found.pointer(&format!("/spec/metadata/{field}")) {
+        if let Some(value) = template.metadata().as_value().get(field) {
             object["metadata"][field] = value.clone();
         }
     }
+
     let metadata = &mut object["metadata"];
-    metadata["name"] = fresh_name_from(view, &RESOURCE_CLAIM, pod, &stem(meta::name(pod), name), at).into();
+    metadata["name"] = fresh_name_from(view, &RESOURCE_CLAIM, pod.as_value(), &stem(pod.name(), name), index).into();
     metadata["annotations"][POD_CLAIM_NAME] = name.into();
-    metadata["ownerReferences"] = json!([owner_reference(pod)]);
-    let failed =
-        view.failure().map(|why| unable(format!("create ResourceClaim: {}", strip_generated_suffix(why, pod))));
+    metadata["ownerReferences"] = json!([owner_reference(pod.as_value())]);
+
+    let failed = view
+        .failure()
+        .map(|why| failure_event(format!("create ResourceClaim: {}", strip_generated_suffix(why, pod.as_value()))));
     let create = Action::Create { kind: &RESOURCE_CLAIM, namespace: namespace.to_owned(), object };
     failed.into_iter().chain([create]).collect()
 }
@@ -183,44 +207,54 @@ fn stem(pod: &str, claim: &str) -> String {
 
 /// Removes finished pods from a claim's reservations, and deallocates the claim once it has none.
 fn sync_claim(view: &dyn View, claim: &ResourceClaim) -> Vec<Action> {
-    let namespace = meta::namespace(claim);
-    let uses = |one: &&ResourceClaimConsumerReference| {
-        let is_pod = one.api_group().is_empty() && one.resource() == "pods";
-        let pod = || view.pods().get(namespace, one.name());
-        !is_pod || pod().is_some_and(|pod| meta::uid(&pod) == one.uid() && !is_done(&pod))
-    };
     let reserved = claim.status().reserved_for();
-    let users: Vec<ResourceClaimConsumerReference> = reserved.iter().filter(uses).cloned().collect();
-    let is_allocated = claim.status().allocation_opt().is_some();
-    let nothing = || json!({ "allocation": null, "reservedFor": null, "devices": null });
-    if users.len() < reserved.len() {
-        return vec![status(claim, if users.is_empty() { nothing() } else { json!({ "reservedFor": users }) })];
+    let consumers: Vec<_> = reserved.iter().filter(|consumer| is_active(view, claim.namespace(), consumer)).collect();
+    if consumers.is_empty() && !reserved.is_empty() {
+        return vec![deallocate(claim)];
     }
-    if !users.is_empty() {
+    if consumers.len() < reserved.len() {
+        return vec![patch_status(claim, json!({ "reservedFor": consumers }))];
+    }
+    if !consumers.is_empty() {
         return Vec::new();
     }
-    if !meta::is_being_deleted(claim) {
+
+    if !claim.is_being_deleted() {
         return abandon(view, claim).into_iter().collect();
     }
-    match meta::finalizers(claim).any(|one| one == FINALIZER) {
-        true if is_allocated => vec![status(claim, nothing())],
-        true => {
-            let others: Vec<&str> = meta::finalizers(claim).filter(|one| *one != FINALIZER).collect();
-            let patch = Patch::Merge(json!({ "metadata": { "finalizers": others } }));
-            let only = Preconditions::unchanged(claim);
-            vec![Action::Patch { target: Target::of(&RESOURCE_CLAIM, claim), part: "", patch, only }]
-        }
-        false => Vec::new(),
+    if !meta::finalizers(claim.as_value()).any(|finalizer| finalizer == FINALIZER) {
+        return Vec::new();
     }
+    if claim.status().allocation_opt().is_some() {
+        return vec![deallocate(claim)];
+    }
+
+    let others: Vec<&str> = meta::finalizers(claim.as_value()).filter(|finalizer| *finalizer != FINALIZER).collect();
+    let patch = Patch::Merge(json!({ "metadata": { "finalizers": others } }));
+    let only = Preconditions::unchanged(claim.as_value());
+    vec![Action::Patch { target: Target::of(&RESOURCE_CLAIM, claim.as_value()), part: "", patch, only }]
+}
+
+/// Returns whether a consumer may still use a claim. Only pods can be checked.
+fn is_active(view: &dyn View, namespace: &str, consumer: &ResourceClaimConsumerReference) -> bool {
+    if !consumer.api_group().is_empty() || consumer.resource() != "pods" {
+        return true;
+    }
+    view.pods().get(namespace, consumer.name()).is_some_and(|pod| pod.uid() == consumer.uid() && !is_done(&pod))
+}
+
+fn deallocate(claim: &ResourceClaim) -> Action {
+    patch_status(claim, json!({ "allocation": null, "reservedFor": null, "devices": null }))
 }
 
 /// Deletes a generated claim whose pod still exists but no longer needs it.
 fn abandon(view: &dyn View, claim: &ResourceClaim) -> Option<Action> {
-    let owner = controller_of(claim).filter(|owner| owner.kind() == "Pod")?;
-    let pod = view.pods().get(meta::namespace(claim), owner.name())?;
-    let is_over = meta::uid(&pod) != owner.uid() || is_done(&pod);
-    let only = Preconditions::uid(claim);
-    is_over.then(|| Action::Delete { target: Target::of(&RESOURCE_CLAIM, claim), only, propagation: None })
+    let owner = claim.controller_ref().filter(|owner| owner.kind() == "Pod")?;
+    let pod = view.pods().get(claim.namespace(), owner.name())?;
+    if pod.uid() == owner.uid() && !is_done(&pod) {
+        return None;
+    }
+    Some(Action::delete(&RESOURCE_CLAIM, claim.as_value()))
 }
 
 #[cfg(test)]

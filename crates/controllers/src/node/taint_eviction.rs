@@ -11,13 +11,13 @@ use std::cell::LazyCell;
 
 use api::kinds::node::NODE;
 use api::kinds::pod::{Condition, NODE_INDEX, POD, set_condition};
-use api::meta;
 use api_json::json;
 use api_views::{Pod, Taint};
 use jiff::Timestamp;
 pub(crate) use tolerance::Tolerance;
 
-use crate::workload::PendingEvent;
+use crate::resource_ext::ResourceExt;
+use crate::workload::{PendingEvent, sooner};
 use crate::{Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
 /// The taint eviction controller.
@@ -42,6 +42,7 @@ fn pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let is_same = |old: Pod| {
         old.spec().node_name() == pod.spec().node_name() && old.spec().tolerations() == pod.spec().tolerations()
     };
+
     if !node.is_empty() && !change.before_as::<Pod>().is_some_and(is_same) {
         keys.push(Key::new("", node));
     }
@@ -58,24 +59,22 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if taints.is_empty() {
         return plan;
     }
+
     // Lazy, because this lists all nodes and every joining node is briefly tainted.
     let earliest = LazyCell::new(|| rate_limit::earliest(view, &node, &taints, now));
-    for pod in view.pods().by_index(NODE_INDEX, &key.name).filter(|pod| !meta::is_being_deleted(pod)) {
-        match Tolerance::of(view, &pod, &taints) {
-            Tolerance::Forever => {}
-            Tolerance::Until(at) => {
-                let at = at.max(local_deadline(view, key, &pod, &taints));
-                if at <= now && *earliest > now {
-                    // The limit applies to all of the node's pods.
-                    return Plan { actions: Vec::new(), wake_at: Some(*earliest) };
-                }
-                if at <= now {
-                    plan.actions.extend(evict(&pod, now, &EVICTOR));
-                } else {
-                    plan.wake_at = Some(plan.wake_at.map_or(at, |wake: Timestamp| wake.min(at)));
-                }
-            }
+    for pod in view.pods().by_index(NODE_INDEX, &key.name).filter(|pod| !pod.is_being_deleted()) {
+        let Tolerance::Until(at) = Tolerance::of(view, &pod, &taints) else { continue };
+        let at = at.max(local_deadline(view, key, &pod, &taints));
+        if at > now {
+            plan.wake_at = sooner(plan.wake_at, Some(at));
+            continue;
         }
+
+        if *earliest > now {
+            // The limit applies to all of the node's pods.
+            return Plan { actions: Vec::new(), wake_at: Some(*earliest) };
+        }
+        plan.actions.extend(evict(&pod, now, &EVICTOR));
     }
     plan
 }
@@ -91,8 +90,12 @@ fn evicts(view: &dyn View, key: &Key, taint: &Taint) -> bool {
 /// that was switched off are not evicted while it boots.
 fn local_deadline(view: &dyn View, key: &Key, pod: &Pod, taints: &[&Taint]) -> Timestamp {
     let outage = view.cluster().member(&key.name).and_then(|member| member.outage);
-    let is_not_ready = taints.iter().all(|taint| taint.key() == NOT_READY);
-    let since = outage.map(|outage| outage.since).or(view.cluster().leader_started_at.filter(|_| is_not_ready));
+    let since = match outage {
+        Some(outage) => Some(outage.since),
+        None if taints.iter().all(|taint| taint.key() == NOT_READY) => view.cluster().leader_started_at,
+        None => None,
+    };
+
     match (since, Tolerance::wait(pod, taints)) {
         (Some(since), Some(wait)) => since.checked_add(wait).unwrap_or(Timestamp::MAX),
         _ => Timestamp::MIN,
@@ -116,23 +119,28 @@ const EVICTOR: Evictor = Evictor {
 
 /// Deletes a pod, with an Event. The DisruptionTarget condition comes first, because a Job counts a pod as failed as
 /// soon as it is being deleted.
-pub(crate) fn evict(pod: &Pod, now: Timestamp, by: &Evictor) -> [Action; 2] {
+pub(crate) fn evict(pod: &Pod, now: Timestamp, evictor: &Evictor) -> [Action; 2] {
     let disrupted = Condition {
         r#type: "DisruptionTarget",
         status: "True",
-        reason: by.reason,
-        message: by.message,
-        observed_generation: meta::generation(pod),
+        reason: evictor.reason,
+        message: evictor.message,
+        observed_generation: pod.metadata().generation(),
     };
     let mut changed = pod.clone();
-    set_condition(&mut changed, disrupted, now);
-    let conditions = changed.pointer("/status/conditions").cloned();
-    let patch = Patch::Merge(json!({ "status": { "conditions": conditions } }));
-    let target = || Target::of(&POD, pod);
-    let message = format!("Marking for deletion Pod {}/{}", meta::namespace(pod), meta::name(pod));
-    let mark = Action::Patch { target: target(), part: "status", patch, only: Preconditions::unchanged(pod) };
-    let delete = Action::Delete { target: target(), only: Preconditions::uid(pod), propagation: None };
-    [PendingEvent::normal(by.event, message).record(pod, by.component), mark.then(delete)]
+    set_condition(changed.as_value_mut(), disrupted, now);
+
+    let patch = Patch::Merge(json!({ "status": { "conditions": changed.status().conditions() } }));
+    let mark = Action::Patch {
+        target: Target::of(&POD, pod.as_value()),
+        part: "status",
+        patch,
+        only: Preconditions::unchanged(pod.as_value()),
+    };
+    let delete = Action::delete(&POD, pod.as_value());
+
+    let message = format!("Marking for deletion Pod {}/{}", pod.namespace(), pod.name());
+    [PendingEvent::normal(evictor.event, message).record(pod, evictor.component), mark.then(delete)]
 }
 
 #[cfg(test)]

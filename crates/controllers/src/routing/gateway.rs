@@ -13,11 +13,11 @@ use api::catalog::Catalog;
 use api::kinds::Kind;
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::node::NODE;
-use api::kinds::read::text;
 use api::kinds::secret::SECRET;
 use api::kinds::service::SERVICE;
 use api::meta;
 use api_json::Value;
+use api_views::Secret;
 use ingress_routes::Name;
 use ingress_routes::gateway::{DesiredStatus, GROUP, GatewayObjects};
 use jiff::Timestamp;
@@ -57,7 +57,7 @@ fn itself(change: &dyn Change, keys: &mut Vec<Key>) {
 pub fn relevant_state(object: &Value) -> (Vec<(String, String)>, Option<Value>) {
     match meta::kind(object) {
         "Namespace" => (meta::labels(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect(), None),
-        "Secret" if text(object, "/type") == "kubernetes.io/tls" => (Vec::new(), object.get("data").cloned()),
+        "Secret" if Secret::of(object).type_() == "kubernetes.io/tls" => (Vec::new(), object.get("data").cloned()),
         "Service" if meta::label(object, ingress_routes::gateway::service::LABEL).is_some() => {
             (Vec::new(), Some(object.clone()))
         }
@@ -81,23 +81,32 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         Some(("gateways", _)) => node_addresses::list(view),
         _ => Vec::new(),
     };
-    let write = names.into_iter().filter_map(|(plural, name)| {
-        let kind = kind(view.catalog(), plural)?;
-        let mut evaluated =
-            evaluator.desired_status(plural, view.get(kind, &name.namespace, &name.name)?, &addresses)?;
+
+    let mut actions = Vec::new();
+    for (plural, name) in names {
+        let Some(kind) = kind(view.catalog(), plural) else { continue };
+        let Some(object) = view.get(kind, &name.namespace, &name.name) else { continue };
+        let Some(mut evaluated) = evaluator.desired_status(plural, object, &addresses) else { continue };
+
         // Experimental CRDs before 1.2 give this field another type and would reject the whole status.
-        if let Some(status) = evaluated.status.as_object_mut().filter(|_| view.failure().is_some()) {
+        if view.failure().is_some()
+            && let Some(status) = evaluated.status.as_object_mut()
+        {
             status.remove("supportedFeatures");
         }
-        status_update(kind, &evaluated, now)
-    });
-    Plan { actions: write.chain(sync_service(view, key)).collect(), wake_at: None }
+        actions.extend(status_update(kind, &evaluated, now));
+    }
+
+    actions.extend(sync_service(view, key));
+    Plan { actions, wake_at: None }
 }
 
 /// Reconciles a Gateway's Service from the stored objects, not the cached evaluation. A stale evaluation or a recreated
 /// class would otherwise cost the Gateway its address.
 fn sync_service(view: &dyn View, key: &Key) -> Option<Action> {
-    let (name, objects) = (key.name.strip_prefix("gateways/")?, GatewayView(view));
+    let name = key.name.strip_prefix("gateways/")?;
+
+    let objects = GatewayView(view);
     let gateway = objects.get("gateways", &Name::new(&key.namespace, name))?;
     let class = objects.get("gatewayclasses", &ingress_routes::gateway::class_of(&gateway))?;
     service::sync(view, &gateway, &class)

@@ -23,7 +23,6 @@ use api::kinds::ingress::INGRESS;
 use api::kinds::ingress_class::INGRESS_CLASS;
 use api::kinds::node::NODE;
 use api::kinds::service::SERVICE;
-use api::meta;
 use api_json::Value;
 use api_views::{Ingress, IngressClass};
 use ingress_routes::claims;
@@ -34,6 +33,7 @@ use status::StatusInputs;
 pub use traefik::{TRAEFIK_LABEL, TRAEFIK_MISSING, is_traefik_service, shared_ports};
 
 use crate::node::node_addresses;
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Change, Controller, Event, Key, Kinds, Plan, View, Watch, change, load_balancer};
 
 /// The Ingress controller.
@@ -149,7 +149,7 @@ fn sync_all(view: &dyn View, now: Timestamp) -> Vec<Action> {
     let mut actions = Vec::new();
 
     // First, because a new Traefik is starting meanwhile.
-    let namespaces: BTreeSet<&str> = ingresses.iter().map(|ingress| meta::namespace(ingress)).collect();
+    let namespaces: BTreeSet<&str> = ingresses.iter().map(|ingress| ingress.namespace()).collect();
     for namespace in namespaces {
         actions.extend(handover::plan(view, &inputs.classes, namespace, now));
     }

@@ -83,7 +83,7 @@ pub fn find(view: &dyn View, proxy: &ProxyState, now: Timestamp) -> Vec<(Object,
     let policies = policies::Checker::new(view, proxy);
     let open_paths = OpenPaths::new(&proxy.sources);
 
-    let mut all = classes::check(view);
+    let mut reported = classes::check(view);
 
     let gateway_kinds = view.catalog().stored().filter(|kind| kind.group == GROUP);
     for kind in [&INGRESS].into_iter().chain(gateway_kinds) {
@@ -103,11 +103,11 @@ pub fn find(view: &dyn View, proxy: &ProxyState, now: Timestamp) -> Vec<(Object,
                 problems.extend(certificates.check(&object, source));
             }
 
-            all.extend(problems.into_iter().take(PER_OBJECT_MAX).map(|problem| (object.clone(), problem)));
+            reported.extend(problems.into_iter().take(PER_OBJECT_MAX).map(|problem| (object.clone(), problem)));
         }
     }
 
-    all
+    reported
 }
 
 fn unprotected(path: &str) -> Problem {

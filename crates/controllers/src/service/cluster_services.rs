@@ -23,6 +23,7 @@ use api_views::{EndpointSlice, Service, ServiceCIDR};
 use jiff::Timestamp;
 
 use crate::endpoint_slice_mirroring::SKIP;
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch};
 
 /// The controller for the built-in Services.
@@ -34,9 +35,9 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&ENDPOINTS), keys: of_object },
         Watch { kinds: Kinds::One(&ENDPOINT_SLICE), keys: of_object },
         Watch { kinds: Kinds::One(&NAMESPACE), keys: of_namespace },
-        Watch { kinds: Kinds::One(&SERVICE_CIDR), keys: |_, keys| keys.extend(all()) },
+        Watch { kinds: Kinds::One(&SERVICE_CIDR), keys: |_, keys| keys.extend(all_keys()) },
     ],
-    on_cluster_change: |_, keys| keys.extend(all()),
+    on_cluster_change: |_, keys| keys.extend(all_keys()),
     reconcile,
 };
 
@@ -51,24 +52,27 @@ const API_PORT: u16 = 443;
 /// Name of the default ServiceCIDR.
 const RANGE: &str = "kubernetes";
 
-fn all() -> [Key; 2] {
+fn all_keys() -> [Key; 2] {
     [API, DNS].map(|(namespace, name)| Key::new(namespace, name))
 }
 
 fn of_object(change: &dyn Change, keys: &mut Vec<Key>) {
-    keys.extend(all().into_iter().filter(|key| (change.namespace(), change.name()) == (&key.namespace, &key.name)));
+    keys.extend(
+        all_keys().into_iter().filter(|key| (change.namespace(), change.name()) == (&key.namespace, &key.name)),
+    );
 }
 
 fn of_namespace(change: &dyn Change, keys: &mut Vec<Key>) {
-    keys.extend(all().into_iter().filter(|key| key.namespace == change.name()));
+    keys.extend(all_keys().into_iter().filter(|key| key.namespace == change.name()));
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let target = (key.namespace.as_str(), key.name.as_str());
     let Some(range) = range(view) else { return Plan::default() };
-    let open = view.namespaces().get("", target.0).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
-    let actions = match target {
-        _ if !open => Vec::new(),
+    if view.namespaces().get("", &key.namespace).is_none_or(|namespace| namespace.is_being_deleted()) {
+        return Plan::default();
+    }
+
+    let actions = match (key.namespace.as_str(), key.name.as_str()) {
         API => api(view, range),
         DNS if !view.cluster().dns.is_empty() => service(view, DNS, dns(&view.cluster().dns)).into_iter().collect(),
         _ => Vec::new(),
@@ -86,11 +90,23 @@ fn range(view: &dyn View) -> Option<IpAddr> {
 fn dns(addresses: &[IpAddr]) -> Value {
     let port = |name: &str, protocol: &str| json!({ "name": name, "port": 53, "protocol": protocol, "targetPort": 53 });
     let policy = if addresses.len() > 1 { "PreferDualStack" } else { "SingleStack" };
+
     json!({
-        "metadata": { "name": DNS.1, "labels": { "k8s-app": "kube-dns", "kubernetes.io/cluster-service": "true",
-            "kubernetes.io/name": "CoreDNS" } },
-        "spec": { "type": "ClusterIP", "clusterIP": addresses.first(), "clusterIPs": addresses, "ipFamilyPolicy": policy,
-            "ports": [port("dns", "UDP"), port("dns-tcp", "TCP")] },
+        "metadata": {
+            "name": DNS.1,
+            "labels": {
+                "k8s-app": "kube-dns",
+                "kubernetes.io/cluster-service": "true",
+                "kubernetes.io/name": "CoreDNS",
+            },
+        },
+        "spec": {
+            "type": "ClusterIP",
+            "clusterIP": addresses.first(),
+            "clusterIPs": addresses,
+            "ipFamilyPolicy": policy,
+            "ports": [port("dns", "UDP"), port("dns-tcp", "TCP")],
+        },
     })
 }
 
@@ -99,11 +115,13 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
     let Some((port, addresses)) = by_port.into_iter().max_by_key(|(_, addresses)| addresses.len()) else {
         return Vec::new();
     };
+
     let desired = json!({
         "metadata": { "name": API.1, "labels": { "component": "apiserver", "provider": "kubernetes" } },
         "spec": { "type": "ClusterIP", "clusterIP": nth(range, 1),
             "ports": [{ "name": "https", "port": API_PORT, "protocol": "TCP", "targetPort": port }] },
     });
+
     let ports = json!([{ "name": "https", "port": port, "protocol": "TCP" }]);
     let endpoint = |ip: &IpAddr| api_endpoint(view.cluster(), ip);
     let slice = json!({
@@ -111,11 +129,13 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
         "addressType": if range.is_ipv4() { "IPv4" } else { "IPv6" },
         "endpoints": addresses.iter().map(endpoint).collect::<Vec<_>>(), "ports": ports,
     });
+
     let listed: Vec<Value> = addresses.iter().map(|ip| json!({ "ip": ip.to_string() })).collect();
     let endpoints = json!({
         "metadata": { "name": API.1, "labels": { SKIP: "true" } },
         "subsets": [{ "addresses": listed, "ports": ports }],
     });
+
     let mut actions: Vec<Action> = service(view, API, desired).into_iter().collect();
     actions.extend(upsert(view, &ENDPOINT_SLICE, slice, &["endpoints", "ports"]));
     actions.extend(upsert(view, &ENDPOINTS, endpoints, &["subsets"]));
@@ -136,10 +156,12 @@ fn api_endpoint(cluster: &Cluster, ip: &IpAddr) -> Value {
 fn addresses(cluster: &Cluster, ipv4: bool) -> BTreeMap<u16, Vec<IpAddr>> {
     let any_reachable = cluster.members.iter().any(|member| member.outage.is_none());
     let members = cluster.members.iter().filter(|member| !any_reachable || member.outage.is_none());
+
     let mut by_port: BTreeMap<u16, Vec<IpAddr>> = BTreeMap::new();
     for address in members.flat_map(|member| &member.api_addresses).filter(|address| usable(address, ipv4)) {
         by_port.entry(address.port()).or_default().push(address.ip());
     }
+
     for addresses in by_port.values_mut() {
         addresses.sort_unstable();
         addresses.dedup();
@@ -157,12 +179,15 @@ fn service(view: &dyn View, (namespace, name): (&str, &str), desired: Value) -> 
     let Some(existing) = view.services().get(namespace, name) else {
         return Some(Action::Create { kind: &SERVICE, namespace: namespace.into(), object: desired });
     };
-    let is_changed = existing.spec().ports() != Service::of(&desired).spec().ports();
-    is_changed.then(|| Action::Patch {
-        target: Target::of(&SERVICE, &existing),
+    if existing.spec().ports() == Service::of(&desired).spec().ports() {
+        return None;
+    }
+
+    Some(Action::Patch {
+        target: Target::of(&SERVICE, existing.as_value()),
         part: "",
         patch: Patch::Merge(json!({ "spec": { "ports": desired["spec"]["ports"] } })),
-        only: Preconditions::unchanged(&existing),
+        only: Preconditions::unchanged(existing.as_value()),
     })
 }
 
@@ -170,15 +195,14 @@ fn upsert(view: &dyn View, kind: &'static api::kinds::Kind, desired: Value, fiel
     let Some(existing) = view.get(kind, API.0, API.1) else {
         return Some(Action::Create { kind, namespace: API.0.into(), object: desired });
     };
+
+    // The address type is immutable, so the slice is deleted now and created by the next run.
     if kind.plural == ENDPOINT_SLICE.plural
         && EndpointSlice::of(&existing).address_type() != EndpointSlice::of(&desired).address_type()
     {
-        return Some(Action::Delete {
-            target: Target::of(kind, &existing),
-            only: Preconditions::unchanged(&existing),
-            propagation: None,
-        });
+        return Some(Action::delete_unchanged(kind, &existing));
     }
+
     let mut object = Value::clone(&existing);
     for field in fields {
         object[*field] = desired[*field].clone();

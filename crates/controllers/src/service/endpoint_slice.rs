@@ -15,8 +15,9 @@ use api_json::{Map, Value, json};
 use api_views::{EndpointSlice, Pod, Service, ServicePort};
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::service::service_pods::{self, HEADLESS};
-use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change};
+use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 mod placement;
 
@@ -39,36 +40,43 @@ const MANAGER: &str = "endpointslice-controller.k8s.io";
 /// Enqueues the Service of a managed slice, so that external changes are reverted.
 fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
     for slice in [change.before_as::<EndpointSlice>(), change.after_as::<EndpointSlice>()].into_iter().flatten() {
-        if let Some(service) = meta::label(&slice, SERVICE_NAME).filter(|_| is_ours(&slice)) {
+        if is_managed(&slice)
+            && let Some(service) = slice.label(SERVICE_NAME)
+        {
             keys.push(Key::new(change.namespace(), service));
         }
     }
     keys.dedup();
 }
 
-fn is_ours(slice: &EndpointSlice) -> bool {
-    meta::label(slice, MANAGED_BY) == Some(MANAGER)
+fn is_managed(slice: &EndpointSlice) -> bool {
+    slice.label(MANAGED_BY) == Some(MANAGER)
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let Some(service) = view.services().get(&key.namespace, &key.name) else { return Plan::default() };
-    if fields::service_type(&service) == "ExternalName" || !fields::has_selector(&service) {
+    if fields::service_type(service.as_value()) == "ExternalName" || !fields::has_selector(service.as_value()) {
         return Plan::default();
     }
+
     let index = format!("{}/{}", key.namespace, key.name);
-    let found = view.endpoint_slices().by_index(SERVICE_INDEX, &index);
-    let slices: Vec<EndpointSlice> = found.filter(|slice| is_ours(slice) && !meta::is_being_deleted(slice)).collect();
+    let indexed = view.endpoint_slices().by_index(SERVICE_INDEX, &index);
+    let slices: Vec<EndpointSlice> = indexed.filter(|slice| is_managed(slice) && !slice.is_being_deleted()).collect();
     let pods = service_pods::of_service(view, &service);
-    let mut families = fields::families(&service);
+
+    let mut families = fields::families(service.as_value());
     if families.is_empty() {
         families.push("IPv4");
     }
-    let foreign = slices.iter().filter(|slice| !families.contains(&placement::address_type(slice)));
-    let mut actions: Vec<Action> = foreign.map(delete).collect();
+
+    let of_other_families = slices.iter().filter(|slice| !families.contains(&slice.address_type()));
+    let mut actions: Vec<Action> = of_other_families.map(delete).collect();
+
     for family in families {
         let desired = desired_endpoints(view, &service, &pods, family);
-        let own = slices.iter().filter(|slice| placement::address_type(slice) == family).cloned().collect();
-        actions.extend(change_slices(&service, family, placement::distribute(desired, own, &labels(&service))));
+        let existing = slices.iter().filter(|slice| slice.address_type() == family).cloned().collect();
+        let changes = placement::distribute(desired, existing, &labels(&service));
+        actions.extend(change_slices(&service, family, changes));
     }
     Plan { actions, wake_at: None }
 }
@@ -79,11 +87,12 @@ fn desired_endpoints(view: &dyn View, service: &Service, pods: &[Pod], family: &
     let mut endpoints = placement::DesiredEndpoints::new();
     for pod in pods {
         let Some(address) = service_pods::address(pod, family) else { continue };
-        let node = pod.spec().node_name_opt().unwrap_or_default();
+        let node = pod.spec().node_name();
         let zone = zones.entry(node.to_owned()).or_insert_with(|| zone(view, node));
+
         let endpoint = endpoint(service, pod, address, node, zone.as_deref());
         let group = endpoints.entry(ports(service, pod).to_string()).or_default();
-        group.insert(meta::uid(pod).to_owned(), endpoint);
+        group.insert(pod.uid().to_owned(), endpoint);
     }
     endpoints
 }
@@ -94,13 +103,15 @@ fn zone(view: &dyn View, node: &str) -> Option<String> {
 }
 
 fn endpoint(service: &Service, pod: &Pod, address: &str, node: &str, zone: Option<&str>) -> Value {
-    let (serving, terminating) = (service_pods::is_ready(pod), meta::is_being_deleted(pod));
+    let serving = service_pods::is_ready(pod);
+    let terminating = pod.is_being_deleted();
     let ready = service_pods::publishes_all(service) || (serving && !terminating);
     let mut endpoint = json!({
         "addresses": [address],
         "conditions": { "ready": ready, "serving": serving, "terminating": terminating },
         "targetRef": service_pods::reference(pod),
     });
+
     if ready && let Some(hints) = hints(service, node, zone) {
         endpoint["hints"] = hints;
     }
@@ -130,54 +141,52 @@ fn hints(service: &Service, node: &str, zone: Option<&str>) -> Option<Value> {
 fn ports(service: &Service, pod: &Pod) -> Value {
     let port = |port: &ServicePort| {
         let target = service_pods::target(pod, port)?;
-        let mut own = json!({
+        let mut resolved = json!({
             "name": port.name(), "port": target, "protocol": port.protocol_opt(),
         });
         if let Some(protocol) = port.app_protocol_opt() {
-            own["appProtocol"] = protocol.into();
+            resolved["appProtocol"] = protocol.into();
         }
-        Some(own)
+        Some(resolved)
     };
     service.spec().ports().iter().filter_map(port).collect::<Vec<_>>().into()
 }
 
 /// Returns a slice's labels: the Service's labels plus the controller's.
 fn labels(service: &Service) -> Map {
-    let mut labels: Map = meta::labels(service).map(|(key, value)| (key.into(), value.into())).collect();
+    let mut labels: Map = meta::labels(service.as_value()).map(|(key, value)| (key.into(), value.into())).collect();
     labels.remove(HEADLESS);
-    labels.insert(SERVICE_NAME, meta::name(service).into());
+    labels.insert(SERVICE_NAME, service.name().into());
     labels.insert(MANAGED_BY, MANAGER.into());
-    if fields::is_headless(service) {
+    if fields::is_headless(service.as_value()) {
         labels.insert(HEADLESS, "".into());
     }
     labels
 }
 
-fn change_slices(service: &Service, family: &str, placed: placement::SliceChanges) -> Vec<Action> {
-    let placement::SliceChanges { creates, updates, deletes } = placed;
+fn change_slices(service: &Service, family: &str, changes: placement::SliceChanges) -> Vec<Action> {
+    let placement::SliceChanges { creates, updates, deletes } = changes;
+
     let create = |content: placement::Content| {
         let mut object = json!({
             "metadata": {
-                "generateName": format!("{}-", meta::name(service)),
+                "generateName": format!("{}-", service.name()),
                 "labels": labels(service),
-                "ownerReferences": service_pods::owned_by(service),
+                "ownerReferences": service_pods::owned_by(service.as_value()),
             },
             "addressType": family,
         });
         content.write(&mut object);
-        Action::Create { kind: &ENDPOINT_SLICE, namespace: meta::namespace(service).into(), object }
+        Action::Create { kind: &ENDPOINT_SLICE, namespace: service.namespace().into(), object }
     };
+
     let update = |object: Value| Action::Update { kind: &ENDPOINT_SLICE, part: "", object };
     let deletes = deletes.iter().map(delete);
     creates.into_iter().map(create).chain(updates.into_iter().map(update)).chain(deletes).collect()
 }
 
 fn delete(slice: &EndpointSlice) -> Action {
-    Action::Delete {
-        target: Target::of(&ENDPOINT_SLICE, slice),
-        only: Preconditions::unchanged(slice),
-        propagation: None,
-    }
+    Action::delete_unchanged(&ENDPOINT_SLICE, slice.as_value())
 }
 
 #[cfg(test)]

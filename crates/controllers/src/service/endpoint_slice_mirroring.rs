@@ -9,8 +9,9 @@ use api_json::{Map, Value, json};
 use api_views::{EndpointAddress, EndpointPort, EndpointSlice, EndpointSubset, Endpoints};
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::service::service_pods;
-use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change};
+use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 /// The EndpointSlice mirroring controller.
 pub const CONTROLLER: Controller = Controller {
@@ -39,43 +40,44 @@ const MAX_ADDRESSES: usize = 1000;
 
 fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
     for slice in [change.before_as::<EndpointSlice>(), change.after_as::<EndpointSlice>()].into_iter().flatten() {
-        if let Some(service) = meta::label(&slice, SERVICE_NAME).filter(|_| is_ours(&slice)) {
+        if is_managed(&slice)
+            && let Some(service) = slice.label(SERVICE_NAME)
+        {
             keys.push(Key::new(change.namespace(), service));
         }
     }
     keys.dedup();
 }
 
-fn is_ours(slice: &EndpointSlice) -> bool {
-    meta::label(slice, MANAGED_BY) == Some(MANAGER)
+fn is_managed(slice: &EndpointSlice) -> bool {
+    slice.label(MANAGED_BY) == Some(MANAGER)
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let index = format!("{}/{}", key.namespace, key.name);
-    let found = view.endpoint_slices().by_index(SERVICE_INDEX, &index);
+    let indexed = view.endpoint_slices().by_index(SERVICE_INDEX, &index);
     let mut slices: Vec<EndpointSlice> =
-        found.filter(|slice| is_ours(slice) && !meta::is_being_deleted(slice)).collect();
+        indexed.filter(|slice| is_managed(slice) && !slice.is_being_deleted()).collect();
     let desired = match source(view, key) {
         Some(endpoints) => mirror(&endpoints, &key.name),
         None => Vec::new(),
     };
+
     let mut actions = Vec::new();
     for slice in desired {
         let same = |existing: &EndpointSlice| {
-            existing["addressType"] == slice["addressType"] && existing.get("ports") == slice.get("ports")
+            let desired = EndpointSlice::of(&slice);
+            existing.address_type() == desired.address_type() && existing.as_value().get("ports") == slice.get("ports")
         };
-        match slices.iter().position(same).map(|at| slices.remove(at)) {
+        match slices.iter().position(same).map(|index| slices.remove(index)) {
             Some(existing) => actions.extend(update(&existing, &slice)),
             None => {
                 actions.push(Action::Create { kind: &ENDPOINT_SLICE, namespace: key.namespace.clone(), object: slice });
             }
         }
     }
-    actions.extend(slices.iter().map(|slice| Action::Delete {
-        target: Target::of(&ENDPOINT_SLICE, slice),
-        only: Preconditions::unchanged(slice),
-        propagation: None,
-    }));
+
+    actions.extend(slices.iter().map(|slice| Action::delete_unchanged(&ENDPOINT_SLICE, slice.as_value())));
     Plan { actions, wake_at: None }
 }
 
@@ -83,49 +85,65 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 fn source(view: &dyn View, key: &Key) -> Option<Endpoints> {
     let endpoints = view.endpoints().get(&key.namespace, &key.name)?;
     let service = view.services().get(&key.namespace, &key.name)?;
-    let skipped = meta::label(&endpoints, SKIP) == Some("true") || meta::annotation(&endpoints, ELECTION).is_some();
-    let mirrored = !fields::has_selector(&service) && !skipped && !meta::is_being_deleted(&endpoints);
+
+    let skipped = endpoints.label(SKIP) == Some("true") || endpoints.annotation(ELECTION).is_some();
+    let mirrored = !fields::has_selector(service.as_value()) && !skipped && !endpoints.is_being_deleted();
     mirrored.then_some(endpoints)
 }
 
 fn update(existing: &EndpointSlice, desired: &Value) -> Option<Action> {
-    let mut object = Value::clone(existing);
+    let mut object = existing.to_value();
     object["endpoints"] = desired["endpoints"].clone();
     meta::set(&mut object, "labels", Some(desired["metadata"]["labels"].clone()));
-    (object != **existing).then_some(Action::Update { kind: &ENDPOINT_SLICE, part: "", object })
+    (object != *existing).then_some(Action::Update { kind: &ENDPOINT_SLICE, part: "", object })
 }
 
 /// Builds one slice per subset and IP family.
 fn mirror(endpoints: &Endpoints, service: &str) -> Vec<Value> {
-    let mut labels: Map = meta::labels(endpoints).map(|(key, value)| (key.into(), value.into())).collect();
+    let mut labels: Map = meta::labels(endpoints.as_value()).map(|(key, value)| (key.into(), value.into())).collect();
     labels.insert(SERVICE_NAME, service.into());
     labels.insert(MANAGED_BY, MANAGER.into());
-    let slice = |(family, list, ports): (&str, Vec<Value>, Value)| {
-        json!({
-            "metadata": { "generateName": format!("{service}-"), "labels": labels,
-                "ownerReferences": service_pods::owned_by(endpoints) },
-            "addressType": family, "endpoints": list, "ports": ports,
-        })
-    };
-    endpoints.subsets().iter().flat_map(|subset| families(subset)).map(slice).collect()
+
+    let mut slices = Vec::new();
+    for subset in endpoints.subsets() {
+        for family in ["IPv4", "IPv6"] {
+            let mirrored = endpoints_of_family(subset, family);
+            if mirrored.is_empty() {
+                continue;
+            }
+
+            slices.push(json!({
+                "metadata": {
+                    "generateName": format!("{service}-"),
+                    "labels": labels,
+                    "ownerReferences": service_pods::owned_by(endpoints.as_value()),
+                },
+                "addressType": family,
+                "endpoints": mirrored,
+                "ports": ports(subset),
+            }));
+        }
+    }
+    slices
 }
 
-fn families(subset: &EndpointSubset) -> Vec<(&'static str, Vec<Value>, Value)> {
-    let sides = [(subset.addresses(), true), (subset.not_ready_addresses(), false)];
-    let all = sides.iter().flat_map(|(side, ready)| side.iter().map(move |one| (one, *ready)));
-    let all: Vec<(&EndpointAddress, bool)> = all.take(MAX_ADDRESSES).collect();
-    let of = |family: &'static str| {
-        let fits = |(address, _): &&(&EndpointAddress, bool)| address.ip().contains(':') == (family == "IPv6");
-        let list: Vec<Value> = all.iter().filter(fits).map(|(address, ready)| endpoint(address, *ready)).collect();
-        (!list.is_empty()).then(|| (family, list, ports(subset)))
-    };
-    ["IPv4", "IPv6"].into_iter().filter_map(of).collect()
+/// Converts a subset's addresses of one IP family. The limit counts both families, and ready addresses first.
+fn endpoints_of_family(subset: &EndpointSubset, family: &str) -> Vec<Value> {
+    let ready = subset.addresses().iter().map(|address| (address, true));
+    let not_ready = subset.not_ready_addresses().iter().map(|address| (address, false));
+
+    ready
+        .chain(not_ready)
+        .take(MAX_ADDRESSES)
+        .filter(|(address, _)| address.ip().contains(':') == (family == "IPv6"))
+        .map(|(address, is_ready)| endpoint(address, is_ready))
+        .collect()
 }
 
-fn endpoint(address: &Value, ready: bool) -> Value {
-    let mut endpoint = json!({ "addresses": [address["ip"]], "conditions": { "ready": ready } });
+fn endpoint(address: &EndpointAddress, ready: bool) -> Value {
+    let mut endpoint = json!({ "addresses": [address.ip_opt()], "conditions": { "ready": ready } });
     for field in ["hostname", "nodeName", "targetRef"] {
-        if let Some(value) = address.get(field).filter(|value| !value.is_null() && **value != "") {
+        if let Some(value) = address.as_value().get(field).filter(|value| !value.is_null() && **value != "") {
             endpoint[field] = value.clone();
         }
     }
@@ -135,11 +153,11 @@ fn endpoint(address: &Value, ready: bool) -> Value {
 /// Returns the ports in their stored form, where each has a name and a protocol.
 fn ports(subset: &EndpointSubset) -> Value {
     let port = |port: &EndpointPort| {
-        let mut own = json!({ "name": port.name(), "port": port.port(), "protocol": port.protocol_opt() });
+        let mut mirrored = json!({ "name": port.name(), "port": port.port(), "protocol": port.protocol_opt() });
         if let Some(protocol) = port.app_protocol_opt() {
-            own["appProtocol"] = protocol.into();
+            mirrored["appProtocol"] = protocol.into();
         }
-        own
+        mirrored
     };
     subset.ports().iter().map(port).collect::<Vec<_>>().into()
 }

@@ -14,8 +14,9 @@ use api_json::{Map, Value, json};
 use api_views::{Endpoints, Pod, Service, ServicePort};
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::service::service_pods::{self, HEADLESS};
-use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change};
+use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 /// The Endpoints controller.
 pub const CONTROLLER: Controller = Controller {
@@ -51,62 +52,62 @@ fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let existing = view.endpoints().get(&key.namespace, &key.name);
     let action = match view.services().get(&key.namespace, &key.name) {
-        None => existing.filter(is_ours).map(|existing| Action::Delete {
-            target: Target::of(&ENDPOINTS, &existing),
-            only: Preconditions::unchanged(&existing),
-            propagation: None,
-        }),
-        Some(service) if fields::has_selector(&service) && fields::service_type(&service) != "ExternalName" => {
-            write(view, &service, existing.as_deref())
+        None => existing.filter(is_managed).map(|existing| Action::delete_unchanged(&ENDPOINTS, existing.as_value())),
+        Some(service)
+            if fields::has_selector(service.as_value())
+                && fields::service_type(service.as_value()) != "ExternalName" =>
+        {
+            write(view, &service, existing.as_ref())
         }
         Some(_) => None,
     };
     Plan { actions: action.into_iter().collect(), wake_at: None }
 }
 
-fn is_ours(endpoints: &Endpoints) -> bool {
-    meta::label(endpoints, MANAGED_BY) == Some(MANAGER)
+fn is_managed(endpoints: &Endpoints) -> bool {
+    endpoints.label(MANAGED_BY) == Some(MANAGER)
 }
 
-fn write(view: &dyn View, service: &Service, existing: Option<&Value>) -> Option<Action> {
-    let (subsets, over) = subsets(service, &service_pods::of_service(view, service));
-    let mut object = existing.cloned().unwrap_or_else(|| json!({ "metadata": { "name": meta::name(service) } }));
+fn write(view: &dyn View, service: &Service, existing: Option<&Endpoints>) -> Option<Action> {
+    let (subsets, is_truncated) = subsets(service, &service_pods::of_service(view, service));
+
+    let mut object = existing.map_or_else(|| json!({ "metadata": { "name": service.name() } }), Endpoints::to_value);
     meta::set(&mut object, "labels", Some(labels(service).into()));
-    annotate(&mut object, over);
+    annotate(&mut object, is_truncated);
     object["subsets"] = if subsets.is_empty() { Value::Null } else { subsets.into() };
-    let namespace = meta::namespace(service).to_owned();
+
+    let namespace = service.namespace().to_owned();
     match existing {
         None => Some(Action::Create { kind: &ENDPOINTS, namespace, object }),
-        Some(existing) if same(existing, &object) => None,
+        Some(existing) if is_up_to_date(existing, &object) => None,
         Some(_) => Some(Action::Update { kind: &ENDPOINTS, part: "", object }),
     }
 }
 
-fn same(one: &Value, other: &Value) -> bool {
-    let parts = |object: &Value| {
-        let subsets = object.get("subsets").filter(|subsets| !subsets.is_null()).cloned();
-        let metadata = |field: &str| meta::get(object).and_then(|fields| fields.get(field)).cloned();
-        (subsets, metadata("labels"), metadata("annotations"))
-    };
-    parts(one) == parts(other)
+fn is_up_to_date(existing: &Endpoints, desired: &Value) -> bool {
+    let existing = existing.as_value();
+    let same_metadata = |field: &str| existing["metadata"].get(field) == desired["metadata"].get(field);
+    existing["subsets"] == desired["subsets"] && same_metadata("labels") && same_metadata("annotations")
 }
 
 fn labels(service: &Service) -> Map {
-    let mut labels: Map = meta::labels(service).map(|(key, value)| (key.into(), value.into())).collect();
+    let mut labels: Map = meta::labels(service.as_value()).map(|(key, value)| (key.into(), value.into())).collect();
     labels.insert(MANAGED_BY, MANAGER.into());
-    match fields::is_headless(service) {
-        true => labels.insert(HEADLESS, "".into()),
-        false => labels.remove(HEADLESS),
-    };
+    if fields::is_headless(service.as_value()) {
+        labels.insert(HEADLESS, "".into());
+    } else {
+        labels.remove(HEADLESS);
+    }
     labels
 }
 
-fn annotate(object: &mut Value, over: bool) {
+fn annotate(object: &mut Value, is_truncated: bool) {
     let mut annotations: Map = meta::annotations(object).map(|(key, value)| (key.into(), value.into())).collect();
-    match over {
-        true => annotations.insert(OVER_CAPACITY, "truncated".into()),
-        false => annotations.remove(OVER_CAPACITY),
-    };
+    if is_truncated {
+        annotations.insert(OVER_CAPACITY, "truncated".into());
+    } else {
+        annotations.remove(OVER_CAPACITY);
+    }
     meta::set(object, "annotations", (!annotations.is_empty()).then(|| annotations.into()));
 }
 
@@ -119,51 +120,58 @@ struct Subset {
 
 /// Returns the subsets, sorted by ports, and whether they were truncated.
 fn subsets(service: &Service, pods: &[Pod]) -> (Vec<Value>, bool) {
-    let all = service_pods::publishes_all(service);
-    let family = fields::families(service).first().copied().unwrap_or("IPv4");
+    let publishes_all = service_pods::publishes_all(service);
+    let family = fields::families(service.as_value()).first().copied().unwrap_or("IPv4");
+
     let mut subsets: BTreeMap<BTreeSet<String>, Subset> = BTreeMap::new();
     let mut remaining = MAX_ADDRESSES;
-    for pod in pods.iter().filter(|pod| all || !meta::is_being_deleted(pod)) {
+    for pod in pods.iter().filter(|pod| publishes_all || !pod.is_being_deleted()) {
         let Some(address) = service_pods::address(pod, family) else { continue };
-        let (Ok(ip), ports) = (address.parse(), ports(service, pod)) else { continue };
+        let Ok(ip) = address.parse() else { continue };
+        let ports = ports(service, pod);
         if ports.is_empty() && !service.spec().ports().is_empty() {
             continue;
         }
+
         if remaining == 0 {
-            return (written(subsets), true);
+            return (to_values(subsets), true);
         }
         remaining -= 1;
+
         let subset = subsets.entry(ports).or_default();
-        let side = if all || service_pods::is_ready(pod) { &mut subset.ready } else { &mut subset.unready };
-        side.insert((ip, meta::uid(pod).to_owned()), endpoint(service, pod, address));
+        let side = if publishes_all || service_pods::is_ready(pod) { &mut subset.ready } else { &mut subset.unready };
+        side.insert((ip, pod.uid().to_owned()), endpoint(service, pod, address));
     }
-    (written(subsets), false)
+    (to_values(subsets), false)
 }
 
-fn written(subsets: BTreeMap<BTreeSet<String>, Subset>) -> Vec<Value> {
-    let one = |(ports, subset): (BTreeSet<String>, Subset)| {
-        let mut object = Map::new();
-        let ports: Vec<Value> = ports.iter().filter_map(|port| serde_json::from_str(port).ok()).collect();
-        let lists = [
-            ("addresses", subset.ready.into_values().collect()),
-            ("notReadyAddresses", subset.unready.into_values().collect()),
-            ("ports", ports),
-        ];
-        for (field, list) in lists.into_iter().filter(|(_, list): &(_, Vec<Value>)| !list.is_empty()) {
-            object.insert(field, list.into());
+fn to_values(subsets: BTreeMap<BTreeSet<String>, Subset>) -> Vec<Value> {
+    let mut values = Vec::with_capacity(subsets.len());
+    for (ports, Subset { ready, unready }) in subsets {
+        let mut subset = Map::new();
+        if !ready.is_empty() {
+            subset.insert("addresses", ready.into_values().collect());
         }
-        object.into()
-    };
-    subsets.into_iter().map(one).collect()
+        if !unready.is_empty() {
+            subset.insert("notReadyAddresses", unready.into_values().collect());
+        }
+        if !ports.is_empty() {
+            subset.insert("ports", ports.iter().filter_map(|port| serde_json::from_str::<Value>(port).ok()).collect());
+        }
+        values.push(subset.into());
+    }
+    values
 }
 
 fn endpoint(service: &Service, pod: &Pod, address: &str) -> Value {
     let mut endpoint = json!({ "ip": address, "targetRef": service_pods::reference(pod) });
-    let node = Some(pod.spec().node_name()).filter(|node| !node.is_empty());
-    for (field, value) in [("nodeName", node), ("hostname", service_pods::hostname(pod, service))] {
-        if let Some(value) = value {
-            endpoint[field] = value.into();
-        }
+
+    let node = pod.spec().node_name();
+    if !node.is_empty() {
+        endpoint["nodeName"] = node.into();
+    }
+    if let Some(hostname) = service_pods::hostname(pod, service) {
+        endpoint["hostname"] = hostname.into();
     }
     endpoint
 }
@@ -171,13 +179,14 @@ fn endpoint(service: &Service, pod: &Pod, address: &str) -> Value {
 /// Resolves the Service's ports for this pod, each as a JSON string.
 fn ports(service: &Service, pod: &Pod) -> BTreeSet<String> {
     let port = |port: &ServicePort| {
-        let mut own = json!({ "port": service_pods::target(pod, port)?, "protocol": port.protocol_opt() });
-        for field in ["name", "appProtocol"] {
-            if let Some(value) = port.get(field).filter(|value| !value.is_null() && **value != "") {
-                own[field] = value.clone();
-            }
+        let mut resolved = json!({ "port": service_pods::target(pod, port)?, "protocol": port.protocol_opt() });
+        if !port.name().is_empty() {
+            resolved["name"] = port.name().into();
         }
-        Some(own.to_string())
+        if !port.app_protocol().is_empty() {
+            resolved["appProtocol"] = port.app_protocol().into();
+        }
+        Some(resolved.to_string())
     };
     service.spec().ports().iter().filter_map(port).collect()
 }

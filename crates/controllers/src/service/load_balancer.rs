@@ -33,6 +33,7 @@ pub use ownership::CLASS;
 use request::{AddressRequest, ingress};
 use settings::Settings;
 
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Change, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch};
 
 /// The load balancer controller.
@@ -77,7 +78,7 @@ fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
     let relevant_state = |service: &Service| {
         ownership::is_load_balancer(service).then(|| {
             let status = service.status().load_balancer_opt().cloned();
-            let flags = [meta::is_being_deleted(service), exposure::is_private(service)];
+            let flags = [service.is_being_deleted(), exposure::is_private(service.as_value())];
             (service.spec().clone(), status, annotations(service), flags)
         })
     };
@@ -92,7 +93,7 @@ fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
 
 fn is_kept_private(service: &Service) -> bool {
     let is_on_nodes = matches!(service.spec().type_(), "LoadBalancer" | "NodePort");
-    is_on_nodes && exposure::is_private(service) && !meta::is_being_deleted(service)
+    is_on_nodes && exposure::is_private(service.as_value()) && !service.is_being_deleted()
 }
 
 /// The listeners of shared Gateways reserve their ports.
@@ -103,20 +104,21 @@ fn of_gateway(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn annotations(service: &Service) -> Vec<(String, String)> {
-    meta::annotations(service).map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
+    meta::annotations(service.as_value()).map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
 }
 
 /// Endpoint changes affect only Services with `externalTrafficPolicy: Local`.
 fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (before, after) = (change.before_as::<EndpointSlice>(), change.after_as::<EndpointSlice>());
-    let ready = |slice: &Option<EndpointSlice>| {
-        slice
-            .as_ref()
-            .map(|slice| nodes::ready_nodes(slice).into_iter().map(str::to_owned).collect::<Vec<_>>())
-            .unwrap_or_default()
-    };
-    let Some(slice) = after.as_ref().or(before.as_ref()).filter(|_| ready(&before) != ready(&after)) else { return };
-    let name = meta::label(slice, SERVICE_NAME).unwrap_or_default();
+    let before = change.before_as::<EndpointSlice>();
+    let after = change.after_as::<EndpointSlice>();
+    let ready_before = before.as_ref().map(nodes::ready_nodes).unwrap_or_default();
+    let ready_after = after.as_ref().map(nodes::ready_nodes).unwrap_or_default();
+    if ready_before == ready_after {
+        return;
+    }
+
+    let Some(slice) = after.as_ref().or(before.as_ref()) else { return };
+    let name = slice.label(SERVICE_NAME).unwrap_or_default();
     let concerns = |service: &Service| ownership::is_load_balancer(service) && AddressRequest::of(service).is_local;
     if change.get::<Service>(name).iter().any(concerns) {
         keys.push(addresses());
@@ -142,18 +144,19 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         actions.extend(report_private(view, key));
         return Plan { actions, wake_at: None };
     }
+
     let config = view.config_maps().get(NAMESPACE, settings::NAME);
-    let settings = Settings::read(config.as_deref());
+    let settings = Settings::read(config.as_ref().map(ConfigMap::as_value));
     if *key == settings_key() {
-        let invalid = config.iter().flat_map(|config| settings.errors.iter().map(move |message| (config, message)));
-        let to_event =
-            |(config, message): (&ConfigMap, &String)| event(config, "Warning", "InvalidSetting", message.clone());
-        return Plan { actions: invalid.map(to_event).collect(), wake_at: None };
+        let Some(config) = config else { return Plan::default() };
+        let events = settings.errors.into_iter().map(|message| event(&config, "Warning", "InvalidSetting", message));
+        return Plan { actions: events.collect(), wake_at: None };
     }
+
     let mut actions: Vec<Vec<Action>> = changes(view, &settings, now);
-    let more = actions.len() > PER_RUN;
+    let has_more = actions.len() > PER_RUN;
     actions.truncate(PER_RUN);
-    Plan { actions: actions.into_iter().flatten().collect(), wake_at: more.then_some(now) }
+    Plan { actions: actions.into_iter().flatten().collect(), wake_at: has_more.then_some(now) }
 }
 
 /// Returns the writes, grouped by Service.
@@ -162,28 +165,32 @@ fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Acti
     if services.is_empty() {
         return Vec::new();
     }
+
     let is_ours = |service: &&Service| {
-        ownership::is_of_class(service) && ownership::owns_addresses(service) && !meta::is_being_deleted(service)
+        ownership::is_of_class(service) && ownership::owns_addresses(service) && !service.is_being_deleted()
     };
     let (ours, others): (Vec<&Service>, Vec<&Service>) = services.iter().partition(is_ours);
+
     let nodes = Nodes::of(view);
-    let is_left = |service: &&Service| match settings.enabled {
+    let is_handed_over = |service: &&Service| match settings.enabled {
         Some(is_enabled) => !is_enabled,
         None => nodes.cloud_managed && !ownership::has_explicit_class(service),
     };
-    let (left, ours): (Vec<&Service>, Vec<&Service>) = ours.into_iter().partition(is_left);
-    let left = left.into_iter().map(withdraw);
+    let (handed_over, ours): (Vec<&Service>, Vec<&Service>) = ours.into_iter().partition(is_handed_over);
+    let withdrawals = handed_over.into_iter().map(withdraw);
     if ours.is_empty() {
-        return left.filter(|actions| !actions.is_empty()).collect();
+        return withdrawals.filter(|actions| !actions.is_empty()).collect();
     }
+
     let requests: Vec<AddressRequest<'_>> = ours.iter().map(|service| AddressRequest::of(service)).collect();
     let others: Vec<AddressRequest<'_>> = others.iter().map(|service| AddressRequest::of(service)).collect();
     let outcomes = assign(view, settings, &nodes, &requests, &others);
+
     let written = ours.into_iter().zip(outcomes).map(|(service, outcome)| match outcome {
         Outcome::Assigned(addresses) => publish(service, &addresses),
         Outcome::Pending(error) => report_pending(service, &error, now),
     });
-    left.chain(written).filter(|actions| !actions.is_empty()).collect()
+    withdrawals.chain(written).filter(|actions| !actions.is_empty()).collect()
 }
 
 fn publish(service: &Service, addresses: &[IpAddr]) -> Vec<Action> {
@@ -191,18 +198,21 @@ fn publish(service: &Service, addresses: &[IpAddr]) -> Vec<Action> {
     let mut status = service.status().to_value();
     condition::remove(&mut status, READY);
     status["loadBalancer"]["ingress"] = json!(points);
-    let mut finalizers: Vec<&str> = meta::finalizers(service).collect();
+
+    let mut finalizers: Vec<&str> = meta::finalizers(service.as_value()).collect();
     if !finalizers.contains(&ownership::CLEANUP) {
         finalizers.push(ownership::CLEANUP);
     }
+
     let Some(write) = write(service, &status, &finalizers) else { return Vec::new() };
-    let is_new = ingress(service).is_empty();
-    let begin = is_new.then(|| event(service, "Normal", "EnsuringLoadBalancer", "Ensuring load balancer".to_owned()));
-    let end = match is_new {
-        true => event(service, "Normal", "EnsuredLoadBalancer", "Ensured load balancer".to_owned()),
-        false => event(service, "Normal", "UpdatedLoadBalancer", "Updated load balancer with new hosts".to_owned()),
-    };
-    begin.into_iter().chain([write.then(end)]).collect()
+    if !ingress(service).is_empty() {
+        let message = "Updated load balancer with new hosts";
+        return vec![write.then(event(service, "Normal", "UpdatedLoadBalancer", message.to_owned()))];
+    }
+
+    let begin = event(service, "Normal", "EnsuringLoadBalancer", "Ensuring load balancer".to_owned());
+    let end = event(service, "Normal", "EnsuredLoadBalancer", "Ensured load balancer".to_owned());
+    vec![begin, write.then(end)]
 }
 
 /// Records why a Service has no address. Emits an Event only if the status changed.
@@ -211,8 +221,10 @@ fn report_pending(service: &Service, error: &AssignError, now: Timestamp) -> Vec
     status["loadBalancer"] = json!({});
     let not_ready = json!({ "type": READY, "status": "False", "reason": error.reason, "message": error.message });
     condition::set(&mut status, not_ready, now);
-    let finalizers: Vec<&str> = meta::finalizers(service).collect();
+
+    let finalizers: Vec<&str> = meta::finalizers(service.as_value()).collect();
     let Some(write) = write(service, &status, &finalizers) else { return Vec::new() };
+
     let message = format!("Error syncing load balancer: {}", error.message);
     vec![write.then(event(service, "Warning", "SyncLoadBalancerFailed", message))]
 }
@@ -220,7 +232,7 @@ fn report_pending(service: &Service, error: &AssignError, now: Timestamp) -> Vec
 /// Tells the owner of a private Service how to publish it.
 fn report_private(view: &dyn View, key: &Key) -> Option<Action> {
     let service = view.services().get(&key.namespace, &key.name).filter(is_kept_private)?;
-    Some(event(&service, "Normal", "NotPublic", exposure::how_to_publish(&service)))
+    Some(event(&service, "Normal", "NotPublic", exposure::how_to_publish(service.as_value())))
 }
 
 /// Removes the assigned addresses, so that another load balancer can take over.
@@ -228,32 +240,37 @@ fn withdraw(service: &Service) -> Vec<Action> {
     let mut status = service.status().to_value();
     status["loadBalancer"] = json!({});
     condition::remove(&mut status, READY);
-    let ours = !ingress(service).is_empty();
-    write(
-        service,
-        &status,
-        &meta::finalizers(service).filter(|name| !ours || *name != ownership::CLEANUP).collect::<Vec<_>>(),
-    )
-    .into_iter()
-    .collect()
+
+    // Without addresses from this controller, the finalizer may be another load balancer's.
+    let mut finalizers: Vec<&str> = meta::finalizers(service.as_value()).collect();
+    if !ingress(service).is_empty() {
+        finalizers.retain(|name| *name != ownership::CLEANUP);
+    }
+    write(service, &status, &finalizers).into_iter().collect()
 }
 
 /// Removes the finalizer of a Service that no longer needs a load balancer.
 fn clean_up(view: &dyn View, key: &Key) -> Vec<Action> {
     let service = view.services().get(&key.namespace, &key.name).filter(ownership::waits_for_cleanup);
     let Some(service) = service else { return Vec::new() };
-    let left: Vec<&str> = meta::finalizers(&service).filter(|name| *name != ownership::CLEANUP).collect();
+
+    let finalizers: Vec<&str> =
+        meta::finalizers(service.as_value()).filter(|name| *name != ownership::CLEANUP).collect();
+    let Some(write) = write(&service, service.status().as_value(), &finalizers) else { return Vec::new() };
+
     let begin = event(&service, "Normal", "DeletingLoadBalancer", "Deleting load balancer".to_owned());
     let end = event(&service, "Normal", "DeletedLoadBalancer", "Deleted load balancer".to_owned());
-    let status = service.status().to_value();
-    write(&service, &status, &left).map(|write| vec![begin, write.then(end)]).unwrap_or_default()
+    vec![begin, write.then(end)]
 }
 
 /// Writes the status and finalizers together. Returns `None` if neither changed.
 fn write(service: &Service, status: &Value, finalizers: &[&str]) -> Option<Action> {
-    let same = status == service.status() && meta::finalizers(service).eq(finalizers.iter().copied());
-    (!same).then(|| Action::Patch {
-        target: Target::of(&SERVICE, service),
+    if status == service.status() && meta::finalizers(service.as_value()).eq(finalizers.iter().copied()) {
+        return None;
+    }
+
+    Some(Action::Patch {
+        target: Target::of(&SERVICE, service.as_value()),
         part: "status",
         // A merge patch replaces a list as a whole, and null removes it.
         patch: Patch::Merge(json!({
@@ -263,10 +280,10 @@ fn write(service: &Service, status: &Value, finalizers: &[&str]) -> Option<Actio
                 "conditions": status.get("conditions"),
             },
         })),
-        only: Preconditions::unchanged(service),
+        only: Preconditions::unchanged(service.as_value()),
     })
 }
 
-fn event(about: &Value, severity: &'static str, reason: &'static str, message: String) -> Action {
-    Action::Event(Event { about: about.clone(), component: "service-controller", severity, reason, message })
+fn event(about: &impl AsRef<Value>, severity: &'static str, reason: &'static str, message: String) -> Action {
+    Action::Event(Event { about: about.as_ref().clone(), component: "service-controller", severity, reason, message })
 }

@@ -15,7 +15,7 @@ use api_json::{Value, json};
 use api_views::{Node, Service};
 use jiff::Timestamp;
 
-use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch};
+use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch};
 
 /// The controller for the metrics Services.
 pub const CONTROLLER: Controller = Controller {
@@ -85,7 +85,9 @@ pub fn is_for_component(service: &Value) -> bool {
 }
 
 fn of_object(change: &dyn Change, keys: &mut Vec<Key>) {
-    let named = COMPONENTS.into_iter().filter(|one| (change.namespace(), change.name()) == (NAMESPACE, one.service));
+    let named = COMPONENTS
+        .into_iter()
+        .filter(|component| (change.namespace(), change.name()) == (NAMESPACE, component.service));
     keys.extend(named.map(Component::key));
 }
 
@@ -96,22 +98,28 @@ fn of_definition(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
-    let [before, after] = [change.before_as::<Node>(), change.after_as::<Node>()].map(|node| node_address(&node?));
+    let before = change.before_as::<Node>().and_then(|node| node_address(&node));
+    let after = change.after_as::<Node>().and_then(|node| node_address(&node));
     if before != after {
         keys.push(DNS.key());
     }
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let Some(component) = COMPONENTS.into_iter().find(|one| one.key() == *key) else { return Plan::default() };
-    let definition = view.custom_resource_definitions().get("", SERVICE_MONITORS);
+    let Some(component) = COMPONENTS.into_iter().find(|component| component.key() == *key) else {
+        return Plan::default();
+    };
+    let is_scraped = view.custom_resource_definitions().get("", SERVICE_MONITORS).is_some();
     let service = view.services().get(NAMESPACE, component.service);
-    let action = match (service.as_ref(), definition.is_some()) {
-        (None, true) => {
+
+    let action = match service.as_ref() {
+        None if is_scraped => {
             Some(Action::Create { kind: &SERVICE, namespace: NAMESPACE.into(), object: component.service() })
         }
-        (Some(service), false) if is_managed(service) => Some(delete(&SERVICE, service)),
-        (service, _) => component.sync_endpoints(view, service.filter(|service| is_for_component(service))),
+        Some(service) if !is_scraped && is_managed(service.as_value()) => {
+            Some(Action::delete_unchanged(&SERVICE, service.as_value()))
+        }
+        service => component.sync_endpoints(view, service.filter(|service| is_for_component(service.as_value()))),
     };
     Plan { actions: action.into_iter().collect(), wake_at: None }
 }
@@ -137,30 +145,29 @@ impl Component {
     /// Writes Endpoints, which older Prometheus setups read. They are mirrored to EndpointSlices for newer ones.
     fn sync_endpoints(&self, view: &dyn View, service: Option<&Service>) -> Option<Action> {
         let existing = view.endpoints().get(NAMESPACE, self.service);
-        if existing.as_deref().is_some_and(|existing| !is_managed(existing)) {
+        if existing.as_ref().is_some_and(|existing| !is_managed(existing.as_value())) {
             return None;
         }
-        let addresses = service.map(|_| (self.instances)(view)).unwrap_or_default();
+
+        let addresses = if service.is_some() { (self.instances)(view) } else { Vec::new() };
         if addresses.is_empty() {
-            return existing.map(|existing| delete(&ENDPOINTS, &existing));
+            return existing.map(|existing| Action::delete_unchanged(&ENDPOINTS, existing.as_value()));
         }
+
         let subsets = json!([{ "addresses": addresses, "ports": self.ports() }]);
         let Some(existing) = existing else {
             let object = json!({ "metadata": self.metadata(), "subsets": subsets });
             return Some(Action::Create { kind: &ENDPOINTS, namespace: NAMESPACE.into(), object });
         };
-        let mut object = Value::clone(&existing);
+
+        let mut object = existing.to_value();
         object["subsets"] = subsets;
-        (object != *existing).then_some(Action::Update { kind: &ENDPOINTS, part: "", object })
+        (object != existing).then_some(Action::Update { kind: &ENDPOINTS, part: "", object })
     }
 }
 
 fn is_managed(object: &Value) -> bool {
     meta::label(object, MANAGED_BY.0) == Some(MANAGED_BY.1)
-}
-
-fn delete(kind: &'static api::kinds::Kind, object: &Value) -> Action {
-    Action::Delete { target: Target::of(kind, object), only: Preconditions::unchanged(object), propagation: None }
 }
 
 /// Includes unreachable voters, so that their targets are reported as down.
@@ -181,8 +188,8 @@ fn nodes(view: &dyn View) -> Vec<Value> {
 }
 
 fn node_address(node: &Node) -> Option<IpAddr> {
-    let internal = node.status().addresses().iter().filter(|one| one.type_() == "InternalIP");
-    first_routable(internal.filter_map(|one| one.address().parse().ok()))
+    let internal = node.status().addresses().iter().filter(|entry| entry.type_() == "InternalIP");
+    first_routable(internal.filter_map(|entry| entry.address().parse().ok()))
 }
 
 /// Selects one address, so that a dual-stack node is scraped once.

@@ -40,56 +40,72 @@ fn of_range(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn of_address(change: &dyn Change, keys: &mut Vec<Key>) {
-    keys.extend(change.removed().then(|| Key::new("", TERMINATING)));
+    if change.removed() {
+        keys.push(Key::new("", TERMINATING));
+    }
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let all: Vec<Object> = view.list(&SERVICE_CIDR, "").collect();
+    let all_ranges: Vec<Object> = view.list(&SERVICE_CIDR, "").collect();
     let is_selected = |range: &&Object| match key.name.as_str() {
         TERMINATING => meta::is_being_deleted(range),
         name => meta::name(range) == name,
     };
-    let actions = all.iter().filter(is_selected).filter_map(|range| decide(view, &all, range, now)).collect();
+
+    let actions =
+        all_ranges.iter().filter(is_selected).filter_map(|range| decide(view, &all_ranges, range, now)).collect();
     Plan { actions, wake_at: None }
 }
 
 /// Returns the next step. Its write triggers the following one.
-fn decide(view: &dyn View, all: &[Object], range: &Value, now: Timestamp) -> Option<Action> {
-    let has = meta::finalizers(range).any(|one| one == PROTECTION);
-    match (meta::is_being_deleted(range), has) {
-        (false, false) => Some(protect(range, true)),
-        (false, true) => set_ready(range, ("True", "", "Kubernetes Service CIDR is ready"), now),
-        (true, false) => None,
-        (true, true) if is_used(view, all, range) => {
-            let why = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
-            set_ready(range, ("False", "Terminating", why), now)
+fn decide(view: &dyn View, all_ranges: &[Object], range: &Value, now: Timestamp) -> Option<Action> {
+    let is_protected = meta::finalizers(range).any(|finalizer| finalizer == PROTECTION);
+    if !meta::is_being_deleted(range) {
+        if !is_protected {
+            return Some(set_protected(range, true));
         }
-        (true, true) => Some(protect(range, false)),
+        return set_ready(range, "True", "", "Kubernetes Service CIDR is ready", now);
     }
+
+    if !is_protected {
+        return None;
+    }
+    if is_used(view, all_ranges, range) {
+        let message =
+            "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
+        return set_ready(range, "False", "Terminating", message, now);
+    }
+    Some(set_protected(range, false))
 }
 
 /// Returns whether a Service has an address that only this range covers.
-fn is_used(view: &dyn View, all: &[Object], range: &Value) -> bool {
+fn is_used(view: &dyn View, all_ranges: &[Object], range: &Value) -> bool {
     let nets = |range: &Value| ranges(range).into_iter().filter_map(|text| text.parse().ok()).collect::<Vec<IpNet>>();
-    let others = all.iter().filter(|one| meta::name(one) != meta::name(range) && !meta::is_being_deleted(one));
-    let (own, others): (Vec<IpNet>, Vec<IpNet>) = (nets(range), others.flat_map(|one| nets(one)).collect());
-    let holds = |nets: &[IpNet], ip: &IpAddr| nets.iter().any(|net| net.contains(ip));
-    let taken = view.labelled(&IP_ADDRESS, "", &[OF_SERVICES]);
-    taken.iter().filter_map(|one| meta::name(one).parse().ok()).any(|ip| holds(&own, &ip) && !holds(&others, &ip))
+    let others =
+        all_ranges.iter().filter(|other| meta::name(other) != meta::name(range) && !meta::is_being_deleted(other));
+    let remaining: Vec<IpNet> = others.flat_map(|other| nets(other)).collect();
+    let leaving = nets(range);
+
+    let covers = |nets: &[IpNet], ip: &IpAddr| nets.iter().any(|net| net.contains(ip));
+    let allocated = view.labelled(&IP_ADDRESS, "", &[OF_SERVICES]);
+    let mut ips = allocated.iter().filter_map(|address| meta::name(address).parse().ok());
+    ips.any(|ip| covers(&leaving, &ip) && !covers(&remaining, &ip))
 }
 
-fn protect(range: &Value, protected: bool) -> Action {
-    let others = meta::finalizers(range).filter(|one| *one != PROTECTION);
-    let all: Vec<Value> = others.chain(protected.then_some(PROTECTION)).map(Value::from).collect();
+fn set_protected(range: &Value, protected: bool) -> Action {
+    let others = meta::finalizers(range).filter(|finalizer| *finalizer != PROTECTION);
+    let finalizers: Vec<Value> = others.chain(protected.then_some(PROTECTION)).map(Value::from).collect();
+
     let mut object = range.clone();
-    meta::set(&mut object, "finalizers", (!all.is_empty()).then(|| all.into()));
+    meta::set(&mut object, "finalizers", (!finalizers.is_empty()).then(|| finalizers.into()));
     Action::Update { kind: &SERVICE_CIDR, part: "", object }
 }
 
-fn set_ready(range: &Value, (status, reason, message): (&str, &str, &str), now: Timestamp) -> Option<Action> {
+fn set_ready(range: &Value, status: &str, reason: &str, message: &str, now: Timestamp) -> Option<Action> {
     if condition::of(range, READY).is_some_and(|existing| existing["status"] == status) {
         return None;
     }
+
     let mut object = range.clone();
     let ready = json!({ "type": READY, "status": status, "reason": reason, "message": message });
     condition::set(&mut object["status"], ready, now);

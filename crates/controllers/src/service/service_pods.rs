@@ -7,6 +7,7 @@ use api::{condition, meta};
 use api_json::{Value, json};
 use api_views::{ContainerPort, Pod, Service, ServicePort};
 
+use crate::resource_ext::ResourceExt;
 use crate::{Change, Key, View};
 
 /// The label on the endpoints of a headless Service.
@@ -14,25 +15,28 @@ pub(crate) const HEADLESS: &str = "service.kubernetes.io/headless";
 
 /// Enqueues the Services whose endpoints a pod change affects.
 pub(crate) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
-    let [before, after] = [change.before_as::<Pod>(), change.after_as()].map(|pod| pod.filter(is_endpoint));
+    let before = change.before_as::<Pod>().filter(is_endpoint);
+    let after = change.after_as::<Pod>().filter(is_endpoint);
     if before.as_ref().map(relevant_state) == after.as_ref().map(relevant_state) {
         return;
     }
+
     let concerns = |service: &Service| {
-        fields::has_selector(service) && [&before, &after].into_iter().flatten().any(|pod| selects(service, pod))
+        fields::has_selector(service.as_value())
+            && [&before, &after].into_iter().flatten().any(|pod| selects(service, pod))
     };
-    let found = change.selected_by::<Service>().into_iter().filter(concerns);
-    keys.extend(found.map(|service| Key::new(meta::namespace(&service), meta::name(&service))));
+    let services = change.selected_by::<Service>().into_iter().filter(concerns);
+    keys.extend(services.map(|service| Key::new(service.namespace(), service.name())));
 }
 
 /// Returns the pod fields that endpoints depend on.
 fn relevant_state(pod: &Pod) -> impl PartialEq + '_ {
     let names = [pod.spec().node_name(), pod.spec().hostname(), pod.spec().subdomain()];
-    (pod.metadata().labels(), pod.status().pod_ips(), names, is_ready(pod), meta::is_being_deleted(pod))
+    (pod.metadata().labels(), pod.status().pod_ips(), names, is_ready(pod), pod.is_being_deleted())
 }
 
 fn selects(service: &Service, pod: &Pod) -> bool {
-    selector(service).iter().all(|(key, value)| meta::label(pod, key) == Some(value))
+    selector(service).iter().all(|(key, value)| pod.label(key) == Some(value))
 }
 
 fn selector(service: &Service) -> Vec<(&str, &str)> {
@@ -41,7 +45,7 @@ fn selector(service: &Service) -> Vec<(&str, &str)> {
 
 /// Returns the Service's non-terminal pods that have an IP address.
 pub(crate) fn of_service(view: &dyn View, service: &Service) -> Vec<Pod> {
-    let pods = view.pods().labelled(meta::namespace(service), &selector(service));
+    let pods = view.pods().labelled(service.namespace(), &selector(service));
     pods.into_iter().filter(is_endpoint).collect()
 }
 
@@ -50,7 +54,7 @@ fn is_endpoint(pod: &Pod) -> bool {
 }
 
 pub(crate) fn is_ready(pod: &Pod) -> bool {
-    condition::holds(pod, "Ready")
+    condition::holds(pod.as_value(), "Ready")
 }
 
 /// Returns whether the Service publishes unready addresses.
@@ -67,12 +71,12 @@ pub(crate) fn address<'a>(pod: &'a Pod, family: &str) -> Option<&'a str> {
 /// Returns the pod's hostname if its subdomain is this Service.
 pub(crate) fn hostname<'a>(pod: &'a Pod, service: &Service) -> Option<&'a str> {
     let hostname = pod.spec().hostname();
-    (!hostname.is_empty() && pod.spec().subdomain() == meta::name(service)).then_some(hostname)
+    (!hostname.is_empty() && pod.spec().subdomain() == service.name()).then_some(hostname)
 }
 
 /// Returns the `targetRef` for a pod.
 pub(crate) fn reference(pod: &Pod) -> Value {
-    json!({ "kind": "Pod", "name": meta::name(pod), "namespace": meta::namespace(pod), "uid": meta::uid(pod) })
+    json!({ "kind": "Pod", "name": pod.name(), "namespace": pod.namespace(), "uid": pod.uid() })
 }
 
 /// Resolves a Service port's `targetPort` for this pod.
@@ -86,11 +90,12 @@ pub(crate) fn target(pod: &Pod, port: &ServicePort) -> Option<i64> {
 
 /// Looks up a named port in the containers and sidecars.
 fn named(pod: &Pod, name: &str, protocol: &str) -> Option<i64> {
-    let sidecars = pod.spec().init_containers().iter().filter(|one| one.restart_policy() == "Always");
-    let ports = pod.spec().containers().iter().chain(sidecars).flat_map(|one| one.ports());
+    let sidecars = pod.spec().init_containers().iter().filter(|container| container.restart_policy() == "Always");
+    let ports = pod.spec().containers().iter().chain(sidecars).flat_map(|container| container.ports());
+
     let fits = |port: &&ContainerPort| {
-        let own = port.protocol();
-        port.name() == name && (if own.is_empty() { "TCP" } else { own }) == protocol
+        let port_protocol = if port.protocol().is_empty() { "TCP" } else { port.protocol() };
+        port.name() == name && port_protocol == protocol
     };
     ports.into_iter().find(fits)?.container_port_opt()
 }

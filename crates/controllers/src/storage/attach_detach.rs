@@ -20,6 +20,7 @@ use jiff::{SignedDuration, Timestamp};
 use sha2::{Digest, Sha256};
 
 use crate::pod_gc::OUT_OF_SERVICE;
+use crate::resource_ext::ResourceExt;
 use crate::workload::{PendingEvent, is_bound, sooner};
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
@@ -53,19 +54,21 @@ const DETACH_SINCE: &str = "mesh.dev/detach-since";
 /// When a pod is bound, terminates or is deleted, enqueues its volumes and its node. An unreachable node does not
 /// report unmounts itself.
 fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before_as::<Pod>(), change.after_as::<Pod>());
-    let uses = |pod: &Pod| is_bound(pod) && !is_terminal(pod);
+    let old = change.before_as::<Pod>();
+    let new = change.after_as::<Pod>();
+    let uses = |pod: &Pod| is_bound(pod) && !is_terminal(pod.as_value());
     if let (Some(old), Some(new)) = (&old, &new)
         && uses(old) == uses(new)
     {
         return;
     }
+
     let Some(pod) = new.or(old) else { return };
-    for claim in pod.spec().volumes().iter().filter_map(|volume| claim_name(&pod, volume)) {
-        let of = change.indexed::<PersistentVolume>(index::CLAIM, &format!("{}/{claim}", change.namespace()));
-        keys.extend(
-            of.iter().flat_map(|volume| [Key::new("", meta::name(volume)), Key::new(OF_NODE, pod.spec().node_name())]),
-        );
+    for claim in pod.spec().volumes().iter().filter_map(|volume| claim_name(pod.as_value(), volume.as_value())) {
+        for volume in change.indexed::<PersistentVolume>(index::CLAIM, &format!("{}/{claim}", change.namespace())) {
+            keys.push(Key::new("", volume.name()));
+            keys.push(Key::new(OF_NODE, pod.spec().node_name()));
+        }
     }
 }
 
@@ -74,33 +77,33 @@ fn of_attachment(change: &dyn Change, keys: &mut Vec<Key>) {
     else {
         return;
     };
+
     keys.push(Key::new("", volume_name(&attachment)));
     keys.push(Key::new(OF_NODE, attachment.spec().node_name()));
 }
 
 /// Enqueues a node and its attached volumes when its volume status, taints or readiness change.
 fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
-    let relevant_state = |node: Option<Node>| {
-        node.map(|node| {
-            let (spec, status) = (node.spec(), node.status());
-            let parts = (status.volumes_in_use().to_vec(), status.volumes_attached().to_vec(), spec.taints().to_vec());
-            (parts, condition::holds(&node, "Ready"))
-        })
-    };
-    if relevant_state(change.before_as::<Node>()) == relevant_state(change.after_as::<Node>()) {
+    if let (Some(old), Some(new)) = (change.before_as::<Node>(), change.after_as::<Node>())
+        && old.status().volumes_in_use() == new.status().volumes_in_use()
+        && old.status().volumes_attached() == new.status().volumes_attached()
+        && old.spec().taints() == new.spec().taints()
+        && condition::holds(old.as_value(), "Ready") == condition::holds(new.as_value(), "Ready")
+    {
         return;
     }
+
     keys.push(Key::new(OF_NODE, change.name()));
     let attached = change.indexed::<VolumeAttachment>(BY_NODE, change.name());
-    keys.extend(attached.iter().map(|one| Key::new("", volume_name(one))));
+    keys.extend(attached.iter().map(|attachment| Key::new("", volume_name(attachment))));
 }
 
 /// Enqueues a driver's volumes when it starts or stops requiring attachments.
 fn of_driver(change: &dyn Change, keys: &mut Vec<Key>) {
     if requires_attach(change.before_as::<CSIDriver>()) != requires_attach(change.after_as::<CSIDriver>()) {
         let volumes = change.list::<PersistentVolume>();
-        let own = volumes.iter().filter(|volume| volume.spec().csi().driver() == change.name());
-        keys.extend(own.map(|volume| Key::new("", meta::name(volume))));
+        let of_driver = volumes.iter().filter(|volume| volume.spec().csi().driver() == change.name());
+        keys.extend(of_driver.map(|volume| Key::new("", volume.name())));
     }
 }
 
@@ -127,26 +130,30 @@ fn reconcile_volume(view: &dyn View, name: &str, now: Timestamp) -> Plan {
     let users = volume.as_ref().map(|volume| users(view, volume)).unwrap_or_default();
     let (attachments, foreign): (Vec<VolumeAttachment>, Vec<VolumeAttachment>) =
         view.volume_attachments().by_index(BY_VOLUME, name).partition(is_managed);
+
     let mut plan = Plan::default();
     for attachment in &attachments {
-        let done = match users.get(attachment.spec().node_name()) {
+        let step = match users.get(attachment.spec().node_name()) {
             Some(pods) => Plan { actions: keep(attachment, name, pods), wake_at: None },
             None => detach(view, attachment, volume.as_ref(), now),
         };
-        plan.actions.extend(done.actions);
-        plan.wake_at = sooner(plan.wake_at, done.wake_at);
+        plan.actions.extend(step.actions);
+        plan.wake_at = sooner(plan.wake_at, step.wake_at);
     }
+
     let Some(volume) = volume else { return plan };
     let mut taken = !attachments.is_empty();
     for (node, pods) in &users {
-        if attachments.iter().any(|one| one.spec().node_name() == node) {
+        if attachments.iter().any(|attachment| attachment.spec().node_name() == node) {
             continue;
         }
-        let is_elsewhere = foreign.iter().any(|one| one.spec().node_name() != node);
+
+        let is_elsewhere = foreign.iter().any(|attachment| attachment.spec().node_name() != node);
         if (taken || is_elsewhere) && is_exclusive(&volume) {
             plan.actions.extend(multi_attach(name, pods, node, &users));
             continue;
         }
+
         taken = true;
         plan.actions.push(attach(&volume, node));
     }
@@ -157,19 +164,19 @@ fn reconcile_volume(view: &dyn View, name: &str, now: Timestamp) -> Plan {
 fn users(view: &dyn View, volume: &PersistentVolume) -> BTreeMap<String, Vec<Pod>> {
     let mut users: BTreeMap<String, Vec<Pod>> = BTreeMap::new();
     let driver = volume.spec().csi().driver();
-    let Some((namespace, claim)) = index::claim(volume).filter(|_| !["", LOCAL].contains(&driver)) else {
-        return users;
-    };
-    if !requires_attach(view.csi_drivers().get("", driver)) {
+    let Some((namespace, claim)) = index::claim(volume.as_value()) else { return users };
+    if driver.is_empty() || driver == LOCAL || !requires_attach(view.csi_drivers().get("", driver)) {
         return users;
     }
-    let has = view.persistent_volume_claims().get(namespace, claim);
-    if has.is_none_or(|claim| claim.spec().volume_name() != meta::name(volume)) {
+
+    let stored = view.persistent_volume_claims().get(namespace, claim);
+    if stored.is_none_or(|claim| claim.spec().volume_name() != volume.name()) {
         return users;
     }
+
     let key = format!("{namespace}/{claim}");
     let pods = view.pods().by_index(CLAIM_INDEX, &key);
-    for pod in pods.filter(|pod| is_bound(pod) && !is_terminal(pod)) {
+    for pod in pods.filter(|pod| is_bound(pod) && !is_terminal(pod.as_value())) {
         users.entry(pod.spec().node_name().to_owned()).or_default().push(pod);
     }
     users
@@ -189,17 +196,18 @@ fn attachment_name(handle: &str, driver: &str, node: &str) -> String {
 
 /// Whether an attachment has a name from [`attachment_name`]. Any other belongs to its creator and is left alone.
 fn is_managed(attachment: &VolumeAttachment) -> bool {
-    let hash = meta::name(attachment).strip_prefix("csi-");
+    let hash = attachment.name().strip_prefix("csi-");
     hash.is_some_and(|hash| {
         hash.len() == 2 * Sha256::output_size() && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
     })
 }
 
 fn attach(volume: &PersistentVolume, node: &str) -> Action {
-    let (driver, handle) = (volume.spec().csi().driver(), volume.spec().csi().volume_handle());
+    let driver = volume.spec().csi().driver();
+    let handle = volume.spec().csi().volume_handle();
     let object = json!({
         "metadata": { "name": attachment_name(handle, driver, node) },
-        "spec": { "attacher": driver, "nodeName": node, "source": { "persistentVolumeName": meta::name(volume) } },
+        "spec": { "attacher": driver, "nodeName": node, "source": { "persistentVolumeName": volume.name() } },
     });
     Action::Create { kind: &VOLUME_ATTACHMENT, namespace: String::new(), object }
 }
@@ -212,8 +220,9 @@ fn keep(attachment: &VolumeAttachment, volume: &str, pods: &[Pod]) -> Vec<Action
         let message = format!("AttachVolume.Attach failed for volume \"{volume}\" : {why}");
         actions.extend(pods.iter().map(|pod| failed(pod, message.clone())));
     }
-    if meta::annotation(attachment, DETACH_SINCE).is_some() {
-        actions.push(annotated(attachment, None));
+
+    if attachment.annotation(DETACH_SINCE).is_some() {
+        actions.push(set_detach_since(attachment, None));
     }
     actions
 }
@@ -223,56 +232,57 @@ fn failed(pod: &Pod, message: String) -> Action {
 }
 
 fn multi_attach(volume: &str, pods: &[Pod], node: &str, users: &BTreeMap<String, Vec<Pod>>) -> Vec<Action> {
-    let others = users.iter().filter(|(of, _)| *of != node).flat_map(|(_, pods)| pods).map(|pod| meta::name(pod));
+    let others = users.iter().filter(|(other, _)| *other != node).flat_map(|(_, pods)| pods).map(|pod| pod.name());
     let others: Vec<&str> = others.collect();
     let why = match others.as_slice() {
         [] => "Volume is already exclusively attached to one node and can't be attached to another".to_owned(),
         names => format!("Volume is already used by pod(s) {}", names.join(", ")),
     };
+
     let message = format!("Multi-Attach error for volume \"{volume}\" {why}");
     pods.iter().map(|pod| failed(pod, message.clone())).collect()
 }
 
-fn annotated(attachment: &VolumeAttachment, since: Option<String>) -> Action {
+fn set_detach_since(attachment: &VolumeAttachment, since: Option<String>) -> Action {
     Action::Patch {
-        target: Target::of(&VOLUME_ATTACHMENT, attachment),
+        target: Target::of(&VOLUME_ATTACHMENT, attachment.as_value()),
         part: "",
         patch: Patch::Merge(json!({ "metadata": { "annotations": { DETACH_SINCE: since } } })),
-        only: Preconditions::unchanged(attachment),
+        only: Preconditions::unchanged(attachment.as_value()),
     }
 }
 
 /// Detaches an unused volume once its node has unmounted it or the unmount has timed out.
 fn detach(view: &dyn View, attachment: &VolumeAttachment, volume: Option<&PersistentVolume>, now: Timestamp) -> Plan {
-    let plan = |actions| Plan { actions, wake_at: None };
-    let delete = || {
-        let target = Target::of(&VOLUME_ATTACHMENT, attachment);
-        vec![Action::Delete { target, only: Preconditions::uid(attachment), propagation: None }]
-    };
-    if meta::is_being_deleted(attachment) {
+    if attachment.is_being_deleted() {
         return Plan::default();
     }
-    let node = view.nodes().get("", attachment.spec().node_name());
-    let (Some(node), Some(volume)) = (node, volume) else { return plan(delete()) };
-    let name = unique_name(volume);
+
+    let delete = || Plan { actions: vec![Action::delete(&VOLUME_ATTACHMENT, attachment.as_value())], wake_at: None };
+    let Some(node) = view.nodes().get("", attachment.spec().node_name()) else { return delete() };
+    let Some(name) = volume.map(unique_name) else { return delete() };
+
     // The node's key removes this entry first.
-    if node.status().volumes_attached().iter().any(|one| one.name() == name) {
+    if node.status().volumes_attached().iter().any(|attached| attached.name() == name) {
         return Plan::default();
     }
-    if !node.status().volumes_in_use().iter().any(|one| one.as_str() == Some(&name)) {
-        return plan(delete());
+    if !node.status().volumes_in_use().iter().any(|in_use| in_use.as_str() == Some(&name)) {
+        return delete();
     }
-    if condition::holds(&node, "Ready") {
+
+    // The volume is still mounted.
+    if condition::holds(node.as_value(), "Ready") {
         return Plan::default();
     }
-    let is_out_of_service = node.spec().taints().iter().any(|taint| taint.key() == OUT_OF_SERVICE);
-    let since = meta::annotation(attachment, DETACH_SINCE).and_then(meta::parse_time).map(|at| view.rebase(at));
-    match since.map(|since| since.saturating_add(UNMOUNT_TIMEOUT).unwrap_or(now)) {
-        _ if is_out_of_service => plan(delete()),
-        Some(until) if until <= now => plan(delete()),
-        Some(until) => Plan { actions: Vec::new(), wake_at: Some(until) },
-        None => plan(vec![annotated(attachment, Some(meta::time(now)))]),
+    if node.spec().taints().iter().any(|taint| taint.key() == OUT_OF_SERVICE) {
+        return delete();
     }
+
+    let Some(since) = attachment.annotation(DETACH_SINCE).and_then(meta::parse_time) else {
+        return Plan { actions: vec![set_detach_since(attachment, Some(meta::time(now)))], wake_at: None };
+    };
+    let deadline = view.rebase(since).saturating_add(UNMOUNT_TIMEOUT).unwrap_or(now);
+    if deadline <= now { delete() } else { Plan { actions: Vec::new(), wake_at: Some(deadline) } }
 }
 
 /// Returns the volume's name in a node's status.
@@ -283,31 +293,36 @@ fn unique_name(volume: &PersistentVolume) -> String {
 /// Updates the node's `volumesAttached`, which lists the volumes it may mount.
 fn sync_volumes_attached(view: &dyn View, name: &str) -> Vec<Action> {
     let Some(node) = view.nodes().get("", name) else { return Vec::new() };
-    let (mut attached, mut events) = (BTreeMap::new(), Vec::new());
     let before = node.status().volumes_attached();
+
+    let mut attached = BTreeMap::new();
+    let mut events = Vec::new();
     for attachment in view.volume_attachments().by_index(BY_NODE, name).filter(is_managed) {
-        let volume = view.persistent_volumes().get("", volume_name(&attachment));
-        let Some(volume) = volume.filter(|_| !meta::is_being_deleted(&attachment)) else { continue };
-        let Some(pods) = users(view, &volume).remove(name).filter(|_| attachment.status().attached()) else {
+        if attachment.is_being_deleted() || !attachment.status().attached() {
             continue;
-        };
+        }
+        let Some(volume) = view.persistent_volumes().get("", volume_name(&attachment)) else { continue };
+        let Some(pods) = users(view, &volume).remove(name) else { continue };
+
         let unique = unique_name(&volume);
-        if !before.iter().any(|one| one.name() == unique) {
-            let message = format!("AttachVolume.Attach succeeded for volume \"{}\" ", meta::name(&volume));
-            let action = PendingEvent::normal("SuccessfulAttachVolume", message);
-            events.extend(pods.first().map(|pod| action.record(pod, COMPONENT)));
+        if !before.iter().any(|entry| entry.name() == unique) {
+            let message = format!("AttachVolume.Attach succeeded for volume \"{}\" ", volume.name());
+            let event = PendingEvent::normal("SuccessfulAttachVolume", message);
+            events.extend(pods.first().map(|pod| event.record(pod, COMPONENT)));
         }
         attached.insert(unique.clone(), json!({ "name": unique, "devicePath": "" }));
     }
+
     let attached: Vec<Value> = attached.into_values().collect();
     if attached == before {
         return Vec::new();
     }
+
     let action = Action::Patch {
-        target: Target::of(&NODE, &node),
+        target: Target::of(&NODE, node.as_value()),
         part: "status",
         patch: Patch::Merge(json!({ "status": { "volumesAttached": attached } })),
-        only: Preconditions::uid(&node),
+        only: Preconditions::uid(node.as_value()),
     };
     std::iter::once(action).chain(events).collect()
 }

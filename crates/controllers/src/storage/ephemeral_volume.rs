@@ -4,12 +4,11 @@
 
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::{POD, claim_name};
-use api::meta;
 use api_json::json;
 use api_views::{PersistentVolumeClaim, Pod, Volume};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::lister::controller_of;
+use crate::resource_ext::ResourceExt;
 use crate::workload::{PendingEvent, is_controlled_by, owner_reference};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
@@ -37,27 +36,32 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 
 /// Enqueues the owner pod of a deleted PVC.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
-    let deleted = change.before_as::<PersistentVolumeClaim>().filter(|_| change.removed());
-    let Some(claim) = deleted else { return };
-    let owner = controller_of(&claim).filter(|owner| owner.kind() == "Pod");
+    if !change.removed() {
+        return;
+    }
+
+    let Some(claim) = change.before_as::<PersistentVolumeClaim>() else { return };
+    let owner = claim.controller_ref().filter(|owner| owner.kind() == "Pod");
     keys.extend(owner.map(|owner| Key::new(change.namespace(), owner.name())));
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let pod = view.pods().get(&key.namespace, &key.name).filter(|pod| !meta::is_being_deleted(pod));
+    let pod = view.pods().get(&key.namespace, &key.name).filter(|pod| !pod.is_being_deleted());
     let Some(pod) = pod else { return Plan::default() };
+
     let mut plan = Plan::default();
     for volume in pod.spec().volumes().iter().filter(|volume| volume.ephemeral_opt().is_some()) {
-        let Some(name) = claim_name(&pod, volume) else { continue };
+        let Some(name) = claim_name(pod.as_value(), volume.as_value()) else { continue };
         match view.persistent_volume_claims().get(&key.namespace, &name) {
-            Some(claim) if is_controlled_by(&claim, &pod) => {}
+            Some(claim) if is_controlled_by(claim.as_value(), pod.as_value()) => {}
             Some(_) => {
                 plan.actions.push(failed_binding(&pod, volume, &not_owner_message(&pod, &name)));
                 plan.wake_at = now.checked_add(CONFLICT_RETRY_DELAY).ok();
             }
             None => {
-                let why = view.failure().map(|why| format!("create PVC {name}: {why}"));
-                plan.actions.extend(why.map(|why| failed_binding(&pod, volume, &why)));
+                if let Some(error) = view.failure() {
+                    plan.actions.push(failed_binding(&pod, volume, &format!("create PVC {name}: {error}")));
+                }
                 plan.actions.push(create(&pod, volume, name));
             }
         }
@@ -66,7 +70,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 fn not_owner_message(pod: &Pod, claim: &str) -> String {
-    let (namespace, name) = (meta::namespace(pod), meta::name(pod));
+    let namespace = pod.namespace();
+    let name = pod.name();
     format!("PVC {namespace}/{claim} was not created for pod {namespace}/{name} (pod is not owner)")
 }
 
@@ -76,19 +81,21 @@ fn failed_binding(pod: &Pod, volume: &Volume, why: &str) -> Action {
 }
 
 fn create(pod: &Pod, volume: &Volume, name: String) -> Action {
-    let template = volume.ephemeral().volume_claim_template().to_value();
-    let mut metadata = json!({ "name": name, "ownerReferences": [owner_reference(pod)] });
+    let template = volume.ephemeral().volume_claim_template();
+    let mut metadata = json!({ "name": name, "ownerReferences": [owner_reference(pod.as_value())] });
     for field in ["labels", "annotations"] {
-        if let Some(value) = template.pointer(&format!("/metadata/{field}")) {
+        if let Some(value) = template.metadata().as_value().get(field) {
             metadata[field] = value.clone();
         }
     }
-    let object = json!({ "metadata": metadata, "spec": template.get("spec") });
-    Action::Create { kind: &PERSISTENT_VOLUME_CLAIM, namespace: meta::namespace(pod).to_owned(), object }
+
+    let object = json!({ "metadata": metadata, "spec": template.spec() });
+    Action::Create { kind: &PERSISTENT_VOLUME_CLAIM, namespace: pod.namespace().to_owned(), object }
 }
 
 #[cfg(test)]
 mod tests {
+    use api::meta;
     use api_json::Value;
 
     use super::*;

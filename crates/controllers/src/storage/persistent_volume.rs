@@ -16,7 +16,6 @@ use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::persistent_volume_claim::index::UNBOUND;
 use api::kinds::pod::POD;
 use api::kinds::storage_class::{STORAGE_CLASS, is_default};
-use api::meta;
 use api_json::Value;
 use api_views::{PersistentVolume, PersistentVolumeClaim, StorageClass};
 use jiff::{SignedDuration, Timestamp};
@@ -64,18 +63,22 @@ fn class_key(class: &str) -> Key {
 
 /// Enqueues the volume, its old and new claim, the claims that name it and, if it is free, the claims of its class.
 fn of_volume(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before_as::<PersistentVolume>(), change.after_as::<PersistentVolume>());
     keys.push(Key::new("", change.name()));
     keys.push(Key::new("", format!("volume/{}", change.name())));
-    let claims = [&old, &new].into_iter().flatten().filter_map(|volume| index::claim(volume));
+
+    let old = change.before_as::<PersistentVolume>();
+    let new = change.after_as::<PersistentVolume>();
+    let claims = [&old, &new].into_iter().flatten().filter_map(|volume| index::claim(volume.as_value()));
     keys.extend(claims.map(|(namespace, name)| Key::new(namespace, name)));
-    keys.extend(new.iter().filter_map(|volume| unclaimed_class(volume)).map(class_key));
+    keys.extend(new.iter().filter_map(|volume| unclaimed_class(volume.as_value())).map(class_key));
 }
 
 /// Enqueues the claim and its old and new volume.
 fn of_claim(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before_as::<PersistentVolumeClaim>(), change.after_as::<PersistentVolumeClaim>());
     change::itself(change, keys);
+
+    let old = change.before_as::<PersistentVolumeClaim>();
+    let new = change.after_as::<PersistentVolumeClaim>();
     let volumes = [&old, &new].into_iter().flatten().map(|claim| claim.spec().volume_name());
     keys.extend(volumes.filter(|name| !name.is_empty()).map(|name| Key::new("", name)));
 }
@@ -83,7 +86,7 @@ fn of_claim(change: &dyn Change, keys: &mut Vec<Key>) {
 /// Enqueues the class's pending claims. A default class also enqueues claims without a class.
 fn of_class(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(class_key(change.name()));
-    if change.after_as::<StorageClass>().is_some_and(|class| is_default(&class)) {
+    if change.after_as::<StorageClass>().is_some_and(|class| is_default(class.as_value())) {
         keys.push(class_key(""));
     }
 }
@@ -100,7 +103,9 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let mut run = Run { view, now, taken: BTreeSet::new() };
     match (key.namespace.as_str(), key.name.as_str()) {
         ("", awaited) if awaited.contains('/') => run.sync_pending(awaited),
-        ("", name) => view.persistent_volumes().get("", name).map(|one| plan(run.volume(&one))).unwrap_or_default(),
+        ("", name) => {
+            view.persistent_volumes().get("", name).map(|volume| plan(run.volume(&volume))).unwrap_or_default()
+        }
         (namespace, name) => {
             let mut plan = run.claim(namespace, name);
             plan.actions.extend(first_use::record(view, namespace, name));
@@ -115,17 +120,18 @@ impl Run<'_> {
     fn sync_pending(&mut self, awaited: &str) -> Plan {
         let mut claims: Vec<PersistentVolumeClaim> =
             self.view.persistent_volume_claims().by_index(UNBOUND, awaited).collect();
-        claims.sort_by_cached_key(|claim| meta::creation_timestamp(claim).to_owned());
-        let mut all = Plan::default();
+        claims.sort_by_cached_key(|claim| claim.metadata().creation_timestamp().to_owned());
+
+        let mut combined = Plan::default();
         for claim in claims {
             let Plan { actions, wake_at } = self.sync_claim(&claim);
-            all.actions.extend(actions.into_iter().filter(|action| !matches!(action, Action::Event(_))));
-            all.wake_at = sooner(all.wake_at, wake_at);
-            if all.actions.len() >= BURST {
-                return Plan { wake_at: Some(self.now), ..all };
+            combined.actions.extend(actions.into_iter().filter(|action| !matches!(action, Action::Event(_))));
+            combined.wake_at = sooner(combined.wake_at, wake_at);
+            if combined.actions.len() >= BURST {
+                return Plan { wake_at: Some(self.now), ..combined };
             }
         }
-        all
+        combined
     }
 }
 
@@ -133,11 +139,11 @@ fn plan(actions: Vec<Action>) -> Plan {
     Plan { actions, wake_at: None }
 }
 
-fn normal(about: &Value, reason: &'static str, message: impl Into<String>) -> Action {
+fn normal(about: &impl AsRef<Value>, reason: &'static str, message: impl Into<String>) -> Action {
     PendingEvent::normal(reason, message.into()).record(about, COMPONENT)
 }
 
-fn warning(about: &Value, reason: &'static str, message: impl Into<String>) -> Action {
+fn warning(about: &impl AsRef<Value>, reason: &'static str, message: impl Into<String>) -> Action {
     PendingEvent::warning(reason, message.into()).record(about, COMPONENT)
 }
 

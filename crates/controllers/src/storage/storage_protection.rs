@@ -15,6 +15,7 @@ use api_json::Value;
 use api_views::{PersistentVolumeClaim, Pod, Volume};
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::view::Object;
 use crate::workload::{is_bound, is_controlled_by};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
@@ -55,18 +56,21 @@ pub const ATTRIBUTES: Controller = Controller {
 
 /// Enqueues the classes that a claim or volume no longer references.
 fn of_users(change: &dyn Change, keys: &mut Vec<Key>) {
-    let named = |object: Option<Object>| object.map(|object| referenced_classes(&object)).unwrap_or_default();
-    let now = named(change.after());
-    keys.extend(named(change.before()).iter().filter(|name| !now.contains(name)).map(|name| Key::new("", name)));
+    let classes = |object: Option<Object>| object.map(|object| referenced_classes(&object)).unwrap_or_default();
+    let before = classes(change.before());
+    let after = classes(change.after());
+
+    keys.extend(before.iter().filter(|name| !after.contains(name)).map(|name| Key::new("", name)));
 }
 
 /// Enqueues the claims of a pod that has shut down.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let has_stopped = change.after_as::<Pod>().is_none_or(|pod| is_shut_down(&pod));
-    let Some(pod) = change.before_as::<Pod>().or_else(|| change.after_as::<Pod>()).filter(|_| has_stopped) else {
+    if change.after_as::<Pod>().is_some_and(|pod| !is_shut_down(&pod)) {
         return;
-    };
-    let names = pod.spec().volumes().iter().filter_map(|volume| claim_name(&pod, volume));
+    }
+
+    let Some(pod) = change.before_as::<Pod>().or_else(|| change.after_as::<Pod>()) else { return };
+    let names = pod.spec().volumes().iter().filter_map(|volume| claim_name(pod.as_value(), volume.as_value()));
     keys.extend(names.map(|name| Key::new(change.namespace(), name)));
 }
 
@@ -76,46 +80,54 @@ fn claim(view: &dyn View, key: &Key) -> Plan {
         let name = format!("{}/{}", key.namespace, key.name);
         view.pods().by_index(CLAIM_INDEX, &name).any(|pod| uses(&pod, &claim))
     };
-    protect(&PERSISTENT_VOLUME_CLAIM, &claim, persistent_volume_claim::PROTECTION, is_used)
+    protect(&PERSISTENT_VOLUME_CLAIM, claim.as_value(), persistent_volume_claim::PROTECTION, is_used)
 }
 
 fn volume(view: &dyn View, key: &Key) -> Plan {
     let Some(volume) = view.persistent_volumes().get("", &key.name) else { return Plan::default() };
     let is_used = || volume.status().phase() == "Bound";
-    protect(&PERSISTENT_VOLUME, &volume, persistent_volume::PROTECTION, is_used)
+    protect(&PERSISTENT_VOLUME, volume.as_value(), persistent_volume::PROTECTION, is_used)
 }
 
 fn attributes(view: &dyn View, key: &Key) -> Plan {
     let Some(class) = view.get(&VOLUME_ATTRIBUTES_CLASS, "", &key.name) else { return Plan::default() };
-    let has = |kind| view.by_index(kind, BY_ATTRIBUTES, &key.name).next().is_some();
-    let is_used = || has(&PERSISTENT_VOLUME_CLAIM) || has(&PERSISTENT_VOLUME);
+    let is_used_by = |kind| view.by_index(kind, BY_ATTRIBUTES, &key.name).next().is_some();
+    let is_used = || is_used_by(&PERSISTENT_VOLUME_CLAIM) || is_used_by(&PERSISTENT_VOLUME);
     protect(&VOLUME_ATTRIBUTES_CLASS, &class, volume_attributes_class::PROTECTION, is_used)
 }
 
 /// Returns whether a scheduled pod uses the claim. An ephemeral claim counts only if the pod owns it and has not shut
 /// down.
 fn uses(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
-    let own = |volume: &&Volume| volume.ephemeral_opt().is_none() || is_controlled_by(claim, pod) && !is_shut_down(pod);
-    let its = |volume: &Volume| claim_name(pod, volume).as_deref() == Some(meta::name(claim));
-    is_bound(pod) && pod.spec().volumes().iter().filter(own).any(its)
+    let counts = |volume: &&Volume| {
+        volume.ephemeral_opt().is_none() || (is_controlled_by(claim.as_value(), pod.as_value()) && !is_shut_down(pod))
+    };
+    let names_claim = |volume: &Volume| claim_name(pod.as_value(), volume.as_value()).as_deref() == Some(claim.name());
+    is_bound(pod) && pod.spec().volumes().iter().filter(counts).any(names_claim)
 }
 
 /// Returns whether the kubelet has finished with the pod, or the pod was force-deleted.
 fn is_shut_down(pod: &Pod) -> bool {
     let grace = pod.metadata().deletion_grace_period_seconds_opt();
-    meta::is_being_deleted(pod) && grace == Some(0)
+    pod.is_being_deleted() && grace == Some(0)
 }
 
 /// Adds the finalizer to a live object, and removes it from an unused terminating one.
 fn protect(kind: &'static Kind, object: &Value, finalizer: &str, is_used: impl FnOnce() -> bool) -> Plan {
-    let has = meta::finalizers(object).any(|one| one == finalizer);
-    if has != meta::is_being_deleted(object) || has && is_used() {
+    let is_protected = meta::finalizers(object).any(|name| name == finalizer);
+    let needs_change = if meta::is_being_deleted(object) { is_protected && !is_used() } else { !is_protected };
+    if !needs_change {
         return Plan::default();
     }
-    let others = meta::finalizers(object).filter(|one| *one != finalizer);
-    let all: Vec<Value> = others.chain((!has).then_some(finalizer)).map(Value::from).collect();
+
+    let mut finalizers: Vec<Value> =
+        meta::finalizers(object).filter(|name| *name != finalizer).map(Value::from).collect();
+    if !is_protected {
+        finalizers.push(finalizer.into());
+    }
+
     let mut new = object.clone();
-    meta::set(&mut new, "finalizers", (!all.is_empty()).then(|| all.into()));
+    meta::set(&mut new, "finalizers", (!finalizers.is_empty()).then(|| finalizers.into()));
     Plan { actions: vec![Action::Update { kind, part: "", object: new }], wake_at: None }
 }
 

@@ -15,6 +15,7 @@ use api::meta;
 use api_json::{Value, json};
 use api_views::{ControllerRevision, Pod};
 
+use crate::resource_ext::ResourceExt;
 use crate::workload::{Hash, controlled, owner_reference};
 use crate::{Action, Patch, Preconditions, Target, View};
 
@@ -48,10 +49,11 @@ pub(crate) enum CurrentRevision {
 impl<'a> History<'a> {
     pub(crate) fn of(view: &'a dyn View, owner: &'a Value, hash_label: &'static str) -> Self {
         let mut revisions = controlled::<ControllerRevision>(view, owner);
-        let age = |one: &ControllerRevision| {
-            (number(one), meta::creation_timestamp(one).to_owned(), meta::name(one).to_owned())
+        let age = |revision: &ControllerRevision| {
+            (number(revision), revision.metadata().creation_timestamp().to_owned(), revision.name().to_owned())
         };
         revisions.sort_by_cached_key(age);
+
         Self { view, owner, hash_label, revisions, actions: Vec::new() }
     }
 
@@ -60,19 +62,19 @@ impl<'a> History<'a> {
         let data = data_of(self.owner);
 
         // An exact match is cheaper to find, and is the revision that release 0.2.0 chooses.
-        let exact = self.revisions.iter().rfind(|revision| revision.get("data") == Some(&data));
+        let exact = self.revisions.iter().rfind(|revision| *revision.data() == data);
         let existing = exact.or_else(|| self.revisions.iter().rfind(|revision| self.has_current_template(revision)));
 
-        let others = self.except(existing.map_or("", |revision| meta::name(revision)));
+        let others = self.except(existing.map_or("", |revision| revision.name()));
         let next = others.map(number).max().unwrap_or_default().saturating_add(1);
-        let Some(existing) = existing.cloned() else { return self.make(&data, next) };
+        let Some(existing) = existing.cloned() else { return self.create(&data, next) };
 
         if number(&existing) < next && !meta::is_being_deleted(self.owner) {
             self.actions.push(Action::Patch {
-                target: Target::of(&CONTROLLER_REVISION, &existing),
+                target: Target::of(&CONTROLLER_REVISION, existing.as_value()),
                 part: "",
                 patch: Patch::Merge(json!({ "revision": next })),
-                only: Preconditions::unchanged(&existing),
+                only: Preconditions::unchanged(existing.as_value()),
             });
         }
         CurrentRevision::Found(existing)
@@ -92,17 +94,17 @@ impl<'a> History<'a> {
         label_of: fn(&ControllerRevision) -> &str,
     ) -> Vec<Action> {
         let relabel = |pod: &Pod| Action::Patch {
-            target: Target::of(&POD, pod),
+            target: Target::of(&POD, pod.as_value()),
             part: "",
             patch: Patch::Merge(json!({ "metadata": { "labels": { REVISION_LABEL: label_of(current) } } })),
-            only: Preconditions::uid(pod),
+            only: Preconditions::uid(pod.as_value()),
         };
 
         let outdated: Vec<&Pod> =
-            pods.iter().filter(|pod| meta::label(pod, REVISION_LABEL) != Some(label_of(current))).collect();
+            pods.iter().filter(|pod| pod.label(REVISION_LABEL) != Some(label_of(current))).collect();
         let mut actions = Vec::new();
         for revision in &self.revisions {
-            let uses_revision = |pod: &&Pod| meta::label(pod, REVISION_LABEL) == Some(label_of(revision));
+            let uses_revision = |pod: &&Pod| pod.label(REVISION_LABEL) == Some(label_of(revision));
             if outdated.iter().any(uses_revision) && self.has_current_template(revision) {
                 actions.extend(outdated.iter().copied().filter(uses_revision).map(relabel));
             }
@@ -110,13 +112,14 @@ impl<'a> History<'a> {
         actions
     }
 
-    fn make(&self, data: &Value, number: i64) -> CurrentRevision {
+    fn create(&self, data: &Value, number: i64) -> CurrentRevision {
         let hash = Hash::new().add(data.to_string());
         let hash = match count(self.owner, "/status/collisionCount") {
             0 => hash,
             collisions => hash.add(collisions.to_le_bytes()),
         };
         let hash = hash.name();
+
         let stem: String = meta::name(self.owner).chars().take(STEM_BYTES).collect();
         let name = format!("{stem}-{hash}");
         let namespace = meta::namespace(self.owner);
@@ -130,10 +133,12 @@ impl<'a> History<'a> {
 
         let mut labels = self.owner.pointer("/spec/template/metadata/labels").cloned().unwrap_or_else(|| json!({}));
         labels[self.hash_label] = hash.into();
+
         let mut metadata = json!({ "name": name, "labels": labels, "ownerReferences": [owner_reference(self.owner)] });
         if let Some(annotations) = self.owner.pointer("/metadata/annotations") {
             metadata["annotations"] = annotations.clone();
         }
+
         let object = json!({ "metadata": metadata, "data": data, "revision": number });
         let namespace = namespace.to_owned();
         CurrentRevision::Missing(Box::new(Action::Create { kind: &CONTROLLER_REVISION, namespace, object }))
@@ -141,12 +146,12 @@ impl<'a> History<'a> {
 
     /// Returns the revision with this name.
     pub(crate) fn named(&self, name: &str) -> Option<ControllerRevision> {
-        self.revisions.iter().find(|one| meta::name(one) == name).cloned()
+        self.revisions.iter().find(|revision| revision.name() == name).cloned()
     }
 
     /// Returns all revisions except the named one, oldest first.
     pub(crate) fn except<'s>(&'s self, name: &'s str) -> impl Iterator<Item = &'s ControllerRevision> {
-        self.revisions.iter().filter(move |one| meta::name(one) != name)
+        self.revisions.iter().filter(move |revision| revision.name() != name)
     }
 
     /// Returns how many unused revisions to keep.
@@ -163,13 +168,12 @@ pub(crate) fn collided(owner: &Value) -> Value {
 }
 
 pub(crate) fn delete_revision(revision: &ControllerRevision) -> Action {
-    let (target, only) = (Target::of(&CONTROLLER_REVISION, revision), Preconditions::uid(revision));
-    Action::Delete { target, only, propagation: None }
+    Action::delete(&CONTROLLER_REVISION, revision.as_value())
 }
 
 /// Returns the template stored in a revision.
 pub(crate) fn template_of(revision: &ControllerRevision) -> Value {
-    let mut template = revision.pointer("/data/spec/template").cloned().unwrap_or_default();
+    let mut template = revision.data()["spec"]["template"].clone();
     if let Some(fields) = template.as_object_mut() {
         fields.remove("$patch");
     }

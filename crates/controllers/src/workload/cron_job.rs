@@ -16,7 +16,7 @@ use api_views::{CronJob, CronJobStatus, Job, ObjectReference};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::lister::controller_of;
+use crate::resource_ext::ResourceExt;
 use crate::view::Calendar;
 use crate::workload::{PendingEvent, controlled, owner_reference, write_status};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
@@ -51,7 +51,7 @@ const CALENDAR_RETRY: jiff::SignedDuration = jiff::SignedDuration::from_secs(2);
 
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     for job in [change.before_as::<Job>(), change.after_as::<Job>()].into_iter().flatten() {
-        let owner = controller_of(&job).filter(|owner| owner.kind() == CRON_JOB.kind);
+        let owner = job.controller_ref().filter(|owner| owner.kind() == CRON_JOB.kind);
         keys.extend(owner.map(|owner| Key::new(change.namespace(), owner.name())));
     }
 }
@@ -71,13 +71,13 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         return Plan { actions: Vec::new(), wake_at: now.checked_add(CALENDAR_RETRY).ok() };
     };
 
-    let jobs = controlled::<Job>(view, &cron_job);
-    let status = cron_job.get("status").filter(|status| status.is_object()).cloned().unwrap_or_else(|| json!({}));
-    let mut run = Run { cron_job: &cron_job, jobs: &jobs, calendar, status: status.into(), events: Vec::new() };
+    let jobs = controlled::<Job>(view, cron_job.as_value());
+    let status = cron_job.status_opt().cloned().unwrap_or_else(|| json!({}).into());
+    let mut run = Run { cron_job: &cron_job, jobs: &jobs, calendar, status, events: Vec::new() };
     run.sync_status();
 
     let mut plan = Plan { actions: history::surplus(view, &cron_job, &jobs), wake_at: None };
-    if !meta::is_being_deleted(&cron_job)
+    if !cron_job.is_being_deleted()
         && let Some(schedule) = run.schedule()
     {
         let next = due::next(&cron_job, &schedule, calendar);
@@ -87,23 +87,20 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
             return plan;
         }
     }
+
     plan.actions.extend(run.into_actions());
     plan
 }
 
 /// Returns the name of the Job scheduled for `at`.
 fn name_at(cron_job: &CronJob, at: Timestamp) -> String {
-    format!("{}-{}", meta::name(cron_job), at.as_second().div_euclid(60))
+    format!("{}-{}", cron_job.name(), at.as_second().div_euclid(60))
 }
 
 /// Returns the Job's scheduled time, if this CronJob created it.
 fn scheduled(cron_job: &CronJob, job: &Job) -> Option<Timestamp> {
-    let at = meta::parse_time(meta::annotation(job, SCHEDULED)?)?;
-    (name_at(cron_job, at) == meta::name(job)).then_some(at)
-}
-
-fn time(status: &Value, field: &str) -> Option<Timestamp> {
-    status.get(field).and_then(Value::as_str).and_then(meta::parse_time)
+    let at = meta::parse_time(job.annotation(SCHEDULED)?)?;
+    (name_at(cron_job, at) == job.name()).then_some(at)
 }
 
 impl Run<'_> {
@@ -111,46 +108,52 @@ impl Run<'_> {
     fn sync_status(&mut self) {
         let mut active = self.status.active().to_vec();
         for job in self.jobs {
-            let listed = active.iter().position(|one| one.uid() == meta::uid(job));
-            match (listed, is_finished(job)) {
+            let listed = active.iter().position(|reference| reference.uid() == job.uid());
+            match (listed, is_finished(job.as_value())) {
                 (None, false) => active.extend(self.on_unlisted_job(job).map(ObjectReference::from)),
-                (Some(at), true) => {
-                    active.remove(at);
-                    let how = if has_condition(job, "Complete") { "Complete" } else { "Failed" };
-                    let message = format!("Saw completed job: {}, status: {how}", meta::name(job));
+                (Some(index), true) => {
+                    active.remove(index);
+                    let outcome = if has_condition(job.as_value(), "Complete") { "Complete" } else { "Failed" };
+                    let message = format!("Saw completed job: {}, status: {outcome}", job.name());
                     self.events.push(PendingEvent::normal("SawCompletedJob", message));
                 }
                 _ => {}
             }
+
             self.advance("lastScheduleTime", scheduled(self.cron_job, job));
-            let ended = meta::parse_time(job.status().completion_time());
-            self.advance("lastSuccessfulTime", ended.filter(|_| is_finished(job)));
+            if is_finished(job.as_value()) {
+                self.advance("lastSuccessfulTime", meta::parse_time(job.status().completion_time()));
+            }
         }
-        let known = |one: &ObjectReference| self.jobs.iter().any(|job| meta::uid(job) == one.uid());
-        let (there, gone): (Vec<ObjectReference>, Vec<ObjectReference>) = active.into_iter().partition(known);
-        let missing = |one: &ObjectReference| {
-            PendingEvent::normal("MissingJob", format!("Active job went missing: {}", one.name()))
-        };
-        self.events.extend(gone.iter().map(missing));
-        let Some(status) = self.status.as_object_mut() else { return };
-        match there.is_empty() {
-            true => _ = status.remove("active"),
-            false => _ = status.insert("active", there.into()),
+
+        let exists = |reference: &ObjectReference| self.jobs.iter().any(|job| job.uid() == reference.uid());
+        let (active, missing): (Vec<_>, Vec<_>) = active.into_iter().partition(exists);
+        for reference in missing {
+            let message = format!("Active job went missing: {}", reference.name());
+            self.events.push(PendingEvent::normal("MissingJob", message));
+        }
+
+        let Some(status) = self.status.as_value_mut().as_object_mut() else { return };
+        if active.is_empty() {
+            status.remove("active");
+        } else {
+            status.insert("active", active.into());
         }
     }
 
     /// Handles a Job missing from `status.active`. It was either just created or created by another client.
     fn on_unlisted_job(&mut self, job: &Job) -> Option<Value> {
-        let name = meta::name(job);
+        let name = job.name();
         if scheduled(self.cron_job, job).is_none() {
             let message = format!("Saw a job that the controller did not create or forgot: {name}");
             self.events.push(PendingEvent::warning("UnexpectedJob", message));
             return None;
         }
+
         self.events.push(PendingEvent::normal("SuccessfulCreate", format!("Created job {name}")));
         Some(json!({
-            "apiVersion": JOB.api_version(), "kind": JOB.kind, "name": name, "namespace": meta::namespace(job),
-            "resourceVersion": meta::resource_version(job), "uid": meta::uid(job),
+            "apiVersion": JOB.api_version(), "kind": JOB.kind, "name": name, "namespace": job.namespace(),
+            "resourceVersion": job.metadata().resource_version(), "uid": job.uid(),
         }))
     }
 
@@ -158,59 +161,63 @@ impl Run<'_> {
     fn advance(&mut self, field: &str, at: Option<Timestamp>) {
         let Some(at) = at.filter(|at| !due::is_future(*at, self.calendar)) else { return };
 
-        if time(&self.status, field).is_none_or(|known| due::credible(known, self.calendar) < at) {
-            self.status[field] = meta::time(at).into();
+        let stored = self.status.as_value()[field].as_str().and_then(meta::parse_time);
+        if stored.is_none_or(|stored| due::credible(stored, self.calendar) < at) {
+            self.status.as_value_mut()[field] = meta::time(at).into();
         }
     }
 
     /// Returns the parsed schedule, or `None` if the CronJob is suspended or invalid.
     fn schedule(&mut self) -> Option<Schedule> {
-        let (name, text) = (self.cron_job.spec().time_zone(), self.cron_job.spec().schedule());
+        let name = self.cron_job.spec().time_zone();
         let Some(zone) = cron::zone(name) else {
             let message = format!("invalid timeZone: {}: unknown time zone {name}", quote(name));
             self.events.push(PendingEvent::warning("UnknownTimeZone", message));
             return None;
         };
+
         if self.cron_job.spec().suspend() {
             return None;
         }
-        let read = Schedule::parse(text, &zone);
-        if let Err(error) = &read {
+
+        let text = self.cron_job.spec().schedule();
+        let parsed = Schedule::parse(text, &zone);
+        if let Err(error) = &parsed {
             let message = format!("unparseable schedule: {} : {error}", quote(text));
             self.events.push(PendingEvent::warning("UnparseableSchedule", message));
         }
-        read.ok()
+        parsed.ok()
     }
 
     /// Returns the scheduled time to create a Job for now, if any.
     fn due(&mut self, schedule: &Schedule) -> Option<Timestamp> {
-        let found = due::last(self.cron_job, time(&self.status, "lastScheduleTime"), schedule, self.calendar);
-        let (at, many) = match found {
-            Ok(found) => found?,
-            Err(why) => {
-                let message = format!("invalid schedule: {} : {why}", self.cron_job.spec().schedule());
+        let last_scheduled = meta::parse_time(self.status.last_schedule_time());
+        let due::Due { at, missed_too_many } = match due::last(self.cron_job, last_scheduled, schedule, self.calendar) {
+            Ok(due) => due?,
+            Err(error) => {
+                let message = format!("invalid schedule: {} : {error}", self.cron_job.spec().schedule());
                 self.events.push(PendingEvent::warning("InvalidSchedule", message));
                 return None;
             }
         };
-        if many {
+        if missed_too_many {
             let why = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
             self.events.push(PendingEvent::warning("TooManyMissedTimes", why.to_owned()));
         }
+
         if due::is_too_late(self.cron_job, at, self.calendar.now) {
             let at = at.strftime("%a, %d %b %Y %H:%M:%S +0000");
             self.events
                 .push(PendingEvent::warning("MissSchedule", format!("Missed scheduled time to start a job: {at}")));
             return None;
         }
+
         let name = name_at(self.cron_job, at);
-        let made =
-            self.jobs.iter().any(|job| meta::name(job) == name) || time(&self.status, "lastScheduleTime") == Some(at);
-        if made {
+        if last_scheduled == Some(at) || self.jobs.iter().any(|job| job.name() == name) {
             return None;
         }
-        let runs = !self.status.active().is_empty();
-        if runs && self.cron_job.spec().concurrency_policy() == "Forbid" {
+
+        if !self.status.active().is_empty() && self.cron_job.spec().concurrency_policy() == "Forbid" {
             let why = "Not starting job because prior execution is running and concurrency policy is Forbid";
             self.events.push(PendingEvent::normal("JobAlreadyActive", why.to_owned()));
             return None;
@@ -222,19 +229,21 @@ impl Run<'_> {
     fn start(mut self, view: &dyn View, at: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
         if self.cron_job.spec().concurrency_policy() == "Replace" {
-            let listed = |job: &&Job| self.status.active().iter().any(|one| one.uid() == meta::uid(job));
-            let old = self.jobs.iter().filter(|job| listed(job) && !meta::is_being_deleted(job));
+            let listed = |job: &&Job| self.status.active().iter().any(|reference| reference.uid() == job.uid());
+            let old = self.jobs.iter().filter(|job| listed(job) && !job.is_being_deleted());
             actions.extend(old.map(|job| delete(self.cron_job, job)));
         }
         if let Some(why) = view.failure() {
             self.events.push(PendingEvent::warning("FailedCreate", format!("Error creating job: {why}")));
         }
+
         let create = Action::Create {
             kind: &JOB,
-            namespace: meta::namespace(self.cron_job).to_owned(),
+            namespace: self.cron_job.namespace().to_owned(),
             object: job_at(self.cron_job, at),
         };
         self.advance("lastScheduleTime", Some(at));
+
         // `lastScheduleTime` has advanced, so the first action is the status write.
         let mut rest = self.into_actions().into_iter();
         actions.push(match rest.next() {
@@ -247,30 +256,34 @@ impl Run<'_> {
 
     /// Returns the status write, if the status changed, followed by the Events.
     fn into_actions(self) -> Vec<Action> {
-        let events = self.events.into_iter().map(|events| events.record(self.cron_job, NAME));
+        let events = self.events.into_iter().map(|event| event.record(self.cron_job, NAME));
         write_status(&CRON_JOB, self.cron_job, self.status.into()).into_iter().chain(events).collect()
     }
 }
 
 fn delete(cron_job: &CronJob, job: &Job) -> Action {
-    let (target, only) = (Target::of(&JOB, job), Preconditions::uid(job));
-    let events = PendingEvent::normal("SuccessfulDelete", format!("Deleted job {}", meta::name(job)));
-    Action::Delete { target, only, propagation: Some(Propagation::Background) }.then(events.record(cron_job, NAME))
+    let target = Target::of(&JOB, job.as_value());
+    let only = Preconditions::uid(job.as_value());
+    let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted job {}", job.name()));
+    Action::Delete { target, only, propagation: Some(Propagation::Background) }.then(event.record(cron_job, NAME))
 }
 
 /// Builds the Job for `at` from the template.
 fn job_at(cron_job: &CronJob, at: Timestamp) -> Value {
-    let part = |pointer: &str| cron_job.pointer(&format!("/spec/jobTemplate{pointer}")).cloned().unwrap_or_default();
-    let mut metadata = json!({ "name": name_at(cron_job, at), "ownerReferences": [owner_reference(cron_job)] });
-    let labels = part("/metadata/labels");
+    let template = cron_job.spec().job_template();
+    let mut metadata =
+        json!({ "name": name_at(cron_job, at), "ownerReferences": [owner_reference(cron_job.as_value())] });
+
+    let labels = template.metadata().as_value()["labels"].clone();
     if labels.is_object() {
         metadata["labels"] = labels;
     }
-    metadata["annotations"] = part("/metadata/annotations");
+    metadata["annotations"] = template.metadata().as_value()["annotations"].clone();
     if let Some(annotations) = child(&mut metadata, "annotations") {
         annotations.insert(SCHEDULED, local(cron_job, at).into());
     }
-    json!({ "metadata": metadata, "spec": part("/spec") })
+
+    json!({ "metadata": metadata, "spec": template.spec() })
 }
 
 /// Formats a time in the CronJob's time zone.

@@ -9,11 +9,10 @@ use api::kinds::controller_revision::CONTROLLER_REVISION;
 use api::kinds::daemon_set::DAEMON_SET;
 use api::kinds::node::NODE;
 use api::kinds::pod::POD;
-use api::meta;
-use api_json::Value;
 use api_views::{ControllerRevision, DaemonSet, Node, Pod};
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::workload::adoption::{Adoption, Claimed, Ownership};
 use crate::workload::controller_revision::{CurrentRevision, History, REVISION_LABEL, collided, delete_revision};
 use crate::workload::write_status;
@@ -55,64 +54,67 @@ const HASH_LABEL: &str = REVISION_LABEL;
 /// Enqueues every DaemonSet when a node is added or removed, or its labels or taints change.
 fn of_nodes(change: &dyn Change, keys: &mut Vec<Key>) {
     let relevant_state = |node: &Node| (node.metadata().labels().clone(), node.spec().taints().to_vec());
-    let (old, new) = (change.before_as::<Node>(), change.after_as::<Node>());
+    let old = change.before_as::<Node>();
+    let new = change.after_as::<Node>();
     if old.is_some() && old.as_ref().map(relevant_state) == new.as_ref().map(relevant_state) {
         return;
     }
+
     let sets = change.list::<DaemonSet>();
-    keys.extend(sets.iter().map(|set| Key::new(meta::namespace(set), meta::name(set))));
+    keys.extend(sets.iter().map(|set| Key::new(set.namespace(), set.name())));
 }
 
 /// Reconciles one DaemonSet. A terminating one is left to the garbage collector, because its revisions may already be
 /// deleted.
 fn sync(view: &dyn View, set: &DaemonSet, now: Timestamp) -> Plan {
-    if meta::is_being_deleted(set) {
+    if set.is_being_deleted() {
         return Plan::default();
     }
 
-    let Claimed { owned: pods, mut actions } = ADOPTION.claim::<Pod>(view, set);
-    actions.extend(ADOPTION.claim::<ControllerRevision>(view, set).actions);
+    let Claimed { owned: pods, mut actions } = ADOPTION.claim::<Pod>(view, set.as_value());
+    actions.extend(ADOPTION.claim::<ControllerRevision>(view, set.as_value()).actions);
 
-    let mut history = History::of(view, set, HASH_LABEL);
-    let present = history.current();
+    let mut history = History::of(view, set.as_value(), HASH_LABEL);
+    let current = history.current();
     actions.append(&mut history.actions);
-    match present {
-        CurrentRevision::Found(revision) => {
-            let relabelings = history.relabel_equivalent_pods(&revision, &pods, hash_of);
-            if !relabelings.is_empty() {
-                actions.extend(relabelings);
-                return Plan { actions, wake_at: None };
-            }
-
-            actions.extend(outdated(&history, &revision, &pods));
-            let run = Daemons::new(view, set, now, hash_of(&revision), pods);
-            let plan = run.plan();
-            actions.extend(plan.actions);
-            actions.extend(write_status(&DAEMON_SET, set, run.status()));
-            Plan { actions, wake_at: plan.wake_at }
-        }
-        CurrentRevision::Missing(make) => {
-            actions.push(*make);
-            Plan { actions, wake_at: None }
+    let revision = match current {
+        CurrentRevision::Found(revision) => revision,
+        CurrentRevision::Missing(create) => {
+            actions.push(*create);
+            return Plan { actions, wake_at: None };
         }
         CurrentRevision::Collision => {
-            actions.extend(write_status(&DAEMON_SET, set, collided(set)));
-            Plan { actions, wake_at: None }
+            actions.extend(write_status(&DAEMON_SET, set, collided(set.as_value())));
+            return Plan { actions, wake_at: None };
         }
+    };
+
+    let relabelings = history.relabel_equivalent_pods(&revision, &pods, hash_of);
+    if !relabelings.is_empty() {
+        actions.extend(relabelings);
+        return Plan { actions, wake_at: None };
     }
+    actions.extend(outdated(&history, &revision, &pods));
+
+    let daemons = Daemons::new(view, set, now, hash_of(&revision), pods);
+    let plan = daemons.plan();
+    actions.extend(plan.actions);
+    actions.extend(write_status(&DAEMON_SET, set, daemons.status()));
+    Plan { actions, wake_at: plan.wake_at }
 }
 
 /// Returns the label value of a revision's pods. An adopted revision may have no hash.
 fn hash_of(revision: &ControllerRevision) -> &str {
-    meta::label(revision, HASH_LABEL).unwrap_or(meta::name(revision))
+    revision.label(HASH_LABEL).unwrap_or(revision.name())
 }
 
 /// Deletes unused revisions beyond the history limit, oldest first.
-fn outdated(history: &History<'_>, present: &Value, pods: &[Pod]) -> Vec<Action> {
-    let old: Vec<&ControllerRevision> = history.except(meta::name(present)).collect();
+fn outdated(history: &History<'_>, current: &ControllerRevision, pods: &[Pod]) -> Vec<Action> {
+    let old: Vec<&ControllerRevision> = history.except(current.name()).collect();
     let surplus = old.len().saturating_sub(history.limit());
+
     let is_used =
-        |revision: &ControllerRevision| pods.iter().any(|pod| meta::label(pod, HASH_LABEL) == Some(hash_of(revision)));
-    let idle = old.into_iter().filter(|revision| !is_used(revision));
-    idle.take(surplus).map(delete_revision).collect()
+        |revision: &ControllerRevision| pods.iter().any(|pod| pod.label(HASH_LABEL) == Some(hash_of(revision)));
+    let unused = old.into_iter().filter(|revision| !is_used(revision));
+    unused.take(surplus).map(delete_revision).collect()
 }

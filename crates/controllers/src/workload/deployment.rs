@@ -10,10 +10,10 @@
 
 use api::kinds::deployment::DEPLOYMENT;
 use api::kinds::replica_set::REPLICA_SET;
-use api::meta;
 use api_views::Deployment;
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::workload::adoption::{Adoption, Ownership};
 use crate::{Controller, Kinds, Plan, View, Watch, change};
 
@@ -49,11 +49,12 @@ const ADOPTION: Adoption =
 
 fn sync(view: &dyn View, deployment: &Deployment, now: Timestamp) -> Plan {
     let mut rollout = Rollout::new(view, deployment, now);
-    if meta::is_being_deleted(deployment) {
+    if deployment.is_being_deleted() {
         rollout.find_newest();
         rollout.update_status();
         return rollout.plan();
     }
+
     rollout.update_paused_condition();
     if rollout.is_paused() || rollout.is_scaling_event() {
         rollout.sync();

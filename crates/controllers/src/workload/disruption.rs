@@ -12,10 +12,10 @@ use api_json::{Map, Value, json};
 use api_views::{OwnerReference, Pod, PodDisruptionBudget};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::lister::condition_of;
 use crate::lister::controller_of;
+use crate::resource_ext::ResourceExt;
 use crate::view::Object;
-use crate::workload::{ready_since, sooner, write_status};
+use crate::workload::{ready_since, sooner, to_count, write_status};
 use crate::{Action, Change, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
 mod expected;
@@ -49,18 +49,20 @@ const TARGET: &str = "pod/";
 
 /// Enqueues the budgets that select the old or new pod, and the pod itself if it is a disruption target.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before_as::<Pod>(), change.after_as::<Pod>());
+    let old = change.before_as::<Pod>();
+    let new = change.after_as::<Pod>();
     if let Some(pod) = &new
         && target_since(pod).is_some()
     {
         keys.push(Key::new(change.namespace(), format!("{TARGET}{}", change.name())));
     }
+
     if old.as_ref().map(relevant_state) == new.as_ref().map(relevant_state) {
         return;
     }
     for budget in change.selected_by::<PodDisruptionBudget>() {
-        if [&old, &new].into_iter().flatten().any(|pod| selects(&budget, pod)) {
-            keys.push(Key::new(change.namespace(), meta::name(&budget)));
+        if [&old, &new].into_iter().flatten().any(|pod| selects(budget.as_value(), pod.as_value())) {
+            keys.push(Key::new(change.namespace(), budget.name()));
         }
     }
 }
@@ -68,7 +70,7 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 /// Returns the pod fields that affect a budget.
 fn relevant_state(pod: &Pod) -> (bool, bool, &api_json::Map, Option<&OwnerReference>) {
     let labels = pod.metadata().labels();
-    (meta::is_being_deleted(pod), ready_since(pod).is_some(), labels, controller_of(pod))
+    (pod.is_being_deleted(), ready_since(pod).is_some(), labels, pod.controller_ref())
 }
 
 /// Enqueues the namespace's budgets when a workload is scaled, adopted or released, because that changes the number of
@@ -76,21 +78,20 @@ fn relevant_state(pod: &Pod) -> (bool, bool, &api_json::Map, Option<&OwnerRefere
 fn of_owners(change: &dyn Change, keys: &mut Vec<Key>) {
     let relevant_state = |owner: Object| (desired_replicas(change.kind(), &owner), controller_of(&owner).cloned());
     if change.before().map(relevant_state) != change.after().map(relevant_state) {
-        let all = change.list::<PodDisruptionBudget>();
-        keys.extend(all.iter().map(|budget| Key::new(change.namespace(), meta::name(budget))));
+        let budgets = change.list::<PodDisruptionBudget>();
+        keys.extend(budgets.iter().map(|budget| Key::new(change.namespace(), budget.name())));
     }
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if let Some(name) = key.name.strip_prefix(TARGET) {
-        return view
-            .pods()
-            .get(&key.namespace, name)
-            .map(|pod| clear_stale_target(view, &pod, now))
-            .unwrap_or_default();
+        let Some(pod) = view.pods().get(&key.namespace, name) else { return Plan::default() };
+        return clear_stale_target(view, &pod, now);
     }
+
     let Some(budget) = view.pod_disruption_budgets().get(&key.namespace, &key.name) else { return Plan::default() };
-    let pods = view.pods().matching(&key.namespace, &selector(&budget));
+    let pods = view.pods().matching(&key.namespace, &selector(budget.as_value()));
+
     let mut plan = Plan::default();
     let mut events = Vec::new();
     let status = match ExpectedPods::of(view, &budget, &pods) {
@@ -100,15 +101,16 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
             events.extend(selection_event(&budget, &pods, &expected));
             compute_status(&budget, &pods, &expected, disrupted, now)
         }
-        Err(why) => {
+        Err(error) => {
             plan.wake_at = now.checked_add(RETRY_DELAY).ok();
-            let message = format!("Failed to calculate the number of expected pods: {why}");
+            let message = format!("Failed to calculate the number of expected pods: {error}");
             events.push(event(&budget, "Warning", "CalculateExpectedPodCountFailed", message));
             let mut changed = budget.to_value();
-            set_failed(&mut changed, &why.to_string(), now);
+            set_failed(&mut changed, &error.to_string(), now);
             changed["status"].take()
         }
     };
+
     if let Some(write) = write_status(&POD_DISRUPTION_BUDGET, &budget, status) {
         plan.actions.push(write);
         plan.actions.extend(events);
@@ -124,21 +126,22 @@ fn compute_status(
     disrupted: Map,
     now: Timestamp,
 ) -> Value {
-    let counts = |pod: &&Pod| {
-        !meta::is_being_deleted(pod) && !disrupted.contains_key(meta::name(pod)) && ready_since(pod).is_some()
-    };
-    let healthy = i64::try_from(pods.iter().filter(counts).count()).unwrap_or(i64::MAX);
+    let is_healthy =
+        |pod: &&Pod| !pod.is_being_deleted() && !disrupted.contains_key(pod.name()) && ready_since(pod).is_some();
+    let healthy = to_count(pods.iter().filter(is_healthy).count());
     // Allow nothing if no pods are expected, because the first pods may appear before they are counted.
     let allowed = if expected.pods <= 0 { 0 } else { (healthy - expected.healthy).max(0) };
-    let mut changed = budget.clone();
+
+    let mut changed = budget.to_value();
     let conditions = budget.status().conditions();
     changed["status"] = json!({
         "currentHealthy": healthy, "desiredHealthy": expected.healthy, "expectedPods": expected.pods,
-        "disruptionsAllowed": allowed, "observedGeneration": meta::generation(budget), "conditions": conditions,
+        "disruptionsAllowed": allowed, "observedGeneration": budget.metadata().generation(), "conditions": conditions,
     });
     if !disrupted.is_empty() {
         changed["status"]["disruptedPods"] = disrupted.into();
     }
+
     set_allowed(&mut changed, now);
     changed["status"].take()
 }
@@ -151,17 +154,18 @@ fn disrupted(
     now: Timestamp,
     events: &mut Vec<Action>,
 ) -> (Map, Option<Timestamp>) {
-    let (mut pending, mut wake_at) = (Map::new(), None);
+    let mut pending = Map::new();
+    let mut wake_at = None;
     for (name, since) in budget.status().disrupted_pods() {
-        let living = |pod: &&Pod| meta::name(pod) == name && !meta::is_being_deleted(pod);
-        let Some(pod) = pods.iter().find(living) else { continue };
-        let until =
-            deletion_deadline(since.as_str().and_then(meta::parse_time).map_or(Timestamp::MIN, |at| view.rebase(at)));
+        let Some(pod) = pods.iter().find(|pod| pod.name() == name && !pod.is_being_deleted()) else { continue };
+
+        let evicted_at = since.as_str().and_then(meta::parse_time).map_or(Timestamp::MIN, |at| view.rebase(at));
+        let until = deletion_deadline(evicted_at);
         if until > now {
             pending.insert(name, since.clone());
             wake_at = sooner(wake_at, Some(until));
         } else {
-            let budget_key = format!("{}/{}", meta::namespace(budget), meta::name(budget));
+            let budget_key = format!("{}/{}", budget.namespace(), budget.name());
             let message = format!("Pod was expected by PDB {budget_key} to be deleted but it wasn't");
             events.push(event(pod, "Warning", "NotDeleted", message));
         }
@@ -174,25 +178,31 @@ fn selection_event(budget: &PodDisruptionBudget, pods: &[Pod], expected: &Expect
     if pods.is_empty() {
         return Some(event(budget, "Normal", "NoPods", "No matching pods found".into()));
     }
-    let selector = api::kinds::workload::selector(budget);
+    if !expected.unmanaged {
+        return None;
+    }
+
+    let selector = selector(budget.as_value());
     let message = format!(
         "Pods selected by this PodDisruptionBudget (selector: {selector}) were found to be unmanaged. As a result, the \
          status of the PDB cannot be calculated correctly, which may result in undefined behavior. To account for these \
          pods please set \".spec.minAvailable\" field of the PDB to an integer value."
     );
-    expected.unmanaged.then(|| event(budget, "Warning", "UnmanagedPods", message))
+    Some(event(budget, "Warning", "UnmanagedPods", message))
 }
 
-fn event(about: &Value, severity: &'static str, reason: &'static str, message: String) -> Action {
-    Action::Event(Event { about: about.clone(), component: "controllermanager", severity, reason, message })
+fn event(about: &impl AsRef<Value>, severity: &'static str, reason: &'static str, message: String) -> Action {
+    Action::Event(Event { about: about.as_ref().clone(), component: "controllermanager", severity, reason, message })
 }
 
 /// Returns since when a running pod has been a disruption target. Ignores the condition if the kubelet set it.
 fn target_since(pod: &Pod) -> Option<Timestamp> {
-    let target = condition_of(pod, "DisruptionTarget")?;
-    let lasts = meta::is_being_deleted(pod) || pod::is_terminal(pod) || target.reason() == "TerminationByKubelet";
-    let is_target = target.status() == "True" && !lasts;
-    is_target.then(|| meta::parse_time(target.last_transition_time()).unwrap_or(Timestamp::MIN))
+    let target = pod.condition("DisruptionTarget").filter(|target| target.status() == "True")?;
+    if pod.is_being_deleted() || pod::is_terminal(pod.as_value()) || target.reason() == "TerminationByKubelet" {
+        return None;
+    }
+
+    Some(meta::parse_time(target.last_transition_time()).unwrap_or(Timestamp::MIN))
 }
 
 /// Clears the DisruptionTarget condition of a pod that was not deleted in time.
@@ -201,14 +211,17 @@ fn clear_stale_target(view: &dyn View, pod: &Pod, now: Timestamp) -> Plan {
     if at > now {
         return Plan { actions: Vec::new(), wake_at: Some(at) };
     }
+
     let mut changed = pod.clone();
-    let observed_generation = meta::generation(pod);
-    let none = Condition { r#type: "DisruptionTarget", status: "False", reason: "", message: "", observed_generation };
-    pod::set_condition(&mut changed, none, now);
-    let patch = Patch::Merge(json!({ "status": { "conditions": changed.pointer("/status/conditions") } }));
-    let target = Target::of(&POD, pod);
+    let observed_generation = pod.metadata().generation();
+    let cleared =
+        Condition { r#type: "DisruptionTarget", status: "False", reason: "", message: "", observed_generation };
+    pod::set_condition(changed.as_value_mut(), cleared, now);
+
+    let patch = Patch::Merge(json!({ "status": { "conditions": changed.status().conditions() } }));
+    let target = Target::of(&POD, pod.as_value());
     Plan {
-        actions: vec![Action::Patch { target, part: "status", patch, only: Preconditions::unchanged(pod) }],
+        actions: vec![Action::Patch { target, part: "status", patch, only: Preconditions::unchanged(pod.as_value()) }],
         wake_at: None,
     }
 }

@@ -7,10 +7,13 @@
 
 mod behavior;
 mod calculate;
+mod error;
 mod metrics;
 mod source;
 #[cfg(test)]
 mod tests;
+
+use std::cmp::Ordering;
 
 use api::catalog::Catalog;
 use api::kinds::Kind;
@@ -20,6 +23,8 @@ use api::{condition, meta};
 use api_json::{Value, json};
 use api_views::{HorizontalPodAutoscaler, Pod, Scale};
 pub use behavior::ScalingHistory;
+pub use error::LookupError;
+use error::ProposalError;
 use jiff::Timestamp;
 pub use metrics::{MetricScope, metric_path};
 
@@ -67,28 +72,31 @@ const COMPONENT: &str = "horizontal-pod-autoscaler";
 ///
 /// # Errors
 /// Fails if the kind is not served or has no scale subresource.
-pub fn target(catalog: &Catalog, autoscaler: &HorizontalPodAutoscaler) -> Result<&'static Kind, String> {
-    let (version, kind) =
-        (autoscaler.spec().scale_target_ref().api_version(), autoscaler.spec().scale_target_ref().kind());
-    let (group, version) = version.split_once('/').unwrap_or(("", version));
-    let found = catalog.by_kind(group, version, kind);
+pub fn target(catalog: &Catalog, autoscaler: &HorizontalPodAutoscaler) -> Result<&'static Kind, LookupError> {
+    let reference = autoscaler.spec().scale_target_ref();
+    let (group, version) = reference.api_version().split_once('/').unwrap_or(("", reference.api_version()));
+
     // Any version works, because all versions are views of one object.
-    let found = found.or_else(|| catalog.kinds().find(|one| one.group == group && one.kind == kind));
-    let found = found.ok_or_else(|| match group {
-        "" => format!("no matches for kind {kind:?} in group \"\""),
-        _ => format!("no matches for kind {kind:?} in group {group:?}"),
-    })?;
-    found
-        .subresource(scale::NAME)
-        .map(|_| found)
-        .ok_or_else(|| "the server could not find the requested resource".to_owned())
+    let kind = match catalog.by_kind(group, version, reference.kind()) {
+        Some(kind) => kind,
+        None => any_version(catalog, group, reference.kind())?,
+    };
+    if kind.subresource(scale::NAME).is_none() {
+        return Err(LookupError::NotScalable);
+    }
+    Ok(kind)
+}
+
+fn any_version(catalog: &Catalog, group: &str, kind: &str) -> Result<&'static Kind, LookupError> {
+    let served = catalog.kinds().find(|served| served.group == group && served.kind == kind);
+    served.ok_or_else(|| LookupError::UnknownKind { group: group.to_owned(), kind: kind.to_owned() })
 }
 
 /// Returns whether the decision needs metrics. It does not if the target is scaled to zero or is outside the bounds.
 #[must_use]
 pub fn needs_metrics(autoscaler: &HorizontalPodAutoscaler, scale: &Scale) -> bool {
-    let now = scale.spec().replicas();
-    now != 0 && (min_replicas(autoscaler)..=autoscaler.spec().max_replicas()).contains(&now)
+    let current = scale.spec().replicas();
+    current != 0 && (min_replicas(autoscaler)..=autoscaler.spec().max_replicas()).contains(&current)
 }
 
 fn min_replicas(autoscaler: &HorizontalPodAutoscaler) -> i64 {
@@ -96,132 +104,140 @@ fn min_replicas(autoscaler: &HorizontalPodAutoscaler) -> i64 {
 }
 
 /// Returns the new replica count, or `None` if it does not change.
-pub fn decide(input: &ScalingInput<'_>, memory: &mut ScalingHistory, outcome: &mut Outcome) -> Option<Rescale> {
-    let (one, current) = (input.autoscaler, input.scale.spec().replicas());
-    let (min_replicas, max_replicas) = (min_replicas(one), one.spec().max_replicas());
-    outcome.able(
-        "True",
-        "SucceededGetScale",
-        "the HPA controller was able to get the target's current scale".to_owned(),
-    );
-    memory.begin(current, input.now);
-    let bounded = |replicas, reason: &str| Some(Rescale { replicas, reason: reason.to_owned() });
-    let (rescale, metrics) = if current == 0 {
-        let why = "scaling is disabled since the replica count of the target is zero";
-        outcome.active("False", "ScalingDisabled", why.to_owned());
-        (None, Value::Null)
-    } else if current > max_replicas {
-        (bounded(max_replicas, "Current number of replicas above Spec.MaxReplicas"), Value::Null)
-    } else if current < min_replicas {
-        (bounded(min_replicas, "Current number of replicas below Spec.MinReplicas"), Value::Null)
+pub fn decide(input: &ScalingInput<'_>, history: &mut ScalingHistory, outcome: &mut Outcome) -> Option<Rescale> {
+    let autoscaler = input.autoscaler;
+    let current = input.scale.spec().replicas();
+    let min = min_replicas(autoscaler);
+    let max = autoscaler.spec().max_replicas();
+
+    let message = "the HPA controller was able to get the target's current scale";
+    outcome.able("True", "SucceededGetScale", message.to_owned());
+    history.begin(current, input.now);
+    outcome.status["currentMetrics"] = Value::Null;
+
+    let rescale = if current == 0 {
+        let message = "scaling is disabled since the replica count of the target is zero";
+        outcome.active("False", "ScalingDisabled", message.to_owned());
+        None
+    } else if current > max {
+        Some(Rescale { replicas: max, reason: "Current number of replicas above Spec.MaxReplicas".to_owned() })
+    } else if current < min {
+        Some(Rescale { replicas: min, reason: "Current number of replicas below Spec.MinReplicas".to_owned() })
     } else {
-        match scale_by_metrics(input, current, memory, outcome) {
-            Ok(weighed) => weighed,
-            Err(metrics) => {
-                outcome.count(current, one.status().desired_replicas(), metrics);
+        match scale_by_metrics(input, current, history, outcome) {
+            Ok(rescale) => rescale,
+            Err(error) => {
+                // The previous desired count stays.
+                outcome.pending_events.push(PendingEvent::warning("FailedComputeMetricsReplicas", error.to_string()));
+                outcome.set_replicas(current, autoscaler.status().desired_replicas());
                 return None;
             }
         }
     };
-    outcome.count(current, rescale.as_ref().map_or(current, |rescale| rescale.replicas), metrics);
+
+    outcome.set_replicas(current, rescale.as_ref().map_or(current, |rescale| rescale.replicas));
     rescale
 }
 
-/// Returns the highest proposal, limited by the scaling behavior, and the metric statuses. If no count can be computed,
-/// returns only the statuses, and the previous desired count stays.
+/// Returns the highest proposal, limited by the scaling behavior.
 fn scale_by_metrics(
     input: &ScalingInput<'_>,
     current: i64,
-    memory: &mut ScalingHistory,
+    history: &mut ScalingHistory,
     outcome: &mut Outcome,
-) -> Result<(Option<Rescale>, Value), Value> {
-    let (highest, statuses) = match proposals(input, current, outcome) {
-        Ok(found) => found,
-        Err((why, statuses)) => {
-            outcome.pending_events.push(PendingEvent::warning("FailedComputeMetricsReplicas", why));
-            return Err(statuses);
-        }
-    };
+) -> Result<Option<Rescale>, ProposalError> {
+    check_selector(input, outcome)?;
+    let highest = highest_proposal(input, current, outcome)?;
+
+    let spec = input.autoscaler.spec();
+    let counts = behavior::Counts { current, min: min_replicas(input.autoscaler), max: spec.max_replicas() };
+    let behavior::Normalized { replicas, able, is_limited, limited } =
+        history.normalize(spec.behavior_opt(), counts, highest.replicas, input.now);
+
+    outcome.able("True", able.name, able.message.to_owned());
+    let status = if is_limited { "True" } else { "False" };
+    outcome.set("ScalingLimited", status, limited.name, limited.message.to_owned());
+    if replicas == current {
+        return Ok(None);
+    }
+
     let reason = match highest.replicas.cmp(&current) {
-        std::cmp::Ordering::Greater => format!("{} above target", highest.metric),
-        std::cmp::Ordering::Less => "All metrics below target".to_owned(),
-        std::cmp::Ordering::Equal => String::new(),
+        Ordering::Greater => format!("{} above target", highest.metric),
+        Ordering::Less => "All metrics below target".to_owned(),
+        Ordering::Equal => String::new(),
     };
-    let (one, now) = (input.autoscaler, input.now);
-    let bounds = (min_replicas(one), one.spec().max_replicas());
-    let paced = memory.normalize(one.spec().behavior_opt(), (current, highest.replicas), bounds, now);
-    outcome.able("True", paced.able.0, paced.able.1.to_owned());
-    let limited = if paced.is_limited { "True" } else { "False" };
-    outcome.set("ScalingLimited", limited, paced.limited.0, paced.limited.1.to_owned());
-    let rescale = (paced.replicas != current).then_some(Rescale { replicas: paced.replicas, reason });
-    Ok((rescale, statuses))
+    Ok(Some(Rescale { replicas, reason }))
 }
 
-/// Returns the highest proposal and the metric statuses. If a metric fails, the others can scale up but not down.
-fn proposals(
+/// Evaluates every metric and records its status. If a metric fails, the others can scale up but not down.
+fn highest_proposal(
     input: &ScalingInput<'_>,
     current: i64,
     outcome: &mut Outcome,
-) -> Result<(source::Proposal, Value), (String, Value)> {
-    check_selector(input, outcome).map_err(|why| (why, Value::Null))?;
+) -> Result<source::Proposal, ProposalError> {
     let metrics = input.autoscaler.spec().metrics();
-    let on = calculate::ReplicaCalculator::new(input, current);
-    let (mut highest, mut failed, mut statuses): (Option<source::Proposal>, Vec<source::Failure>, Vec<Value>) =
-        (None, Vec::new(), Vec::new());
+    let calculator = calculate::ReplicaCalculator::new(input, current);
     let missing = Err("no metrics returned".to_owned());
-    for (at, metric) in metrics.iter().enumerate() {
-        match source::evaluate(metric, input.responses.get(at).unwrap_or(&missing), &on) {
+
+    let mut highest: Option<source::Proposal> = None;
+    let mut failures = Vec::new();
+    let mut statuses = Vec::new();
+    for (index, metric) in metrics.iter().enumerate() {
+        match source::evaluate(metric, input.responses.get(index).unwrap_or(&missing), &calculator) {
             Ok(mut proposal) => {
-                statuses.push(proposal.status.take());
+                statuses.push(source::status(metric, proposal.current.take()));
                 if highest.as_ref().is_none_or(|highest| proposal.replicas > highest.replicas) {
                     highest = Some(proposal);
                 }
             }
-            Err(failure) => {
-                outcome.pending_events.push(PendingEvent::warning(failure.reason, failure.why.clone()));
+            Err(error) => {
+                outcome.pending_events.push(PendingEvent::warning(source::failure_reason(metric), error.to_string()));
                 statuses.push(json!({ "type": "" }));
-                failed.push(failure);
+                failures.push((metric, error));
             }
         }
     }
-    let (count, statuses) = (failed.len(), Value::from(statuses));
-    match (highest, failed.into_iter().next()) {
-        (Some(highest), first) if first.is_none() || highest.replicas >= current => {
-            let how = format!("the HPA was able to successfully calculate a replica count from {}", highest.metric);
-            outcome.active("True", "ValidMetricFound", how);
-            Ok((highest, statuses))
-        }
-        (_, first) => {
-            let Some(first) = first else { return Err(("no metrics are listed".to_owned(), statuses)) };
-            let why = format!("the HPA was unable to compute the replica count: {}", first.why);
-            outcome.active("False", first.reason, why);
-            let (all, whole) = (metrics.len(), first.full_message);
-            Err((format!("invalid metrics ({count} invalid out of {all}), first error is: {whole}"), statuses))
-        }
+    outcome.status["currentMetrics"] = statuses.into();
+
+    if let Some(highest) = highest
+        && (failures.is_empty() || highest.replicas >= current)
+    {
+        let message = format!("the HPA was able to successfully calculate a replica count from {}", highest.metric);
+        outcome.active("True", "ValidMetricFound", message);
+        return Ok(highest);
     }
+
+    let invalid = failures.len();
+    let (metric, error) = failures.into_iter().next().ok_or(ProposalError::NoMetrics)?;
+    let message = format!("the HPA was unable to compute the replica count: {error}");
+    outcome.active("False", source::failure_reason(metric), message);
+    Err(ProposalError::InvalidMetrics { invalid, total: metrics.len(), first: source::with_metric_name(metric, error) })
 }
 
 /// Checks that the target's selector is valid and that no other autoscaler selects its pods.
-fn check_selector(input: &ScalingInput<'_>, outcome: &mut Outcome) -> Result<(), String> {
+fn check_selector(input: &ScalingInput<'_>, outcome: &mut Outcome) -> Result<(), ProposalError> {
     let selector = input.scale.status().selector();
-    let mut reject = |event: &'static str, reason: &'static str, why: String, message: Option<&str>| {
-        outcome.pending_events.push(PendingEvent::warning(event, why.clone()));
-        outcome.active("False", reason, message.unwrap_or(&why).to_owned());
-        why
-    };
     if selector.is_empty() {
-        let message = "the HPA target's scale is missing a selector";
-        return Err(reject("SelectorRequired", "InvalidSelector", "selector is required".to_owned(), Some(message)));
+        let error = ProposalError::SelectorRequired;
+        outcome.pending_events.push(PendingEvent::warning("SelectorRequired", error.to_string()));
+        outcome.active("False", "InvalidSelector", "the HPA target's scale is missing a selector".to_owned());
+        return Err(error);
     }
+
+    let mut reject = |reason: &'static str, error: ProposalError| {
+        outcome.pending_events.push(PendingEvent::warning(reason, error.to_string()));
+        outcome.active("False", reason, error.to_string());
+        Err(error)
+    };
+
     if let Err(error) = Labels::parse(selector) {
-        let why = format!("couldn't convert selector into a corresponding internal selector object: {error}");
-        return Err(reject("InvalidSelector", "InvalidSelector", why, None));
+        return reject("InvalidSelector", ProposalError::InvalidSelector(error));
     }
     if input.selecting_autoscalers.len() > 1 {
-        let all: Vec<String> =
+        let autoscalers =
             input.selecting_autoscalers.iter().map(|(namespace, name)| format!("{{{name} {namespace}}}")).collect();
-        let why = format!("pods by selector {selector} are controlled by multiple HPAs: [{}]", all.join(" "));
-        return Err(reject("AmbiguousSelector", "AmbiguousSelector", why, None));
+        let error = ProposalError::AmbiguousSelector { selector: selector.to_owned(), autoscalers };
+        return reject("AmbiguousSelector", error);
     }
     Ok(())
 }
@@ -230,7 +246,7 @@ impl Outcome {
     /// Starts from the autoscaler's current status.
     #[must_use]
     pub fn of(autoscaler: &HorizontalPodAutoscaler, now: Timestamp) -> Self {
-        Self { status: autoscaler.get("status").cloned().unwrap_or_default(), pending_events: Vec::new(), now }
+        Self { status: autoscaler.status().to_value(), pending_events: Vec::new(), now }
     }
 
     /// Records that the target's scale could not be read.
@@ -245,8 +261,9 @@ impl Outcome {
         let Rescale { replicas, reason } = to;
         self.pending_events
             .push(PendingEvent::normal("SuccessfulRescale", format!("New size: {replicas}; reason: {reason}")));
-        let how = format!("the HPA controller was able to update the target scale to {replicas}");
-        self.able("True", "SucceededRescale", how);
+
+        let message = format!("the HPA controller was able to update the target scale to {replicas}");
+        self.able("True", "SucceededRescale", message);
         self.status["lastScaleTime"] = meta::time(self.now).into();
     }
 
@@ -255,6 +272,7 @@ impl Outcome {
         let Rescale { replicas, reason } = to;
         let event_message = format!("New size: {replicas}; reason: {reason}; error: {why}");
         self.pending_events.push(PendingEvent::warning("FailedRescale", event_message));
+
         let message = format!("the HPA controller was unable to update the target scale: {why}");
         self.able("False", "FailedUpdateScale", message);
         self.status["desiredReplicas"] = autoscaler.status().desired_replicas().into();
@@ -284,9 +302,8 @@ impl Outcome {
         condition::set(&mut self.status, updated, self.now);
     }
 
-    fn count(&mut self, current: i64, desired: i64, metrics: Value) {
+    fn set_replicas(&mut self, current: i64, desired: i64) {
         crate::workload::set_count(&mut self.status, "currentReplicas", current);
         self.status["desiredReplicas"] = desired.into();
-        self.status["currentMetrics"] = metrics;
     }
 }

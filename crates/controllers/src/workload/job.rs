@@ -18,7 +18,7 @@ use api_json::{Value, json};
 use api_views::{Job, OwnerReference, Pod};
 use jiff::Timestamp;
 
-use crate::lister::controller_of;
+use crate::resource_ext::ResourceExt;
 use crate::workload::adoption::{creates_objects, selected_orphans};
 use crate::workload::{adopt, controlled, labels, release, sooner};
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
@@ -54,26 +54,32 @@ const BURST: usize = 500;
 /// Enqueues the Job. If it was removed, also enqueues its pods that still have the tracking finalizer.
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::new(change.namespace(), change.name()));
-    if let Some(old) = change.before_as::<Job>().filter(|_| change.removed()) {
-        let left = change
-            .indexed::<Pod>(OWNER_INDEX, meta::uid(&old))
-            .into_iter()
-            .filter(|pod| is_tracked(pod) && is_of(pod, meta::uid(&old)));
-        keys.extend(left.map(|pod| orphan_key(change.namespace(), meta::name(&pod))));
+
+    if change.removed()
+        && let Some(job) = change.before_as::<Job>()
+    {
+        for pod in change.indexed::<Pod>(OWNER_INDEX, job.uid()) {
+            if is_tracked(&pod) && is_of(&pod, job.uid()) {
+                keys.push(orphan_key(change.namespace(), pod.name()));
+            }
+        }
     }
 }
 
 /// Enqueues the pod's old and new Job, and the pod itself if it may be orphaned.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before_as::<Pod>(), change.after_as::<Pod>());
+    let old = change.before_as::<Pod>();
+    let new = change.after_as::<Pod>();
     for pod in [&old, &new].into_iter().flatten() {
         keys.extend(owner(pod).map(|owner| Key::new(change.namespace(), owner.name())));
     }
+
     let Some(pod) = new else { return };
-    let same = |old: &Pod| labels(old) == labels(&pod) && controller_of(old).is_none();
-    let free = controller_of(&pod).is_none() && !old.as_ref().is_some_and(same) && !labels(&pod).is_empty();
-    let may_be_orphan = api::kinds::pod::is_terminal(&pod) || meta::is_being_deleted(&pod) || old.is_none();
-    if free || (is_tracked(&pod) && may_be_orphan) {
+    let was_offered = |old: &Pod| labels(old.as_value()) == labels(pod.as_value()) && old.controller_ref().is_none();
+    let is_adoptable =
+        pod.controller_ref().is_none() && !old.as_ref().is_some_and(was_offered) && !labels(pod.as_value()).is_empty();
+    let may_be_orphan = api::kinds::pod::is_terminal(pod.as_value()) || pod.is_being_deleted() || old.is_none();
+    if is_adoptable || (is_tracked(&pod) && may_be_orphan) {
         keys.push(orphan_key(change.namespace(), change.name()));
     }
 }
@@ -85,7 +91,7 @@ fn orphan_key(namespace: &str, name: &str) -> Key {
 /// Returns the pod's controller reference if it is a Job.
 fn owner(pod: &Pod) -> Option<&OwnerReference> {
     let is_job = |owner: &&OwnerReference| owner.kind() == JOB.kind && owner.api_version() == JOB.api_version();
-    controller_of(pod).filter(is_job)
+    pod.controller_ref().filter(is_job)
 }
 
 fn is_of(pod: &Pod, uid: &str) -> bool {
@@ -94,7 +100,7 @@ fn is_of(pod: &Pod, uid: &str) -> bool {
 
 /// Returns whether the pod has the tracking finalizer.
 fn is_tracked(pod: &Pod) -> bool {
-    meta::finalizers(pod).any(|one| one == TRACKING)
+    meta::finalizers(pod.as_value()).any(|finalizer| finalizer == TRACKING)
 }
 
 /// Returns whether another controller manages the Job.
@@ -108,37 +114,47 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         let pod = view.pods().get(&key.namespace, pod);
         return Plan { actions: pod.and_then(|pod| sync_orphan(view, &pod)).into_iter().collect(), wake_at: None };
     }
-    let job = view.jobs().get(&key.namespace, &key.name).filter(|job| !is_foreign(job) && !is_finished(job));
+
+    let job = view.jobs().get(&key.namespace, &key.name).filter(|job| !is_foreign(job) && !is_finished(job.as_value()));
     job.map(|job| sync_job(view, &job, now)).unwrap_or_default()
 }
 
 /// Removes the finalizer of a pod whose Job is deleted or finished. Lets a matching Job adopt a pod without a
 /// controller.
 fn sync_orphan(view: &dyn View, pod: &Pod) -> Option<Action> {
-    let namespace = meta::namespace(pod);
-    let Some(controller) = controller_of(pod) else {
-        let can_adopt = |job: &Job| can_adopt(job, pod) && !is_finished(job) && !is_foreign(job);
-        let adopter = view.jobs().list(namespace).find(can_adopt).filter(|_| !meta::is_being_deleted(pod));
-        return adopter.map(|job| adopt_pod(pod, &job)).or_else(|| is_tracked(pod).then(|| remove_finalizer(pod)));
-    };
-    let owner = owner(pod).filter(|_| is_tracked(pod))?;
-    let job = view.jobs().get(namespace, controller.name());
-    match job.filter(|job| meta::uid(job) == owner.uid()) {
-        Some(job) if is_foreign(&job) || !is_finished(&job) => None,
-        _ => Some(remove_finalizer(pod)),
+    let namespace = pod.namespace();
+    if pod.controller_ref().is_none() {
+        let is_adopter = |job: &Job| can_adopt(job, pod) && !is_finished(job.as_value()) && !is_foreign(job);
+        if !pod.is_being_deleted()
+            && let Some(job) = view.jobs().list(namespace).find(is_adopter)
+        {
+            return Some(adopt_pod(pod, &job));
+        }
+        return is_tracked(pod).then(|| remove_finalizer(pod));
     }
+
+    let owner = owner(pod)?;
+    if !is_tracked(pod) {
+        return None;
+    }
+
+    let job = view.jobs().get(namespace, owner.name()).filter(|job| job.uid() == owner.uid());
+    if job.is_some_and(|job| is_foreign(&job) || !is_finished(job.as_value())) {
+        return None;
+    }
+    Some(remove_finalizer(pod))
 }
 
 /// Returns whether the Job selects the pod and can adopt it.
 fn can_adopt(job: &Job, pod: &Pod) -> bool {
-    !meta::is_being_deleted(job) && selector(job).matches(&labels(pod))
+    !job.is_being_deleted() && selector(job.as_value()).matches(&labels(pod.as_value()))
 }
 
 /// Adopts a pod and adds the tracking finalizer.
 fn adopt_pod(pod: &Pod, job: &Job) -> Action {
-    let mut action = adopt(&POD, pod, job);
+    let mut action = adopt(&POD, pod.as_value(), job.as_value());
     if let Action::Patch { patch: Patch::Merge(patch), .. } = &mut action {
-        let others = meta::finalizers(pod).filter(|one| *one != TRACKING);
+        let others = meta::finalizers(pod.as_value()).filter(|finalizer| *finalizer != TRACKING);
         patch["metadata"]["finalizers"] = others.chain([TRACKING]).collect();
     }
     action
@@ -146,22 +162,29 @@ fn adopt_pod(pod: &Pod, job: &Job) -> Action {
 
 /// Removes the tracking finalizer.
 fn remove_finalizer(pod: &Pod) -> Action {
-    let others: Vec<Value> = meta::finalizers(pod).filter(|one| *one != TRACKING).map(Value::from).collect();
+    let others: Vec<Value> =
+        meta::finalizers(pod.as_value()).filter(|finalizer| *finalizer != TRACKING).map(Value::from).collect();
     let others = if others.is_empty() { Value::Null } else { others.into() };
     let patch = Patch::Merge(json!({ "metadata": { "finalizers": others } }));
-    Action::Patch { target: Target::of(&POD, pod), part: "", patch, only: Preconditions::unchanged(pod) }
+    Action::Patch {
+        target: Target::of(&POD, pod.as_value()),
+        part: "",
+        patch,
+        only: Preconditions::unchanged(pod.as_value()),
+    }
 }
 
 /// Releases and adopts pods. The Job is reconciled only once the set of its pods is settled.
 fn sync_job(view: &dyn View, job: &Job, now: Timestamp) -> Plan {
-    let pods = controlled::<Pod>(view, job);
-    if meta::is_being_deleted(job) {
+    let pods = controlled::<Pod>(view, job.as_value());
+    if job.is_being_deleted() {
         return sync_pods(view, job, &pods, now);
     }
 
-    let pod_selector = selector(job);
-    let mismatched = pods.iter().filter(|pod| !pod_selector.matches(&labels(pod)));
-    let releases: Vec<Action> = mismatched.take(BURST).map(|pod| release(&POD, pod, job)).collect();
+    let pod_selector = selector(job.as_value());
+    let mismatched = pods.iter().filter(|pod| !pod_selector.matches(&labels(pod.as_value())));
+    let releases: Vec<Action> =
+        mismatched.take(BURST).map(|pod| release(&POD, pod.as_value(), job.as_value())).collect();
     if !releases.is_empty() {
         return Plan { actions: releases, wake_at: None };
     }
@@ -171,7 +194,7 @@ fn sync_job(view: &dyn View, job: &Job, now: Timestamp) -> Plan {
         return plan;
     }
 
-    let orphans = selected_orphans(view, &POD, job);
+    let orphans = selected_orphans(view, &POD, job.as_value());
     let adoptions: Vec<Action> = orphans.iter().take(BURST).map(|pod| adopt_pod(Pod::of(pod), job)).collect();
     if adoptions.is_empty() { plan } else { Plan { actions: adoptions, wake_at: None } }
 }
@@ -184,17 +207,19 @@ fn is_new(job: &Job) -> bool {
 fn sync_pods(view: &dyn View, job: &Job, owned: &[Pod], now: Timestamp) -> Plan {
     let state = JobState::of(view, job, owned, now);
     let verdict = verdict::of(&state);
+
     let mut actions = Vec::new();
-    let mut wake_at = verdict.is_none().then(|| verdict::deadline(&state)).flatten();
+    let mut wake_at = if verdict.is_none() { verdict::deadline(&state) } else { None };
     match &verdict {
         Some(verdict) if verdict.stored => actions.extend(pods::stop(&state)),
-        None if !meta::is_being_deleted(job) => {
+        None if !job.is_being_deleted() => {
             let managed = pods::manage(view, &state);
             actions.extend(managed.actions);
             wake_at = sooner(wake_at, managed.wake_at);
         }
         _ => {}
     }
+
     let suspended = job.spec().suspend();
     actions.extend(tracking::status_actions(&state, verdict.as_ref(), suspended));
     actions.extend(tracking::release_actions(&state, verdict.as_ref()));

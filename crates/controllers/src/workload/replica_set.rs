@@ -12,7 +12,7 @@ use api_json::Value;
 use api_views::{Pod, ReplicaSet};
 use jiff::Timestamp;
 
-use crate::lister::controller_of;
+use crate::resource_ext::ResourceExt;
 use crate::view::Object;
 use crate::workload::adoption::{Adoption, Claimed, Ownership};
 use crate::workload::{
@@ -77,6 +77,16 @@ struct ReplicaManager {
 /// The maximum number of pods created or deleted per run.
 const BURST: usize = 500;
 
+/// One step towards the desired number of pods.
+#[derive(Default)]
+struct ScalingStep<'a> {
+    failure: Option<status::Failure<'a>>,
+    /// Whether pods are still missing after this batch.
+    has_more: bool,
+    /// Whether only slow start limited the batch.
+    is_slow_start: bool,
+}
+
 impl ReplicaManager {
     fn reconcile(&self, view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         self.adoption.reconcile(view, key, |set| self.sync(view, set, now))
@@ -85,75 +95,105 @@ impl ReplicaManager {
     fn sync(&self, view: &dyn View, set: &Value, now: Timestamp) -> Plan {
         // A ReplicationController has the same fields, except for its selector.
         let set = ReplicaSet::of(set);
-        let Claimed { owned: pods, mut actions } = self.adoption.claim::<Pod>(view, set);
+        let Claimed { owned: pods, mut actions } = self.adoption.claim::<Pod>(view, set.as_value());
         let active: Vec<&Pod> = pods.iter().filter(|pod| is_active(pod)).collect();
         let terminating = pods.iter().filter(|pod| is_terminating(pod)).count();
-        let desired = usize::try_from(set.spec().replicas()).unwrap_or_default();
-        let mut wake_at = None;
-        let mut failure = None;
-        let mut is_slow_start = false;
-        let write_error = view.failure().map(|why| strip_generated_suffix(why, set));
-        if !meta::is_being_deleted(set) {
-            if active.len() < desired {
-                failure = write_error.as_deref().map(|why| ("FailedCreate", why));
-                let batch = batch(active.len(), desired - active.len(), failure.is_some()).min(BURST);
-                actions.extend(self.create(view, set, batch));
-                wake_at = (active.len() + batch < desired).then_some(now);
-                is_slow_start = wake_at.is_some() && batch < BURST && failure.is_none();
-            } else if active.len() > desired {
-                failure = write_error.as_deref().map(|why| ("FailedDelete", why));
-                actions.extend(self.delete(view, set, &active, active.len() - desired, now));
-            }
-        }
-        if let Some((reason @ "FailedCreate", why)) = failure {
-            actions.push(PendingEvent::warning(reason, format!("Error creating: {why}")).record(set, self.name));
-        }
+
+        let write_error = view.failure().map(|error| strip_generated_suffix(error, set.as_value()));
+        let step = self.scale(view, set, &active, write_error.as_deref(), now, &mut actions);
+
         let observed = status::ObservedSet {
             view,
             set,
             active: &active,
             terminating: self.counts_terminating.then_some(terminating),
-            failure,
+            failure: step.failure,
             now,
         };
-        let later = observed.available_later();
+        let wake_at = sooner(step.has_more.then_some(now), observed.available_later());
+
         // As upstream, the status is written once for all slow-start batches.
-        if !is_slow_start {
+        if !step.is_slow_start {
             actions.extend(write_status(self.adoption.kind, set, observed.status()));
         }
-        Plan { actions, wake_at: sooner(wake_at, later) }
+        Plan { actions, wake_at }
+    }
+
+    /// Appends one batch of creations or deletions. `write_error` is the error of the previous run.
+    fn scale<'a>(
+        &self,
+        view: &dyn View,
+        set: &ReplicaSet,
+        active: &[&Pod],
+        write_error: Option<&'a str>,
+        now: Timestamp,
+        actions: &mut Vec<Action>,
+    ) -> ScalingStep<'a> {
+        let desired = usize::try_from(set.spec().replicas()).unwrap_or_default();
+        if set.is_being_deleted() || active.len() == desired {
+            return ScalingStep::default();
+        }
+
+        if active.len() > desired {
+            actions.extend(self.delete(view, set, active, active.len() - desired, now));
+            let failure = write_error.map(|message| status::Failure { reason: "FailedDelete", message });
+            return ScalingStep { failure, ..ScalingStep::default() };
+        }
+
+        let missing = desired - active.len();
+        let batch = batch(active.len(), missing, write_error.is_some()).min(BURST);
+        actions.extend(self.create(view, set, batch));
+        if let Some(error) = write_error {
+            let event = PendingEvent::warning("FailedCreate", format!("Error creating: {error}"));
+            actions.push(event.record(set, self.name));
+        }
+
+        ScalingStep {
+            failure: write_error.map(|message| status::Failure { reason: "FailedCreate", message }),
+            has_more: batch < missing,
+            is_slow_start: batch < missing.min(BURST) && write_error.is_none(),
+        }
     }
 
     fn create(&self, view: &dyn View, set: &ReplicaSet, count: usize) -> Vec<Action> {
-        let template = set.spec().template().to_value();
-        let one = |at: usize| {
-            let name = fresh_name(view, &POD, set, at);
+        let template = set.spec().template();
+        let create_pod = |index: usize| {
+            let name = fresh_name(view, &POD, set.as_value(), index);
             let event = PendingEvent::normal("SuccessfulCreate", format!("Created pod: {name}"));
-            pod_of(set, &template, name).then(event.record(set, self.name))
+            pod_of(set.as_value(), template, name).then(event.record(set, self.name))
         };
-        (0..count).map(one).collect()
+        (0..count).map(create_pod).collect()
     }
 
-    fn delete(&self, view: &dyn View, set: &Value, active: &[&Pod], surplus: usize, now: Timestamp) -> Vec<Action> {
+    fn delete(
+        &self,
+        view: &dyn View,
+        set: &ReplicaSet,
+        active: &[&Pod],
+        surplus: usize,
+        now: Timestamp,
+    ) -> Vec<Action> {
         let related = related(view, set);
         let mut ranked = rank::ranked(active, &related, now);
         ranked.truncate(surplus.min(BURST));
-        let one = |pod: &Pod| {
-            let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
+
+        let delete_pod = |pod: &Pod| {
+            let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", pod.name()));
             delete_pod_then(pod, event.record(set, self.name))
         };
-        ranked.into_iter().map(one).collect()
+        ranked.into_iter().map(delete_pod).collect()
     }
 }
 
 /// Returns the active pods of all ReplicaSets with the same owner. Pods on nodes with several of them are deleted
 /// first.
-fn related(view: &dyn View, set: &Value) -> Vec<Pod> {
-    let owner = controller_of(set).map(|owner| owner.uid().to_owned()).unwrap_or_default();
-    let mut sets: Vec<Object> = view.by_owner(&owner).filter(|one| meta::kind(one) == "ReplicaSet").collect();
+fn related(view: &dyn View, set: &ReplicaSet) -> Vec<Pod> {
+    let owner = set.controller_ref().map(|owner| owner.uid().to_owned()).unwrap_or_default();
+    let mut sets: Vec<Object> = view.by_owner(&owner).filter(|sibling| meta::kind(sibling) == "ReplicaSet").collect();
     if sets.is_empty() {
-        sets.push(Object::new(set.clone()));
+        sets.push(Object::new(set.to_value()));
     }
+
     let pods = sets.iter().flat_map(|set| controlled::<Pod>(view, set));
     pods.filter(is_active).collect()
 }

@@ -13,6 +13,7 @@ use api_json::Value;
 use api_views::{ControllerRevision, Pod, StatefulSet};
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::workload::adoption::{Adoption, Claimed, Ownership};
 use crate::workload::controller_revision::{CurrentRevision, History, collided, delete_revision};
 use crate::workload::write_status;
@@ -63,24 +64,25 @@ fn ownership(set: &Value, dependent: &Value) -> Ownership {
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() {
         let sets = change.list::<StatefulSet>().into_iter().filter(|set| claims::is_of(set, change.name()));
-        keys.extend(sets.map(|set| Key::new(change.namespace(), api::meta::name(&set))));
+        keys.extend(sets.map(|set| Key::new(change.namespace(), set.name())));
     }
 }
 
 fn sync(view: &dyn View, set: &StatefulSet, now: Timestamp) -> Plan {
-    let Claimed { owned: pods, mut actions } = ADOPTION.claim::<Pod>(view, set);
-    let mut history = History::of(view, set, HASH_LABEL);
+    let Claimed { owned: pods, mut actions } = ADOPTION.claim::<Pod>(view, set.as_value());
+
+    let mut history = History::of(view, set.as_value(), HASH_LABEL);
     let update = history.current();
     actions.append(&mut history.actions);
     let update = match update {
         CurrentRevision::Found(update) => update,
-        _ if api::meta::is_being_deleted(set) => return Plan { actions, wake_at: None },
-        CurrentRevision::Missing(make) => {
-            actions.push(*make);
+        _ if set.is_being_deleted() => return Plan { actions, wake_at: None },
+        CurrentRevision::Missing(create) => {
+            actions.push(*create);
             return Plan { actions, wake_at: None };
         }
         CurrentRevision::Collision => {
-            actions.extend(write_status(&STATEFUL_SET, set, collided(set)));
+            actions.extend(write_status(&STATEFUL_SET, set, collided(set.as_value())));
             return Plan { actions, wake_at: None };
         }
     };
@@ -93,6 +95,7 @@ fn sync(view: &dyn View, set: &StatefulSet, now: Timestamp) -> Plan {
 
     let current = history.named(set.status().current_revision()).unwrap_or_else(|| update.clone());
     actions.extend(outdated(&history, &current, &update, &pods));
+
     let run = Set { view, set, now, current: &current, update: &update, pods: &pods };
     let plan = run.plan();
     actions.extend(plan.actions);
@@ -101,13 +104,17 @@ fn sync(view: &dyn View, set: &StatefulSet, now: Timestamp) -> Plan {
 }
 
 /// Deletes the revisions beyond the history limit that are not in use, oldest first.
-fn outdated(history: &History<'_>, current: &Value, update: &Value, pods: &[Pod]) -> Vec<crate::Action> {
-    let name = api::meta::name;
-    let live =
-        |one: &&ControllerRevision| name(one) == name(current) || pods.iter().any(|pod| revision_of(pod) == name(one));
-    let idle: Vec<&ControllerRevision> = history.except(name(update)).filter(|one| !live(one)).collect();
-    let surplus = idle.len().saturating_sub(history.limit());
-    idle.into_iter().take(surplus).map(delete_revision).collect()
+fn outdated(
+    history: &History<'_>,
+    current: &ControllerRevision,
+    update: &ControllerRevision,
+    pods: &[Pod],
+) -> Vec<crate::Action> {
+    let is_used = |name: &str| name == current.name() || pods.iter().any(|pod| revision_of(pod) == name);
+    let unused: Vec<_> = history.except(update.name()).filter(|revision| !is_used(revision.name())).collect();
+
+    let surplus = unused.len().saturating_sub(history.limit());
+    unused.into_iter().take(surplus).map(delete_revision).collect()
 }
 
 /// Returns the first ordinal.

@@ -6,6 +6,7 @@ use api::meta;
 use api_views::{Job, JobCondition};
 use jiff::{SignedDuration, Timestamp};
 
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
 /// The TTL-after-finished controller.
@@ -19,20 +20,28 @@ pub const CONTROLLER: Controller = Controller {
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(job) = view.jobs().get(&key.namespace, &key.name) else { return Plan::default() };
-    let Some(at) = expiry_time(view, &job).filter(|_| !meta::is_being_deleted(&job)) else { return Plan::default() };
+    if job.is_being_deleted() {
+        return Plan::default();
+    }
+
+    let Some(at) = expiry_time(view, &job) else { return Plan::default() };
     if at > now {
         return Plan { actions: Vec::new(), wake_at: Some(at) };
     }
+
     // Delete only the observed version, because the TTL can be extended at any time.
-    let (target, only) = (Target::of(&JOB, &job), Preconditions::unchanged(&job));
+    let target = Target::of(&JOB, job.as_value());
+    let only = Preconditions::unchanged(job.as_value());
     Plan { actions: vec![Action::Delete { target, only, propagation: Some(Propagation::Foreground) }], wake_at: None }
 }
 
 /// Returns when the Job expires, or `None` if it is unfinished or has no TTL.
 fn expiry_time(view: &dyn View, job: &Job) -> Option<Timestamp> {
     let seconds = job.spec().ttl_seconds_after_finished_opt()?;
-    let finished = |one: &&JobCondition| matches!(one.type_(), "Complete" | "Failed") && one.status() == "True";
+    let finished =
+        |condition: &&JobCondition| matches!(condition.type_(), "Complete" | "Failed") && condition.status() == "True";
     let condition = job.status().conditions().iter().find(finished)?;
+
     let since = meta::parse_time(condition.last_transition_time())?;
     Some(view.rebase(since).saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX))
 }

@@ -4,7 +4,7 @@
 use api::meta;
 use api_json::Value;
 
-use super::{FOREGROUND, metadata, owner, waits};
+use super::{FOREGROUND, owner, patch_metadata, waits};
 use crate::lister::owners_of;
 use crate::view::Object;
 use crate::{Action, View};
@@ -18,22 +18,28 @@ pub(super) fn break_cycle(view: &dyn View, waiting: &Value) -> Vec<Action> {
     if blocked.is_empty() {
         return Vec::new();
     }
+
     let uid = meta::uid(waiting);
-    let closes = |one: &Object| owner::blocks(one, uid) && blocked.iter().any(|held| held == meta::uid(one));
-    view.by_owner(uid).filter(closes).filter_map(|one| unblock(view, &one, uid)).collect()
+    let closes_cycle =
+        |dependent: &Object| owner::blocks(dependent, uid) && blocked.iter().any(|owner| owner == meta::uid(dependent));
+    view.by_owner(uid).filter(closes_cycle).filter_map(|dependent| unblock(view, &dependent, uid)).collect()
 }
 
 /// Returns the UIDs of all owners that this object transitively blocks.
 fn blocked_by(view: &dyn View, object: &Value) -> Vec<String> {
-    let (mut found, mut next) = (Vec::new(), waiting_owners(view, object));
-    while let Some(one) = next.pop().filter(|_| found.len() < MAX_VISITED) {
-        let uid = meta::uid(&one).to_owned();
-        if !found.contains(&uid) {
-            next.extend(waiting_owners(view, &one));
-            found.push(uid);
+    let mut visited = Vec::new();
+    let mut next = waiting_owners(view, object);
+
+    while visited.len() < MAX_VISITED
+        && let Some(owner) = next.pop()
+    {
+        let uid = meta::uid(&owner).to_owned();
+        if !visited.contains(&uid) {
+            next.extend(waiting_owners(view, &owner));
+            visited.push(uid);
         }
     }
-    found
+    visited
 }
 
 /// Returns the owners that this object directly blocks.
@@ -47,7 +53,7 @@ fn waiting_owners(view: &dyn View, object: &Value) -> Vec<Object> {
 fn unblock(view: &dyn View, dependent: &Value, uid: &str) -> Option<Action> {
     let mut references = owners_of(dependent).to_vec();
     for reference in references.iter_mut().filter(|reference| reference.uid() == uid) {
-        reference["blockOwnerDeletion"] = false.into();
+        reference.set_block_owner_deletion(false);
     }
-    metadata(view, dependent, "ownerReferences", references.into_iter().map(Value::from).collect())
+    patch_metadata(view, dependent, "ownerReferences", references.into_iter().map(Value::from).collect())
 }

@@ -5,7 +5,6 @@ use std::collections::HashSet;
 
 use api::catalog::Catalog;
 use api::kinds::Kind;
-use api::kinds::read::text;
 use api::meta;
 use api_json::Value;
 use api_views::OwnerReference;
@@ -37,11 +36,11 @@ impl<'a> Owners<'a> {
     pub(super) fn of(view: &dyn View, object: &'a Value, deleted: Option<&str>) -> Self {
         let namespace = meta::namespace(object);
         let references = owners_of(object).iter();
-        let of = |reference: &OwnerReference| match state(view, namespace, reference) {
+        let state_of = |reference: &OwnerReference| match state(view, namespace, reference) {
             State::Unknown if deleted == Some(reference.uid()) => State::Gone,
-            known => known,
+            state => state,
         };
-        Self(references.map(|reference| (reference, of(reference))).collect())
+        Self(references.map(|reference| (reference, state_of(reference))).collect())
     }
 
     fn any(&self, expected: State) -> bool {
@@ -68,15 +67,15 @@ impl<'a> Owners<'a> {
     /// Returns a warning Event for a reference that can never be resolved.
     pub(super) fn misplaced(&self, object: &Value) -> Option<Event> {
         let (reference, _) = self.0.iter().find(|(_, state)| *state == State::Misplaced)?;
-        let part = |field: &str| text(reference, field);
         let named = format!(
             "[{}/{}, namespace: , name: {}, uid: {}]",
-            part("/apiVersion"),
-            part("/kind"),
-            part("/name"),
-            part("/uid")
+            reference.api_version(),
+            reference.kind(),
+            reference.name(),
+            reference.uid()
         );
         let message = format!("ownerRef {named} does not exist in namespace \"\"");
+
         Some(Event {
             about: object.clone(),
             component: "garbage-collector-controller",
@@ -93,6 +92,7 @@ fn state(view: &dyn View, namespace: &str, reference: &OwnerReference) -> State 
     if kind.namespaced && namespace.is_empty() {
         return State::Misplaced;
     }
+
     match find(view, namespace, reference) {
         None => State::Gone,
         Some(owner) if waits(&owner, FOREGROUND) => State::Waiting,

@@ -15,8 +15,13 @@ pub(super) struct RemainingContent {
     finalizers: BTreeMap<String, usize>,
 }
 
-/// A condition's type, status (`true` if deletion is blocked), reason and message.
-type Condition = (&'static str, bool, &'static str, String);
+pub(super) struct Condition {
+    r#type: &'static str,
+    /// `True` if the deletion is blocked.
+    status: &'static str,
+    reason: &'static str,
+    message: String,
+}
 
 impl RemainingContent {
     pub(super) fn add(&mut self, kind: &Kind, object: &Value) {
@@ -35,13 +40,17 @@ impl RemainingContent {
     pub(super) fn conditions(&self) -> [Condition; 5] {
         let deleted = "All content successfully deleted, may be waiting on finalization";
         [
-            fine("NamespaceDeletionDiscoveryFailure", "ResourcesDiscovered", "All resources successfully discovered"),
-            fine(
+            not_blocking(
+                "NamespaceDeletionDiscoveryFailure",
+                "ResourcesDiscovered",
+                "All resources successfully discovered",
+            ),
+            not_blocking(
                 "NamespaceDeletionGroupVersionParsingFailure",
                 "ParsedGroupVersions",
                 "All legacy kube types successfully parsed",
             ),
-            fine("NamespaceDeletionContentFailure", "ContentDeleted", deleted),
+            not_blocking("NamespaceDeletionContentFailure", "ContentDeleted", deleted),
             self.content(),
             self.finalizers(),
         ]
@@ -50,33 +59,35 @@ impl RemainingContent {
     fn content(&self) -> Condition {
         const TYPE: &str = "NamespaceContentRemaining";
         if self.objects.is_empty() {
-            return fine(TYPE, "ContentRemoved", "All content successfully removed");
+            return not_blocking(TYPE, "ContentRemoved", "All content successfully removed");
         }
-        let each: Vec<String> =
+
+        let counts: Vec<String> =
             self.objects.iter().map(|(resource, count)| format!("{resource} has {count} resource instances")).collect();
-        (TYPE, true, "SomeResourcesRemain", format!("Some resources are remaining: {}", each.join(", ")))
+        let message = format!("Some resources are remaining: {}", counts.join(", "));
+        Condition { r#type: TYPE, status: "True", reason: "SomeResourcesRemain", message }
     }
 
     fn finalizers(&self) -> Condition {
         const TYPE: &str = "NamespaceFinalizersRemaining";
         if self.finalizers.is_empty() {
-            return fine(TYPE, "ContentHasNoFinalizers", "All content-preserving finalizers finished");
+            return not_blocking(TYPE, "ContentHasNoFinalizers", "All content-preserving finalizers finished");
         }
-        let each: Vec<String> =
+
+        let counts: Vec<String> =
             self.finalizers.iter().map(|(name, count)| format!("{name} in {count} resource instances")).collect();
-        let message = format!("Some content in the namespace has finalizers remaining: {}", each.join(", "));
-        (TYPE, true, "SomeFinalizersRemain", message)
+        let message = format!("Some content in the namespace has finalizers remaining: {}", counts.join(", "));
+        Condition { r#type: TYPE, status: "True", reason: "SomeFinalizersRemain", message }
     }
 }
 
-fn fine(r#type: &'static str, reason: &'static str, message: &str) -> Condition {
-    (r#type, false, reason, message.to_owned())
+fn not_blocking(r#type: &'static str, reason: &'static str, message: &str) -> Condition {
+    Condition { r#type, status: "False", reason, message: message.to_owned() }
 }
 
 /// Sets the conditions in a status.
-pub(super) fn set_all(status: &mut Value, ours: &[Condition], now: Timestamp) {
-    for (name, bad, reason, message) in ours {
-        let value = if *bad { "True" } else { "False" };
+pub(super) fn set_all(status: &mut Value, conditions: &[Condition], now: Timestamp) {
+    for Condition { r#type: name, status: value, reason, message } in conditions {
         condition::set(status, json!({ "type": name, "status": value, "reason": reason, "message": message }), now);
     }
 }

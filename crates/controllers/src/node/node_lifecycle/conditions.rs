@@ -12,15 +12,16 @@ const KUBELET_CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure"
 pub(super) fn unknown(node: &Node, now: Timestamp) -> Option<Vec<NodeCondition>> {
     let mut conditions = node.status().conditions().to_vec();
     let mut changed = false;
+
     for name in KUBELET_CONDITIONS {
         let at = meta::time(now);
         match conditions.iter_mut().find(|condition| condition.type_() == name) {
             Some(existing) if existing.status() == "Unknown" => continue,
             Some(existing) => {
-                existing["status"] = "Unknown".into();
-                existing["reason"] = "NodeStatusUnknown".into();
-                existing["message"] = "Kubelet stopped posting node status.".into();
-                existing["lastTransitionTime"] = at.into();
+                existing.set_status("Unknown");
+                existing.set_reason("NodeStatusUnknown");
+                existing.set_message("Kubelet stopped posting node status.");
+                existing.set_last_transition_time(at);
             }
             None => conditions.push(
                 json!({
@@ -40,7 +41,8 @@ pub(super) fn not_ready(pod: &Pod, now: Timestamp) -> Option<Vec<PodCondition>> 
     let mut conditions = pod.status().conditions().to_vec();
     let ready = |condition: &&mut PodCondition| condition.type_() == "Ready" && condition.status() == "True";
     let ready = conditions.iter_mut().find(ready)?;
-    ready["status"] = "False".into();
-    ready["lastTransitionTime"] = meta::time(now).into();
+
+    ready.set_status("False");
+    ready.set_last_transition_time(meta::time(now));
     Some(conditions)
 }

@@ -4,11 +4,11 @@
 //! learn of a failure later because of that.
 
 use api::kinds::lease::LEASE;
-use api::meta;
 use api_json::json;
 use jiff::{SignedDuration, Timestamp};
 
 use super::{LEASES, after};
+use crate::resource_ext::ResourceExt;
 use crate::view::Outage;
 use crate::{Action, Patch, Plan, Preconditions, Target, View};
 
@@ -24,7 +24,7 @@ const OUTAGE_MIN: SignedDuration = SignedDuration::from_secs(30);
 /// Plans to shorten the Lease of the node `name` to upstream's duration.
 pub(super) fn shorten(view: &dyn View, name: &str, outage: Outage, now: Timestamp) -> Plan {
     let Some(lease) = view.leases().get(LEASES, name) else { return Plan::default() };
-    if meta::annotation(&lease, EXTENDED) != Some("true") {
+    if lease.annotation(EXTENDED) != Some("true") {
         return Plan::default();
     }
 
@@ -37,8 +37,8 @@ pub(super) fn shorten(view: &dyn View, name: &str, outage: Outage, now: Timestam
         "metadata": { "annotations": { EXTENDED: "false" } },
         "spec": { "leaseDurationSeconds": UPSTREAM_SECONDS },
     }));
-    let target = Target::of(&LEASE, &lease);
-    let action = Action::Patch { target, part: "", patch, only: Preconditions::unchanged(&lease) };
+    let target = Target::of(&LEASE, lease.as_value());
+    let action = Action::Patch { target, part: "", patch, only: Preconditions::unchanged(lease.as_value()) };
 
     Plan { actions: vec![action], wake_at: None }
 }

@@ -6,7 +6,7 @@ use api_json::json;
 use api_views::{Node, Taint};
 use jiff::Timestamp;
 
-use crate::lister::condition_of;
+use crate::resource_ext::ResourceExt;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
@@ -32,38 +32,47 @@ const EVICTING: [&str; 2] = [NOT_READY, UNREACHABLE];
 /// NoExecute taint is added.
 pub(super) fn desired(node: &Node, reachable: bool, may_evict: bool, since: Timestamp) -> Option<Vec<Taint>> {
     let present = node.spec().taints();
+
     // A node that has not reported readiness yet keeps its initial taint.
-    let is_new = condition_of(node, "Ready").is_none();
-    let stays = |taint: &&Taint| !is_ours(taint) || is_new && taint.key() == NOT_READY;
+    let is_new = node.condition("Ready").is_none();
+    let stays = |taint: &&Taint| !is_managed(taint) || (is_new && taint.key() == NOT_READY);
     let mut desired: Vec<Taint> = present.iter().filter(stays).cloned().collect();
+
     for (key, effect) in required(node, reachable) {
-        let same = |taint: &&Taint| taint.key() == key && taint.effect() == effect;
-        let existing = present.iter().find(same).cloned();
-        if existing.is_none() && effect == "NoExecute" && !may_evict {
-            continue;
+        if let Some(existing) = present.iter().find(|taint| taint.key() == key && taint.effect() == effect) {
+            desired.push(existing.clone());
+        } else if effect != "NoExecute" || may_evict {
+            desired.push(json!({ "key": key, "effect": effect, "timeAdded": meta::time(since) }).into());
         }
-        desired.push(
-            existing.unwrap_or_else(|| json!({ "key": key, "effect": effect, "timeAdded": meta::time(since) }).into()),
-        );
     }
-    let missing = |of: &[Taint], other: &[Taint]| of.iter().any(|taint| !other.contains(taint));
-    (missing(&desired, present) || missing(present, &desired)).then_some(desired)
+
+    let has_added = desired.iter().any(|taint| !present.contains(taint));
+    let has_removed = present.iter().any(|taint| !desired.contains(taint));
+    (has_added || has_removed).then_some(desired)
 }
 
 /// Returns the taint keys and effects that the node's state requires.
 fn required(node: &Node, reachable: bool) -> Vec<(&'static str, &'static str)> {
-    let has_condition = |name: &str, status: &str| condition_of(node, name).is_some_and(|one| one.status() == status);
-    let milder = |key| if reachable && key == UNREACHABLE { NOT_READY } else { key };
-    let by_condition =
-        BY_CONDITION.iter().filter(|(name, status, _)| has_condition(name, status)).map(|(_, _, key)| milder(*key));
-    let keys: Vec<&str> = by_condition.chain(node.spec().unschedulable().then_some(UNSCHEDULABLE)).collect();
+    let mut keys = Vec::new();
+    for &(name, status, key) in BY_CONDITION {
+        if node.condition(name).is_some_and(|condition| condition.status() == status) {
+            keys.push(if reachable && key == UNREACHABLE { NOT_READY } else { key });
+        }
+    }
+    if node.spec().unschedulable() {
+        keys.push(UNSCHEDULABLE);
+    }
+
     let evicting = keys.iter().filter(|key| EVICTING.contains(key)).map(|key| (*key, "NoExecute"));
     keys.iter().map(|key| (*key, "NoSchedule")).chain(evicting).collect()
 }
 
 /// Returns whether this controller manages the taint.
-fn is_ours(taint: &Taint) -> bool {
-    let (key, effect) = (taint.key(), taint.effect());
-    let known = BY_CONDITION.iter().any(|(_, _, ours)| *ours == key) || key == UNSCHEDULABLE;
-    known && (effect == "NoSchedule" || (effect == "NoExecute" && EVICTING.contains(&key)))
+fn is_managed(taint: &Taint) -> bool {
+    let key = taint.key();
+    match taint.effect() {
+        "NoSchedule" => key == UNSCHEDULABLE || BY_CONDITION.iter().any(|(_, _, managed)| *managed == key),
+        "NoExecute" => EVICTING.contains(&key),
+        _ => false,
+    }
 }

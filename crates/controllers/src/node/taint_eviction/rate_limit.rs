@@ -9,6 +9,7 @@ use api_views::{Node, Taint};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::View;
+use crate::resource_ext::ResourceExt;
 
 /// The taints of unhealthy nodes.
 const KEYS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
@@ -47,36 +48,52 @@ pub(super) fn earliest(view: &dyn View, node: &Node, taints: &[&Taint], now: Tim
     if !taints.iter().any(|taint| KEYS.contains(&taint.key())) {
         return Timestamp::MIN;
     }
+
     let mut zones: BTreeMap<String, Zone> = BTreeMap::new();
     for other in view.nodes().list("") {
         let zone = zones.entry(zone_of(&other)).or_default();
         zone.nodes += 1;
-        zone.lost.extend(lost_since(view, &other).map(|since| (since, meta::name(&other).to_owned())));
+        zone.lost.extend(lost_since(view, &other).map(|since| (since, other.name().to_owned())));
     }
-    let (all, lost) = zones.values().fold((0, 0), |(all, lost), zone| (all + zone.nodes, lost + zone.lost.len()));
-    let not_before = match lost * 2 > all && lost > 1 {
-        true => lost_since(view, node).map_or(now, |since| after(since, MASS_FAILURE_DELAY)),
-        false => Timestamp::MIN,
+
+    let total: usize = zones.values().map(|zone| zone.nodes).sum();
+    let lost: usize = zones.values().map(|zone| zone.lost.len()).sum();
+    let is_mass_failure = lost * 2 > total && lost > 1;
+    let not_before = if is_mass_failure {
+        lost_since(view, node).map_or(now, |since| after(since, MASS_FAILURE_DELAY))
+    } else {
+        Timestamp::MIN
     };
+
     let zone = zones.get(&zone_of(node));
-    let turn = zone.map_or(Timestamp::MIN, |zone| zone.turn(meta::name(node), lost == all, now));
+    let turn = zone.map_or(Timestamp::MIN, |zone| zone.turn(node.name(), lost == total, now));
+
     // The turn comes sooner if other nodes recover, which does not enqueue this one.
     turn.max(not_before).min(after(now, RECHECK_INTERVAL))
 }
 
 impl Zone {
+    /// Returns the time between two nodes, or `None` if evictions are paused.
+    fn interval(&self, all_lost: bool) -> Option<SignedDuration> {
+        if all_lost && self.nodes > 1 {
+            return None;
+        }
+
+        // A zone that is down entirely is drained at the normal rate, so that its pods move to other zones.
+        let is_unhealthy = self.lost.len() > 2 && self.lost.len() * 100 >= self.nodes * UNHEALTHY_PERCENT;
+        if !is_unhealthy || self.lost.len() == self.nodes {
+            return Some(INTERVAL);
+        }
+        if self.nodes > LARGE { Some(SLOW_INTERVAL) } else { None }
+    }
+
     /// Returns this node's turn in the zone's eviction queue.
     fn turn(&self, node: &str, all_lost: bool, now: Timestamp) -> Timestamp {
-        let is_unhealthy = self.lost.len() > 2 && self.lost.len() * 100 >= self.nodes * UNHEALTHY_PERCENT;
-        let whole = self.lost.len() == self.nodes;
-        let interval = match is_unhealthy {
-            _ if all_lost && self.nodes > 1 => return after(now, RECHECK_INTERVAL),
-            true if !whole && self.nodes <= LARGE => return after(now, RECHECK_INTERVAL),
-            true if !whole => SLOW_INTERVAL,
-            _ => INTERVAL,
-        };
+        let Some(interval) = self.interval(all_lost) else { return after(now, RECHECK_INTERVAL) };
+
         let mut lost = self.lost.clone();
         lost.sort();
+
         let mut turn = Timestamp::MIN;
         for (since, name) in lost {
             turn = if turn == Timestamp::MIN { since } else { since.max(after(turn, interval)) };
@@ -89,7 +106,7 @@ impl Zone {
 }
 
 fn zone_of(node: &Node) -> String {
-    meta::label(node, ZONE).unwrap_or_default().to_owned()
+    node.label(ZONE).unwrap_or_default().to_owned()
 }
 
 fn lost_since(view: &dyn View, node: &Node) -> Option<Timestamp> {

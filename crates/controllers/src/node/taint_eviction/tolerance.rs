@@ -1,6 +1,5 @@
 //! Computes how long a pod tolerates a node's taints.
 
-use api::kinds::read::text;
 use api::meta;
 use api_views::{Pod, Taint, Toleration};
 use jiff::{SignedDuration, Timestamp};
@@ -19,29 +18,45 @@ pub(crate) enum Tolerance {
 impl Tolerance {
     /// Evaluates a pod against all the taints.
     pub(crate) fn of(view: &dyn View, pod: &Pod, taints: &[&Taint]) -> Self {
-        let deadlines = taints.iter().filter_map(|taint| match wait(pod, taint) {
-            None => Some(Timestamp::MIN),
-            Some(None) => None,
-            Some(Some(wait)) => Some(added(view, taint).checked_add(wait).unwrap_or(Timestamp::MAX)),
+        let deadlines = taints.iter().filter_map(|taint| match tolerated(pod, taint) {
+            Tolerated::Never => Some(Timestamp::MIN),
+            Tolerated::For(wait) => Some(added(view, taint).checked_add(wait).unwrap_or(Timestamp::MAX)),
+            Tolerated::Forever => None,
         });
         deadlines.min().map_or(Self::Forever, Self::Until)
     }
 
     /// Returns the shortest toleration, or `None` if all are unlimited or a taint is not tolerated.
     pub(crate) fn wait(pod: &Pod, taints: &[&Taint]) -> Option<SignedDuration> {
-        let waits: Option<Vec<_>> = taints.iter().map(|taint| wait(pod, taint)).collect();
-        waits?.into_iter().flatten().min()
+        let mut shortest = None;
+        for taint in taints {
+            match tolerated(pod, taint) {
+                Tolerated::Never => return None,
+                Tolerated::For(wait) => shortest = Some(wait.min(shortest.unwrap_or(wait))),
+                Tolerated::Forever => {}
+            }
+        }
+        shortest
     }
 }
 
-/// Returns how long one taint is tolerated: `None` if not at all, `Some(None)` if without limit.
-fn wait(pod: &Pod, taint: &Taint) -> Option<Option<SignedDuration>> {
-    let covering = pod.spec().tolerations().iter().filter(|toleration| covers(toleration, taint));
-    let seconds: Vec<Option<i64>> = covering.map(|toleration| toleration.toleration_seconds_opt()).collect();
-    if seconds.is_empty() {
-        return None;
+/// How long a pod tolerates one taint.
+enum Tolerated {
+    Never,
+    For(SignedDuration),
+    Forever,
+}
+
+fn tolerated(pod: &Pod, taint: &Taint) -> Tolerated {
+    let mut covering = pod.spec().tolerations().iter().filter(|toleration| covers(toleration, taint)).peekable();
+    if covering.peek().is_none() {
+        return Tolerated::Never;
     }
-    Some(seconds.into_iter().flatten().min().map(|seconds| SignedDuration::from_secs(seconds.max(0))))
+
+    match covering.filter_map(Toleration::toleration_seconds_opt).min() {
+        Some(seconds) => Tolerated::For(SignedDuration::from_secs(seconds.max(0))),
+        None => Tolerated::Forever,
+    }
 }
 
 fn added(view: &dyn View, taint: &Taint) -> Timestamp {
@@ -50,11 +65,12 @@ fn added(view: &dyn View, taint: &Taint) -> Timestamp {
 
 /// Returns whether a toleration matches a taint. An empty key or effect matches all.
 fn covers(toleration: &Toleration, taint: &Taint) -> bool {
-    let empty_or_same = |field: &str| ["", text(taint, field)].contains(&text(toleration, field));
-    let value = match toleration.operator() {
+    let effect_matches = toleration.effect().is_empty() || toleration.effect() == taint.effect();
+    let key_matches = toleration.key().is_empty() || toleration.key() == taint.key();
+    let value_matches = match toleration.operator() {
         "Exists" => true,
         "" | "Equal" => toleration.value() == taint.value(),
         _ => false,
     };
-    empty_or_same("/effect") && empty_or_same("/key") && value
+    effect_matches && key_matches && value_matches
 }

@@ -11,6 +11,7 @@ use ingress_routes::Name;
 use ingress_routes::gateway::service::{desired, name};
 
 use crate::load_balancer::CLASS;
+use crate::workload::is_controlled_by;
 use crate::{Action, Patch, Preconditions, Target, View};
 
 /// Annotation with the last applied labels and annotations as JSON. Used to remove those that the Gateway no longer
@@ -37,17 +38,14 @@ pub(crate) fn sync_owned(view: &dyn View, owner: &Value, name: Name, desired: Op
     let target = Target::of(&SERVICE, &existing);
     let only = Preconditions::unchanged(&existing);
     let Some(desired_service) = desired.map(completed) else {
-        let is_owned = meta::controller_of(&existing).is_some_and(|reference| reference["uid"] == meta::uid(owner));
+        let is_owned = is_controlled_by(&existing, owner);
         return is_owned.then_some(Action::Delete { target, only, propagation: None });
     };
 
-    let is_up_to_date = has(&existing, &desired_service);
-    (!is_up_to_date).then(|| Action::Patch {
-        target,
-        part: "",
-        patch: Patch::Merge(patch(&existing, desired_service)),
-        only,
-    })
+    if has(&existing, &desired_service) {
+        return None;
+    }
+    Some(Action::Patch { target, part: "", patch: Patch::Merge(patch(&existing, desired_service)), only })
 }
 
 /// Sets Mesh's load balancer class and the last-applied annotation. No other load balancer would work, because the
@@ -64,9 +62,10 @@ fn completed(mut service: Value) -> Value {
 fn has(existing: &Value, desired: &Value) -> bool {
     match desired {
         Value::Object(fields) => fields.iter().all(|(name, desired)| has(&existing[name], desired)),
-        Value::Array(all) => {
+        Value::Array(elements) => {
             let existing = items(existing, "");
-            existing.len() == all.len() && existing.iter().zip(all).all(|(existing, desired)| has(existing, desired))
+            existing.len() == elements.len()
+                && existing.iter().zip(elements).all(|(existing, desired)| has(existing, desired))
         }
         _ => existing == desired,
     }
@@ -75,10 +74,12 @@ fn has(existing: &Value, desired: &Value) -> bool {
 fn patch(existing: &Value, mut desired: Value) -> Value {
     let applied = meta::annotation(existing, APPLIED).and_then(|text| serde_json::from_str(text).ok());
     let applied: Value = applied.unwrap_or_default();
+
+    // In a merge patch, null removes the keys that are no longer desired.
     for field in ["labels", "annotations"] {
-        let Some(now) = desired["metadata"][field].as_object_mut() else { continue };
+        let Some(entries) = desired["metadata"][field].as_object_mut() else { continue };
         for (name, _) in applied[field].as_object().into_iter().flatten() {
-            now.entry(name.as_str()).or_insert(Value::Null);
+            entries.entry(name.as_str()).or_insert(Value::Null);
         }
     }
     desired

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use api::kinds::ingress_class::INGRESS_CLASS;
 use api::meta;
 use api_json::{Value, json};
-use api_views::IngressClass;
+use api_views::{ConfigMap, IngressClass};
 use auth::exposure::PUBLIC;
 use ingress_routes::Name;
 use ingress_routes::classes::ClassOwner;
@@ -15,6 +15,7 @@ use membership::reachability::is_private;
 
 use super::NAMESPACE;
 use crate::load_balancer::settings::{self, Range, Settings};
+use crate::resource_ext::ResourceExt;
 use crate::{Action, View, gateway};
 
 /// The start of the name of each class's Service.
@@ -31,12 +32,11 @@ struct AllowedAddresses {
 
 impl AllowedAddresses {
     fn of(view: &dyn View, class: &IngressClass) -> Self {
-        let requested = meta::annotation(class, REQUESTED_IPS).unwrap_or_default();
-        let config = view.config_maps().get(NAMESPACE, settings::NAME);
+        let requested = class.annotation(REQUESTED_IPS).unwrap_or_default();
 
         Self {
             requested: requested.split(',').filter_map(|ip| ip.trim().parse().ok()).collect(),
-            pool: Settings::read(config.as_deref()).pool(NAMESPACE).unwrap_or_default(),
+            pool: load_balancer_settings(view).pool(NAMESPACE).unwrap_or_default(),
         }
     }
 
@@ -53,6 +53,11 @@ impl AllowedAddresses {
     }
 }
 
+fn load_balancer_settings(view: &dyn View) -> Settings {
+    let config = view.config_maps().get(NAMESPACE, settings::NAME);
+    Settings::read(config.as_ref().map(ConfigMap::as_value))
+}
+
 /// Returns whether a Service of this name may belong to a class.
 #[must_use]
 pub fn is_class_service(namespace: &str, name: &str) -> bool {
@@ -62,7 +67,9 @@ pub fn is_class_service(namespace: &str, name: &str) -> bool {
 /// Returns the addresses of a dedicated class. There are none while the address is pending.
 #[must_use]
 pub fn class_addresses(view: &dyn View, class: &IngressClass) -> Vec<IpAddr> {
-    let Some(service) = view.services().get(NAMESPACE, &owned_name(SERVICE_PREFIX, class)) else { return Vec::new() };
+    let Some(service) = view.services().get(NAMESPACE, &owned_name(SERVICE_PREFIX, class.as_value())) else {
+        return Vec::new();
+    };
     let allowed = AllowedAddresses::of(view, class);
 
     let assigned = service.status().load_balancer().ingress().iter().filter_map(|point| point.ip().parse().ok());
@@ -87,9 +94,7 @@ pub(super) fn is_node_address(view: &dyn View, ip: IpAddr) -> bool {
 
 /// Explains why a class cannot get an address. Returns `None` if it has one, or is about to get one.
 pub(super) fn pending_reason(view: &dyn View, class: &IngressClass) -> Option<String> {
-    let config = view.config_maps().get(NAMESPACE, settings::NAME);
-
-    let cause = if Settings::read(config.as_deref()).enabled == Some(false) {
+    let cause = if load_balancer_settings(view).enabled == Some(false) {
         format!("the load balancer is disabled in ConfigMap {NAMESPACE}/{}", settings::NAME)
     } else if AllowedAddresses::of(view, class).is_empty() {
         format!(
@@ -97,12 +102,12 @@ pub(super) fn pending_reason(view: &dyn View, class: &IngressClass) -> Option<St
             settings::NAME
         )
     } else {
-        let service = view.services().get(NAMESPACE, &owned_name(SERVICE_PREFIX, class))?;
+        let service = view.services().get(NAMESPACE, &owned_name(SERVICE_PREFIX, class.as_value()))?;
         let failure = service.status().conditions().iter().find(|condition| condition.status() == "False")?;
         failure.message().to_owned()
     };
 
-    Some(format!("not served: IngressClass {} has no address: {cause}", meta::name(class)))
+    Some(format!("not served: IngressClass {} has no address: {cause}", class.name()))
 }
 
 /// Returns the write that the Service of a class needs, if any.
@@ -111,10 +116,10 @@ pub(super) fn sync_service(view: &dyn View, class: &IngressClass) -> Option<Acti
         return None;
     }
 
-    let name = Name::new(NAMESPACE, &owned_name(SERVICE_PREFIX, class));
+    let name = Name::new(NAMESPACE, &owned_name(SERVICE_PREFIX, class.as_value()));
     let allowed = AllowedAddresses::of(view, class);
     let desired = (!allowed.is_empty()).then(|| desired_service(class, &name, &allowed.requested));
-    gateway::service::sync_owned(view, class, name, desired)
+    gateway::service::sync_owned(view, class.as_value(), name, desired)
 }
 
 fn desired_service(class: &IngressClass, name: &Name, requested: &[IpAddr]) -> Value {
@@ -124,15 +129,15 @@ fn desired_service(class: &IngressClass, name: &Name, requested: &[IpAddr]) -> V
     }
 
     let mut annotations = json!({});
-    for (key, value) in meta::annotations(class).filter(|(key, _)| COPIED_ANNOTATIONS.contains(key)) {
+    for (key, value) in meta::annotations(class.as_value()).filter(|(key, _)| COPIED_ANNOTATIONS.contains(key)) {
         annotations[key] = value.into();
     }
 
     let owner = json!({
         "apiVersion": INGRESS_CLASS.api_version(),
         "kind": INGRESS_CLASS.kind,
-        "name": meta::name(class),
-        "uid": meta::uid(class),
+        "name": class.name(),
+        "uid": class.uid(),
         "controller": true,
     });
     let ports = PORTS.map(|port| json!({ "name": format!("tcp-{port}"), "port": port, "protocol": "TCP" }));

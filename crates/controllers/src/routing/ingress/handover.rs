@@ -11,6 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::allowlists::BlindAllowlists;
 use super::{COMPONENT, Problem, traefik};
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Event, Patch, Preconditions, Target, View};
 
 /// How long after Traefik's installation the older Ingresses count as Mesh's. It allows for a change of leader.
@@ -23,29 +24,30 @@ const FORWARDING_ANNOTATIONS: [&str; 5] =
 /// Returns the class changes and warnings for the Ingresses of a namespace.
 pub(super) fn plan(view: &dyn View, classes: &Classes, namespace: &str, now: Timestamp) -> Vec<Action> {
     let ingresses: Vec<Ingress> = view.ingresses().list(namespace).collect();
-    let is_retained = |ingress: &Ingress| handover::original_class(ingress, classes).is_some();
+    let is_retained = |ingress: &Ingress| handover::original_class(ingress.as_value(), classes).is_some();
     if !ingresses.iter().any(|ingress| is_retained(ingress) || classes.is_for_traefik(ingress)) {
         return Vec::new();
     }
 
     if !traefik::is_installed(view, classes) {
-        let has_controller = |original: &Ingress| classes.serves(ingress::class(original));
+        let has_controller = |original: &Ingress| classes.serves(ingress::class(original.as_value()));
         return ingresses.iter().filter_map(|ingress| restore(ingress, classes, has_controller)).collect();
     }
 
     let installed_at = recent_installation(view, now);
     let was_with_mesh = |ingress: &Ingress| {
-        is_retained(ingress) || installed_at.is_some_and(|at| created(ingress).is_some_and(|created| created <= at))
+        is_retained(ingress)
+            || installed_at.is_some_and(|at| created(ingress.as_value()).is_some_and(|created| created <= at))
     };
     let shares_ports = traefik::shared_ports(view).is_some();
     let allowlists = BlindAllowlists::read(view);
     let reasons = handover::reasons(&ingresses, classes, |ingress| {
-        was_with_mesh(ingress).then(|| needed_feature(view, ingress, &allowlists)).flatten()
+        if was_with_mesh(ingress) { needed_feature(view, ingress, &allowlists) } else { None }
     });
 
-    let action = |ingress: &Ingress| match reasons.get(meta::name(ingress)) {
+    let action = |ingress: &Ingress| match reasons.get(ingress.name()) {
         None => restore(ingress, classes, |original| {
-            classes.is_for_traefik(original) || classes.serves(ingress::class(original))
+            classes.is_for_traefik(original) || classes.serves(ingress::class(original.as_value()))
         }),
         Some(_) if is_retained(ingress) => None,
         Some(reason) if shares_ports || was_with_mesh(ingress) => retain(ingress, classes, reason),
@@ -53,7 +55,7 @@ pub(super) fn plan(view: &dyn View, classes: &Classes, namespace: &str, now: Tim
         // Traefik's address may be an internal one, and retaining the Ingress would publish it on the nodes'.
         Some(reason @ Reason::SharesHost(_)) => {
             let message = format!("{reason}; Traefik does not apply the rules and access control of that Ingress");
-            Some(Problem::new(ingress, "HostSplit", message).into_event())
+            Some(Problem::new(ingress.as_value(), "HostSplit", message).into_event())
         }
         Some(_) => ignored_protection(ingress, classes).map(Problem::into_event),
     };
@@ -66,14 +68,14 @@ pub(super) fn ignored_protection(ingress: &Ingress, classes: &Classes) -> Option
         return None;
     }
 
-    let reason = Reason::Protection(handover::protection(ingress)?.to_owned());
-    Some(Problem::new(ingress, "ProtectionIgnored", format!("{reason}: replace it with a Middleware")))
+    let reason = Reason::Protection(handover::protection(ingress.as_value())?.to_owned());
+    Some(Problem::new(ingress.as_value(), "ProtectionIgnored", format!("{reason}: replace it with a Middleware")))
 }
 
 /// Returns when Traefik's first class was created, if that is within [`HANDOVER_PERIOD`].
 fn recent_installation(view: &dyn View, now: Timestamp) -> Option<Timestamp> {
     let classes = view.ingress_classes().list("").filter(|class| ClassOwner::of(class) == ClassOwner::Traefik);
-    let installed_at = classes.filter_map(|class| created(&class)).min()?;
+    let installed_at = classes.filter_map(|class| created(class.as_value())).min()?;
 
     (now.duration_since(installed_at).abs() < HANDOVER_PERIOD).then_some(installed_at)
 }
@@ -84,15 +86,15 @@ fn created(object: &Value) -> Option<Timestamp> {
 
 /// Returns a feature that an Ingress would lose with Traefik.
 fn needed_feature(view: &dyn View, ingress: &Ingress, allowlists: &BlindAllowlists) -> Option<&'static str> {
-    if allowlists.used_by(ingress).is_some() {
+    if allowlists.used_by(ingress.as_value()).is_some() {
         return Some("allowlists of client addresses");
     }
 
-    let namespace = meta::namespace(ingress);
+    let namespace = ingress.namespace();
 
     let mut secrets =
-        acme::of_ingress(ingress).into_keys().filter_map(|name| view.secrets().get(namespace, &name.name));
-    if secrets.any(|secret| meta::annotation(&secret, acme::DIRECTORY).is_some()) {
+        acme::of_ingress(ingress.as_value()).into_keys().filter_map(|name| view.secrets().get(namespace, &name.name));
+    if secrets.any(|secret| secret.annotation(acme::DIRECTORY).is_some()) {
         return Some("the certificates that Mesh renews");
     }
 
@@ -103,7 +105,7 @@ fn needed_feature(view: &dyn View, ingress: &Ingress, allowlists: &BlindAllowlis
         return Some("ExternalName Services");
     }
 
-    let mut annotations = meta::annotations(ingress).filter_map(|(name, _)| name.strip_prefix(NGINX_PREFIX));
+    let mut annotations = meta::annotations(ingress.as_value()).filter_map(|(name, _)| name.strip_prefix(NGINX_PREFIX));
     annotations.any(|name| FORWARDING_ANNOTATIONS.contains(&name)).then_some("the annotations of ingress-nginx")
 }
 
@@ -112,13 +114,13 @@ fn retain(ingress: &Ingress, classes: &Classes, reason: &Reason) -> Option<Actio
         return ignored_protection(ingress, classes).map(Problem::into_event);
     };
 
-    let message = format!("changed the class to {}, because {reason}", ingress::class(&retained));
-    Some(change_class(&retained, Some(ingress::class(ingress)), message))
+    let message = format!("changed the class to {}, because {reason}", ingress::class(retained.as_value()));
+    Some(change_class(&retained, Some(ingress::class(ingress.as_value())), message))
 }
 
 /// Gives a retained Ingress its original class, if a controller then serves it.
 fn restore(ingress: &Ingress, classes: &Classes, has_controller: impl Fn(&Ingress) -> bool) -> Option<Action> {
-    let class = handover::original_class(ingress, classes)?;
+    let class = handover::original_class(ingress.as_value(), classes)?;
     let original = handover::original(ingress, classes);
 
     has_controller(&original).then(|| change_class(&original, None, format!("restored the class {class:?}")))
@@ -126,7 +128,7 @@ fn restore(ingress: &Ingress, classes: &Classes, has_controller: impl Fn(&Ingres
 
 fn change_class(desired: &Ingress, original_class: Option<&str>, message: String) -> Action {
     let annotations = json!({
-        CLASS_ANNOTATION: meta::annotation(desired, CLASS_ANNOTATION),
+        CLASS_ANNOTATION: desired.annotation(CLASS_ANNOTATION),
         ORIGINAL_CLASS: original_class,
     });
     let patch = json!({
@@ -135,10 +137,10 @@ fn change_class(desired: &Ingress, original_class: Option<&str>, message: String
     });
 
     let write = Action::Patch {
-        target: Target::of(&INGRESS, desired),
+        target: Target::of(&INGRESS, desired.as_value()),
         part: "",
         patch: Patch::Merge(patch),
-        only: Preconditions::unchanged(desired),
+        only: Preconditions::unchanged(desired.as_value()),
     };
     let about = desired.to_value();
     write.then(Action::Event(Event {

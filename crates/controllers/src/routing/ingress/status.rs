@@ -3,7 +3,6 @@
 use std::cell::OnceCell;
 
 use api::kinds::ingress::INGRESS;
-use api::meta;
 use api_json::{Value, json};
 use api_views::{Ingress, IngressClass};
 use ingress_routes::classes::shared_ports::Receiver;
@@ -15,6 +14,7 @@ use ingress_routes::{IngressAddress, Name, gateway, ingress_address};
 use super::allowlists::BlindAllowlists;
 use super::{Problem, address, read_settings, traefik};
 use crate::node::node_addresses;
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Patch, Preconditions, Target, View};
 
 /// The status error for a port that a Service occupies.
@@ -39,7 +39,7 @@ impl<'a> StatusInputs<'a> {
                 && view
                     .services()
                     .get(&service.namespace, &service.name)
-                    .is_some_and(|service| meta::label(&service, gateway::service::LABEL).is_some())
+                    .is_some_and(|service| service.label(gateway::service::LABEL).is_some())
         };
         let is_left = |node: &IngressAddress| !node.taken.values().any(is_of_class);
         if nodes.iter().any(is_left) {
@@ -58,13 +58,13 @@ impl<'a> StatusInputs<'a> {
     /// Returns the report on an Ingress, if Mesh serves it with its current class.
     fn report(&self, ingress: &Ingress) -> Option<&Report> {
         let report = self.findings.ingresses.get(&name_of(ingress))?;
-        let class = ingress::class(ingress);
+        let class = ingress::class(ingress.as_value());
 
-        (report.class == class && self.classes.serves(class) && !meta::is_being_deleted(ingress)).then_some(report)
+        (report.class == class && self.classes.serves(class) && !ingress.is_being_deleted()).then_some(report)
     }
 
     fn dedicated_class(&self, ingress: &Ingress) -> Option<IngressClass> {
-        let class = self.view.ingress_classes().get("", ingress::class(ingress));
+        let class = self.view.ingress_classes().get("", ingress::class(ingress.as_value()));
         class.filter(|class| ClassOwner::of(class) == ClassOwner::Dedicated)
     }
 
@@ -78,11 +78,15 @@ impl<'a> StatusInputs<'a> {
             self.nodes.iter().filter_map(status_entry).collect()
         };
 
-        (desired != ingress.status().load_balancer().ingress()).then(|| Action::Patch {
-            target: Target::of(&INGRESS, ingress),
+        if desired == ingress.status().load_balancer().ingress() {
+            return None;
+        }
+
+        Some(Action::Patch {
+            target: Target::of(&INGRESS, ingress.as_value()),
             part: "status",
             patch: Patch::Merge(json!({ "status": { "loadBalancer": { "ingress": desired } } })),
-            only: Preconditions::uid(ingress),
+            only: Preconditions::uid(ingress.as_value()),
         })
     }
 
@@ -93,30 +97,38 @@ impl<'a> StatusInputs<'a> {
 
         let rejected = rejection.into_iter().flat_map(|rejection| rejection.messages());
         let messages = report.messages().into_iter().chain(rejected);
-        messages.map(|(reason, message)| Problem::new(ingress, reason, message)).collect()
+        messages.map(|(reason, message)| Problem::new(ingress.as_value(), reason, message)).collect()
     }
 
     /// Returns the reason why requests do not reach the controller of an Ingress.
     pub(super) fn class_problem(&self, ingress: &Ingress) -> Option<Problem> {
         if let Some(message) = self.classes.missing_controller(ingress) {
-            return Some(Problem::new(ingress, "NoController", message));
+            return Some(Problem::new(ingress.as_value(), "NoController", message));
         }
         if let Some(class) = self.dedicated_class(ingress) {
-            return Some(Problem::new(ingress, "AddressPending", address::pending_reason(self.view, &class)?));
+            return Some(Problem::new(
+                ingress.as_value(),
+                "AddressPending",
+                address::pending_reason(self.view, &class)?,
+            ));
         }
-        if self.classes.is_for_traefik(ingress) && !self.classes.serves(ingress::class(ingress)) {
-            let lost = || traefik::lost_host(self.view, ingress, handover::hosts(ingress), Receiver::Mesh);
-            return self.allowlists.get_or_init(|| BlindAllowlists::read(self.view)).problem(ingress).or_else(lost);
+        if self.classes.is_for_traefik(ingress) && !self.classes.serves(ingress::class(ingress.as_value())) {
+            let lost = || traefik::lost_host(self.view, ingress.as_value(), handover::hosts(ingress), Receiver::Mesh);
+            return self
+                .allowlists
+                .get_or_init(|| BlindAllowlists::read(self.view))
+                .problem(ingress.as_value())
+                .or_else(lost);
         }
         if self.report(ingress)?.is_refused() {
             return None;
         }
 
         if let Some(message) = ingress_address::describe_conflicts(&self.nodes, &PORTS) {
-            return Some(Problem::new(ingress, "PortTaken", message));
+            return Some(Problem::new(ingress.as_value(), "PortTaken", message));
         }
 
-        let lost = traefik::lost_host(self.view, ingress, handover::hosts(ingress), Receiver::Traefik);
+        let lost = traefik::lost_host(self.view, ingress.as_value(), handover::hosts(ingress), Receiver::Traefik);
         lost.or_else(|| self.reused_connection(ingress))
     }
 
@@ -128,24 +140,29 @@ impl<'a> StatusInputs<'a> {
             "Traefik's certificate for {other} also covers {host}, so a browser may reuse that connection and get 404: \
              give Traefik its own address from a pool"
         );
-        Some(Problem::new(ingress, "CertificateOverlap", message))
+        Some(Problem::new(ingress.as_value(), "CertificateOverlap", message))
     }
 }
 
 fn name_of(ingress: &Ingress) -> Name {
-    Name::new(meta::namespace(ingress), meta::name(ingress))
+    Name::new(ingress.namespace(), ingress.name())
 }
 
 /// Returns the status entry for an address, or `None` if Services occupy both ports.
 fn status_entry(address: &IngressAddress) -> Option<Value> {
-    let port_status = |port: u16| match address.is_open(port) {
-        true => json!({ "port": port, "protocol": "TCP" }),
-        false => json!({ "port": port, "protocol": "TCP", "error": TAKEN }),
-    };
-
-    match PORTS.map(|port| address.is_open(port)) {
-        [true, true] => Some(json!({ "ip": address.ip })),
-        [false, false] => None,
-        _ => Some(json!({ "ip": address.ip, "ports": PORTS.map(port_status).to_vec() })),
+    if PORTS.iter().all(|port| address.is_open(*port)) {
+        return Some(json!({ "ip": address.ip }));
     }
+    if !PORTS.iter().any(|port| address.is_open(*port)) {
+        return None;
+    }
+
+    let port_status = |port: u16| {
+        let mut status = json!({ "port": port, "protocol": "TCP" });
+        if !address.is_open(port) {
+            status["error"] = TAKEN.into();
+        }
+        status
+    };
+    Some(json!({ "ip": address.ip, "ports": PORTS.map(port_status).to_vec() }))
 }

@@ -15,6 +15,7 @@ use super::address::{is_node_address, with_aliases};
 use super::allowlists::BlindAllowlists;
 use super::{Problem, read_settings};
 use crate::View;
+use crate::resource_ext::ResourceExt;
 
 /// The label that Traefik's chart puts on its Service.
 pub const TRAEFIK_LABEL: (&str, &str) = ("app.kubernetes.io/name", "traefik");
@@ -50,7 +51,7 @@ pub fn shared_ports(view: &dyn View) -> Option<SharedPorts> {
 
     services.find_map(|service| {
         let addresses = node_addresses(view, &service);
-        let service = Name::new(meta::namespace(&service), meta::name(&service));
+        let service = Name::new(service.namespace(), service.name());
         (!addresses.is_empty()).then(|| SharedPorts { service, addresses, ..SharedPorts::default() })
     })
 }
@@ -66,11 +67,11 @@ fn node_addresses(view: &dyn View, service: &Service) -> BTreeSet<IpAddr> {
     }
 
     let mut addresses = BTreeSet::from_iter(with_aliases(view, assigned));
-    if auth::exposure::is_private(service) {
+    if auth::exposure::is_private(service.as_value()) {
         // A node with a mapped public address may have the same LAN address as a node at another site.
         let is_mapped = |node: &Node| node.status().addresses().iter().any(|entry| entry.type_() == "ExternalIP");
         for node in view.nodes().list("").filter(is_mapped) {
-            for ip in view.cluster().lan_addresses.get(meta::name(&node)).into_iter().flatten() {
+            for ip in view.cluster().lan_addresses.get(node.name()).into_iter().flatten() {
                 addresses.remove(ip);
             }
         }
@@ -88,7 +89,7 @@ fn can_share(service: &Service) -> bool {
     let has_port =
         |number: u16| spec.ports().iter().any(|port| port.port() == i64::from(number) && port.protocol() == "TCP");
 
-    is_traefik_service(service) && !needs_client_addresses && PORTS.into_iter().all(has_port)
+    is_traefik_service(service.as_value()) && !needs_client_addresses && PORTS.into_iter().all(has_port)
 }
 
 /// Returns the problems of Traefik's routes in a namespace, or in all namespaces if it is empty.

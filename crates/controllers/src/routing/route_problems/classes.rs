@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use api::kinds::daemon_set::DAEMON_SET;
-use api::meta;
 use api_views::{DaemonSet, PodTemplateSpec};
 use ingress_routes::ingress;
 
 use super::{Problem, Reporting};
 use crate::ingress::class_problems;
+use crate::resource_ext::ResourceExt;
 use crate::{Object, View};
 
 /// The controllers whose IngressClass often comes along from another cluster, each with a word of its image's name.
@@ -26,7 +26,7 @@ pub(super) fn check(view: &dyn View) -> Vec<(Object, Problem)> {
     }
 
     for object in view.ingresses().list("") {
-        let class = ingress::class(&object);
+        let class = ingress::class(object.as_value());
 
         // An address shows that a controller runs after all, perhaps outside the cluster.
         if orphaned.contains(class) && object.status().load_balancer().ingress().is_empty() {
@@ -47,7 +47,7 @@ fn orphaned_classes(view: &dyn View) -> BTreeSet<String> {
     let orphaned = view.ingress_classes().list("").filter(|class| {
         IMAGES.iter().any(|(controller, word)| class.spec().controller() == *controller && !runs_image(view, word))
     });
-    orphaned.map(|class| meta::name(&class).to_owned()).collect()
+    orphaned.map(|class| class.name().to_owned()).collect()
 }
 
 fn runs_image(view: &dyn View, word: &str) -> bool {

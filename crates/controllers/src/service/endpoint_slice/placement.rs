@@ -39,11 +39,6 @@ impl Content {
     }
 }
 
-/// Returns the slice's IP family.
-pub(super) fn address_type(slice: &EndpointSlice) -> &str {
-    slice.address_type()
-}
-
 /// Distributes the desired endpoints of one IP family over existing and new slices.
 pub(super) fn distribute(desired: DesiredEndpoints, slices: Vec<EndpointSlice>, labels: &Map) -> SliceChanges {
     let mut changes = SliceChanges::default();
@@ -52,18 +47,21 @@ pub(super) fn distribute(desired: DesiredEndpoints, slices: Vec<EndpointSlice>, 
         let ports = json!(slice.ports());
         by_ports.entry(ports.to_string()).or_default().push(slice);
     }
+
     let mut existing = 0;
     for (ports, group) in desired {
-        let own = by_ports.remove(&ports).unwrap_or_default();
-        existing += own.len();
-        distribute_group(&ports, group, own, labels, &mut changes);
+        let slices = by_ports.remove(&ports).unwrap_or_default();
+        existing += slices.len();
+        distribute_group(&ports, group, slices, labels, &mut changes);
     }
     existing -= changes.deletes.len();
     changes.deletes.extend(by_ports.into_values().flatten());
+
     if existing == 0 && changes.creates.is_empty() {
         // A Service without endpoints has one empty slice.
         changes.creates.push(Content { endpoints: Vec::new(), ports: None });
     }
+
     reuse(&mut changes, labels);
     changes
 }
@@ -84,9 +82,13 @@ fn distribute_group(
 ) {
     let mut existing: Vec<ExistingSlice> = slices.into_iter().map(|slice| keep(slice, &mut desired, labels)).collect();
     let mut rest: Vec<Value> = desired.into_values().collect();
+
+    // Slices that must be written anyway take new endpoints first.
     for slice in existing.iter_mut().filter(|slice| slice.changed && !slice.endpoints.is_empty()) {
         fill(slice, &mut rest);
     }
+
+    // The rest goes into the fullest slice that can take all of it, or else into new slices.
     if !rest.is_empty() {
         let free = |slice: &ExistingSlice| MAX_ENDPOINTS.saturating_sub(slice.endpoints.len());
         let fitting = existing.iter_mut().filter(|slice| free(slice) >= rest.len());
@@ -94,24 +96,27 @@ fn distribute_group(
             fill(slice, &mut rest);
         }
     }
+
     while !rest.is_empty() {
         let endpoints = rest.drain(..rest.len().min(MAX_ENDPOINTS)).collect();
         changes.creates.push(Content { endpoints, ports: Some(ports.to_owned()) });
     }
+
     for ExistingSlice { slice, endpoints, changed } in existing {
-        match (endpoints.is_empty(), changed) {
-            (true, _) => changes.deletes.push(slice),
-            (false, true) => changes.updates.push(updated(&slice, endpoints, labels)),
-            (false, false) => {}
+        if endpoints.is_empty() {
+            changes.deletes.push(slice);
+        } else if changed {
+            changes.updates.push(updated(&slice, endpoints, labels));
         }
     }
 }
 
 /// Removes the endpoints that are already in this slice from the desired set.
 fn keep(slice: EndpointSlice, desired: &mut BTreeMap<String, Value>, labels: &Map) -> ExistingSlice {
-    let own = slice.endpoints();
-    let endpoints: Vec<Value> = own.iter().filter_map(|one| desired.remove(one.target_ref().uid())).collect();
-    let changed = endpoints != own || !has_labels(&slice, labels);
+    let stored = slice.endpoints();
+    let endpoints: Vec<Value> =
+        stored.iter().filter_map(|endpoint| desired.remove(endpoint.target_ref().uid())).collect();
+    let changed = endpoints != stored || !has_labels(&slice, labels);
     ExistingSlice { endpoints, changed, slice }
 }
 
@@ -126,23 +131,25 @@ fn has_labels(slice: &EndpointSlice, labels: &Map) -> bool {
 }
 
 fn updated(slice: &EndpointSlice, endpoints: Vec<Value>, labels: &Map) -> Value {
-    let mut slice = slice.clone();
+    let mut slice = slice.to_value();
     meta::set(&mut slice, "labels", Some(labels.clone().into()));
     slice["endpoints"] = endpoints.into();
-    slice.into()
+    slice
 }
 
 /// Turns pairs of a deletion and a creation into updates.
 fn reuse(changes: &mut SliceChanges, labels: &Map) {
-    let both = changes.creates.len().min(changes.deletes.len());
-    let slices = changes.deletes.split_off(changes.deletes.len() - both);
-    let contents = changes.creates.split_off(changes.creates.len() - both);
+    let pairs = changes.creates.len().min(changes.deletes.len());
+    let slices = changes.deletes.split_off(changes.deletes.len() - pairs);
+    let contents = changes.creates.split_off(changes.creates.len() - pairs);
+
     for (slice, content) in slices.into_iter().zip(contents) {
         let mut object = updated(&slice, Vec::new(), labels);
         content.write(&mut object);
+
         let same = |field: &str| {
             let value = |object: &Value| object.get(field).filter(|value| !is_null_or_empty(value)).cloned();
-            value(&object) == value(&slice)
+            value(&object) == value(slice.as_value())
         };
         if !(same("endpoints") && same("ports") && has_labels(&slice, labels)) {
             changes.updates.push(object);

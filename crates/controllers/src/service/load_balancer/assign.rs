@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use api::meta;
 use auth::exposure::how_to_publish;
 use membership::reachability::is_private;
 
@@ -15,6 +14,7 @@ use super::nodes::{Nodes, with_endpoints};
 use super::request::{AddressRequest, Port, is_of};
 use super::settings::{NAME, Range, Settings};
 use crate::View;
+use crate::resource_ext::ResourceExt;
 
 /// The result for one Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Precedence {
     fn of(request: &AddressRequest<'_>, pool: Option<&[Range]>) -> Self {
         let is_valid = |ip: &IpAddr| {
             let is_requested = request.requested.is_empty() || request.requested.contains(ip);
-            is_requested && pool.is_none_or(|pool| pool.iter().any(|range| range.contains(*ip)))
+            is_requested && pool.is_none_or(|pool| is_in_pool(*ip, pool))
         };
         if request.assigned.iter().any(is_valid) {
             return if request.is_restricted { Self::AssignedToTenant } else { Self::Assigned };
@@ -86,20 +86,25 @@ pub(super) fn assign<'w, 'a>(
     others: &'w [AddressRequest<'a>],
 ) -> Vec<Outcome> {
     let mut allocator = Allocator { view, nodes, ingress_ports: ingress_ports::list(view), taken: BTreeMap::new() };
-    others.iter().for_each(|other| allocator.record(other, &other.assigned));
+    for other in others {
+        allocator.record(other, &other.assigned);
+    }
+
     let mut order: Vec<usize> = (0..requests.len()).collect();
     let pools: Vec<Option<Vec<Range>>> =
-        requests.iter().map(|request| settings.pool(meta::namespace(request.service))).collect();
-    order.sort_by_cached_key(|at| (Precedence::of(&requests[*at], pools[*at].as_deref()), requests[*at].rank()));
+        requests.iter().map(|request| settings.pool(request.service.namespace())).collect();
+    order.sort_by_cached_key(|index| {
+        (Precedence::of(&requests[*index], pools[*index].as_deref()), requests[*index].rank())
+    });
 
     let mut outcomes = vec![Outcome::Assigned(Vec::new()); requests.len()];
-    for at in order {
-        let request = &requests[at];
-        let found = match &pools[at] {
+    for index in order {
+        let request = &requests[index];
+        let result = match &pools[index] {
             Some(pool) => allocator.assign_from_pool(request, pool),
             None => allocator.assign_from_nodes(request),
         };
-        outcomes[at] = match found {
+        outcomes[index] = match result {
             Ok(addresses) => {
                 allocator.record(request, &addresses);
                 Outcome::Assigned(addresses)
@@ -119,66 +124,79 @@ impl<'w, 'a> Allocator<'w, 'a> {
 
     /// Nodes behind a NAT also serve a Service at their LAN addresses if it is on any node's public address.
     fn with_aliases(&self, addresses: &[IpAddr]) -> Vec<IpAddr> {
-        let mut all = addresses.to_vec();
+        let mut aliased = addresses.to_vec();
         if addresses.iter().any(|ip| !is_private(*ip) && self.nodes.all.contains(ip)) {
-            all.extend(self.view.cluster().lan_addresses.values().flatten());
+            aliased.extend(self.view.cluster().lan_addresses.values().flatten());
         }
-        all
+        aliased
     }
 
     fn assign_from_pool(&self, request: &AddressRequest<'a>, pool: &[Range]) -> Result<Vec<IpAddr>, AssignError> {
-        let (mut found, mut first_error) = (Vec::new(), None);
+        let mut addresses = Vec::new();
+        let mut first_error = None;
         for family in request.families() {
             match self.of_family(request, pool, family) {
-                Ok(ip) => found.push(ip),
+                Ok(ip) => addresses.push(ip),
                 Err(error) if request.needs_both() => return Err(error),
                 Err(error) => drop(first_error.get_or_insert(error)),
             }
         }
+
         match first_error {
-            Some(error) if found.is_empty() => Err(error),
-            _ => Ok(found),
+            Some(error) if addresses.is_empty() => Err(error),
+            _ => Ok(addresses),
         }
     }
 
     fn of_family(&self, request: &AddressRequest<'a>, pool: &[Range], family: &str) -> Result<IpAddr, AssignError> {
-        let in_pool = |ip: &IpAddr| pool.iter().any(|range| range.contains(*ip));
         if !request.requested.is_empty() {
-            let Some(ip) = request.requested.iter().find(|ip| is_of(ip, family)).copied() else {
-                return fail("AddressNotAsked", format!("the requested addresses include no {family} address"));
-            };
-            return match self.holder(request, ip) {
-                _ if !in_pool(&ip) => {
-                    let namespace = meta::namespace(request.service);
-                    fail(
-                        "NotInPool",
-                        format!("{ip} is not in a pool for namespace {namespace} in ConfigMap kube-system/{NAME}"),
-                    )
-                }
-                _ if self.nodes.all.contains(&ip) => fail("NodeAddress", format!("{ip} is a node's own address")),
-                Some(holder) => fail("AddressInUse", format!("{ip} is in use by Service {}", name(holder))),
-                None => Ok(ip),
-            };
+            return self.requested_address(request, pool, family);
         }
+
         let is_free = |ip: &IpAddr| self.holder(request, *ip).is_none() && !self.nodes.all.contains(ip);
-        let has = request.assigned.iter().copied().find(|ip| is_of(ip, family) && in_pool(ip) && is_free(ip));
-        let fitting = pool.iter().filter(|range| is_of(&range.first, family));
-        let free = || fitting.flat_map(|range| range.addresses()).find(is_free);
-        has.or_else(free).map_or_else(
-            || {
-                fail(
-                    "PoolExhausted",
-                    format!("no {family} address is free: add addresses to a pool in ConfigMap kube-system/{NAME}"),
-                )
-            },
-            Ok,
-        )
+        let current = request.assigned.iter().find(|ip| is_of(ip, family) && is_in_pool(**ip, pool) && is_free(ip));
+        if let Some(ip) = current {
+            return Ok(*ip);
+        }
+
+        let ranges = pool.iter().filter(|range| is_of(&range.first, family));
+        if let Some(ip) = ranges.flat_map(|range| range.addresses()).find(is_free) {
+            return Ok(ip);
+        }
+
+        let message = format!("no {family} address is free: add addresses to a pool in ConfigMap kube-system/{NAME}");
+        fail("PoolExhausted", message)
+    }
+
+    /// Returns the requested address of a family, if the Service can have it.
+    fn requested_address(
+        &self,
+        request: &AddressRequest<'a>,
+        pool: &[Range],
+        family: &str,
+    ) -> Result<IpAddr, AssignError> {
+        let Some(ip) = request.requested.iter().find(|ip| is_of(ip, family)).copied() else {
+            return fail("AddressNotAsked", format!("the requested addresses include no {family} address"));
+        };
+
+        if !is_in_pool(ip, pool) {
+            let namespace = request.service.namespace();
+            let message = format!("{ip} is not in a pool for namespace {namespace} in ConfigMap kube-system/{NAME}");
+            return fail("NotInPool", message);
+        }
+        if self.nodes.all.contains(&ip) {
+            return fail("NodeAddress", format!("{ip} is a node's own address"));
+        }
+        if let Some(holder) = self.holder(request, ip) {
+            return fail("AddressInUse", format!("{ip} is in use by Service {}", name(holder)));
+        }
+        Ok(ip)
     }
 
     /// Returns the Service that prevents this one from using a pool address.
     fn holder(&self, request: &AddressRequest<'a>, ip: IpAddr) -> Option<&'w AddressRequest<'a>> {
-        let holders = self.taken.get(&ip).into_iter().flatten().copied();
-        holders.into_iter().find(|holder| !request.shares_with(holder) || request.clash(holder).is_some())
+        let holders = self.taken.get(&ip)?;
+        holders.iter().copied().find(|holder| !request.shares_with(holder) || request.clash(holder).is_some())
     }
 
     /// Assigns the nodes' addresses, where each port can belong to one Service. A Service with addresses keeps them
@@ -197,27 +215,29 @@ impl<'w, 'a> Allocator<'w, 'a> {
             holders.find_map(|holder| Some((request.clash(holder)?, *holder)))
         };
         let (free, held): (Vec<IpAddr>, Vec<IpAddr>) = candidates.partition(|ip| clash(ip).is_none());
-        match held.first().and_then(clash) {
-            Some((port, holder)) if free.is_empty() || (request.assigned.is_empty() && !request.is_local) => fail(
-                "NodePortInUse",
-                format!(
-                    "port {} on the nodes is in use by Service {}: choose another port, or configure pools in \
-                     ConfigMap kube-system/{NAME}",
-                    format_port(port),
-                    name(holder),
-                ),
-            ),
-            None if free.is_empty() && request.is_private => fail(
-                "NoPrivateAddress",
-                format!("no node can serve it at a private address, and {}", how_to_publish(request.service)),
-            ),
-            None if free.is_empty() => fail(
-                "NoNode",
-                "no node can serve this Service: no node has a matching address, or no node has a ready endpoint"
-                    .to_owned(),
-            ),
-            _ => Ok(free),
+
+        let needs_all_nodes = request.assigned.is_empty() && !request.is_local;
+        if let Some((port, holder)) = held.first().and_then(clash)
+            && (free.is_empty() || needs_all_nodes)
+        {
+            let message = format!(
+                "port {} on the nodes is in use by Service {}: choose another port, or configure pools in \
+                 ConfigMap kube-system/{NAME}",
+                format_port(port),
+                name(holder),
+            );
+            return fail("NodePortInUse", message);
         }
+        if !free.is_empty() {
+            return Ok(free);
+        }
+
+        if request.is_private {
+            let advice = how_to_publish(request.service.as_value());
+            return fail("NoPrivateAddress", format!("no node can serve it at a private address, and {advice}"));
+        }
+        let message = "no node can serve this Service: no node has a matching address, or no node has a ready endpoint";
+        fail("NoNode", message.to_owned())
     }
 
     /// Fails if the Service may not have one of its ports on the nodes.
@@ -234,7 +254,7 @@ impl<'w, 'a> Allocator<'w, 'a> {
             if let Some(purpose) = self.nodes.reserved(port) {
                 return fail("NodePortReserved", reserved_for(purpose));
             }
-            if request.is_restricted && self.ingress_ports.contains(&port.1) {
+            if request.is_restricted && self.ingress_ports.contains(&port.number) {
                 let message = format!(
                     "{}; an administrator can give this Service all of their traffic with `{}`",
                     reserved_for("the Ingresses and Gateways of all namespaces"),
@@ -259,10 +279,14 @@ impl<'w, 'a> Allocator<'w, 'a> {
     }
 }
 
-fn format_port((protocol, port): Port<'_>) -> String {
-    format!("{port}/{protocol}")
+fn is_in_pool(ip: IpAddr, pool: &[Range]) -> bool {
+    pool.iter().any(|range| range.contains(ip))
+}
+
+fn format_port(Port { protocol, number }: Port<'_>) -> String {
+    format!("{number}/{protocol}")
 }
 
 fn name(request: &AddressRequest<'_>) -> String {
-    format!("{}/{}", meta::namespace(request.service), meta::name(request.service))
+    format!("{}/{}", request.service.namespace(), request.service.name())
 }

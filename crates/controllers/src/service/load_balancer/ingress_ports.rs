@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use api::meta;
 use api_views::Service;
 use auth::exposure::{INGRESS_PORTS, RESTRICTED, is_restricted};
 use ingress_routes::gateway::{GROUP, GatewayObjects, class_of, shares_node_addresses};
 
 use crate::View;
 use crate::gateway::GatewayView;
+use crate::resource_ext::ResourceExt;
 
 /// Returns the ports of Ingresses and of shared Gateways. The former count even before there is an Ingress, so that
 /// being first gains nothing.
@@ -32,5 +32,5 @@ pub(super) fn list(view: &dyn View) -> BTreeSet<i64> {
 pub(super) fn approval_command(service: &Service) -> String {
     let gateway = service.metadata().owner_references().iter().find(|owner| owner.kind() == "Gateway");
     let gateway = gateway.map(|owner| format!("gateways.{GROUP}/{} ", owner.name())).unwrap_or_default();
-    format!("kubectl annotate -n {} {gateway}service/{} {RESTRICTED}-", meta::namespace(service), meta::name(service))
+    format!("kubectl annotate -n {} {gateway}service/{} {RESTRICTED}-", service.namespace(), service.name())
 }

@@ -5,10 +5,12 @@ use std::net::IpAddr;
 
 use api::kinds::endpoint_slice::SERVICE_NAME;
 use api::kinds::node::CLOUD_PROVIDER;
-use api::{address, condition, meta};
+use api::{address, condition};
 use api_views::{Endpoint, EndpointSlice, Node, Service};
 use membership::reachability::is_private;
 
+use super::request::Port;
+use crate::resource_ext::ResourceExt;
 use crate::{Cluster, View};
 
 /// The label that excludes a node from load balancers.
@@ -43,8 +45,8 @@ impl NodeAddresses {
             return Self { advertised, private: Vec::new() };
         }
 
-        let own = cluster.lan_addresses.get(meta::name(node)).unwrap_or(&advertised);
-        let private = own.iter().copied().filter(|ip| is_private(*ip) && !ip.is_loopback()).collect();
+        let local = cluster.lan_addresses.get(node.name()).unwrap_or(&advertised);
+        let private = local.iter().copied().filter(|ip| is_private(*ip) && !ip.is_loopback()).collect();
         Self { advertised, private }
     }
 }
@@ -70,40 +72,52 @@ impl Nodes {
     /// Excludes nodes that are down, unless all are, in which case the fault probably lies elsewhere.
     pub(super) fn of(view: &dyn View) -> Self {
         let nodes: Vec<_> = view.nodes().list("").collect();
-        let fit = |node: &&Node| !is_excluded(node) && !meta::is_being_deleted(node);
-        let fitting: Vec<&Node> = nodes.iter().filter(fit).collect();
-        let mut alive: Vec<&Node> = fitting.iter().copied().filter(|node| is_alive(node, view.cluster())).collect();
+        let is_eligible = |node: &&Node| !is_excluded(node) && !node.is_being_deleted();
+        let eligible: Vec<&Node> = nodes.iter().filter(is_eligible).collect();
+
+        let mut alive: Vec<&Node> = eligible.iter().copied().filter(|node| is_alive(node, view.cluster())).collect();
         if alive.is_empty() {
-            alive = fitting;
+            alive = eligible;
         }
-        let port = |node: &Node| node.status().daemon_endpoints().kubelet_endpoint().port_opt();
-        let kubelets = nodes.iter().filter_map(|node| Some((("TCP".to_owned(), port(node)?), "the kubelet")));
-        let apis = view.cluster().members.iter().flat_map(|member| &member.api_addresses);
-        let apis = apis.map(|address| (("TCP".to_owned(), i64::from(address.port())), "the API"));
-        let fixed = RESERVED.iter().map(|(protocol, port, whose)| (((*protocol).to_owned(), *port), *whose));
+
         Self {
             serving: alive
                 .into_iter()
-                .map(|node| (meta::name(node).to_owned(), NodeAddresses::of(node, view.cluster())))
+                .map(|node| (node.name().to_owned(), NodeAddresses::of(node, view.cluster())))
                 .collect(),
             cloud_managed: nodes.iter().any(is_cloud_managed),
             all: nodes.iter().flat_map(addresses).collect(),
-            reserved: kubelets.chain(apis).chain(fixed).collect(),
+            reserved: reserved_ports(&nodes, view.cluster()),
         }
     }
 
     /// Returns what a port is reserved for, if the nodes need it.
-    pub(super) fn reserved(&self, (protocol, port): (&str, i64)) -> Option<&'static str> {
-        self.reserved.get(&(protocol.to_owned(), port)).copied()
+    pub(super) fn reserved(&self, port: Port<'_>) -> Option<&'static str> {
+        self.reserved.get(&(port.protocol.to_owned(), port.number)).copied()
     }
+}
+
+/// Returns what the nodes use each port for, by protocol and number.
+fn reserved_ports(nodes: &[Node], cluster: &Cluster) -> BTreeMap<(String, i64), &'static str> {
+    let mut reserved = BTreeMap::new();
+    for port in nodes.iter().filter_map(|node| node.status().daemon_endpoints().kubelet_endpoint().port_opt()) {
+        reserved.insert(("TCP".to_owned(), port), "the kubelet");
+    }
+    for address in cluster.members.iter().flat_map(|member| &member.api_addresses) {
+        reserved.insert(("TCP".to_owned(), i64::from(address.port())), "the API");
+    }
+    for &(protocol, port, purpose) in RESERVED {
+        reserved.insert((protocol.to_owned(), port), purpose);
+    }
+    reserved
 }
 
 /// Returns the node fields that affect assignment.
 pub(super) fn relevant_state(node: &Node) -> (Vec<IpAddr>, [bool; 5]) {
     let states = [
         is_excluded(node),
-        meta::is_being_deleted(node),
-        condition::holds(node, "Ready"),
+        node.is_being_deleted(),
+        condition::holds(node.as_value(), "Ready"),
         is_cloud_managed(node),
         has_mapped_address(node),
     ];
@@ -111,35 +125,35 @@ pub(super) fn relevant_state(node: &Node) -> (Vec<IpAddr>, [bool; 5]) {
 }
 
 fn is_cloud_managed(node: &Node) -> bool {
-    meta::annotation(node, CLOUD_PROVIDER).is_some()
+    node.annotation(CLOUD_PROVIDER).is_some()
 }
 
 fn is_excluded(node: &Node) -> bool {
-    meta::label(node, EXCLUDED).is_some()
+    node.label(EXCLUDED).is_some()
 }
 
 /// A node keeps serving while only its control process is down.
 fn is_alive(node: &Node, cluster: &Cluster) -> bool {
-    let outage = cluster.member(meta::name(node)).and_then(|member| member.outage);
-    outage.map_or_else(|| condition::holds(node, "Ready"), |outage| outage.data_plane_reachable)
+    let outage = cluster.member(node.name()).and_then(|member| member.outage);
+    outage.map_or_else(|| condition::holds(node.as_value(), "Ready"), |outage| outage.data_plane_reachable)
 }
 
 fn addresses(node: &Node) -> Vec<IpAddr> {
     let kind = if crate::node::node_labels::is_private(node) { "ExternalIP" } else { "InternalIP" };
-    let listed = node.status().addresses().iter().filter(|one| one.type_() == kind);
-    let ips = listed.filter_map(|one| one.address().parse().ok());
+    let listed = node.status().addresses().iter().filter(|entry| entry.type_() == kind);
+    let ips = listed.filter_map(|entry| entry.address().parse().ok());
     // Loopback addresses are not reachable from other hosts.
     ips.filter(|ip| address::special(*ip).is_none()).collect()
 }
 
 /// Returns the nodes with ready endpoints of a Service.
 pub(super) fn with_endpoints(view: &dyn View, service: &Service) -> BTreeSet<String> {
-    let slices = view.endpoint_slices().labelled(meta::namespace(service), &[(SERVICE_NAME, meta::name(service))]);
+    let slices = view.endpoint_slices().labelled(service.namespace(), &[(SERVICE_NAME, service.name())]);
     slices.iter().flat_map(|slice| ready_nodes(slice)).map(str::to_owned).collect()
 }
 
 /// Returns the nodes with ready endpoints in a slice.
 pub(super) fn ready_nodes(slice: &EndpointSlice) -> BTreeSet<&str> {
-    let ready = |one: &&Endpoint| one.conditions().ready_opt() != Some(false);
-    slice.endpoints().iter().filter(ready).map(|one| one.node_name()).collect()
+    let ready = |endpoint: &&Endpoint| endpoint.conditions().ready_opt() != Some(false);
+    slice.endpoints().iter().filter(ready).map(|endpoint| endpoint.node_name()).collect()
 }

@@ -9,6 +9,7 @@ use api_views::Service;
 
 use super::request::ingress;
 use crate::MANAGER;
+use crate::resource_ext::ResourceExt;
 
 /// This controller's `spec.loadBalancerClass`. It also handles Services without a class.
 pub const CLASS: &str = "mesh.dev/load-balancer";
@@ -18,7 +19,7 @@ pub(super) const CLEANUP: &str = "service.kubernetes.io/load-balancer-cleanup";
 
 /// Returns whether the Service has type LoadBalancer.
 pub(super) fn is_load_balancer(service: &Service) -> bool {
-    fields::service_type(service) == "LoadBalancer"
+    fields::service_type(service.as_value()) == "LoadBalancer"
 }
 
 /// Returns whether the Service has this controller's class or none.
@@ -38,18 +39,19 @@ pub(super) fn owns_addresses(service: &Service) -> bool {
 
 /// Returns whether this controller's finalizer must be removed after a deletion or type change.
 pub(super) fn waits_for_cleanup(service: &Service) -> bool {
-    (meta::is_being_deleted(service) || !is_load_balancer(service))
-        && meta::finalizers(service).any(|name| name == CLEANUP)
+    (service.is_being_deleted() || !is_load_balancer(service))
+        && meta::finalizers(service.as_value()).any(|name| name == CLEANUP)
         && wrote(service, &["f:metadata", "f:finalizers"], &format!("v:\"{CLEANUP}\""))
 }
 
 /// Returns whether the controllers' field manager owns a field. True if there are no managed fields.
 fn wrote(service: &Service, path: &[&str], field: &str) -> bool {
-    let Some(entries) = managed::decode(service).filter(|entries| !entries.is_empty()) else { return true };
-    let has = |entry: &managed::Entry| {
-        path.iter().try_fold(entry.fields.clone(), |set, element| set.below(element)).is_some_and(|set| set.has(field))
-    };
-    entries.iter().any(|entry| entry.manager == MANAGER && has(entry))
+    let Some(entries) = managed::decode(service.as_value()).filter(|entries| !entries.is_empty()) else { return true };
+
+    entries.iter().filter(|entry| entry.manager == MANAGER).any(|entry| {
+        let parent = path.iter().try_fold(entry.fields.clone(), |set, element| set.below(element));
+        parent.is_some_and(|set| set.has(field))
+    })
 }
 
 /// Returns the addresses in the Service's status.

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use api::kinds::service::fields;
-use api::meta;
 use api_views::{LoadBalancerIngress, Service, ServicePort};
 use auth::exposure::{self, INGRESS_PORTS};
 
 use super::{ownership, settings};
+use crate::resource_ext::ResourceExt;
 
 /// The annotations that name a group of Services that may share an address on different ports.
 const SHARING: &[&str] = &["metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
@@ -20,7 +20,11 @@ const SHARING: &[&str] = &["metallb.io/allow-shared-ip", "metallb.universe.tf/al
 const REQUESTED_IPS: &[&str] = &["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
 
 /// A port's protocol and number.
-pub(super) type Port<'a> = (&'a str, i64);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Port<'a> {
+    pub(super) protocol: &'a str,
+    pub(super) number: i64,
+}
 
 /// What one Service requires from the load balancer.
 pub(super) struct AddressRequest<'a> {
@@ -42,9 +46,10 @@ pub(super) struct AddressRequest<'a> {
 
 impl<'a> AddressRequest<'a> {
     pub(super) fn of(service: &'a Service) -> Self {
-        let annotation = |names: &[&str]| names.iter().find_map(|name| meta::annotation(service, name));
+        let annotation = |names: &[&str]| names.iter().find_map(|name| service.annotation(name));
         let listed = annotation(REQUESTED_IPS).into_iter().flat_map(settings::parse_list);
-        let port = |port: &'a ServicePort| (port.protocol(), fields::number(port, "port"));
+        let port = |port: &'a ServicePort| Port { protocol: port.protocol(), number: port.port() };
+
         Self {
             service,
             assigned: ownership::addresses(service),
@@ -52,14 +57,14 @@ impl<'a> AddressRequest<'a> {
             ports: service.spec().ports().iter().map(port).collect(),
             sharing: annotation(SHARING).unwrap_or_default(),
             is_local: service.spec().external_traffic_policy() == "Local",
-            is_restricted: exposure::is_restricted(service),
-            is_private: exposure::is_private(service),
+            is_restricted: exposure::is_restricted(service.as_value()),
+            is_private: exposure::is_private(service.as_value()),
         }
     }
 
     /// Returns the IP families, primary first.
     pub(super) fn families(&self) -> Vec<&'a str> {
-        fields::families(self.service)
+        fields::families(self.service.as_value())
     }
 
     /// Returns whether the Service needs an address in every family.
@@ -69,13 +74,13 @@ impl<'a> AddressRequest<'a> {
 
     /// Returns the assignment order: Services that request specific addresses first, then older ones.
     pub(super) fn rank(&self) -> impl Ord + use<'a> {
-        let age = (meta::creation_timestamp(self.service), meta::namespace(self.service), meta::name(self.service));
+        let age = (self.service.metadata().creation_timestamp(), self.service.namespace(), self.service.name());
         (self.requested.is_empty(), age)
     }
 
     /// Returns whether the Service uses port 80 or 443.
     pub(super) fn has_ingress_port(&self) -> bool {
-        self.ports.iter().any(|(_, number)| INGRESS_PORTS.contains(number))
+        self.ports.iter().any(|port| INGRESS_PORTS.contains(&port.number))
     }
 
     /// Returns the first port that both Services use.
@@ -93,7 +98,7 @@ impl<'a> AddressRequest<'a> {
         // Anyone can copy a sharing key, so it is no consent to serve the websites at another namespace's address.
         let has_tenant_website =
             [self, other].iter().any(|request| request.is_restricted && request.has_ingress_port());
-        if has_tenant_website && meta::namespace(self.service) != meta::namespace(other.service) {
+        if has_tenant_website && self.service.namespace() != other.service.namespace() {
             return false;
         }
 

@@ -32,6 +32,17 @@ pub struct Range {
     pub last: IpAddr,
 }
 
+/// Why an entry of a pool is invalid. The strings are messages of the API's address validation.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum RangeError {
+    #[error("{0}")]
+    Malformed(&'static str),
+    #[error("must go from a lower to a higher address of one family")]
+    NotAscending,
+    #[error("{0}")]
+    SpecialAddress(String),
+}
+
 /// The parsed load balancer settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -48,21 +59,19 @@ impl Settings {
     #[must_use]
     pub fn read(config: Option<&Value>) -> Self {
         let mut settings = Self { enabled: None, pools: BTreeMap::new(), errors: Vec::new() };
-        let mut left = RANGES_MAX;
-        for (key, value) in config
-            .into_iter()
-            .flat_map(|config| ConfigMap::of(config).data().iter().map(|(key, value)| (key.as_str(), value)))
-        {
-            let value = value.as_str().unwrap_or_default();
-            match (key.split_once('.').unwrap_or((key, "")), value.trim()) {
-                ((ENABLED, ""), "true") => settings.enabled = Some(true),
-                ((ENABLED, ""), "false") => settings.enabled = Some(false),
-                ((ENABLED, ""), other) => {
-                    settings.errors.push(format!("{key}: {other:?} is neither \"true\" nor \"false\""))
-                }
-                ((POOLS, _), "") => {}
-                ((POOLS, namespace), pool) => {
-                    let ranges = settings.ranges(key, pool, &mut left);
+        let Some(config) = config.map(ConfigMap::of) else { return settings };
+
+        let mut ranges_left = RANGES_MAX;
+        for (key, value) in config.data() {
+            let value = value.as_str().unwrap_or_default().trim();
+            match key.split_once('.').unwrap_or((key, "")) {
+                (ENABLED, "") => match value.parse() {
+                    Ok(enabled) => settings.enabled = Some(enabled),
+                    Err(_) => settings.errors.push(format!("{key}: {value:?} is neither \"true\" nor \"false\"")),
+                },
+                (POOLS, _) if value.is_empty() => {}
+                (POOLS, namespace) => {
+                    let ranges = settings.ranges(key, value, &mut ranges_left);
                     settings.pools.insert(namespace.to_owned(), ranges);
                 }
                 _ => settings.errors.push(format!(
@@ -73,22 +82,24 @@ impl Settings {
         settings
     }
 
-    fn ranges(&mut self, key: &str, pool: &str, left: &mut usize) -> Vec<Range> {
+    fn ranges(&mut self, key: &str, pool: &str, ranges_left: &mut usize) -> Vec<Range> {
         let mut ranges = Vec::new();
+
         // Also accept a YAML list.
         let tokens =
             pool.split(|c: char| c == ',' || c.is_whitespace()).filter(|token| !token.is_empty() && *token != "-");
         for token in tokens {
-            if *left == 0 {
+            if *ranges_left == 0 {
                 self.errors.push(format!(
                     "{key}: ignoring {token} and all later entries: at most {RANGES_MAX} ranges are allowed"
                 ));
                 break;
             }
-            *left -= 1;
+            *ranges_left -= 1;
+
             match Range::read(token) {
                 Ok(range) => ranges.push(range),
-                Err(why) => self.errors.push(format!("{key}: {token} {why}")),
+                Err(error) => self.errors.push(format!("{key}: {token} {error}")),
             }
         }
         ranges
@@ -97,44 +108,54 @@ impl Settings {
     /// Returns the ranges for a namespace, its own first, or `None` if no pool is configured.
     #[must_use]
     pub fn pool(&self, namespace: &str) -> Option<Vec<Range>> {
-        let own = self.pools.get(namespace).filter(|_| !namespace.is_empty());
-        let all = self.pools.get("");
-        (own.is_some() || all.is_some()).then(|| [own, all].into_iter().flatten().flatten().copied().collect())
+        let dedicated = if namespace.is_empty() { None } else { self.pools.get(namespace) };
+        let shared = self.pools.get("");
+        if dedicated.is_none() && shared.is_none() {
+            return None;
+        }
+
+        Some(dedicated.into_iter().chain(shared).flatten().copied().collect())
     }
 
     /// Returns the ranges of all pools, or none if the load balancer is disabled.
     pub fn all_ranges(&self) -> impl Iterator<Item = Range> {
-        self.pools.values().flatten().copied().filter(|_| self.enabled != Some(false))
+        let pools = if self.enabled == Some(false) { Default::default() } else { self.pools.values() };
+        pools.flatten().copied()
     }
 }
 
 impl Range {
-    fn read(token: &str) -> Result<Self, String> {
-        let range = match (token.split_once('-'), token.contains('/')) {
-            (Some((first, last)), _) => Self { first: address::ip(first)?, last: address::ip(last)? },
-            (None, true) => Self::of_prefix(address::range(token)?),
-            (None, false) => address::ip(token).map(|ip| Self { first: ip, last: ip })?,
+    fn read(token: &str) -> Result<Self, RangeError> {
+        let parse_ip = |text| address::ip(text).map_err(RangeError::Malformed);
+        let range = if let Some((first, last)) = token.split_once('-') {
+            Self { first: parse_ip(first)?, last: parse_ip(last)? }
+        } else if token.contains('/') {
+            Self::of_prefix(address::range(token).map_err(RangeError::Malformed)?)
+        } else {
+            let ip = parse_ip(token)?;
+            Self { first: ip, last: ip }
         };
+
         if range.first.is_ipv4() != range.last.is_ipv4() || range.first > range.last {
-            return Err("must go from a lower to a higher address of one family".to_owned());
+            return Err(RangeError::NotAscending);
         }
         match [range.first, range.last].into_iter().find_map(address::special) {
-            Some(why) => Err(why),
+            Some(message) => Err(RangeError::SpecialAddress(message)),
             None => Ok(range),
         }
     }
 
     fn of_prefix((address, bits): (IpAddr, u8)) -> Self {
         match address {
-            IpAddr::V4(four) => {
-                let rest = u32::MAX.checked_shr(bits.into()).unwrap_or(0);
-                let first = u32::from(four) & !rest;
-                Self { first: IpAddr::V4(first.into()), last: IpAddr::V4((first | rest).into()) }
+            IpAddr::V4(ipv4) => {
+                let host_mask = u32::MAX.checked_shr(bits.into()).unwrap_or(0);
+                let first = u32::from(ipv4) & !host_mask;
+                Self { first: IpAddr::V4(first.into()), last: IpAddr::V4((first | host_mask).into()) }
             }
-            IpAddr::V6(six) => {
-                let rest = u128::MAX.checked_shr(bits.into()).unwrap_or(0);
-                let first = u128::from(six) & !rest;
-                Self { first: IpAddr::V6(first.into()), last: IpAddr::V6((first | rest).into()) }
+            IpAddr::V6(ipv6) => {
+                let host_mask = u128::MAX.checked_shr(bits.into()).unwrap_or(0);
+                let first = u128::from(ipv6) & !host_mask;
+                Self { first: IpAddr::V6(first.into()), last: IpAddr::V6((first | host_mask).into()) }
             }
         }
     }
@@ -150,15 +171,15 @@ impl Range {
     /// broadcast addresses.
     pub(super) fn addresses(self) -> impl Iterator<Item = IpAddr> {
         let after = move |ip: &IpAddr| next(*ip).filter(|ip| self.contains(*ip));
-        let odd = |ip: &IpAddr| matches!(ip, IpAddr::V4(four) if [0, 255].contains(&four.octets()[3]));
-        std::iter::successors(Some(self.first), after).filter(move |ip| !odd(ip))
+        let is_skipped = |ip: &IpAddr| matches!(ip, IpAddr::V4(ipv4) if [0, 255].contains(&ipv4.octets()[3]));
+        std::iter::successors(Some(self.first), after).filter(move |ip| !is_skipped(ip))
     }
 }
 
 fn next(ip: IpAddr) -> Option<IpAddr> {
     Some(match ip {
-        IpAddr::V4(four) => IpAddr::V4(u32::from(four).checked_add(1)?.into()),
-        IpAddr::V6(six) => IpAddr::V6(u128::from(six).checked_add(1)?.into()),
+        IpAddr::V4(ipv4) => IpAddr::V4(u32::from(ipv4).checked_add(1)?.into()),
+        IpAddr::V6(ipv6) => IpAddr::V6(u128::from(ipv6).checked_add(1)?.into()),
     })
 }
 

@@ -8,6 +8,7 @@ use api_json::{Value, json};
 use api_views::{PersistentVolume, PersistentVolumeClaim};
 
 use crate::Action;
+use crate::resource_ext::ResourceExt;
 use crate::workload::write_status;
 
 /// The value of marker annotations.
@@ -19,53 +20,54 @@ pub(super) fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> 
     if let Some(update) = bind_volume(volume, claim) {
         return vec![update];
     }
-    let own = bind_claim(claim, volume).or_else(|| claim_phase(claim, "Bound", Some(volume)));
-    volume_phase(volume, "Bound", "").into_iter().chain(own).collect()
+
+    let claim_write = bind_claim(claim, volume).or_else(|| claim_phase(claim, "Bound", Some(volume)));
+    volume_phase(volume, "Bound", "").into_iter().chain(claim_write).collect()
 }
 
 /// Sets the volume's `claimRef`.
 fn bind_volume(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<Action> {
     let mut new = volume.clone();
-    if !fit::is_for(volume, claim) {
-        annotate(&mut new, persistent_volume::BOUND_BY_CONTROLLER, Some(YES));
+    if !fit::is_for(volume.as_value(), claim.as_value()) {
+        annotate(new.as_value_mut(), persistent_volume::BOUND_BY_CONTROLLER, Some(YES));
     }
-    if !fit::is_for(volume, claim) || volume.spec().claim_ref().uid() != meta::uid(claim) {
-        new["spec"]["claimRef"] = reference(claim);
+    if !fit::is_for(volume.as_value(), claim.as_value()) || volume.spec().claim_ref().uid() != claim.uid() {
+        new.spec_mut().set_claim_ref(reference(claim));
     }
-    changed(&PERSISTENT_VOLUME, volume, new.into())
+    changed(&PERSISTENT_VOLUME, volume.as_value(), new.into())
 }
 
 /// Returns a `claimRef` for the claim.
 pub(super) fn reference(claim: &PersistentVolumeClaim) -> Value {
     json!({
-        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": meta::namespace(claim),
-        "name": meta::name(claim), "uid": meta::uid(claim), "resourceVersion": meta::resource_version(claim),
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": claim.namespace(),
+        "name": claim.name(), "uid": claim.uid(), "resourceVersion": claim.metadata().resource_version(),
     })
 }
 
 /// Sets the claim's `volumeName` and binding annotations.
 fn bind_claim(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<Action> {
     let mut new = claim.clone();
-    if claim.spec().volume_name() != meta::name(volume) {
-        new["spec"]["volumeName"] = meta::name(volume).into();
-        annotate(&mut new, persistent_volume_claim::BOUND_BY_CONTROLLER, Some(YES));
+    if claim.spec().volume_name() != volume.name() {
+        new.spec_mut().set_volume_name(volume.name());
+        annotate(new.as_value_mut(), persistent_volume_claim::BOUND_BY_CONTROLLER, Some(YES));
     }
-    if meta::annotation(claim, BIND_COMPLETED).is_none() {
-        annotate(&mut new, BIND_COMPLETED, Some(YES));
+    if claim.annotation(BIND_COMPLETED).is_none() {
+        annotate(new.as_value_mut(), BIND_COMPLETED, Some(YES));
     }
-    changed(&PERSISTENT_VOLUME_CLAIM, claim, new.into())
+    changed(&PERSISTENT_VOLUME_CLAIM, claim.as_value(), new.into())
 }
 
 /// Unbinds a volume. A volume that a user pre-bound stays reserved for the claim's name.
 pub(super) fn unbind(volume: &PersistentVolume) -> Option<Action> {
     let mut new = volume.clone();
-    if meta::annotation(volume, persistent_volume::BOUND_BY_CONTROLLER).is_some() {
-        new["spec"].as_object_mut()?.remove("claimRef");
-        annotate(&mut new, persistent_volume::BOUND_BY_CONTROLLER, None);
+    if volume.annotation(persistent_volume::BOUND_BY_CONTROLLER).is_some() {
+        new.spec_mut().as_value_mut().as_object_mut()?.remove("claimRef");
+        annotate(new.as_value_mut(), persistent_volume::BOUND_BY_CONTROLLER, None);
     } else {
-        new["spec"]["claimRef"].as_object_mut()?.remove("uid");
+        new.spec_mut().claim_ref_mut().as_value_mut().as_object_mut()?.remove("uid");
     }
-    changed(&PERSISTENT_VOLUME, volume, new.into())
+    changed(&PERSISTENT_VOLUME, volume.as_value(), new.into())
 }
 
 /// Returns an update if the object changed.
@@ -75,13 +77,13 @@ pub(super) fn changed(kind: &'static api::kinds::Kind, old: &Value, new: Value) 
 
 /// Sets or removes an annotation.
 pub(super) fn annotate(object: &mut Value, key: &str, value: Option<&str>) {
-    let known = meta::get(object).and_then(|metadata| metadata.get("annotations")).and_then(Value::as_object);
-    let mut all = known.cloned().unwrap_or_default();
+    let existing = meta::get(object).and_then(|metadata| metadata.get("annotations")).and_then(Value::as_object);
+    let mut annotations = existing.cloned().unwrap_or_default();
     match value {
-        Some(value) => _ = all.insert(key, value.into()),
-        None => _ = all.remove(key),
+        Some(value) => _ = annotations.insert(key, value.into()),
+        None => _ = annotations.remove(key),
     }
-    meta::set(object, "annotations", (!all.is_empty()).then(|| all.into()));
+    meta::set(object, "annotations", (!annotations.is_empty()).then(|| annotations.into()));
 }
 
 /// Sets a volume's phase and message.
@@ -89,6 +91,7 @@ pub(super) fn volume_phase(volume: &PersistentVolume, phase: &str, message: &str
     if volume.status().phase() == phase {
         return None;
     }
+
     let mut status = json!({ "phase": phase });
     if !message.is_empty() {
         status["message"] = message.into();
@@ -103,10 +106,11 @@ pub(super) fn claim_phase(
     phase: &str,
     volume: Option<&PersistentVolume>,
 ) -> Option<Action> {
-    let mut status = claim.get("status").cloned().unwrap_or_else(|| json!({}));
+    let mut status = claim.as_value().get("status").cloned().unwrap_or_else(|| json!({}));
     let is_new = claim.status().phase() != phase;
     status["phase"] = phase.into();
-    let mut copy = |field: &str, to: &str| match volume.and_then(|volume| volume.pointer(&format!("/spec/{field}"))) {
+
+    let mut copy = |field: &str, to: &str| match volume.and_then(|volume| volume.spec().as_value().get(field)) {
         Some(offered) => status[to] = offered.clone(),
         None => _ = status.as_object_mut().map(|status| status.remove(to)),
     };
@@ -115,5 +119,6 @@ pub(super) fn claim_phase(
         copy("capacity", "capacity");
     }
     copy("volumeAttributesClassName", "currentVolumeAttributesClassName");
+
     write_status(&PERSISTENT_VOLUME_CLAIM, claim, status)
 }

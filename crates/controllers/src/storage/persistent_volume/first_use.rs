@@ -7,11 +7,11 @@ use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::pod::{CLAIM_INDEX, claim_name};
 use api::kinds::storage_class::LOCAL_INITIALIZED;
 use api::meta;
-use api_json::Value;
 use api_views::{PersistentVolume, Pod};
 use jiff::Timestamp;
 
 use super::{bind, local, reclaim};
+use crate::resource_ext::ResourceExt;
 use crate::{Action, Change, Key, View};
 
 /// Enqueues a pod's claims when one of its containers starts.
@@ -19,9 +19,10 @@ pub(super) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
     if !change.may_have("claimName") && !change.may_have("volumeClaimTemplate") {
         return;
     }
+
     let Some(pod) = change.after_as::<Pod>() else { return };
     if last_start(&pod) > change.before_as().and_then(|pod| last_start(&pod)) {
-        let names = pod.spec().volumes().iter().filter_map(|volume| claim_name(&pod, volume));
+        let names = pod.spec().volumes().iter().filter_map(|volume| claim_name(pod.as_value(), volume.as_value()));
         keys.extend(names.map(|name| Key::new(change.namespace(), name)));
     }
 }
@@ -31,31 +32,40 @@ pub(super) fn record(view: &dyn View, namespace: &str, name: &str) -> Option<Act
     let claim = view.persistent_volume_claims().get(namespace, name)?;
     let volume = view.persistent_volumes().get("", claim.spec().volume_name())?;
     if !reclaim::is_local(&volume)
-        || meta::annotation(&volume, LOCAL_INITIALIZED).is_some()
-        || volume.spec().claim_ref().uid() != meta::uid(&claim)
+        || volume.annotation(LOCAL_INITIALIZED).is_some()
+        || volume.spec().claim_ref().uid() != claim.uid()
     {
         return None;
     }
+
     let index = format!("{namespace}/{name}");
-    view.pods().by_index(CLAIM_INDEX, &index).find(|pod| has_mounted(pod, &volume))?;
-    let mut new = Value::clone(&volume);
+    if !view.pods().by_index(CLAIM_INDEX, &index).any(|pod| has_mounted(&pod, &volume)) {
+        return None;
+    }
+
+    let mut new = volume.to_value();
     bind::annotate(&mut new, LOCAL_INITIALIZED, Some("true"));
-    bind::changed(&PERSISTENT_VOLUME, &volume, new)
+    bind::changed(&PERSISTENT_VOLUME, volume.as_value(), new)
 }
 
 fn has_mounted(pod: &Pod, volume: &PersistentVolume) -> bool {
     let Some(started) = last_start(pod) else { return false };
+
     // A pod that has finished may have used an earlier claim of the same name.
     let has_finished = ["Succeeded", "Failed"].contains(&pod.status().phase());
     local::node_of(volume) == Some(pod.spec().node_name())
-        && (!has_finished || Some(started) >= meta::parse_time(meta::creation_timestamp(volume)))
+        && (!has_finished || Some(started) >= meta::parse_time(volume.metadata().creation_timestamp()))
 }
 
 /// Returns the latest start time of the pod's containers. All volumes are mounted before the first container starts.
 fn last_start(pod: &Pod) -> Option<Timestamp> {
     let statuses = pod.status().init_container_statuses().iter().chain(pod.status().container_statuses());
     let starts = statuses.flat_map(|status| {
-        [&status["state"]["running"], &status["state"]["terminated"], &status["lastState"]["terminated"]]
+        [
+            status.state().running().started_at(),
+            status.state().terminated().started_at(),
+            status.last_state().terminated().started_at(),
+        ]
     });
-    starts.filter_map(|state| meta::parse_time(state["startedAt"].as_str()?)).max()
+    starts.filter_map(meta::parse_time).max()
 }

@@ -11,12 +11,13 @@ use api::kinds::storage_class::{
 use api::{condition, meta};
 use api_json::{Value, json};
 use api_views::{
-    Node, PersistentVolume, PersistentVolumeClaim, StorageClass, Taint, TopologySelectorLabelRequirement,
-    TopologySelectorTerm,
+    Node, PersistentVolume, PersistentVolumeClaim, StorageClass, TopologySelectorLabelRequirement,
+    TopologySelectorTerm, TypedObjectReference,
 };
 use jiff::Timestamp;
 
 use super::{RETRY_DELAY, bind, normal, pending, plan, warning};
+use crate::resource_ext::ResourceExt;
 use crate::workload::Hash;
 use crate::{Action, Plan, View};
 
@@ -28,113 +29,121 @@ pub(super) fn provision(view: &dyn View, claim: &PersistentVolumeClaim, class: &
     if let Some(why) = unsupported(claim) {
         return plan(pending(claim, failed(claim, class, why)));
     }
-    let selected = meta::annotation(claim, SELECTED_NODE).unwrap_or_default();
-    match selected {
-        "" => match any_node(view, claim, class) {
-            Some(node) => plan(vec![create(claim, class, &node)]),
-            None => {
-                let actions = pending(claim, failed(claim, class, "no eligible node is ready"));
-                Plan { actions, wake_at: now.checked_add(RETRY_DELAY).ok() }
-            }
-        },
-        name => match view.nodes().get("", name).filter(|node| allows(class, node)) {
-            Some(node) => plan(vec![create(claim, class, &node)]),
-            None => plan(reschedule(claim, class, name)),
-        },
+
+    let selected = claim.annotation(SELECTED_NODE).unwrap_or_default();
+    if !selected.is_empty() {
+        return match view.nodes().get("", selected) {
+            Some(node) if allows(class, &node) => plan(vec![create(claim, class, &node)]),
+            _ => plan(reschedule(claim, class, selected)),
+        };
     }
+
+    let Some(node) = any_node(view, claim, class) else {
+        let actions = pending(claim, failed(claim, class, "no eligible node is ready"));
+        return Plan { actions, wake_at: now.checked_add(RETRY_DELAY).ok() };
+    };
+    plan(vec![create(claim, class, &node)])
 }
 
 /// Returns the node that holds a volume's data.
 pub(super) fn node_of(volume: &PersistentVolume) -> Option<&str> {
     let terms = volume.spec().node_affinity().required().node_selector_terms().iter();
-    let mut names = terms.flat_map(|term| term.match_expressions()).filter(|one| one.key() == HOSTNAME);
-    names.next()?.values().first()?.as_str()
+    let hostname = terms.flat_map(|term| term.match_expressions()).find(|requirement| requirement.key() == HOSTNAME)?;
+    hostname.values().first()?.as_str()
 }
 
 /// Returns why a directory cannot satisfy the claim, if it cannot.
 fn unsupported(claim: &PersistentVolumeClaim) -> Option<&'static str> {
-    let given = |field: &str| claim.pointer(field).is_some_and(Value::is_object);
-    let checks = [
-        (claim.spec().volume_mode() == "Block", "block volumes are not supported: volumeMode must be Filesystem"),
-        (given("/spec/selector"), "claim Selector is not supported"),
-        (
-            (given("/spec/dataSource") || given("/spec/dataSourceRef")) && snapshot_source(claim).is_none(),
-            "dataSource is not supported unless it is a VolumeSnapshot in the claim's namespace",
-        ),
-    ];
-    checks.into_iter().find(|(is_so, _)| *is_so).map(|(_, why)| why)
+    if claim.spec().volume_mode() == "Block" {
+        return Some("block volumes are not supported: volumeMode must be Filesystem");
+    }
+    if claim.spec().selector_opt().is_some() {
+        return Some("claim Selector is not supported");
+    }
+    if data_source(claim).is_some() && snapshot_source(claim).is_none() {
+        return Some("dataSource is not supported unless it is a VolumeSnapshot in the claim's namespace");
+    }
+    None
+}
+
+/// Returns `dataSourceRef`, or else `dataSource`, which has the same fields except for the namespace.
+fn data_source(claim: &PersistentVolumeClaim) -> Option<&TypedObjectReference> {
+    let spec = claim.spec();
+    spec.data_source_ref_opt().or_else(|| Some(TypedObjectReference::of(spec.data_source_opt()?.as_value())))
 }
 
 /// Returns the name of the VolumeSnapshot that a claim is to be filled from.
 fn snapshot_source(claim: &PersistentVolumeClaim) -> Option<&str> {
-    let source =
-        ["dataSourceRef", "dataSource"].iter().map(|field| &claim["spec"][*field]).find(|source| source.is_object())?;
-    let is_here = ["", meta::namespace(claim)].contains(&source["namespace"].as_str().unwrap_or_default());
-    source["name"]
-        .as_str()
-        .filter(|_| is_here && source["apiGroup"] == SNAPSHOT_GROUP && source["kind"] == "VolumeSnapshot")
+    let source = data_source(claim)?;
+    let is_snapshot = source.api_group() == SNAPSHOT_GROUP && source.kind() == "VolumeSnapshot";
+    let is_same_namespace = source.namespace().is_empty() || source.namespace() == claim.namespace();
+
+    if is_snapshot && is_same_namespace { source.name_opt() } else { None }
 }
 
 /// Selects a ready node. The choice is stable for a claim while the set of nodes is unchanged.
 fn any_node(view: &dyn View, claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<Node> {
     let mut nodes: Vec<Node> =
         view.nodes().list("").filter(|node| is_schedulable(node) && allows(class, node)).collect();
-    let at = Hash::new().add(meta::uid(claim)).below(nodes.len())?;
-    Some(nodes.swap_remove(at))
+    let index = Hash::new().add(claim.uid()).below(nodes.len())?;
+    Some(nodes.swap_remove(index))
 }
 
 fn is_schedulable(node: &Node) -> bool {
-    let keeps_off = |taint: &&Taint| taint.effect() != "PreferNoSchedule";
-    condition::holds(node, "Ready")
+    condition::holds(node.as_value(), "Ready")
         && !node.spec().unschedulable()
-        && !node.spec().taints().iter().any(|one| keeps_off(&one))
+        && node.spec().taints().iter().all(|taint| taint.effect() == "PreferNoSchedule")
 }
 
 /// Returns whether the node matches one of the class's `allowedTopologies`.
 fn allows(class: &StorageClass, node: &Node) -> bool {
     let topologies = class.allowed_topologies();
-    let has = |requirement: &TopologySelectorLabelRequirement| {
-        let label = meta::label(node, requirement.key());
-        requirement.values().iter().any(|value| label.is_some() && value.as_str() == label)
+    let meets = |requirement: &TopologySelectorLabelRequirement| {
+        let Some(label) = node.label(requirement.key()) else { return false };
+        requirement.values().iter().any(|value| value == label)
     };
-    let all = |topology: &TopologySelectorTerm| topology.match_label_expressions().iter().all(has);
-    !meta::is_being_deleted(node) && (topologies.is_empty() || topologies.iter().any(all))
+    let matches = |topology: &TopologySelectorTerm| topology.match_label_expressions().iter().all(meets);
+
+    !node.is_being_deleted() && (topologies.is_empty() || topologies.iter().any(matches))
 }
 
 /// Clears the selected node, so that the scheduler chooses again.
 fn reschedule(claim: &PersistentVolumeClaim, class: &StorageClass, node: &str) -> Vec<Action> {
     let mut new = claim.clone();
-    bind::annotate(&mut new, SELECTED_NODE, None);
+    bind::annotate(new.as_value_mut(), SELECTED_NODE, None);
+
     let why = format!("node \"{node}\" does not exist or does not match the class's allowedTopologies");
-    let update = bind::changed(&PERSISTENT_VOLUME_CLAIM, claim, new.into());
+    let update = bind::changed(&PERSISTENT_VOLUME_CLAIM, claim.as_value(), new.into());
     update.map(|update| update.then(failed(claim, class, &why))).into_iter().collect()
 }
 
 fn failed(claim: &PersistentVolumeClaim, class: &StorageClass, why: &str) -> Action {
-    let why = format!("failed to provision volume with StorageClass \"{}\": {why}", meta::name(class));
+    let why = format!("failed to provision volume with StorageClass \"{}\": {why}", class.name());
     warning(claim, "ProvisioningFailed", why)
 }
 
 fn create(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Action {
     let object = volume(claim, class, node);
     let message = format!("Successfully provisioned volume {}", meta::name(&object));
-    let made = Action::Create { kind: &PERSISTENT_VOLUME, namespace: String::new(), object };
-    made.then(normal(claim, "ProvisioningSucceeded", message))
+    let create = Action::Create { kind: &PERSISTENT_VOLUME, namespace: String::new(), object };
+    create.then(normal(claim, "ProvisioningSucceeded", message))
 }
 
 /// Builds the volume for a claim on a node. Its name is derived from the claim's UID, so it is never created twice.
 fn volume(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Value {
-    let name = format!("pvc-{}", meta::uid(claim));
-    let host = meta::label(node, HOSTNAME).unwrap_or_else(|| meta::name(node));
-    let here = json!({ "matchExpressions": [{ "key": HOSTNAME, "operator": "In", "values": [host] }] });
-    let policy = Some(class.reclaim_policy()).filter(|policy| !policy.is_empty()).unwrap_or("Delete");
+    let name = format!("pvc-{}", claim.uid());
+    let host = node.label(HOSTNAME).unwrap_or_else(|| node.name());
+    let node_term = json!({ "matchExpressions": [{ "key": HOSTNAME, "operator": "In", "values": [host] }] });
+    let policy = if class.reclaim_policy().is_empty() { "Delete" } else { class.reclaim_policy() };
+
     let mut annotations = json!({ PROVISIONED_BY: LOCAL, LOCAL_LIMITED: "true" });
     if let Some(snapshot) = snapshot_source(claim) {
         // Marking it as initialized keeps a node on an older release from starting pods with an empty directory.
-        for (key, value) in [(LOCAL_SOURCE, snapshot), (LOCAL_HOLD, HOLD_RESTORING), (LOCAL_INITIALIZED, "true")] {
-            annotations[key] = value.into();
-        }
+        annotations[LOCAL_INITIALIZED] = "true".into();
+        annotations[LOCAL_SOURCE] = snapshot.into();
+        annotations[LOCAL_HOLD] = HOLD_RESTORING.into();
     }
+
     json!({
         "metadata": {
             "name": name, "annotations": annotations,
@@ -145,9 +154,9 @@ fn volume(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> V
             "accessModes": claim.spec().access_modes(),
             "claimRef": bind::reference(claim),
             "csi": { "driver": LOCAL, "volumeHandle": name },
-            "nodeAffinity": { "required": { "nodeSelectorTerms": [here] } },
+            "nodeAffinity": { "required": { "nodeSelectorTerms": [node_term] } },
             "persistentVolumeReclaimPolicy": policy,
-            "storageClassName": meta::name(class),
+            "storageClassName": class.name(),
             "volumeMode": "Filesystem",
         },
     })

@@ -3,11 +3,11 @@
 
 use api::kinds::persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA};
 use api::kinds::storage_class::LOCAL;
-use api::meta;
 use api_views::{PersistentVolumeClaim, StorageClass};
 
 use super::{Run, bind, local, normal, pending, plan, warning};
 use crate::Plan;
+use crate::resource_ext::ResourceExt;
 
 /// The name prefix of in-tree provisioners, none of which are supported.
 const IN_TREE_PREFIX: &str = "kubernetes.io/";
@@ -22,18 +22,21 @@ impl Run<'_> {
     pub(super) fn provision(&self, claim: &PersistentVolumeClaim, class: Option<&StorageClass>, name: &str) -> Plan {
         let failed = |why: String| plan(pending(claim, warning(claim, "ProvisioningFailed", why)));
         let Some(class) = class else { return failed(format!("storageclass.storage.k8s.io \"{name}\" not found")) };
+
         let provisioner = class.provisioner();
         if provisioner.starts_with(IN_TREE_PREFIX) {
             return failed(format!("no volume plugin matched name: {provisioner}"));
         }
-        if meta::is_being_deleted(claim) {
+        if claim.is_being_deleted() {
             return Plan::default();
         }
+
         let mut new = claim.clone();
         for key in [STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA] {
-            bind::annotate(&mut new, key, Some(provisioner));
+            bind::annotate(new.as_value_mut(), key, Some(provisioner));
         }
-        match bind::changed(&PERSISTENT_VOLUME_CLAIM, claim, new.into()) {
+
+        match bind::changed(&PERSISTENT_VOLUME_CLAIM, claim.as_value(), new.into()) {
             Some(update) => plan(vec![update]),
             None if provisioner == LOCAL => local::provision(self.view, claim, class, self.now),
             None => plan(pending(claim, normal(claim, "ExternalProvisioning", external_message(provisioner)))),

@@ -11,7 +11,8 @@ use api_json::Value;
 use api_views::PersistentVolume;
 
 use super::{bind, local, warning};
-use crate::{Action, Preconditions, Target, View};
+use crate::resource_ext::ResourceExt;
+use crate::{Action, View};
 
 /// Returns whether the volume uses the built-in local driver.
 pub(super) fn is_local(volume: &PersistentVolume) -> bool {
@@ -20,9 +21,10 @@ pub(super) fn is_local(volume: &PersistentVolume) -> bool {
 
 /// Applies a released volume's reclaim policy.
 pub(super) fn reclaim(view: &dyn View, volume: &PersistentVolume) -> Vec<Action> {
-    if is_local(volume) && meta::is_being_deleted(volume) {
+    if is_local(volume) && volume.is_being_deleted() {
         return delete_local(view, volume);
     }
+
     match volume.spec().persistent_volume_reclaim_policy() {
         "Retain" => Vec::new(),
         "Recycle" => failed(volume, "VolumeFailedRecycle", "No recycler plugin found for the volume!"),
@@ -36,29 +38,39 @@ const FAILED: &str = "VolumeFailedDelete";
 
 /// Returns why a non-local volume cannot be deleted, or `None` if its provisioner deletes it.
 fn undeletable(volume: &PersistentVolume) -> Option<String> {
-    let by = meta::annotation(volume, PROVISIONED_BY).unwrap_or_default();
-    if volume.spec().csi_opt().is_some() || !by.is_empty() && !by.starts_with("kubernetes.io/") {
+    let provisioner = volume.annotation(PROVISIONED_BY).unwrap_or_default();
+    let is_external = !provisioner.is_empty() && !provisioner.starts_with("kubernetes.io/");
+    if volume.spec().csi_opt().is_some() || is_external {
         return None;
     }
+
     let path = volume.spec().host_path().path();
     if !path.is_empty() && !path.starts_with("/tmp/") {
         return Some(format!("host_path deleter only supports /tmp/.+ but received provided {path}"));
     }
-    let name = meta::name(volume);
+
+    let name = volume.name();
     Some(format!("error getting deleter volume plugin for volume \"{name}\": no deletable volume plugin matched"))
 }
 
 /// Deletes a local volume in steps: delete the object, remove the data if the policy requires it, remove the finalizer.
 pub(super) fn delete_local(view: &dyn View, volume: &PersistentVolume) -> Vec<Action> {
-    let is_held = meta::finalizers(volume).any(|one| one == REMOVE_DATA);
-    let retains_data = volume.spec().persistent_volume_reclaim_policy() != "Delete";
-    match (meta::is_being_deleted(volume), is_held) {
-        (true, false) => Vec::new(),
-        (true, true) if retains_data => remove_finalizer(volume).into_iter().collect(),
-        (true, true) => remove_finalizer(volume).map(|then| remove_data(view, volume, then)).unwrap_or_default(),
-        (false, true) => vec![delete(volume)],
-        (false, false) => remove_data(view, volume, delete(volume)),
+    let has_finalizer = meta::finalizers(volume.as_value()).any(|finalizer| finalizer == REMOVE_DATA);
+    if !volume.is_being_deleted() {
+        let delete = Action::delete_unchanged(&PERSISTENT_VOLUME, volume.as_value());
+
+        // Without the finalizer, the object would be gone before the data is.
+        return if has_finalizer { vec![delete] } else { remove_data(view, volume, delete) };
     }
+    if !has_finalizer {
+        return Vec::new();
+    }
+
+    let Some(release) = remove_finalizer(volume) else { return Vec::new() };
+    if volume.spec().persistent_volume_reclaim_policy() != "Delete" {
+        return vec![release];
+    }
+    remove_data(view, volume, release)
 }
 
 /// Removes the data, then runs `then`. An earlier failure is reported first.
@@ -67,6 +79,7 @@ fn remove_data(view: &dyn View, volume: &PersistentVolume, then: Action) -> Vec<
     if let Some(report) = report {
         return report;
     }
+
     let Some(node) = local::node_of(volume) else {
         return failed(volume, FAILED, "nodeAffinity does not select a node by kubernetes.io/hostname");
     };
@@ -74,17 +87,12 @@ fn remove_data(view: &dyn View, volume: &PersistentVolume, then: Action) -> Vec<
     vec![Action::RemoveData { node: node.to_owned(), handle }.then(then)]
 }
 
-fn delete(volume: &PersistentVolume) -> Action {
-    let (target, only) = (Target::of(&PERSISTENT_VOLUME, volume), Preconditions::unchanged(volume));
-    Action::Delete { target, only, propagation: None }
-}
-
 fn remove_finalizer(volume: &PersistentVolume) -> Option<Action> {
     let mut new = volume.clone();
-    let others = volume.metadata().finalizers().iter().filter(|one| **one != REMOVE_DATA);
+    let others = volume.metadata().finalizers().iter().filter(|finalizer| **finalizer != REMOVE_DATA);
     let others: Vec<Value> = others.cloned().collect();
-    meta::set(&mut new, "finalizers", (!others.is_empty()).then(|| others.into()));
-    bind::changed(&PERSISTENT_VOLUME, volume, new.into())
+    meta::set(new.as_value_mut(), "finalizers", (!others.is_empty()).then(|| others.into()));
+    bind::changed(&PERSISTENT_VOLUME, volume.as_value(), new.into())
 }
 
 /// Sets the volume to Failed and records one Event.

@@ -6,6 +6,7 @@ use api::kinds::persistent_volume_claim::{BIND_COMPLETED, SELECTED_NODE};
 use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::storage_class::{DEFAULT_ANNOTATION, LOCAL, LOCAL_CLASS};
+use api::meta;
 use api_json::json;
 
 use super::*;

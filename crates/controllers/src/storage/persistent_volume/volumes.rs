@@ -2,25 +2,28 @@
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#phase>.
 
 use api::kinds::persistent_volume::{PROVISIONED_BY, index};
-use api::meta;
 use api_views::{PersistentVolume, PersistentVolumeClaim};
 
 use super::{Run, bind, reclaim, warning};
 use crate::Action;
+use crate::resource_ext::ResourceExt;
 
 impl Run<'_> {
     /// Reconciles a volume against the current state of its claim.
     pub(super) fn volume(&self, volume: &PersistentVolume) -> Vec<Action> {
+        let Some((namespace, name)) = index::claim(volume.as_value()) else { return self.free(volume) };
         let uid = volume.spec().claim_ref().uid();
-        let Some((namespace, name)) = index::claim(volume).filter(|_| !uid.is_empty()) else {
+        if uid.is_empty() {
             return self.free(volume);
-        };
-        let claim = self.view.persistent_volume_claims().get(namespace, name).filter(|claim| meta::uid(claim) == uid);
+        }
+
+        let claim = self.view.persistent_volume_claims().get(namespace, name).filter(|claim| claim.uid() == uid);
         let Some(claim) = claim else { return self.released(volume) };
+
         match claim.spec().volume_name() {
             // Reconciling the claim completes the binding.
             "" => mode_mismatch_events(volume, &claim),
-            has if has == meta::name(volume) => bind::volume_phase(volume, "Bound", "").into_iter().collect(),
+            bound_to if bound_to == volume.name() => bind::volume_phase(volume, "Bound", "").into_iter().collect(),
             _ if is_for_one_claim(volume) => self.released(volume),
             _ => bind::unbind(volume).into_iter().collect(),
         }
@@ -28,7 +31,7 @@ impl Run<'_> {
 
     /// Handles an unbound volume, which may be reserved for a claim.
     fn free(&self, volume: &PersistentVolume) -> Vec<Action> {
-        if meta::is_being_deleted(volume) && reclaim::is_local(volume) {
+        if volume.is_being_deleted() && reclaim::is_local(volume) {
             return reclaim::delete_local(self.view, volume);
         }
         bind::volume_phase(volume, "Available", "").into_iter().collect()
@@ -45,7 +48,7 @@ impl Run<'_> {
 
 /// Returns whether the volume was provisioned for its claim and is deleted with it.
 fn is_for_one_claim(volume: &PersistentVolume) -> bool {
-    meta::annotation(volume, PROVISIONED_BY).is_some() && volume.spec().persistent_volume_reclaim_policy() == "Delete"
+    volume.annotation(PROVISIONED_BY).is_some() && volume.spec().persistent_volume_reclaim_policy() == "Delete"
 }
 
 /// Returns Events if a pre-bound volume and claim have different volume modes.
@@ -53,9 +56,9 @@ fn mode_mismatch_events(volume: &PersistentVolume, claim: &PersistentVolumeClaim
     if (volume.spec().volume_mode() == "Block") == (claim.spec().volume_mode() == "Block") {
         return Vec::new();
     }
-    let what = |bound: &str, to: &str| format!("Cannot bind {bound} to {to} due to incompatible volumeMode.");
-    let (own, its) = (meta::name(volume), meta::name(claim));
-    let of_volume = what("PersistentVolume", &format!("requested PersistentVolumeClaim \"{its}\""));
-    let of_claim = what(&format!("PersistentVolume \"{own}\""), "requested PersistentVolumeClaim");
+
+    let message = |bound: &str, to: &str| format!("Cannot bind {bound} to {to} due to incompatible volumeMode.");
+    let of_volume = message("PersistentVolume", &format!("requested PersistentVolumeClaim \"{}\"", claim.name()));
+    let of_claim = message(&format!("PersistentVolume \"{}\"", volume.name()), "requested PersistentVolumeClaim");
     vec![warning(volume, "VolumeMismatch", of_volume), warning(claim, "VolumeMismatch", of_claim)]
 }

@@ -6,7 +6,6 @@ use api::meta;
 use api_views::CronJob;
 use jiff::{SignedDuration, Timestamp};
 
-use super::time;
 use crate::view::Calendar;
 
 /// How far an earlier leader's clock may have been ahead without counting as wrong.
@@ -19,7 +18,15 @@ const TOO_MANY_MISSED: i64 = 100;
 const MAX_STEPS: usize = 10_000;
 
 /// The error for a schedule whose consecutive times are equal.
-const ZERO_INTERVAL: &str = "time difference between two schedules is less than 1 second";
+#[derive(Debug, thiserror::Error)]
+#[error("time difference between two schedules is less than 1 second")]
+pub(super) struct ZeroInterval;
+
+/// A scheduled time that has arrived.
+pub(super) struct Due {
+    pub(super) at: Timestamp,
+    pub(super) missed_too_many: bool,
+}
 
 /// The scheduled times between an earlier time and now.
 struct Missed {
@@ -39,19 +46,23 @@ pub(super) fn last(
     scheduled: Option<Timestamp>,
     schedule: &Schedule,
     calendar: Calendar,
-) -> Result<Option<(Timestamp, bool)>, &'static str> {
+) -> Result<Option<Due>, ZeroInterval> {
     let now = calendar.now;
-    let earliest = credible(since(cron_job, scheduled), calendar);
-    let earliest = deadline(cron_job).map_or(earliest, |deadline| earliest.max(back(now, deadline)));
+    let mut earliest = credible(since(cron_job, scheduled), calendar);
+    if let Some(deadline) = deadline(cron_job) {
+        earliest = earliest.max(back(now, deadline));
+    }
+
     let missed = missed(earliest, schedule, now)?;
-    Ok(missed.last.map(|last| (last, missed.count > TOO_MANY_MISSED)))
+    Ok(missed.last.map(|at| Due { at, missed_too_many: missed.count > TOO_MANY_MISSED }))
 }
 
 /// Returns when to reconcile next.
 pub(super) fn next(cron_job: &CronJob, schedule: &Schedule, calendar: Calendar) -> Option<Timestamp> {
     let now = calendar.now;
-    let scheduled = cron_job.get("status").and_then(|status| time(status, "lastScheduleTime"));
+    let scheduled = meta::parse_time(cron_job.status().last_schedule_time());
     let earliest = credible(since(cron_job, scheduled), calendar);
+
     let from = match missed(earliest, schedule, now) {
         Ok(Missed { last: Some(last), .. }) => last,
         Ok(Missed { count: 0, .. }) => earliest,
@@ -76,7 +87,7 @@ pub(super) fn credible(stored: Timestamp, calendar: Calendar) -> Timestamp {
 }
 
 fn since(cron_job: &CronJob, scheduled: Option<Timestamp>) -> Timestamp {
-    let created = || meta::parse_time(meta::creation_timestamp(cron_job));
+    let created = || meta::parse_time(cron_job.metadata().creation_timestamp());
     scheduled.or_else(created).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
@@ -89,23 +100,26 @@ fn back(now: Timestamp, by: SignedDuration) -> Timestamp {
     now.saturating_sub(by).unwrap_or(Timestamp::MIN)
 }
 
-fn missed(earliest: Timestamp, schedule: &Schedule, now: Timestamp) -> Result<Missed, &'static str> {
-    let first = schedule.next(earliest).ok_or(ZERO_INTERVAL)?;
+fn missed(earliest: Timestamp, schedule: &Schedule, now: Timestamp) -> Result<Missed, ZeroInterval> {
+    let first = schedule.next(earliest).ok_or(ZeroInterval)?;
     if now < first {
         return Ok(Missed { last: None, count: 0 });
     }
-    let second = schedule.next(first).ok_or(ZERO_INTERVAL)?;
+
+    let second = schedule.next(first).ok_or(ZeroInterval)?;
     if now < second {
         return Ok(Missed { last: Some(first), count: 0 });
     }
-    let distance = second.duration_since(first).as_secs();
-    if distance < 1 {
-        return Err(ZERO_INTERVAL);
+
+    let interval = second.duration_since(first).as_secs();
+    if interval < 1 {
+        return Err(ZeroInterval);
     }
+
     // Estimate from the first interval and skip ahead to one interval short of now, so few steps remain however long
     // the gap was.
-    let count = now.duration_since(first).as_secs() / distance + 1;
-    let from = first.saturating_add(SignedDuration::from_secs((count - 2) * distance)).unwrap_or(now);
+    let count = now.duration_since(first).as_secs() / interval + 1;
+    let from = first.saturating_add(SignedDuration::from_secs((count - 2) * interval)).unwrap_or(now);
     let times = std::iter::successors(schedule.next(from), |time| schedule.next(*time));
     let last = times.take(MAX_STEPS).take_while(|time| *time <= now).last();
     Ok(Missed { last, count })

@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::nodes::{Daemons, Eligibility};
 use super::{HASH_LABEL, NAME, pods};
+use crate::resource_ext::ResourceExt;
 use crate::workload::{PendingEvent, batch, delete_pod_then, fresh_name, ready_since, sooner, strip_generated_suffix};
 use crate::{Action, Plan};
 
@@ -20,11 +21,17 @@ const BACK_OFF: SignedDuration = SignedDuration::from_secs(1);
 /// The maximum backoff, as upstream. The backoff resets after a pod has lived twice this long.
 const BACK_OFF_MAX: SignedDuration = SignedDuration::from_mins(15);
 
+/// A pod to create.
+pub(super) struct NewPod<'a> {
+    pub(super) node: &'a str,
+    /// The number of consecutive failed pods on the node.
+    pub(super) failures: u32,
+}
+
 /// The pods to create and delete.
 #[derive(Default)]
 pub(super) struct PodChanges<'a> {
-    /// The nodes that need a pod, each with its count of consecutive failures.
-    pub(super) create: Vec<(&'a str, u32)>,
+    pub(super) create: Vec<NewPod<'a>>,
     pub(super) delete: Vec<&'a Pod>,
     events: Vec<PendingEvent>,
     wake_at: Option<Timestamp>,
@@ -44,74 +51,87 @@ impl<'a> Daemons<'a> {
             self.sync_node(node, *eligibility, &mut changes);
         }
         changes.delete.extend(self.stranded());
+
         if changes.is_empty() && self.is_rolling() {
             self.roll(&mut changes);
         }
-        let soon = self.pods.values().flatten().filter_map(|pod| self.available_at(pod)).filter(|at| *at > self.now);
-        let wake_at = sooner(changes.wake_at, soon.min());
+
+        let available_later =
+            self.pods.values().flatten().filter_map(|pod| self.available_at(pod)).filter(|at| *at > self.now);
+        let wake_at = sooner(changes.wake_at, available_later.min());
         self.build_plan(&changes, wake_at)
     }
 
     /// Returns the unbound pods whose target node does not exist.
     fn stranded(&self) -> impl Iterator<Item = &Pod> {
-        let gone = self.pods.iter().filter(|(node, _)| !self.nodes.contains_key(*node)).flat_map(|(_, pods)| pods);
-        gone.filter(|pod| pod.spec().node_name().is_empty() && !meta::is_being_deleted(pod))
+        let on_missing_nodes =
+            self.pods.iter().filter(|(node, _)| !self.nodes.contains_key(*node)).flat_map(|(_, pods)| pods);
+        on_missing_nodes.filter(|pod| pod.spec().node_name().is_empty() && !pod.is_being_deleted())
     }
 
     fn sync_node<'s>(&'s self, node: &'s str, eligibility: Eligibility, changes: &mut PodChanges<'s>) {
         let pods = self.on(node);
-        match eligibility {
-            Eligibility { should_run: true, .. } if pods.is_empty() => changes.create.push((node, 0)),
-            Eligibility { may_stay: true, .. } => self.sync_node_pods(node, eligibility, changes),
-            Eligibility { may_stay: false, .. } => {
-                changes.delete.extend(pods.iter().filter(|pod| !meta::is_being_deleted(pod)))
-            }
+        if eligibility.should_run && pods.is_empty() {
+            changes.create.push(NewPod { node, failures: 0 });
+        } else if eligibility.may_stay {
+            self.sync_node_pods(node, eligibility, changes);
+        } else {
+            changes.delete.extend(pods.iter().filter(|pod| !pod.is_being_deleted()));
         }
     }
 
     /// Keeps one non-terminal pod on the node. With surge, keeps up to two with different templates.
     fn sync_node_pods<'s>(&'s self, node: &'s str, eligibility: Eligibility, changes: &mut PodChanges<'s>) {
-        let mut living = Vec::new();
-        let mut replaced = None;
-        for pod in self.on(node).iter().filter(|pod| !meta::is_being_deleted(pod)) {
+        let mut active = Vec::new();
+        let mut replacement_failures = None;
+        for pod in self.on(node).iter().filter(|pod| !pod.is_being_deleted()) {
             match pod.status().phase() {
-                "Failed" => replaced = self.failed(node, pod, changes).or(replaced),
+                "Failed" => replacement_failures = self.delete_failed(node, pod, changes).or(replacement_failures),
                 "Succeeded" => {
                     let message = format!(
                         "Found succeeded daemon pod {}/{} on node {node}, will try to delete it",
-                        meta::namespace(pod),
-                        meta::name(pod)
+                        pod.namespace(),
+                        pod.name()
                     );
                     changes.events.push(PendingEvent::normal("SucceededDaemonPod", message));
                     changes.delete.push(pod);
                 }
-                _ => living.push(pod),
+                _ => active.push(pod),
             }
         }
-        let present = self.on(node).iter().filter(|pod| !meta::is_being_deleted(pod)).count();
-        match living.as_slice() {
-            [] if eligibility.should_run && replaced.is_some() => {
-                changes.create.extend(replaced.map(|failures| (node, failures)))
+
+        if active.len() > 1 {
+            if self.surges() {
+                self.prune(&active, changes);
+            } else {
+                changes.delete.extend(&active[1..]);
             }
-            [] if eligibility.should_run && self.surges() && present == 0 => changes.create.push((node, 0)),
-            [] | [_] => {}
-            [_, more @ ..] if !self.surges() => changes.delete.extend(more),
-            several => self.prune(several, changes),
+        }
+
+        if active.is_empty() && eligibility.should_run {
+            if let Some(failures) = replacement_failures {
+                changes.create.push(NewPod { node, failures });
+            } else if self.surges() && self.on(node).iter().all(|pod| pod.is_being_deleted()) {
+                changes.create.push(NewPod { node, failures: 0 });
+            }
         }
     }
 
     /// Deletes a failed pod once its backoff has passed. Returns the failure count for its replacement.
-    fn failed<'s>(&'s self, node: &str, pod: &'s Pod, changes: &mut PodChanges<'s>) -> Option<u32> {
-        let created_at = meta::parse_time(meta::creation_timestamp(pod)).map_or(self.now, |at| self.view.rebase(at));
-        let is_first = self.now.duration_since(created_at) > BACK_OFF_MAX.saturating_mul(2);
-        let failures = if is_first { 0 } else { pods::failures(pod) };
+    fn delete_failed<'s>(&'s self, node: &str, pod: &'s Pod, changes: &mut PodChanges<'s>) -> Option<u32> {
+        let created_at =
+            meta::parse_time(pod.metadata().creation_timestamp()).map_or(self.now, |at| self.view.rebase(at));
+        let is_backoff_reset = self.now.duration_since(created_at) > BACK_OFF_MAX.saturating_mul(2);
+        let failures = if is_backoff_reset { 0 } else { pods::failures(pod) };
+
         let due = created_at.saturating_add(backoff(failures)).unwrap_or(self.now);
         if due > self.now {
             changes.wake_at = sooner(changes.wake_at, Some(due));
             return None;
         }
-        let (namespace, name) = (meta::namespace(pod), meta::name(pod));
-        let message = format!("Found failed daemon pod {namespace}/{name} on node {node}, will try to kill it");
+
+        let message =
+            format!("Found failed daemon pod {}/{} on node {node}, will try to kill it", pod.namespace(), pod.name());
         changes.events.push(PendingEvent::warning("FailedDaemonPod", message));
         changes.delete.push(pod);
         Some(failures.saturating_add(1))
@@ -119,16 +139,17 @@ impl<'a> Daemons<'a> {
 
     /// Keeps the oldest up-to-date pod. Also keeps the oldest outdated pod while it is ready and the new one is not yet
     /// available.
-    fn prune<'s>(&'s self, several: &[&'s Pod], changes: &mut PodChanges<'s>) {
-        let is_new = |pod: &&&Pod| meta::label(pod, HASH_LABEL) == Some(self.hash);
-        let (mut new, mut old) = (None, None);
-        for pod in several {
-            let slot = if is_new(&pod) { &mut new } else { &mut old };
+    fn prune<'s>(&'s self, pods: &[&'s Pod], changes: &mut PodChanges<'s>) {
+        let mut new = None;
+        let mut old = None;
+        for pod in pods {
+            let slot = if pod.label(HASH_LABEL) == Some(self.hash) { &mut new } else { &mut old };
             match slot {
                 None => *slot = Some(*pod),
                 Some(_) => changes.delete.push(pod),
             }
         }
+
         if let (Some(new), Some(old)) = (new, old)
             && (ready_since(old).is_none() || self.is_available(new))
         {
@@ -137,39 +158,48 @@ impl<'a> Daemons<'a> {
     }
 
     fn build_plan(&self, changes: &PodChanges<'_>, wake_at: Option<Timestamp>) -> Plan {
-        let create_error = self.view.failure().map(|why| strip_generated_suffix(why, self.set));
-        let there = self.nodes.keys().filter(|node| !self.on(node).is_empty()).count();
-        let making = batch(there, changes.create.len(), create_error.is_some()).min(BURST);
-        let made = changes.create.iter().take(making).enumerate();
+        let create_error = self.view.failure().map(|why| strip_generated_suffix(why, self.set.as_value()));
+        let nodes_with_pods = self.nodes.keys().filter(|node| !self.on(node).is_empty()).count();
+        let batch_size = batch(nodes_with_pods, changes.create.len(), create_error.is_some()).min(BURST);
+
+        let creations = changes.create.iter().take(batch_size).enumerate();
         let mut actions: Vec<Action> =
-            made.map(|(at, (node, failures))| self.create_pod(at, node, *failures)).collect();
+            creations.map(|(index, pod)| self.create_pod(index, pod.node, pod.failures)).collect();
         actions.extend(changes.delete.iter().take(BURST).map(|pod| self.delete_pod(pod)));
-        let events = changes.events.iter().map(|events| events.clone().record(self.set, NAME));
-        actions.extend(events.take(BURST));
-        if let Some(why) = create_error.filter(|_| making > 0) {
-            let events = PendingEvent::warning("FailedCreate", format!("Error creating: {why}"));
-            actions.push(events.record(self.set, NAME));
+        actions.extend(changes.events.iter().take(BURST).map(|event| event.clone().record(self.set, NAME)));
+
+        if batch_size > 0
+            && let Some(error) = create_error
+        {
+            let event = PendingEvent::warning("FailedCreate", format!("Error creating: {error}"));
+            actions.push(event.record(self.set, NAME));
         }
-        let more = changes.create.len() > making || changes.delete.len() > BURST;
-        Plan { actions, wake_at: if more { Some(self.now) } else { wake_at } }
+
+        let has_more = changes.create.len() > batch_size || changes.delete.len() > BURST;
+        Plan { actions, wake_at: if has_more { Some(self.now) } else { wake_at } }
     }
 
-    fn create_pod(&self, at: usize, node: &str, failures: u32) -> Action {
-        let name = fresh_name(self.view, &POD, self.set, at);
-        let events = PendingEvent::normal("SuccessfulCreate", format!("Created pod: {name}"));
-        pods::make(self, name, node, failures).then(events.record(self.set, NAME))
+    fn create_pod(&self, batch_index: usize, node: &str, failures: u32) -> Action {
+        let name = fresh_name(self.view, &POD, self.set.as_value(), batch_index);
+        let event = PendingEvent::normal("SuccessfulCreate", format!("Created pod: {name}"));
+        pods::create(self, name, node, failures).then(event.record(self.set, NAME))
     }
 
     fn delete_pod(&self, pod: &Pod) -> Action {
-        let events = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
-        delete_pod_then(pod, events.record(self.set, NAME))
+        let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", pod.name()));
+        delete_pod_then(pod, event.record(self.set, NAME))
     }
 }
 
 /// Returns the backoff for a pod that failed after `failures` earlier ones.
 fn backoff(failures: u32) -> SignedDuration {
-    match failures {
-        0 => SignedDuration::ZERO,
-        more => BACK_OFF.saturating_mul(1 << (more - 1).min(16)).min(BACK_OFF_MAX),
+    /// Enough to pass the maximum, and too few to overflow the shift.
+    const MAX_DOUBLINGS: u32 = 16;
+
+    if failures == 0 {
+        return SignedDuration::ZERO;
     }
+
+    let doublings = (failures - 1).min(MAX_DOUBLINGS);
+    BACK_OFF.saturating_mul(1 << doublings).min(BACK_OFF_MAX)
 }

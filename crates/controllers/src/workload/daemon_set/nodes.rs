@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use api::kinds::pod::is_terminal;
 use api::kinds::workload::percent;
-use api::meta;
 use api_json::{Value, json};
 use api_views::{DaemonSet, NodeSelectorRequirement};
 use jiff::Timestamp;
@@ -13,7 +12,8 @@ use scheduler::{Node, Pod};
 
 use super::{HASH_LABEL, pods};
 use crate::View;
-use crate::workload::available_at;
+use crate::resource_ext::ResourceExt;
+use crate::workload::{RollingLimits, available_at, to_count};
 
 /// A DaemonSet with its nodes and pods, for one run.
 pub(super) struct Daemons<'a> {
@@ -43,20 +43,22 @@ impl<'a> Daemons<'a> {
         set: &'a DaemonSet,
         now: Timestamp,
         hash: &'a str,
-        all: Vec<api_views::Pod>,
+        owned: Vec<api_views::Pod>,
     ) -> Self {
         let mut pods: BTreeMap<String, Vec<api_views::Pod>> = BTreeMap::new();
-        for pod in all.into_iter().filter(|pod| !is_terminal(pod) || !meta::is_being_deleted(pod)) {
+        for pod in owned.into_iter().filter(|pod| !is_terminal(pod.as_value()) || !pod.is_being_deleted()) {
             let node = target(&pod).to_owned();
             if !node.is_empty() {
                 pods.entry(node).or_default().push(pod);
             }
         }
+
         let rank = |pod: &api_views::Pod| {
-            let is_waiting = pod.spec().node_name().is_empty();
-            (is_waiting, meta::creation_timestamp(pod).to_owned(), meta::name(pod).to_owned())
+            let is_unbound = pod.spec().node_name().is_empty();
+            (is_unbound, pod.metadata().creation_timestamp().to_owned(), pod.name().to_owned())
         };
         pods.values_mut().for_each(|pods| pods.sort_by_cached_key(rank));
+
         Self { view, set, now, hash, nodes: eligibility_by_node(view, set), pods }
     }
 
@@ -67,7 +69,7 @@ impl<'a> Daemons<'a> {
 
     /// Returns the number of nodes that should run a pod.
     pub(super) fn desired_count(&self) -> i64 {
-        i64::try_from(self.nodes.values().filter(|eligibility| eligibility.should_run).count()).unwrap_or(i64::MAX)
+        to_count(self.nodes.values().filter(|eligibility| eligibility.should_run).count())
     }
 
     /// Returns whether a pod has been ready for `minReadySeconds`.
@@ -82,22 +84,19 @@ impl<'a> Daemons<'a> {
 
     /// Returns whether a pod has the current template. Pods from old clients are matched by template generation.
     pub(super) fn is_new(&self, pod: &api_views::Pod) -> bool {
-        let number = meta::label(pod, pods::GENERATION_LABEL);
-        !self.hash.is_empty() && meta::label(pod, HASH_LABEL) == Some(self.hash)
-            || number.is_some() && number == meta::annotation(self.set, api::kinds::daemon_set::TEMPLATE_GENERATION)
+        if !self.hash.is_empty() && pod.label(HASH_LABEL) == Some(self.hash) {
+            return true;
+        }
+
+        let generation = pod.label(pods::GENERATION_LABEL);
+        generation.is_some() && generation == self.set.annotation(api::kinds::daemon_set::TEMPLATE_GENERATION)
     }
 
     /// Returns `maxSurge` and `maxUnavailable` for this number of nodes.
-    pub(super) fn bounds(&self, nodes: i64) -> (i64, i64) {
-        let zero = Value::from(0);
-        let of = |field: &str| {
-            let bound = self.set.pointer(&format!("/spec/updateStrategy/rollingUpdate/{field}"));
-            percent::of(bound.unwrap_or(&zero), nodes, true)
-        };
-        match (of("maxSurge"), of("maxUnavailable")) {
-            (0, 0) => (0, 1),
-            bounds => bounds,
-        }
+    pub(super) fn rolling_limits(&self, nodes: i64) -> RollingLimits {
+        let limits = self.set.spec().update_strategy().rolling_update();
+        let resolve = |limit: Option<&Value>| limit.map_or(0, |limit| percent::of(limit, nodes, true));
+        RollingLimits::new(resolve(limits.max_surge_opt()), resolve(limits.max_unavailable_opt()))
     }
 
     /// Returns whether the update strategy is `RollingUpdate`.
@@ -107,7 +106,7 @@ impl<'a> Daemons<'a> {
 
     /// Returns whether a new pod may run alongside the old one.
     pub(super) fn surges(&self) -> bool {
-        self.is_rolling() && self.bounds(1).0 > 0
+        self.is_rolling() && self.rolling_limits(1).max_surge > 0
     }
 }
 
@@ -127,6 +126,7 @@ fn named(pod: &api_views::Pod) -> Option<&str> {
         .node_affinity()
         .required_during_scheduling_ignored_during_execution()
         .node_selector_terms();
+
     let fields = terms.iter().flat_map(|term| term.match_fields());
     let is_name = |field: &&NodeSelectorRequirement| field.key() == "metadata.name" && field.operator() == "In";
     fields.filter(is_name).find_map(|field| match field.values() {
@@ -138,9 +138,10 @@ fn named(pod: &api_views::Pod) -> Option<&str> {
 /// Evaluates every node with the scheduler's predicates. An unparsable template yields no nodes.
 fn eligibility_by_node(view: &dyn View, set: &DaemonSet) -> BTreeMap<String, Eligibility> {
     let template = pods::template_with_tolerations(set);
-    let pod = json!({ "metadata": { "namespace": meta::namespace(set) }, "spec": template.get("spec") });
+    let pod = json!({ "metadata": { "namespace": set.namespace() }, "spec": template.spec() });
     let Ok(pod) = Pod::read(&pod) else { return BTreeMap::new() };
-    let nodes = view.nodes().list("").filter_map(|node| Node::read(&node).ok());
+
+    let nodes = view.nodes().list("").filter_map(|node| Node::read(node.as_value()).ok());
     nodes.map(|node| (node.name.clone(), eligibility(&pod, &node))).collect()
 }
 
@@ -149,6 +150,7 @@ fn eligibility(pod: &Pod, node: &Node) -> Eligibility {
     if elsewhere || !pod.matches_node(node) {
         return Eligibility { should_run: false, may_stay: false };
     }
+
     let runs = pod.untolerated_taint(node).is_none();
     let evicts = node.taints.iter().any(|taint| taint.effect == "NoExecute" && !pod.tolerates(taint));
     Eligibility { should_run: runs, may_stay: !evicts }

@@ -3,13 +3,13 @@
 
 use api::kinds::daemon_set::TEMPLATE_GENERATION;
 use api::kinds::read::child;
-use api::meta;
-use api_json::{Value, json};
-use api_views::{DaemonSet, Pod, Toleration};
+use api_json::json;
+use api_views::{DaemonSet, Pod, PodTemplateSpec, Toleration};
 
 use super::HASH_LABEL;
 use super::nodes::Daemons;
 use crate::Action;
+use crate::resource_ext::ResourceExt;
 use crate::workload::pod_of;
 
 /// Pod label: the generation of the set's template.
@@ -19,57 +19,69 @@ pub(super) const GENERATION_LABEL: &str = "pod-template-generation";
 /// survives leader changes.
 pub(super) const FAILURES: &str = "mesh.dev/daemon-failures";
 
-/// The taints that daemon pods tolerate: key, effect, and whether only host network pods do.
-const DEFAULT_TOLERATIONS: &[(&str, &str, bool)] = &[
-    ("node.kubernetes.io/not-ready", "NoExecute", false),
-    ("node.kubernetes.io/unreachable", "NoExecute", false),
-    ("node.kubernetes.io/disk-pressure", "NoSchedule", false),
-    ("node.kubernetes.io/memory-pressure", "NoSchedule", false),
-    ("node.kubernetes.io/pid-pressure", "NoSchedule", false),
-    ("node.kubernetes.io/unschedulable", "NoSchedule", false),
-    ("node.kubernetes.io/network-unavailable", "NoSchedule", true),
+/// The taints that daemon pods tolerate, as key and effect.
+const DEFAULT_TOLERATIONS: &[(&str, &str)] = &[
+    ("node.kubernetes.io/not-ready", "NoExecute"),
+    ("node.kubernetes.io/unreachable", "NoExecute"),
+    ("node.kubernetes.io/disk-pressure", "NoSchedule"),
+    ("node.kubernetes.io/memory-pressure", "NoSchedule"),
+    ("node.kubernetes.io/pid-pressure", "NoSchedule"),
+    ("node.kubernetes.io/unschedulable", "NoSchedule"),
 ];
 
 /// Returns the set's template with the default tolerations added.
-pub(super) fn template_with_tolerations(set: &DaemonSet) -> Value {
+pub(super) fn template_with_tolerations(set: &DaemonSet) -> PodTemplateSpec {
     let mut template = set.spec().template().clone();
-    let on_host = template.spec().host_network();
+
     let mut tolerations = template.spec().tolerations().to_vec();
-    for (key, effect, _) in DEFAULT_TOLERATIONS.iter().filter(|(_, _, host_only)| on_host || !host_only) {
-        let same = |one: &Toleration| {
-            one.key() == *key && one.effect() == *effect && one.operator() == "Exists" && one.value().is_empty()
-        };
-        let ours = json!({ "key": key, "operator": "Exists", "effect": effect });
-        match tolerations.iter_mut().find(|one| same(one)) {
-            Some(known) => *known = ours.into(),
-            None => tolerations.push(ours.into()),
-        }
+    for (key, effect) in DEFAULT_TOLERATIONS {
+        tolerate(&mut tolerations, key, effect);
     }
-    template["spec"]["tolerations"] = tolerations.into();
-    template.into()
+    if template.spec().host_network() {
+        tolerate(&mut tolerations, "node.kubernetes.io/network-unavailable", "NoSchedule");
+    }
+
+    template.spec_mut().as_value_mut()["tolerations"] = tolerations.into();
+    template
+}
+
+/// Adds a toleration. An existing one for the same taint is replaced, which drops its `tolerationSeconds`.
+fn tolerate(tolerations: &mut Vec<Toleration>, key: &str, effect: &str) {
+    let toleration = json!({ "key": key, "operator": "Exists", "effect": effect }).into();
+    let existing = tolerations.iter_mut().find(|other| {
+        other.key() == key && other.effect() == effect && other.operator() == "Exists" && other.value().is_empty()
+    });
+
+    match existing {
+        Some(existing) => *existing = toleration,
+        None => tolerations.push(toleration),
+    }
 }
 
 /// Creates a pod for `node` after `failures` consecutive failures.
-pub(super) fn make(daemons: &Daemons<'_>, name: String, node: &str, failures: u32) -> Action {
+pub(super) fn create(daemons: &Daemons<'_>, name: String, node: &str, failures: u32) -> Action {
     let mut template = template_with_tolerations(daemons.set);
-    if let Some(metadata) = child(&mut template, "metadata") {
+    if let Some(metadata) = child(template.as_value_mut(), "metadata") {
         let mut labels = metadata.get("labels").cloned().unwrap_or_else(|| json!({}));
         labels[HASH_LABEL] = daemons.hash.into();
-        if let Some(number) = meta::annotation(daemons.set, TEMPLATE_GENERATION) {
-            labels[GENERATION_LABEL] = number.into();
+        if let Some(generation) = daemons.set.annotation(TEMPLATE_GENERATION) {
+            labels[GENERATION_LABEL] = generation.into();
         }
         metadata.insert("labels", labels);
     }
     if failures > 0 {
-        template["metadata"]["annotations"][FAILURES] = failures.to_string().into();
+        template.as_value_mut()["metadata"]["annotations"][FAILURES] = failures.to_string().into();
     }
-    let only = json!([{ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": [node] }] }]);
-    template["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] =
-        json!({ "nodeSelectorTerms": only });
-    pod_of(daemons.set, &template, name)
+
+    let node_name = json!({ "key": "metadata.name", "operator": "In", "values": [node] });
+    let selector = json!({ "nodeSelectorTerms": [{ "matchFields": [node_name] }] });
+    let affinity = template.spec_mut().affinity_mut().node_affinity_mut();
+    affinity.set_required_during_scheduling_ignored_during_execution(selector);
+
+    pod_of(daemons.set.as_value(), &template, name)
 }
 
 /// Returns the number of consecutive failures before this pod.
 pub(super) fn failures(pod: &Pod) -> u32 {
-    meta::annotation(pod, FAILURES).and_then(|number| number.parse().ok()).unwrap_or_default()
+    pod.annotation(FAILURES).and_then(|number| number.parse().ok()).unwrap_or_default()
 }

@@ -1,37 +1,45 @@
 //! Computes a DaemonSet's status.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/daemon-set-v1/#DaemonSetStatus>.
 
-use api::meta;
 use api_json::{Value, json};
-use api_views::Pod;
 
 use super::nodes::Daemons;
 use crate::workload::{ready_since, set_count};
 
 impl Daemons<'_> {
     pub(super) fn status(&self) -> Value {
-        let on = |runs: bool| {
-            let nodes = self.nodes.iter().filter(move |(_, eligibility)| eligibility.should_run == runs);
-            nodes.filter_map(|(node, _)| self.on(node).first()).collect::<Vec<&Pod>>()
-        };
-        let (desired, oldest, misplaced) = (self.desired_count(), on(true), on(false));
-        let number =
-            |is: &dyn Fn(&Pod) -> bool| i64::try_from(oldest.iter().filter(|pod| is(pod)).count()).unwrap_or(i64::MAX);
-        let available = number(&|pod| self.is_available(pod));
-        let mut status = json!({
-            "desiredNumberScheduled": desired, "currentNumberScheduled": oldest.len(),
-            "numberMisscheduled": misplaced.len(), "numberReady": number(&|pod| ready_since(pod).is_some()),
-        });
-        for (field, number) in [
-            ("observedGeneration", meta::generation(self.set)),
-            ("updatedNumberScheduled", number(&|pod| self.is_new(pod))),
-            ("numberAvailable", available),
-            ("numberUnavailable", desired - available),
-            ("collisionCount", self.set.status().collision_count()),
-        ] {
-            set_count(&mut status, field, number);
+        let mut scheduled = 0;
+        let mut misscheduled = 0;
+        let mut ready = 0;
+        let mut updated = 0;
+        let mut available = 0;
+        for (node, eligibility) in &self.nodes {
+            let Some(oldest) = self.on(node).first() else { continue };
+            if !eligibility.should_run {
+                misscheduled += 1;
+                continue;
+            }
+
+            scheduled += 1;
+            ready += i64::from(ready_since(oldest).is_some());
+            updated += i64::from(self.is_new(oldest));
+            available += i64::from(self.is_available(oldest));
         }
-        if let Some(conditions) = self.set.pointer("/status/conditions") {
+
+        let desired = self.desired_count();
+        let mut status = json!({
+            "desiredNumberScheduled": desired,
+            "currentNumberScheduled": scheduled,
+            "numberMisscheduled": misscheduled,
+            "numberReady": ready,
+        });
+        set_count(&mut status, "observedGeneration", self.set.metadata().generation());
+        set_count(&mut status, "updatedNumberScheduled", updated);
+        set_count(&mut status, "numberAvailable", available);
+        set_count(&mut status, "numberUnavailable", desired - available);
+        set_count(&mut status, "collisionCount", self.set.status().collision_count());
+
+        if let Some(conditions) = self.set.as_value().pointer("/status/conditions") {
             status["conditions"] = conditions.clone();
         }
         status

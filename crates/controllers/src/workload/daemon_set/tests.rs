@@ -2,7 +2,8 @@
 
 use api::kinds::read::text;
 use api::kinds::workload::count;
-use api_json::json;
+use api::meta;
+use api_json::{Value, json};
 
 use super::*;
 use crate::Object;

@@ -2,7 +2,7 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#deployment-status>.
 
 use api::{condition, meta};
-use api_json::{Value, json};
+use api_json::json;
 use api_views::{Condition, DeploymentStatus};
 use jiff::{SignedDuration, Timestamp};
 
@@ -46,30 +46,31 @@ impl DeploymentCondition {
     /// Copies a ReplicaSet's ReplicaFailure condition.
     pub(super) fn of_set(condition: &Condition) -> Self {
         let status = if condition.status() == "True" { "True" } else { "False" };
-        let [reason, message, since] =
-            [condition.reason(), condition.message(), condition.last_transition_time()].map(str::to_owned);
-        Self { kind: "ReplicaFailure", status, reason, message, since: Some(since) }
+        let since = condition.last_transition_time().to_owned();
+        Self { since: Some(since), ..Self::of("ReplicaFailure", status, condition.reason(), condition.message()) }
     }
 }
 
-pub(super) fn find<'a>(status: &'a Value, kind: &str) -> Option<&'a api_views::DeploymentCondition> {
-    DeploymentStatus::of(status).conditions().iter().find(|one| one.type_() == kind)
+pub(super) fn find<'a>(status: &'a DeploymentStatus, kind: &str) -> Option<&'a api_views::DeploymentCondition> {
+    status.conditions().iter().find(|condition| condition.type_() == kind)
 }
 
 /// Sets a condition, unless one with the same status and reason exists.
-pub(super) fn set(status: &mut Value, progress: &DeploymentCondition, now: Timestamp) {
-    let existing = find(status, progress.kind).filter(|existing| existing.status() == progress.status);
-    if existing.is_some_and(|existing| existing.reason() == progress.reason) {
+pub(super) fn set(status: &mut DeploymentStatus, desired: &DeploymentCondition, now: Timestamp) {
+    let existing = find(status, desired.kind).filter(|existing| existing.status() == desired.status);
+    if existing.is_some_and(|existing| existing.reason() == desired.reason) {
         return;
     }
-    let updated = progress.since.clone().unwrap_or_else(|| meta::time(now));
+
+    let updated = desired.since.clone().unwrap_or_else(|| meta::time(now));
     let since = existing.map(|existing| existing.last_transition_time());
     let new = json!({
-        "type": progress.kind, "status": progress.status, "reason": progress.reason, "message": progress.message,
+        "type": desired.kind, "status": desired.status, "reason": desired.reason, "message": desired.message,
         "lastUpdateTime": updated, "lastTransitionTime": since.unwrap_or(&updated),
     });
-    condition::remove(status, progress.kind); // The most recently updated condition goes last.
-    condition::set(status, new, now);
+
+    condition::remove(status.as_value_mut(), desired.kind); // The most recently updated condition goes last.
+    condition::set(status.as_value_mut(), new, now);
 }
 
 impl Rollout<'_> {
@@ -97,16 +98,18 @@ impl Rollout<'_> {
         if !self.has_deadline() || reason == TIMED_OUT {
             return;
         }
+
         let unknown = |reason: &str, message: &str| DeploymentCondition::of(PROGRESSING, "Unknown", reason, message);
-        match (self.is_paused(), reason == "DeploymentPaused") {
-            (true, false) => self.set_condition(&unknown("DeploymentPaused", "Deployment is paused")),
-            (false, true) => self.set_condition(&unknown("DeploymentResumed", "Deployment is resumed")),
-            _ => {}
+        let was_paused = reason == "DeploymentPaused";
+        if self.is_paused() && !was_paused {
+            self.set_condition(&unknown("DeploymentPaused", "Deployment is paused"));
+        } else if was_paused && !self.is_paused() {
+            self.set_condition(&unknown("DeploymentResumed", "Deployment is resumed"));
         }
     }
 
     /// Returns the progress deadline, counted from the last progress.
-    pub(super) fn deadline(&self, status: &Value) -> Option<Timestamp> {
+    pub(super) fn deadline(&self, status: &DeploymentStatus) -> Option<Timestamp> {
         let since = meta::parse_time(find(status, PROGRESSING)?.last_update_time())?;
         self.view.rebase(since).checked_add(SignedDuration::from_secs(self.deadline_seconds()?)).ok()
     }

@@ -7,9 +7,11 @@ use api::kinds::read::child;
 use api::kinds::replica_set::REPLICA_SET;
 use api::meta;
 use api_json::{Value, json};
+use api_views::PodTemplateSpec;
 
 use super::conditions::DeploymentCondition;
 use super::sets::{DESIRED, MAX_REPLICAS, REVISION, Rollout, Set};
+use crate::resource_ext::ResourceExt;
 use crate::workload::{Hash, PendingEvent, is_controlled_by, owner_reference};
 
 /// The label that distinguishes the ReplicaSets of one Deployment.
@@ -32,9 +34,10 @@ const NOT_COPIED: &[&str] = &[
 ];
 
 /// Returns the template without the hash label.
-fn without_hash(template: &Value) -> Value {
-    let mut template = template.clone();
+fn without_hash(template: &PodTemplateSpec) -> Value {
+    let mut template = template.to_value();
     let Some(metadata) = child(&mut template, "metadata") else { return template };
+
     if let Some(labels) = metadata.get_mut("labels").and_then(Value::as_object_mut) {
         labels.remove(HASH_LABEL);
     }
@@ -43,41 +46,41 @@ fn without_hash(template: &Value) -> Value {
 }
 
 impl Rollout<'_> {
-    fn template(&self) -> Value {
-        self.deployment.spec().template().to_value()
-    }
-
     /// Finds the ReplicaSet for the current template, and updates its revision and annotations.
     pub(super) fn find_newest(&mut self) {
-        let desired = without_hash(&self.template());
-        let has_it = |set: &Set| {
+        let desired = without_hash(self.deployment.spec().template());
+        let has_template = |set: &Set| {
             let template = set.object.as_ref().and_then(|object| object.spec().template_opt());
             template.is_some_and(|template| without_hash(template) == desired)
         };
-        self.newest = self.sets.iter().position(has_it);
-        let Some(at) = self.newest else { return };
+        self.newest = self.sets.iter().position(has_template);
+        let Some(index) = self.newest else { return };
+
         let revision = self.next_revision();
-        self.annotate(at, revision);
-        self.sets[at].min_ready_seconds = self.deployment.spec().min_ready_seconds();
-        self.revision = self.sets[at].annotations.get(REVISION).cloned();
+        self.annotate(index, revision);
+        self.sets[index].min_ready_seconds = self.deployment.spec().min_ready_seconds();
+        self.revision = self.sets[index].annotations.get(REVISION).cloned();
+
         if self.has_deadline() && self.progress().is_none() {
-            let found = format!("Found new replica set {:?}", self.sets[at].name);
-            self.set_condition(&DeploymentCondition::progressing("FoundNewReplicaSet", found));
+            let message = format!("Found new replica set {:?}", self.sets[index].name);
+            self.set_condition(&DeploymentCondition::progressing("FoundNewReplicaSet", message));
         }
     }
 
     /// Returns the highest old revision plus one.
     fn next_revision(&self) -> i64 {
-        self.old().into_iter().filter_map(|at| self.sets[at].int_annotation(REVISION)).max().unwrap_or_default() + 1
+        let revisions = self.old().into_iter().filter_map(|index| self.sets[index].int_annotation(REVISION));
+        revisions.max().unwrap_or_default() + 1
     }
 
     /// Copies the Deployment's annotations and sets the revision. The previous revision moves to the history
     /// annotation.
-    fn annotate(&mut self, at: usize, revision: i64) {
-        let set = &mut self.sets[at];
-        for (key, value) in meta::annotations(self.deployment).filter(|(key, _)| !NOT_COPIED.contains(key)) {
+    fn annotate(&mut self, index: usize, revision: i64) {
+        let set = &mut self.sets[index];
+        for (key, value) in meta::annotations(self.deployment.as_value()).filter(|(key, _)| !NOT_COPIED.contains(key)) {
             set.annotations.insert(key.to_owned(), value.to_owned());
         }
+
         let Ok(before) = set.annotations.get(REVISION).map_or("0", String::as_str).parse::<i64>() else { return };
         if before >= revision {
             return;
@@ -93,34 +96,38 @@ impl Rollout<'_> {
         if self.newest.is_some() {
             return;
         }
+
         let set = self.build_newest();
-        if let Some(present) = self.view.get(&REPLICA_SET, meta::namespace(self.deployment), &set.name) {
-            let own = is_controlled_by(&present, self.deployment);
-            let deleted = meta::is_being_deleted(&present);
-            if !own || !deleted {
+        if let Some(existing) = self.view.get(&REPLICA_SET, self.deployment.namespace(), &set.name) {
+            let will_be_free =
+                is_controlled_by(&existing, self.deployment.as_value()) && meta::is_being_deleted(&existing);
+            if !will_be_free {
                 // Hash collision. Count it so that the next run computes a different hash.
                 let collisions = self.status.collision_count() + 1;
-                self.status["collisionCount"] = collisions.into();
+                self.status.as_value_mut()["collisionCount"] = collisions.into();
             }
             return;
         }
+
         let name = set.name.clone();
         self.sets.push(set);
-        let at = self.sets.len() - 1;
-        self.newest = Some(at);
-        self.sets[at].size = self.next_size(at);
-        self.annotate(at, self.next_revision());
-        self.annotate_size(at);
-        self.report_created(&name, at);
-        self.revision = self.sets[at].annotations.get(REVISION).cloned();
+        let index = self.sets.len() - 1;
+        self.newest = Some(index);
+
+        self.sets[index].size = self.next_size(index);
+        self.annotate(index, self.next_revision());
+        self.annotate_size(index);
+        self.report_created(&name, index);
+        self.revision = self.sets[index].annotations.get(REVISION).cloned();
     }
 
-    fn report_created(&mut self, name: &str, at: usize) {
-        let size = self.sets[at].size;
+    fn report_created(&mut self, name: &str, index: usize) {
+        let size = self.sets[index].size;
         if size > 0 {
             let message = format!("Scaled up replica set {name} from 0 to {size}");
-            self.sets[at].event = Some(PendingEvent::normal("ScalingReplicaSet", message));
+            self.sets[index].event = Some(PendingEvent::normal("ScalingReplicaSet", message));
         }
+
         if let Some(why) = self.view.failure() {
             let message = format!("Failed to create new replica set {name:?}: {why}");
             self.events.push(PendingEvent::warning("ReplicaSetCreateError", message.clone()));
@@ -129,6 +136,7 @@ impl Rollout<'_> {
             }
             return;
         }
+
         if self.has_deadline() {
             self.set_condition(&DeploymentCondition::progressing(
                 "NewReplicaSetCreated",
@@ -137,24 +145,32 @@ impl Rollout<'_> {
         }
     }
 
-    fn build_newest(&self) -> Set {
-        let mut template = self.template();
-        let mut hash = Hash::new().add(without_hash(&template).to_string());
+    fn template_hash(&self) -> String {
+        let mut hash = Hash::new().add(without_hash(self.deployment.spec().template()).to_string());
         if let Some(collisions) = self.status.collision_count_opt() {
             hash = hash.add(collisions.to_le_bytes());
         }
-        let hash = hash.name();
+        hash.name()
+    }
+
+    fn build_newest(&self) -> Set {
+        let hash = self.template_hash();
+        let mut template = self.deployment.spec().template().to_value();
         template["metadata"]["labels"][HASH_LABEL] = hash.as_str().into();
         let mut selector = self.deployment.spec().selector().to_value();
         selector["matchLabels"][HASH_LABEL] = hash.as_str().into();
-        let name = name_of(meta::name(self.deployment), &hash);
-        let seconds = self.deployment.spec().min_ready_seconds();
+
+        let name = name_of(self.deployment.name(), &hash);
         let labels = template.pointer("/metadata/labels").cloned();
-        let metadata = json!({ "name": name, "labels": labels, "ownerReferences": [owner_reference(self.deployment)] });
+        let metadata =
+            json!({ "name": name, "labels": labels, "ownerReferences": [owner_reference(self.deployment.as_value())] });
+
         let mut spec = json!({ "selector": selector, "template": template });
+        let seconds = self.deployment.spec().min_ready_seconds();
         if seconds != 0 {
             spec["minReadySeconds"] = seconds.into();
         }
+
         Set {
             object: None,
             name,
@@ -176,11 +192,12 @@ fn name_of(deployment: &str, hash: &str) -> String {
 }
 
 fn append_revision_history(annotations: &mut BTreeMap<String, String>, revision: i64) {
-    let known = annotations.get(REVISIONS).cloned().unwrap_or_default();
-    let mut all: Vec<String> = known.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect();
-    all.push(revision.to_string());
-    while all.len() > 1 && all.join(",").len() > REVISIONS_BYTES {
-        all.remove(0);
+    let history = annotations.get(REVISIONS).cloned().unwrap_or_default();
+    let mut revisions: Vec<String> = history.split(',').filter(|entry| !entry.is_empty()).map(str::to_owned).collect();
+    revisions.push(revision.to_string());
+
+    while revisions.len() > 1 && revisions.join(",").len() > REVISIONS_BYTES {
+        revisions.remove(0);
     }
-    annotations.insert(REVISIONS.to_owned(), all.join(","));
+    annotations.insert(REVISIONS.to_owned(), revisions.join(","));
 }

@@ -19,18 +19,22 @@ impl Rollout<'_> {
     /// Deletes all old pods, then creates the new ones.
     pub(super) fn recreate(&mut self) {
         self.find_newest();
-        let active: Vec<usize> = self.old().into_iter().filter(|at| self.sets[*at].is_active()).collect();
+        let active: Vec<usize> = self.old().into_iter().filter(|index| self.sets[*index].is_active()).collect();
         if !active.is_empty() {
-            active.into_iter().for_each(|at| self.resize(at, 0));
+            for index in active {
+                self.resize(index, 0);
+            }
             return self.update_rollout_status();
         }
         if self.old_pods_run() {
             return self.update_rollout_status();
         }
+
         self.ensure_newest();
-        if let Some(at) = self.newest {
-            self.resize(at, self.desired);
+        if let Some(index) = self.newest {
+            self.resize(index, self.desired);
         }
+
         if self.is_stored_complete() {
             self.prune_history();
         }
@@ -40,10 +44,11 @@ impl Rollout<'_> {
     /// Replaces pods within the `maxSurge` and `maxUnavailable` limits.
     pub(super) fn roll(&mut self) {
         self.ensure_newest();
-        let Some(at) = self.newest else { return self.update_rollout_status() };
-        if self.grow(at) || self.shrink_old(at) {
+        let Some(index) = self.newest else { return self.update_rollout_status() };
+        if self.grow(index) || self.shrink_old(index) {
             return self.update_rollout_status();
         }
+
         if self.is_stored_complete() {
             self.prune_history();
         }
@@ -51,23 +56,23 @@ impl Rollout<'_> {
     }
 
     /// Scales the newest ReplicaSet towards the desired count. Returns whether it changed.
-    fn grow(&mut self, at: usize) -> bool {
-        let before = self.sets[at].size;
-        if self.sets[at].object.is_none() {
+    fn grow(&mut self, index: usize) -> bool {
+        let before = self.sets[index].size;
+        if self.sets[index].object.is_none() {
             return true;
         }
         if before == self.desired {
             return false;
         }
-        let size = if before > self.desired { self.desired } else { self.next_size(at) };
-        self.resize(at, size);
+
+        let size = if before > self.desired { self.desired } else { self.next_size(index) };
+        self.resize(index, size);
         size != before
     }
 
     /// Scales old ReplicaSets down while enough pods stay available. Returns whether any changed.
     fn shrink_old(&mut self, newest: usize) -> bool {
-        let old: Vec<usize> = self.old().into_iter().filter(|at| self.sets[*at].is_active()).collect();
-        let sizes: Vec<i64> = old.iter().map(|at| self.sets[*at].size).collect();
+        let old: Vec<usize> = self.old().into_iter().filter(|index| self.sets[*index].is_active()).collect();
         let min_available = self.desired - self.max_unavailable();
         let new = &self.sets[newest];
         let not_available = new.size - new.status().available_replicas();
@@ -75,33 +80,37 @@ impl Rollout<'_> {
         if old.is_empty() || too_many <= 0 {
             return false;
         }
-        let mut new_sizes = self.without_unhealthy(&old, &sizes, too_many);
-        self.without_surplus(&old, &mut new_sizes, min_available);
-        let shrinks = new_sizes != sizes;
-        old.into_iter().zip(new_sizes).for_each(|(at, size)| self.resize(at, size));
-        shrinks
+
+        let sizes: Vec<i64> = old.iter().map(|index| self.sets[*index].size).collect();
+        let mut new_sizes = sizes.clone();
+        self.remove_unhealthy(&old, &mut new_sizes, too_many);
+        self.remove_surplus(&mut new_sizes, min_available);
+
+        for (index, size) in old.into_iter().zip(&new_sizes) {
+            self.resize(index, *size);
+        }
+        new_sizes != sizes
     }
 
-    /// Returns the sizes without up to `most` unavailable pods, which would only block the rollout.
-    fn without_unhealthy(&self, old: &[usize], sizes: &[i64], most: i64) -> Vec<i64> {
-        let mut left = most;
-        let one = |(at, size): (&usize, &i64)| {
-            let unhealthy = (size - self.sets[*at].status().available_replicas()).clamp(0, left.max(0));
-            left -= unhealthy;
-            size - unhealthy
-        };
-        old.iter().zip(sizes).map(one).collect()
+    /// Reduces `sizes` by up to `budget` unavailable pods, which would only block the rollout.
+    fn remove_unhealthy(&self, old: &[usize], sizes: &mut [i64], mut budget: i64) {
+        for (index, size) in old.iter().zip(sizes) {
+            let unhealthy = *size - self.sets[*index].status().available_replicas();
+            let removed = unhealthy.clamp(0, budget);
+            *size -= removed;
+            budget -= removed;
+        }
     }
 
     /// Reduces `sizes` by the number of available pods above the minimum.
-    fn without_surplus(&self, old: &[usize], sizes: &mut [i64], min_available: i64) {
+    fn remove_surplus(&self, sizes: &mut [i64], min_available: i64) {
         let available: i64 = self.total_status(ReplicaSetStatus::available_replicas);
         let mut surplus = (available - min_available).max(0);
-        debug_assert_eq!(old.len(), sizes.len());
+
         for size in sizes {
-            let less = surplus.min(*size);
-            *size -= less;
-            surplus -= less;
+            let removed = surplus.min(*size);
+            *size -= removed;
+            surplus -= removed;
         }
     }
 }

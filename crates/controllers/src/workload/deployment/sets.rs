@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use api::kinds::replica_set::REPLICA_SET;
-use api::kinds::workload::{count, percent};
+use api::kinds::workload::percent;
 use api::meta;
 use api_json::{Map, Value, json};
 use api_views::{Deployment, DeploymentStatus, Pod, ReplicaSet, ReplicaSetStatus};
 use jiff::Timestamp;
 
 use super::{ADOPTION, NAME};
+use crate::resource_ext::ResourceExt;
 use crate::workload::adoption::Claimed;
-use crate::workload::{PendingEvent, controlled, is_paused, sooner};
+use crate::workload::{PendingEvent, RollingLimits, controlled, sooner};
 use crate::{Action, Patch, Plan, Preconditions, Target, View};
 
 /// Annotation: the template's revision number.
@@ -42,7 +43,7 @@ pub(super) struct Set {
 impl Set {
     fn of(object: ReplicaSet) -> Self {
         Self {
-            name: meta::name(&object).to_owned(),
+            name: object.name().to_owned(),
             size: object.spec().replicas(),
             min_ready_seconds: object.spec().min_ready_seconds(),
             annotations: annotations(&object),
@@ -65,7 +66,9 @@ impl Set {
 
     /// Returns the creation time. A ReplicaSet that does not exist yet sorts last.
     pub(super) fn created(&self) -> Option<Timestamp> {
-        self.object.as_ref().map_or(Some(Timestamp::MAX), |object| meta::parse_time(meta::creation_timestamp(object)))
+        self.object
+            .as_ref()
+            .map_or(Some(Timestamp::MAX), |object| meta::parse_time(object.metadata().creation_timestamp()))
     }
 
     pub(super) fn is_active(&self) -> bool {
@@ -74,16 +77,23 @@ impl Set {
 
     fn action(&self, deployment: &Deployment) -> Option<Action> {
         let Some(object) = &self.object else { return Some(self.create(deployment)) };
-        let target = Target::of(&REPLICA_SET, object);
+        let target = Target::of(&REPLICA_SET, object.as_value());
         if self.deleted {
-            return Some(Action::Delete { target, only: Preconditions::unchanged(object), propagation: None });
+            return Some(Action::Delete {
+                target,
+                only: Preconditions::unchanged(object.as_value()),
+                propagation: None,
+            });
         }
+
         let mut spec = Map::new();
-        for (field, desired) in [("replicas", self.size), ("minReadySeconds", self.min_ready_seconds)] {
-            if count(object, &format!("/spec/{field}")) != desired {
-                spec.insert(field, desired.into());
-            }
+        if object.spec().replicas() != self.size {
+            spec.insert("replicas", self.size.into());
         }
+        if object.spec().min_ready_seconds() != self.min_ready_seconds {
+            spec.insert("minReadySeconds", self.min_ready_seconds.into());
+        }
+
         let mut patch = Map::new();
         if !spec.is_empty() {
             patch.insert("spec", spec.into());
@@ -91,21 +101,24 @@ impl Set {
         if annotations(object) != self.annotations {
             patch.insert("metadata", json!({ "annotations": self.annotations }));
         }
-        let patch = Patch::Merge(patch.into());
-        let only = Preconditions::unchanged(object);
-        (patch != Patch::Merge(json!({}))).then_some(Action::Patch { target, part: "", patch, only })
+        if patch.is_empty() {
+            return None;
+        }
+
+        let only = Preconditions::unchanged(object.as_value());
+        Some(Action::Patch { target, part: "", patch: Patch::Merge(patch.into()), only })
     }
 
     fn create(&self, deployment: &Deployment) -> Action {
         let mut object = self.manifest.clone();
         object["metadata"]["annotations"] = json!(self.annotations);
         object["spec"]["replicas"] = self.size.into();
-        Action::Create { kind: &REPLICA_SET, namespace: meta::namespace(deployment).to_owned(), object }
+        Action::Create { kind: &REPLICA_SET, namespace: deployment.namespace().to_owned(), object }
     }
 }
 
-fn annotations(object: &Value) -> BTreeMap<String, String> {
-    meta::annotations(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+fn annotations(object: &ReplicaSet) -> BTreeMap<String, String> {
+    meta::annotations(object.as_value()).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
 /// The state of one Deployment reconciliation.
@@ -129,9 +142,10 @@ pub(super) struct Rollout<'a> {
 
 impl<'a> Rollout<'a> {
     pub(super) fn new(view: &'a dyn View, deployment: &'a Deployment, now: Timestamp) -> Self {
-        let Claimed { owned, actions } = ADOPTION.claim::<ReplicaSet>(view, deployment);
+        let Claimed { owned, actions } = ADOPTION.claim::<ReplicaSet>(view, deployment.as_value());
         let mut sets: Vec<Set> = owned.into_iter().map(Set::of).collect();
-        sets.sort_by(|one, other| (one.created(), &one.name).cmp(&(other.created(), &other.name)));
+        sets.sort_by(|left, right| (left.created(), &left.name).cmp(&(right.created(), &right.name)));
+
         Self {
             view,
             deployment,
@@ -139,8 +153,8 @@ impl<'a> Rollout<'a> {
             sets,
             newest: None,
             desired: deployment.spec().replicas(),
-            status: deployment.get("status").cloned().unwrap_or_else(|| json!({})).into(),
-            revision: meta::annotation(deployment, REVISION).map(str::to_owned),
+            status: deployment.as_value().get("status").cloned().unwrap_or_else(|| json!({})).into(),
+            revision: deployment.annotation(REVISION).map(str::to_owned),
             events: Vec::new(),
             actions,
             wake_at: None,
@@ -148,7 +162,7 @@ impl<'a> Rollout<'a> {
     }
 
     pub(super) fn is_paused(&self) -> bool {
-        is_paused(self.deployment)
+        self.deployment.spec().paused()
     }
 
     pub(super) fn recreates(&self) -> bool {
@@ -159,32 +173,30 @@ impl<'a> Rollout<'a> {
         self.deployment.spec().strategy().type_() == "RollingUpdate"
     }
 
-    /// Returns `maxSurge` and `maxUnavailable`, which are never both 0.
-    fn rolling_limits(&self) -> (i64, i64) {
+    fn rolling_limits(&self) -> RollingLimits {
         let limits = self.deployment.spec().strategy().rolling_update();
-        let share = |value: Option<&Value>, up| value.map_or(0, |value| percent::of(value, self.desired, up));
-        match (share(limits.max_surge_opt(), true), share(limits.max_unavailable_opt(), false)) {
-            (0, 0) => (0, 1),
-            rolling_limits => rolling_limits,
-        }
+        // Percentages round up for the surge, and down for unavailable pods.
+        let max_surge = limits.max_surge_opt().map_or(0, |limit| percent::of(limit, self.desired, true));
+        let max_unavailable = limits.max_unavailable_opt().map_or(0, |limit| percent::of(limit, self.desired, false));
+        RollingLimits::new(max_surge, max_unavailable)
     }
 
     pub(super) fn max_surge(&self) -> i64 {
-        if self.rolls() { self.rolling_limits().0 } else { 0 }
+        if self.rolls() { self.rolling_limits().max_surge } else { 0 }
     }
 
     pub(super) fn max_unavailable(&self) -> i64 {
-        if !self.rolls() || self.desired == 0 { 0 } else { self.rolling_limits().1.min(self.desired) }
+        if !self.rolls() || self.desired == 0 { 0 } else { self.rolling_limits().max_unavailable.min(self.desired) }
     }
 
     /// Returns the ReplicaSet with the current template.
     pub(super) fn new_set(&self) -> Option<&Set> {
-        self.newest.map(|at| &self.sets[at])
+        self.newest.map(|index| &self.sets[index])
     }
 
     /// Returns the indexes of the old ReplicaSets, oldest first.
     pub(super) fn old(&self) -> Vec<usize> {
-        (0..self.sets.len()).filter(|at| Some(*at) != self.newest).collect()
+        (0..self.sets.len()).filter(|index| Some(*index) != self.newest).collect()
     }
 
     /// Returns the sum of all ReplicaSets' desired replicas.
@@ -200,12 +212,13 @@ impl<'a> Rollout<'a> {
     /// Returns whether any old pods remain, including terminating ones.
     pub(super) fn old_pods_run(&self) -> bool {
         let old = self.old();
-        if old.iter().any(|at| self.sets[*at].status().replicas() > 0) {
+        if old.iter().any(|index| self.sets[*index].status().replicas() > 0) {
             return true;
         }
-        let objects = old.iter().filter_map(|at| self.sets[*at].object.as_ref());
-        let mut pods = objects.flat_map(|set| controlled::<Pod>(self.view, set));
-        pods.any(|pod| !api::kinds::pod::is_terminal(&pod))
+
+        let objects = old.iter().filter_map(|index| self.sets[*index].object.as_ref());
+        let mut pods = objects.flat_map(|set| controlled::<Pod>(self.view, set.as_value()));
+        pods.any(|pod| !api::kinds::pod::is_terminal(pod.as_value()))
     }
 
     pub(super) fn wake(&mut self, at: Timestamp) {
@@ -215,16 +228,15 @@ impl<'a> Rollout<'a> {
     /// Returns the writes that bring the stored objects in line with the model.
     pub(super) fn plan(mut self) -> Plan {
         for set in &mut self.sets {
-            let pending = set.event.take().map(|pending| pending.record(self.deployment, NAME));
-            let action = set.action(self.deployment);
-            self.actions.extend(action.map(|action| match pending {
-                Some(pending) => action.then(pending),
-                None => action,
-            }));
+            let Some(mut action) = set.action(self.deployment) else { continue };
+            if let Some(event) = set.event.take() {
+                action = action.then(event.record(self.deployment, NAME));
+            }
+            self.actions.push(action);
         }
+
         self.actions.extend(self.write_status());
-        let pending = std::mem::take(&mut self.events).into_iter();
-        self.actions.extend(pending.map(|pending| pending.record(self.deployment, NAME)));
+        self.actions.extend(self.events.into_iter().map(|event| event.record(self.deployment, NAME)));
         Plan { actions: self.actions, wake_at: self.wake_at }
     }
 }

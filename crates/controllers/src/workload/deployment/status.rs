@@ -1,16 +1,16 @@
 //! Computes a Deployment's status: replica counts and rollout progress.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#deployment-status>.
 
+use api::condition;
 use api::kinds::deployment::DEPLOYMENT;
-use api::{condition, meta};
 use api_json::Value;
 use api_views::{Condition, DeploymentStatus, ReplicaSetStatus};
 use jiff::SignedDuration;
 
 use super::conditions::{DONE, DeploymentCondition, PROGRESSING, TIMED_OUT};
-use super::sets::{REVISION, Rollout};
+use super::sets::{REVISION, Rollout, Set};
 use crate::Action;
-use crate::lister::condition_of;
+use crate::resource_ext::ResourceExt;
 use crate::workload::set_count;
 
 /// The condition for pods that could not be created or deleted.
@@ -22,30 +22,35 @@ impl Rollout<'_> {
         let available = self.total_status(ReplicaSetStatus::available_replicas);
         let updated = self.new_set().map_or(0, |set| set.status().replicas());
         for (field, number) in [
-            ("observedGeneration", meta::generation(self.deployment)),
+            ("observedGeneration", self.deployment.metadata().generation()),
             ("replicas", self.total_status(ReplicaSetStatus::replicas)),
             ("updatedReplicas", updated),
             ("readyReplicas", self.total_status(ReplicaSetStatus::ready_replicas)),
             ("availableReplicas", available),
             ("unavailableReplicas", (self.total() - available).max(0)),
         ] {
-            set_count(&mut self.status, field, number);
+            set_count(self.status.as_value_mut(), field, number);
         }
         self.update_terminating();
-        let (status, reason, message) = match available >= self.desired - self.max_unavailable() {
-            true => ("True", "MinimumReplicasAvailable", "Deployment has minimum availability."),
-            false => ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability."),
+
+        let condition = if available >= self.desired - self.max_unavailable() {
+            let message = "Deployment has minimum availability.";
+            DeploymentCondition::of("Available", "True", "MinimumReplicasAvailable", message)
+        } else {
+            let message = "Deployment does not have minimum availability.";
+            DeploymentCondition::of("Available", "False", "MinimumReplicasUnavailable", message)
         };
-        self.set_condition(&DeploymentCondition::of("Available", status, reason, message));
+        self.set_condition(&condition);
     }
 
     /// Sets `terminatingReplicas` only if every ReplicaSet reports it.
     fn update_terminating(&mut self) {
-        let of = |set: &super::sets::Set| set.object.as_ref()?.status().terminating_replicas_opt();
-        let all: Option<Vec<i64>> = self.sets.iter().map(of).collect();
-        let Some(status) = self.status.as_object_mut() else { return };
-        match all {
-            Some(all) => _ = status.insert("terminatingReplicas", all.into_iter().sum::<i64>().into()),
+        let terminating = |set: &Set| set.status().terminating_replicas_opt();
+        let total: Option<i64> = self.sets.iter().map(terminating).sum();
+
+        let Some(status) = self.status.as_value_mut().as_object_mut() else { return };
+        match total {
+            Some(total) => _ = status.insert("terminatingReplicas", total.into()),
             None => _ = status.remove("terminatingReplicas"),
         }
     }
@@ -54,16 +59,18 @@ impl Rollout<'_> {
     pub(super) fn update_rollout_status(&mut self) {
         self.update_status();
         if !self.has_deadline() {
-            condition::remove(&mut self.status, PROGRESSING);
+            condition::remove(self.status.as_value_mut(), PROGRESSING);
         }
+
         let done = self.progress().is_some_and(|existing| existing.reason() == DONE);
         let settled = done && self.status.replicas() == self.status.updated_replicas();
         if self.has_deadline() && !settled {
             self.update_progress();
         }
+
         match self.failure() {
             Some(failure) => self.set_condition(&failure),
-            None => condition::remove(&mut self.status, FAILURE),
+            None => condition::remove(self.status.as_value_mut(), FAILURE),
         }
         self.wake_at_deadline();
     }
@@ -71,8 +78,9 @@ impl Rollout<'_> {
     fn update_progress(&mut self) {
         let subject = match self.new_set() {
             Some(set) => format!("ReplicaSet {:?}", set.name),
-            None => format!("Deployment {:?}", meta::name(self.deployment)),
+            None => format!("Deployment {:?}", self.deployment.name()),
         };
+
         if self.is_complete(&self.status) {
             self.set_condition(&DeploymentCondition::progressing(
                 DONE,
@@ -92,10 +100,13 @@ impl Rollout<'_> {
     fn record_progress(&mut self, message: String) {
         let existing = self.progress().filter(|existing| existing.status() == "True");
         let since = existing.map(|existing| existing.last_transition_time().to_owned());
-        condition::remove(&mut self.status, PROGRESSING);
+
+        condition::remove(self.status.as_value_mut(), PROGRESSING);
         self.set_condition(&DeploymentCondition::progressing("ReplicaSetUpdated", message));
+
+        // The status did not change, so restore its transition time.
         let Some(since) = since else { return };
-        let list = self.status.get_mut("conditions").and_then(Value::as_array_mut);
+        let list = self.status.as_value_mut().get_mut("conditions").and_then(Value::as_array_mut);
         let new = list.and_then(|list| list.iter_mut().find(|existing| Condition::of(existing).type_() == PROGRESSING));
         if let Some(new) = new {
             new["lastTransitionTime"] = since.into();
@@ -110,12 +121,14 @@ impl Rollout<'_> {
     /// Returns whether the stored status is current and complete.
     pub(super) fn is_stored_complete(&self) -> bool {
         let stored = self.deployment.status();
-        self.is_complete(stored) && stored.observed_generation() >= meta::generation(self.deployment)
+        self.is_complete(stored) && stored.observed_generation() >= self.deployment.metadata().generation()
     }
 
     /// Returns whether the counts have improved compared with the stored status.
     fn progresses(&self) -> bool {
-        let (now, before) = (&self.status, self.deployment.status());
+        let now = &self.status;
+        let before = self.deployment.status();
+
         now.updated_replicas() > before.updated_replicas()
             || now.ready_replicas() > before.ready_replicas()
             || now.available_replicas() > before.available_replicas()
@@ -123,8 +136,11 @@ impl Rollout<'_> {
     }
 
     fn has_timed_out(&self) -> bool {
-        let reason = self.progress().map_or("", |existing| existing.reason());
-        reason == TIMED_OUT || reason != DONE && self.deadline(&self.status).is_some_and(|deadline| deadline < self.now)
+        match self.progress().map_or("", |existing| existing.reason()) {
+            TIMED_OUT => true,
+            DONE => false,
+            _ => self.deadline(&self.status).is_some_and(|deadline| deadline < self.now),
+        }
     }
 
     fn wake_at_deadline(&mut self) {
@@ -132,6 +148,7 @@ impl Rollout<'_> {
         if self.is_complete(&self.status) || reason == TIMED_OUT || reason == DONE {
             return;
         }
+
         if let Some(deadline) = self.deadline(&self.status) {
             let a_little_later = deadline.saturating_add(SignedDuration::from_secs(1)).unwrap_or(deadline);
             self.wake(a_little_later);
@@ -140,18 +157,18 @@ impl Rollout<'_> {
 
     /// Returns the newest ReplicaSet's ReplicaFailure condition, or else that of any other.
     fn failure(&self) -> Option<DeploymentCondition> {
-        let of = |set: &super::sets::Set| condition_of(set.object.as_ref()?, FAILURE).map(DeploymentCondition::of_set);
-        self.new_set().and_then(of).or_else(|| self.sets.iter().find_map(of))
+        let failure_of = |set: &Set| set.object.as_ref()?.condition(FAILURE).map(DeploymentCondition::of_set);
+        self.new_set().and_then(failure_of).or_else(|| self.sets.iter().find_map(failure_of))
     }
 
     /// Writes the status together with the revision annotation.
     pub(super) fn write_status(&self) -> Option<Action> {
-        let revision = |object: &Value| meta::annotation(object, REVISION).map(str::to_owned);
-        let same = self.deployment.get("status") == Some(&self.status) && revision(self.deployment) == self.revision;
-        if same {
+        let is_same_revision = self.deployment.annotation(REVISION) == self.revision.as_deref();
+        if is_same_revision && *self.deployment.status() == self.status {
             return None;
         }
-        let mut object = Value::clone(self.deployment);
+
+        let mut object = self.deployment.to_value();
         object["status"] = self.status.to_value();
         if let Some(revision) = &self.revision {
             object["metadata"]["annotations"][REVISION] = revision.as_str().into();

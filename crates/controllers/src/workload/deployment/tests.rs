@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::workload::count;
+use api::meta;
 use api_json::{Value, json};
 
 use super::*;
@@ -108,7 +109,9 @@ impl Cluster {
     fn condition(&self, kind: &str) -> String {
         let deployment = self.deployment();
         let status = deployment.get("status").unwrap();
-        let found = conditions::find(status, kind).map(|found| found.to_value()).unwrap_or_default();
+        let found = conditions::find(api_views::DeploymentStatus::of(status), kind)
+            .map(|found| found.to_value())
+            .unwrap_or_default();
         format!("{} {}", text(&found, "/status"), text(&found, "/reason"))
     }
 

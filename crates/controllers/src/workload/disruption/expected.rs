@@ -15,6 +15,7 @@ use api_views::{OwnerReference, Pod, PodDisruptionBudget};
 
 use crate::View;
 use crate::lister::controller_of;
+use crate::resource_ext::ResourceExt;
 
 /// The pod counts that a budget requires.
 pub(super) struct ExpectedPods {
@@ -46,7 +47,7 @@ struct Scale {
 impl ExpectedPods {
     /// Computes the counts, or returns why they cannot be determined.
     pub(super) fn of(view: &dyn View, budget: &PodDisruptionBudget, pods: &[Pod]) -> Result<Self, ScaleError> {
-        let unmanaged = pods.iter().any(|pod| controller_of(pod).is_none());
+        let unmanaged = pods.iter().any(|pod| pod.controller_ref().is_none());
         match (budget.spec().max_unavailable(), budget.spec().min_available()) {
             (Value::Null, Value::Null) => Ok(Self { pods: 0, healthy: 0, unmanaged: false }),
             (Value::Null, min_available @ Value::String(_)) => {
@@ -69,7 +70,7 @@ impl ExpectedPods {
 fn total_scale(view: &dyn View, pods: &[Pod]) -> Result<i64, ScaleError> {
     let mut replicas_by_uid = BTreeMap::new();
     for pod in pods {
-        let Some(owner) = controller_of(pod) else { continue };
+        let Some(owner) = pod.controller_ref() else { continue };
         let scale = scale_of(view, pod, owner)?;
         replicas_by_uid.insert(scale.uid, scale.replicas);
     }
@@ -78,19 +79,19 @@ fn total_scale(view: &dyn View, pods: &[Pod]) -> Result<i64, ScaleError> {
 
 /// Returns the scale of the pod's controller, or of the Deployment that owns that controller.
 fn scale_of(view: &dyn View, pod: &Pod, owner: &OwnerReference) -> Result<Scale, ScaleError> {
-    let missing = || ScaleError::NoController { pod: meta::name(pod).to_owned() };
+    let missing = || ScaleError::NoController { pod: pod.name().to_owned() };
     let kind = served_kind(view, owner.api_version(), owner.kind()).ok_or_else(missing)?;
     if kind.subresource("scale").is_none() {
         return Err(ScaleError::NotScalable { resource: kind.group_resource() });
     }
 
-    let controller = view.get(kind.stored(), meta::namespace(pod), owner.name());
+    let controller = view.get(kind.stored(), pod.namespace(), owner.name());
     let controller = controller.filter(|object| meta::uid(object) == owner.uid()).ok_or_else(missing)?;
 
     if std::ptr::eq(kind, &REPLICA_SET)
         && let Some(parent) = controller_of(&controller).filter(|parent| parent.kind() == DEPLOYMENT.kind)
-        && let Some(deployment) = view.deployments().get(meta::namespace(pod), parent.name())
-        && meta::uid(&deployment) == parent.uid()
+        && let Some(deployment) = view.deployments().get(pod.namespace(), parent.name())
+        && deployment.uid() == parent.uid()
     {
         return Ok(Scale { uid: parent.uid().to_owned(), replicas: deployment.spec().replicas() });
     }

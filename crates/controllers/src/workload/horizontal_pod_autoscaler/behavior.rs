@@ -1,7 +1,6 @@
 //! Limits the rate of scaling with stabilization windows and scaling policies.
 //! Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#configurable-scaling-behavior>.
 
-use api_json::Value;
 use api_views::{HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscalerBehavior};
 use jiff::{SignedDuration, Timestamp};
 
@@ -28,7 +27,26 @@ pub struct ScalingHistory {
 }
 
 /// A condition's reason and message.
-type Reason = (&'static str, &'static str);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Reason {
+    pub(super) name: &'static str,
+    pub(super) message: &'static str,
+}
+
+/// The target's replica count and the autoscaler's bounds.
+#[derive(Clone, Copy)]
+pub(super) struct Counts {
+    pub(super) current: i64,
+    pub(super) min: i64,
+    pub(super) max: i64,
+}
+
+/// The replica counts that one step can reach, and the reason to report if a recommendation is outside them.
+struct AllowedRange {
+    min: i64,
+    max: i64,
+    reason: Reason,
+}
 
 /// The replica count after stabilization and rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,22 +57,29 @@ pub(super) struct Normalized {
     pub(super) limited: Reason,
 }
 
-const READY: Reason = ("ReadyForNewScale", "recommended size matches current size");
-const STABILIZED_UP: Reason = (
-    "ScaleUpStabilized",
-    "recent recommendations were lower than current one, applying the lowest recent recommendation",
-);
-const STABILIZED_DOWN: Reason = (
-    "ScaleDownStabilized",
-    "recent recommendations were higher than current one, applying the highest recent recommendation",
-);
-const WITHIN: Reason = ("DesiredWithinRange", "the desired count is within the acceptable range");
-const TOO_FAST_UP: Reason =
-    ("ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate");
-const TOO_FAST_DOWN: Reason =
-    ("ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate");
-const TOO_MANY: Reason = ("TooManyReplicas", "the desired replica count is more than the maximum replica count");
-const TOO_FEW: Reason = ("TooFewReplicas", "the desired replica count is less than the minimum replica count");
+const READY: Reason = Reason { name: "ReadyForNewScale", message: "recommended size matches current size" };
+const STABILIZED_UP: Reason = Reason {
+    name: "ScaleUpStabilized",
+    message: "recent recommendations were lower than current one, applying the lowest recent recommendation",
+};
+const STABILIZED_DOWN: Reason = Reason {
+    name: "ScaleDownStabilized",
+    message: "recent recommendations were higher than current one, applying the highest recent recommendation",
+};
+const WITHIN: Reason =
+    Reason { name: "DesiredWithinRange", message: "the desired count is within the acceptable range" };
+const TOO_FAST_UP: Reason = Reason {
+    name: "ScaleUpLimit",
+    message: "the desired replica count is increasing faster than the maximum scale rate",
+};
+const TOO_FAST_DOWN: Reason = Reason {
+    name: "ScaleDownLimit",
+    message: "the desired replica count is decreasing faster than the maximum scale rate",
+};
+const TOO_MANY: Reason =
+    Reason { name: "TooManyReplicas", message: "the desired replica count is more than the maximum replica count" };
+const TOO_FEW: Reason =
+    Reason { name: "TooFewReplicas", message: "the desired replica count is less than the minimum replica count" };
 
 impl ScalingHistory {
     /// Prunes old history, and seeds an empty one with the current replica count.
@@ -63,6 +88,7 @@ impl ScalingHistory {
             // An entry from before the clock was set back would stay in every window.
             list.retain(|(at, _)| *at <= now && now.duration_since(*at) <= RETENTION);
         }
+
         if self.recommendations.is_empty() {
             self.recommendations.push((now, current));
         }
@@ -70,9 +96,10 @@ impl ScalingHistory {
 
     /// Records a scale event.
     pub fn scaled(&mut self, from: i64, to: i64, now: Timestamp) {
-        match to > from {
-            true => self.scale_ups.push((now, to - from)),
-            false => self.scale_downs.push((now, from - to)),
+        if to > from {
+            self.scale_ups.push((now, to - from));
+        } else {
+            self.scale_downs.push((now, from - to));
         }
     }
 
@@ -80,23 +107,31 @@ impl ScalingHistory {
     pub(super) fn normalize(
         &mut self,
         behavior: Option<&HorizontalPodAutoscalerBehavior>,
-        (current, recommendation): (i64, i64),
-        (min, max): (i64, i64),
+        counts: Counts,
+        recommendation: i64,
         now: Timestamp,
     ) -> Normalized {
-        let (stabilized, able) = match behavior {
-            None => (self.highest(recommendation, now, DEFAULT_DOWN_WINDOW), STABILIZED_DOWN),
-            Some(rules) => self.stabilized(rules, (current, recommendation), now),
+        let stabilized = match behavior {
+            None => self.highest(recommendation, now, DEFAULT_DOWN_WINDOW),
+            Some(behavior) => self.stabilized(behavior, counts.current, recommendation, now),
         };
         self.recommendations.push((now, recommendation));
-        let (allowed, limited) = match behavior {
-            None => default_bounds(current, stabilized, min, max),
-            Some(rules) => self.bounds(rules, (current, stabilized), (min, max), now),
+
+        let able = if stabilized == recommendation {
+            READY
+        } else if behavior.is_some() && recommendation >= counts.current {
+            STABILIZED_UP
+        } else {
+            STABILIZED_DOWN
         };
-        let able = if stabilized == recommendation { READY } else { able };
-        let (replicas, is_limited) =
-            (stabilized.clamp(allowed.0, allowed.1), stabilized.clamp(allowed.0, allowed.1) != stabilized);
-        Normalized { replicas, able, is_limited, limited: if is_limited { limited } else { WITHIN } }
+
+        let allowed = match behavior {
+            None => default_range(counts, stabilized),
+            Some(behavior) => self.allowed_range(behavior, counts, stabilized, now),
+        };
+        let replicas = stabilized.clamp(allowed.min, allowed.max);
+        let is_limited = replicas != stabilized;
+        Normalized { replicas, able, is_limited, limited: if is_limited { allowed.reason } else { WITHIN } }
     }
 
     fn recent(&self, now: Timestamp, window: SignedDuration) -> impl Iterator<Item = i64> + '_ {
@@ -111,53 +146,77 @@ impl ScalingHistory {
     }
 
     /// Moves the replica count only as far as all recommendations in the window allow.
-    fn stabilized(&self, rules: &Value, (current, recommendation): (i64, i64), now: Timestamp) -> (i64, Reason) {
-        let window = |direction: &str| {
-            let seconds = rules.pointer(&format!("/{direction}/stabilizationWindowSeconds")).and_then(Value::as_i64);
-            seconds.map(SignedDuration::from_secs)
-        };
-        let up = window("scaleUp").unwrap_or(SignedDuration::ZERO);
-        let lowest = self.recent(now, up).fold(recommendation, i64::min);
-        let highest = self.highest(recommendation, now, window("scaleDown").unwrap_or(DEFAULT_DOWN_WINDOW));
-        (current.max(lowest).min(highest), if recommendation >= current { STABILIZED_UP } else { STABILIZED_DOWN })
-    }
-
-    /// Returns the allowed range of replicas, and the reason for the limit.
-    fn bounds(
+    fn stabilized(
         &self,
         behavior: &HorizontalPodAutoscalerBehavior,
-        (current, recommendation): (i64, i64),
-        (min, max): (i64, i64),
+        current: i64,
+        recommendation: i64,
         now: Timestamp,
-    ) -> ((i64, i64), Reason) {
-        let step = |rules: &HPAScalingRules, proposed: fn(i64, &HPAScalingPolicy) -> i64| {
-            let sizes = rules.policies().iter().map(|policy| {
-                let period = SignedDuration::from_secs(policy.period_seconds());
-                let moved = |list: &[(Timestamp, i64)]| {
-                    list.iter().filter(|(at, _)| now.duration_since(*at) < period).map(|(_, by)| by).sum::<i64>()
-                };
-                proposed(current - moved(&self.scale_ups) + moved(&self.scale_downs), policy)
-            });
-            let picks_most = (rules.select_policy() != "Min") == (recommendation > current);
-            match (rules.select_policy(), picks_most) {
-                ("Disabled", _) => None,
-                (_, true) => sizes.max(),
-                (_, false) => sizes.min(),
-            }
-        };
+    ) -> i64 {
+        let window = |rules: &HPAScalingRules| rules.stabilization_window_seconds_opt().map(SignedDuration::from_secs);
+        let up_window = window(behavior.scale_up()).unwrap_or(SignedDuration::ZERO);
+        let down_window = window(behavior.scale_down()).unwrap_or(DEFAULT_DOWN_WINDOW);
+
+        let lowest = self.recent(now, up_window).fold(recommendation, i64::min);
+        let highest = self.highest(recommendation, now, down_window);
+        current.max(lowest).min(highest)
+    }
+
+    fn allowed_range(
+        &self,
+        behavior: &HorizontalPodAutoscalerBehavior,
+        counts: Counts,
+        recommendation: i64,
+        now: Timestamp,
+    ) -> AllowedRange {
+        let Counts { current, min, max } = counts;
+
         if recommendation > current {
-            let limit = step(behavior.scale_up(), more).unwrap_or(current).max(current);
-            return if max > limit { ((i64::MIN, limit), TOO_FAST_UP) } else { ((i64::MIN, max), TOO_MANY) };
+            let limit = self.scale_up_limit(behavior.scale_up(), current, now);
+            let reason = if max > limit { TOO_FAST_UP } else { TOO_MANY };
+            return AllowedRange { min: i64::MIN, max: max.min(limit), reason };
         }
         if recommendation < current {
-            let limit = step(behavior.scale_down(), fewer).unwrap_or(current).min(current);
-            return if min < limit { ((limit, i64::MAX), TOO_FAST_DOWN) } else { ((min, i64::MAX), TOO_FEW) };
+            let limit = self.scale_down_limit(behavior.scale_down(), current, now);
+            let reason = if min < limit { TOO_FAST_DOWN } else { TOO_FEW };
+            return AllowedRange { min: min.max(limit), max: i64::MAX, reason };
         }
-        ((i64::MIN, i64::MAX), WITHIN)
+        AllowedRange { min: i64::MIN, max: i64::MAX, reason: WITHIN }
+    }
+
+    fn scale_up_limit(&self, rules: &HPAScalingRules, current: i64, now: Timestamp) -> i64 {
+        let limits = rules.policies().iter().map(|policy| step_up(self.at_period_start(policy, current, now), policy));
+        let limit = match rules.select_policy() {
+            "Disabled" => None,
+            "Min" => limits.min(),
+            _ => limits.max(),
+        };
+        limit.unwrap_or(current).max(current)
+    }
+
+    fn scale_down_limit(&self, rules: &HPAScalingRules, current: i64, now: Timestamp) -> i64 {
+        let limits =
+            rules.policies().iter().map(|policy| step_down(self.at_period_start(policy, current, now), policy));
+        let limit = match rules.select_policy() {
+            "Disabled" => None,
+            // The smallest change leaves the most replicas.
+            "Min" => limits.max(),
+            _ => limits.min(),
+        };
+        limit.unwrap_or(current).min(current)
+    }
+
+    /// Returns the replica count at the start of a policy's period.
+    fn at_period_start(&self, policy: &HPAScalingPolicy, current: i64, now: Timestamp) -> i64 {
+        let period = SignedDuration::from_secs(policy.period_seconds());
+        let change = |events: &[(Timestamp, i64)]| -> i64 {
+            events.iter().filter(|(at, _)| now.duration_since(*at) < period).map(|(_, replicas)| replicas).sum()
+        };
+        current - change(&self.scale_ups) + change(&self.scale_downs)
     }
 }
 
-fn more(from: i64, policy: &HPAScalingPolicy) -> i64 {
+fn step_up(from: i64, policy: &HPAScalingPolicy) -> i64 {
     let value = policy.value();
     match policy.type_() {
         // Round up, or a small replica count would never grow.
@@ -166,7 +225,7 @@ fn more(from: i64, policy: &HPAScalingPolicy) -> i64 {
     }
 }
 
-fn fewer(from: i64, policy: &HPAScalingPolicy) -> i64 {
+fn step_down(from: i64, policy: &HPAScalingPolicy) -> i64 {
     let value = policy.value();
     match policy.type_() {
         "Percent" => (from as f64 * (1.0 - value as f64 / 100.0)) as i64,
@@ -174,13 +233,16 @@ fn fewer(from: i64, policy: &HPAScalingPolicy) -> i64 {
     }
 }
 
-fn default_bounds(current: i64, recommendation: i64, min: i64, max: i64) -> ((i64, i64), Reason) {
+fn default_range(Counts { current, min, max }: Counts, recommendation: i64) -> AllowedRange {
     let limit = (current * 2).max(ALWAYS_ALLOWED);
-    let why = match recommendation < min {
-        true => TOO_FEW,
-        false if max > limit => TOO_FAST_UP,
-        false => TOO_MANY,
+    let reason = if recommendation < min {
+        TOO_FEW
+    } else if max > limit {
+        TOO_FAST_UP
+    } else {
+        TOO_MANY
     };
+
     // The minimum exceeds the step limit only if it was raised since the last run.
-    ((min, max.min(limit).max(min)), why)
+    AllowedRange { min, max: max.min(limit).max(min), reason }
 }

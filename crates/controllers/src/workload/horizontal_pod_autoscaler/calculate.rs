@@ -1,14 +1,17 @@
 //! Calculates replica counts from metric values.
 
+use std::ops::RangeInclusive;
+
 use api::kinds::pod::amounts;
 use api::meta;
 use api::quantity::Quantity;
-use api_views::Pod;
+use api_views::{HPAScalingRules, Pod};
 use jiff::{SignedDuration, Timestamp};
 
 use super::ScalingInput;
+use super::error::MetricError;
 use super::metrics::{Sample, Samples};
-use crate::lister::condition_of;
+use crate::resource_ext::ResourceExt;
 use crate::service::service_pods::is_ready;
 
 /// The default relative deviation from the target that causes no scaling.
@@ -32,7 +35,7 @@ pub(super) struct ReplicaCalculator<'a> {
     current: i64,
     status_replicas: i64,
     /// The range of usage ratios that causes no scaling.
-    tolerated: (f64, f64),
+    tolerated: RangeInclusive<f64>,
 }
 
 /// Pods grouped by whether their samples are usable.
@@ -44,63 +47,73 @@ struct PodGroups<'a> {
 }
 
 /// A replica count and the metric value that it was derived from.
-pub(super) type Size<T> = Result<(i64, T), String>;
+pub(super) struct Estimate<T> {
+    pub(super) replicas: i64,
+    pub(super) observed: T,
+}
+
+/// The pods' usage of a resource.
+pub(super) struct Utilization {
+    /// As a percentage of their requests.
+    pub(super) percent: i64,
+    /// Per pod, in milli-units.
+    pub(super) average: i64,
+}
 
 impl<'a> ReplicaCalculator<'a> {
-    pub(super) fn new(seen: &ScalingInput<'a>, current: i64) -> Self {
-        let tolerance = |direction: &str| {
-            let own = seen.autoscaler.pointer(&format!("/spec/behavior/{direction}/tolerance"));
-            own.and_then(|own| Quantity::from_json(own).ok()).map_or(TOLERANCE, |own| own.nanos() as f64 / 1e9)
+    pub(super) fn new(input: &ScalingInput<'a>, current: i64) -> Self {
+        let tolerance = |rules: &HPAScalingRules| {
+            let configured = rules.as_value().get("tolerance").and_then(|value| Quantity::from_json(value).ok());
+            configured.map_or(TOLERANCE, |quantity| quantity.nanos() as f64 / 1e9)
         };
-        let tolerated = (1.0 - tolerance("scaleDown"), 1.0 + tolerance("scaleUp"));
-        Self { pods: seen.pods, now: seen.now, current, status_replicas: seen.scale.status().replicas(), tolerated }
+        let behavior = input.autoscaler.spec().behavior();
+        let tolerated = (1.0 - tolerance(behavior.scale_down()))..=(1.0 + tolerance(behavior.scale_up()));
+
+        Self { pods: input.pods, now: input.now, current, status_replicas: input.scale.status().replicas(), tolerated }
     }
 
     fn tolerates(&self, ratio: f64) -> bool {
-        (self.tolerated.0..=self.tolerated.1).contains(&ratio)
+        self.tolerated.contains(&ratio)
     }
 
-    /// Scales on usage as a percentage of requests. Also returns that percentage and the average usage in milli-units.
+    /// Scales on usage as a percentage of requests.
     pub(super) fn by_utilization(
         &self,
         mut samples: Samples,
-        (resource, container): (&str, Option<&str>),
+        resource: &str,
+        container: Option<&str>,
         target: i64,
-    ) -> Size<(i64, i64)> {
+    ) -> Result<Estimate<Utilization>, MetricError> {
         let grouped = self.group(&mut samples, resource)?;
-        let requests: Result<Vec<(&str, i64)>, String> =
-            self.pods.iter().map(|pod| Ok((meta::name(pod), request(pod, container, resource)?))).collect();
-        let requests = requests?;
-        let request = |name: &str| requests.iter().find(|(pod, _)| *pod == name).map(|(_, request)| *request);
-        self.by_pods(
-            samples,
-            &grouped,
-            |name| request(name).unwrap_or_default().saturating_mul(target.max(100)) / 100,
-            |samples| {
-                let known = || samples.iter().filter_map(|(name, sample)| Some((sample.value, request(name)?)));
-                let requested: i128 = known().map(|(_, requested)| i128::from(requested)).sum();
-                if requested == 0 {
-                    return Err("no metrics returned matched known pods".to_owned());
-                }
-                let used: i128 = known().map(|(used, _)| i128::from(used)).sum();
-                let percent = i64::try_from(used * 100 / requested).unwrap_or(i64::MAX);
-                Ok((percent as f64 / target as f64, (percent, average(samples))))
-            },
-        )
+
+        let mut requests = Vec::with_capacity(self.pods.len());
+        for pod in self.pods {
+            requests.push((pod.name(), request(pod, container, resource)?));
+        }
+        let request_of = |name: &str| requests.iter().find(|(pod, _)| *pod == name).map(|(_, request)| *request);
+
+        let full_usage = |name: &str| request_of(name).unwrap_or_default().saturating_mul(target.max(100)) / 100;
+        let ratio = |samples: &Samples| {
+            let utilization = utilization(samples, request_of)?;
+            Ok((utilization.percent as f64 / target as f64, utilization))
+        };
+        self.by_pods(samples, &grouped, full_usage, ratio)
     }
 
     /// Scales on the per-pod average, in milli-units.
-    pub(super) fn by_average(&self, mut samples: Samples, resource: &str, target: i64) -> Size<i64> {
+    pub(super) fn by_average(
+        &self,
+        mut samples: Samples,
+        resource: &str,
+        target: i64,
+    ) -> Result<Estimate<i64>, MetricError> {
         let grouped = self.group(&mut samples, resource)?;
-        self.by_pods(
-            samples,
-            &grouped,
-            |_| target,
-            |samples| {
-                let average = average(samples);
-                Ok((average as f64 / target as f64, average))
-            },
-        )
+
+        let ratio = |samples: &Samples| {
+            let average = average(samples);
+            Ok((average as f64 / target as f64, average))
+        };
+        self.by_pods(samples, &grouped, |_| target, ratio)
     }
 
     /// Treats pods without samples conservatively: they are assumed to use `full` when scaling down, and nothing when
@@ -110,60 +123,77 @@ impl<'a> ReplicaCalculator<'a> {
         mut samples: Samples,
         grouped: &PodGroups<'_>,
         full: impl Fn(&str) -> i64,
-        ratio: impl Fn(&Samples) -> Result<(f64, T), String>,
-    ) -> Size<T> {
-        let (first, observed) = ratio(&samples)?;
-        let with_unready = !grouped.unready.is_empty() && first > 1.0;
+        ratio: impl Fn(&Samples) -> Result<(f64, T), MetricError>,
+    ) -> Result<Estimate<T>, MetricError> {
+        let (measured, observed) = ratio(&samples)?;
+        let with_unready = !grouped.unready.is_empty() && measured > 1.0;
         if !with_unready && grouped.missing.is_empty() {
-            let size = if self.tolerates(first) { self.current } else { whole(first * grouped.ready as f64) };
-            return Ok((size, observed));
+            let replicas =
+                if self.tolerates(measured) { self.current } else { round_up(measured * grouped.ready as f64) };
+            return Ok(Estimate { replicas, observed });
         }
+
         let mut assume = |name: &str, value: i64| {
             samples.insert(name.to_owned(), Sample { value, at: self.now, window: SignedDuration::ZERO });
         };
-        for name in grouped.missing.iter().filter(|_| first != 1.0) {
-            assume(name, if first < 1.0 { full(name) } else { 0 });
+        if measured != 1.0 {
+            for name in &grouped.missing {
+                assume(name, if measured < 1.0 { full(name) } else { 0 });
+            }
         }
-        for name in grouped.unready.iter().filter(|_| with_unready) {
-            assume(name, 0);
+        if with_unready {
+            for name in &grouped.unready {
+                assume(name, 0);
+            }
         }
-        let (second, _) = ratio(&samples)?;
-        let size = whole(second * samples.len() as f64);
-        let flipped = (first < 1.0 && second > 1.0) || (first > 1.0 && second < 1.0);
-        let against = (second < 1.0 && size > self.current) || (second > 1.0 && size < self.current);
-        Ok((if self.tolerates(second) || flipped || against { self.current } else { size }, observed))
+
+        let (adjusted, _) = ratio(&samples)?;
+        let replicas = round_up(adjusted * samples.len() as f64);
+
+        // The assumptions can weaken a change, but must not reverse it.
+        let flipped = (measured < 1.0 && adjusted > 1.0) || (measured > 1.0 && adjusted < 1.0);
+        let contradicts_ratio =
+            (adjusted < 1.0 && replicas > self.current) || (adjusted > 1.0 && replicas < self.current);
+        if self.tolerates(adjusted) || flipped || contradicts_ratio {
+            return Ok(Estimate { replicas: self.current, observed });
+        }
+        Ok(Estimate { replicas, observed })
     }
 
     /// Scales the number of ready pods by the ratio of a single value to its target.
-    pub(super) fn by_value(&self, value: i64, target: i64) -> Size<i64> {
+    pub(super) fn by_value(&self, value: i64, target: i64) -> Result<Estimate<i64>, MetricError> {
         let ratio = value as f64 / target as f64;
         if self.tolerates(ratio) {
-            return Ok((self.current, value));
+            return Ok(Estimate { replicas: self.current, observed: value });
         }
         if self.pods.is_empty() {
-            return Err(format!("unable to calculate ready pods: {NO_PODS}"));
+            return Err(MetricError::NoPodsToCount);
         }
+
         let ready = self.pods.iter().filter(|pod| pod.status().phase() == "Running" && is_ready(pod)).count();
-        Ok((whole(ratio * ready as f64), value))
+        Ok(Estimate { replicas: round_up(ratio * ready as f64), observed: value })
     }
 
     /// Scales on a single value divided among the pods.
-    pub(super) fn by_share(&self, value: i64, target: i64) -> (i64, i64) {
+    pub(super) fn by_share(&self, value: i64, target: i64) -> Estimate<i64> {
         let status_replicas = self.status_replicas.max(1);
         let ratio = value as f64 / (target as f64 * status_replicas as f64);
-        let size = if self.tolerates(ratio) { self.status_replicas } else { whole(value as f64 / target as f64) };
-        (size, (value as f64 / status_replicas as f64).ceil() as i64)
+        let replicas =
+            if self.tolerates(ratio) { self.status_replicas } else { round_up(value as f64 / target as f64) };
+        Estimate { replicas, observed: (value as f64 / status_replicas as f64).ceil() as i64 }
     }
 
     /// Groups the pods and drops the samples of those that do not count.
-    fn group(&self, samples: &mut Samples, resource: &str) -> Result<PodGroups<'a>, String> {
+    fn group(&self, samples: &mut Samples, resource: &str) -> Result<PodGroups<'a>, MetricError> {
         if self.pods.is_empty() {
-            return Err(NO_PODS.to_owned());
+            return Err(MetricError::NoPods);
         }
+
         let mut grouped = PodGroups::default();
         for pod in self.pods {
-            let (name, phase) = (meta::name(pod), pod.status().phase());
-            if meta::is_being_deleted(pod) || phase == "Failed" {
+            let name = pod.name();
+            let phase = pod.status().phase();
+            if pod.is_being_deleted() || phase == "Failed" {
                 samples.remove(name);
                 continue;
             }
@@ -174,18 +204,19 @@ impl<'a> ReplicaCalculator<'a> {
                 Some(_) => grouped.ready += 1,
             }
         }
-        grouped.unready.iter().for_each(|name| _ = samples.remove(*name));
-        let none = "did not receive metrics for targeted pods (pods might be unready)";
-        if samples.is_empty() { Err(none.to_owned()) } else { Ok(grouped) }
+
+        for name in &grouped.unready {
+            samples.remove(*name);
+        }
+        if samples.is_empty() { Err(MetricError::NoSamples) } else { Ok(grouped) }
     }
 
     /// Returns whether the pod's CPU sample may include its startup.
     fn is_starting(&self, pod: &Pod, sample: &Sample) -> bool {
-        let time = |text: &str| meta::parse_time(text);
-        let (Some(ready), Some(started)) = (condition_of(pod, "Ready"), time(pod.status().start_time())) else {
-            return true;
-        };
-        let since = time(ready.last_transition_time()).unwrap_or(Timestamp::MIN);
+        let Some(ready) = pod.condition("Ready") else { return true };
+        let Some(started) = meta::parse_time(pod.status().start_time()) else { return true };
+
+        let since = meta::parse_time(ready.last_transition_time()).unwrap_or(Timestamp::MIN);
         let is_unready = ready.status() == "False";
 
         // Times in the future come from a wrong clock. They must not exclude the pod until that date.
@@ -193,17 +224,32 @@ impl<'a> ReplicaCalculator<'a> {
             return is_unready;
         }
 
-        match self.now.duration_since(started) < CPU_INITIALIZATION {
-            true => is_unready || sample.at.duration_since(since) < sample.window,
-            false => is_unready && since.duration_since(started) < INITIAL_READINESS,
+        if self.now.duration_since(started) < CPU_INITIALIZATION {
+            is_unready || sample.at.duration_since(since) < sample.window
+        } else {
+            is_unready && since.duration_since(started) < INITIAL_READINESS
         }
     }
 }
 
-const NO_PODS: &str = "no pods returned by selector while calculating replica count";
+fn utilization(samples: &Samples, request_of: impl Fn(&str) -> Option<i64>) -> Result<Utilization, MetricError> {
+    let mut requested = 0;
+    let mut used = 0;
+    for (name, sample) in samples {
+        let Some(request) = request_of(name) else { continue };
+        requested += i128::from(request);
+        used += i128::from(sample.value);
+    }
+    if requested == 0 {
+        return Err(MetricError::NoMatchingSamples);
+    }
 
-fn whole(size: f64) -> i64 {
-    size.ceil().min(MAX_REPLICAS) as i64
+    let percent = i64::try_from(used * 100 / requested).unwrap_or(i64::MAX);
+    Ok(Utilization { percent, average: average(samples) })
+}
+
+fn round_up(replicas: f64) -> i64 {
+    replicas.ceil().min(MAX_REPLICAS) as i64
 }
 
 fn average(samples: &Samples) -> i64 {
@@ -213,22 +259,33 @@ fn average(samples: &Samples) -> i64 {
 
 /// Returns a pod's request in milli-units: that of the named container, or else the pod-level request or the sum over
 /// its containers.
-fn request(pod: &Pod, container: Option<&str>, resource: &str) -> Result<i64, String> {
-    let (name, spec) = (meta::name(pod), pod.spec());
-    if container.is_none() && amounts::has_pod_level_resources(spec) {
-        let whole = amounts::effective_requests(spec).get(resource).map(Quantity::milli_value);
-        return whole.ok_or_else(|| format!("missing pod-level request for {resource} in Pod {name}"));
+fn request(pod: &Pod, container_name: Option<&str>, resource: &str) -> Result<i64, MetricError> {
+    let spec = pod.spec();
+    if container_name.is_none() && amounts::has_pod_level_resources(spec.as_value()) {
+        let request = amounts::effective_requests(spec.as_value()).get(resource).map(Quantity::milli_value);
+        return request.ok_or_else(|| MetricError::NoPodRequest { resource: resource.into(), pod: pod.name().into() });
     }
-    let sidecars = spec.init_containers().iter().filter(|one| one.restart_policy() == "Always");
-    let all = spec.containers().iter().chain(sidecars);
-    let mut selected = all.filter(|one| container.is_none_or(|name| one.name() == name)).peekable();
-    if let (None, Some(container)) = (selected.peek(), container) {
-        return Err(format!("container {container} not found in Pod {name}"));
+
+    let sidecars = spec.init_containers().iter().filter(|container| container.restart_policy() == "Always");
+    let running = spec.containers().iter().chain(sidecars);
+    let mut selected =
+        running.filter(|container| container_name.is_none_or(|name| container.name() == name)).peekable();
+    if let Some(name) = container_name
+        && selected.peek().is_none()
+    {
+        return Err(MetricError::NoContainer { container: name.into(), pod: pod.name().into() });
     }
-    selected.try_fold(0, |sum: i64, one| {
-        let requested = one.resources().requests().get(resource);
-        let requested = requested.and_then(|requested| Quantity::from_json(requested).ok());
-        let missing = || format!("missing request for {resource} in container {} of Pod {name}", one.name());
-        Ok(sum.saturating_add(requested.ok_or_else(missing)?.milli_value()))
-    })
+
+    let mut total: i64 = 0;
+    for container in selected {
+        let Some(Ok(request)) = container.resources().requests().get(resource).map(Quantity::from_json) else {
+            return Err(MetricError::NoContainerRequest {
+                resource: resource.into(),
+                container: container.name().into(),
+                pod: pod.name().into(),
+            });
+        };
+        total = total.saturating_add(request.milli_value());
+    }
+    Ok(total)
 }

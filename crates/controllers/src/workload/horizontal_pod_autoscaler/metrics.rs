@@ -10,7 +10,14 @@ use api::meta;
 use api::quantity::Quantity;
 use api::selector::Labels;
 use api_json::Value;
+use api_views::{CrossVersionObjectReference, MetricIdentifier, MetricSpec};
 use jiff::{SignedDuration, Timestamp};
+
+use super::any_version;
+use super::error::{LookupError, ResponseError};
+
+/// The response of a metrics API for one metric, or the API's error message.
+pub(super) type MetricResponse = Result<Value, String>;
 
 /// The custom metrics API versions, in order of preference.
 const CUSTOM: [&str; 2] = ["v1beta2", "v1beta1"];
@@ -48,49 +55,59 @@ pub fn metric_path(
     metric: &Value,
     scope: MetricScope<'_>,
     serves: impl Fn(&str, &str) -> bool,
-) -> Result<String, String> {
+) -> Result<String, LookupError> {
+    let metric = MetricSpec::of(metric);
     let MetricScope { namespace, selector, catalog } = scope;
     let selector = escaped(selector);
-    let custom = || {
-        let version = CUSTOM.iter().find(|version| serves("custom.metrics.k8s.io", version));
-        let version = version.ok_or("no custom metrics API (custom.metrics.k8s.io) registered")?;
-        Ok::<_, String>(format!("/apis/custom.metrics.k8s.io/{version}/namespaces/{namespace}"))
-    };
-    let named = |field: &str| escaped(text(metric, &format!("/{field}/metric/name")));
-    let labels = |field: &str| {
-        let selected = metric.pointer(&format!("/{field}/metric/selector")).filter(|one| one.is_object());
-        let selected =
-            selected.map_or(Ok(Labels::everything()), Labels::from_object).map_err(|error| error.to_string())?;
-        Ok::<_, String>(escaped(&selected.to_string()))
-    };
-    match text(metric, "/type") {
+
+    match metric.type_() {
         "Pods" => {
-            let (at, name, labels) = (custom()?, named("pods"), labels("pods")?);
-            Ok(format!("{at}/pods/%2A/{name}?labelSelector={selector}&metricLabelSelector={labels}"))
+            let base = custom_base(namespace, serves)?;
+            let name = escaped(metric.pods().metric().name());
+            let labels = metric_labels(metric.pods().metric())?;
+            Ok(format!("{base}/pods/%2A/{name}?labelSelector={selector}&metricLabelSelector={labels}"))
         }
         "Object" => {
-            let (at, name, labels) = (custom()?, named("object"), labels("object")?);
-            let object = described(&metric["object"]["describedObject"], catalog)?;
-            Ok(format!("{at}/{object}{name}?metricLabelSelector={labels}"))
+            let base = custom_base(namespace, serves)?;
+            let name = escaped(metric.object().metric().name());
+            let labels = metric_labels(metric.object().metric())?;
+            let object = described(metric.object().described_object(), catalog)?;
+            Ok(format!("{base}/{object}{name}?metricLabelSelector={labels}"))
         }
         "External" => {
-            let at = format!("/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}");
-            Ok(format!("{at}/{}?labelSelector={}", named("external"), labels("external")?))
+            let name = escaped(metric.external().metric().name());
+            let labels = metric_labels(metric.external().metric())?;
+            Ok(format!("/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}/{name}?labelSelector={labels}"))
         }
         _ => Ok(format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods?labelSelector={selector}")),
     }
 }
 
+/// Returns the path of a namespace in the custom metrics API.
+fn custom_base(namespace: &str, serves: impl Fn(&str, &str) -> bool) -> Result<String, LookupError> {
+    let version = CUSTOM.iter().find(|version| serves("custom.metrics.k8s.io", version));
+    let version = version.ok_or(LookupError::NoCustomMetricsApi)?;
+    Ok(format!("/apis/custom.metrics.k8s.io/{version}/namespaces/{namespace}"))
+}
+
+/// Returns a metric's label selector as a query value.
+fn metric_labels(metric: &MetricIdentifier) -> Result<String, LookupError> {
+    let selector = match metric.selector_opt() {
+        Some(selector) => Labels::from_object(selector.as_value())?,
+        None => Labels::everything(),
+    };
+    Ok(escaped(&selector.to_string()))
+}
+
 /// Returns the path segment for an object. A Namespace always means the autoscaler's own.
-fn described(object: &Value, catalog: &Catalog) -> Result<String, String> {
-    let (version, kind) = (text(object, "/apiVersion"), text(object, "/kind"));
-    let (group, _) = version.split_once('/').unwrap_or_default();
-    if (group, kind) == ("", "Namespace") {
+fn described(object: &CrossVersionObjectReference, catalog: &Catalog) -> Result<String, LookupError> {
+    let (group, _) = object.api_version().split_once('/').unwrap_or_default();
+    if group.is_empty() && object.kind() == "Namespace" {
         return Ok("metrics/".to_owned());
     }
-    let found = catalog.kinds().find(|one| one.group == group && one.kind == kind);
-    let found = found.ok_or_else(|| format!("no matches for kind {kind:?} in group {group:?}"))?;
-    Ok(format!("{}/{}/", found.group_resource(), escaped(text(object, "/name"))))
+
+    let kind = any_version(catalog, group, object.kind())?;
+    Ok(format!("{}/{}/", kind.group_resource(), escaped(object.name())))
 }
 
 /// Percent-encodes text for a URL.
@@ -100,58 +117,67 @@ fn escaped(text: &str) -> String {
 }
 
 /// Returns each pod's usage of a resource, for all containers or the named one. Skips pods with incomplete data.
-pub(super) fn of_resource(response: &Value, resource: &str, container: Option<&str>) -> Result<Samples, String> {
-    let all = non_empty_items(response, "resource")?;
+pub(super) fn of_resource(
+    response: &MetricResponse,
+    resource: &str,
+    container: Option<&str>,
+) -> Result<Samples, ResponseError> {
     let sample = |pod: &Value| {
-        let containers = items(pod, "/containers").iter();
-        let selected: Vec<&Value> =
-            containers.filter(|one| container.is_none_or(|name| text(one, "/name") == name)).collect();
-        let values: Option<Vec<i64>> = selected.iter().map(|one| milli(one.get("usage")?.get(resource)?)).collect();
-        let value =
-            values.filter(|values| !values.is_empty())?.iter().fold(0, |sum: i64, value| sum.saturating_add(*value));
+        let value = usage(pod, resource, container)?;
         let window = SignedDuration::from_secs(duration::parse(pod.get("window")?.as_str()?).ok()?);
-        Some((meta::name(pod).to_owned(), Sample { value, at: at(pod)?, window }))
+        Some((meta::name(pod).to_owned(), Sample { value, at: timestamp(pod)?, window }))
     };
-    Ok(all.iter().filter_map(sample).collect())
+    Ok(non_empty_items(response, "resource")?.iter().filter_map(sample).collect())
+}
+
+/// Sums the usage in a PodMetrics object. Returns `None` if no container is selected, or one has no value.
+fn usage(pod: &Value, resource: &str, container_name: Option<&str>) -> Option<i64> {
+    let mut total = None;
+    for container in items(pod, "/containers") {
+        if container_name.is_none_or(|name| text(container, "/name") == name) {
+            let used = milli(container.get("usage")?.get(resource)?)?;
+            total = Some(used.saturating_add(total.unwrap_or_default()));
+        }
+    }
+    total
 }
 
 /// Parses a custom metric's per-pod samples.
-pub(super) fn of_pods(response: &Value) -> Result<Samples, String> {
-    let sample = |one: &Value| {
-        let window = one.get("windowSeconds").and_then(Value::as_i64).map_or(WINDOW, SignedDuration::from_secs);
-        let sample = Sample { value: milli(one.get("value")?)?, at: at(one)?, window };
-        Some((text(one, "/describedObject/name").to_owned(), sample))
+pub(super) fn of_pods(response: &MetricResponse) -> Result<Samples, ResponseError> {
+    let sample = |item: &Value| {
+        let window = item.get("windowSeconds").and_then(Value::as_i64).map_or(WINDOW, SignedDuration::from_secs);
+        let sample = Sample { value: milli(item.get("value")?)?, at: timestamp(item)?, window };
+        Some((text(item, "/describedObject/name").to_owned(), sample))
     };
     Ok(non_empty_items(response, "custom")?.iter().filter_map(sample).collect())
 }
 
 /// Parses an object metric, which must be a list of one value.
-pub(super) fn of_object(response: &Value) -> Result<i64, String> {
-    let all = non_empty_items(response, "custom")?;
-    let [only] = all else {
-        return Err(format!(
-            "the custom metrics API server returned {} results when we asked for exactly one",
-            all.len()
-        ));
-    };
-    only.get("value").and_then(milli).ok_or_else(|| "the custom metrics API returned no value".to_owned())
+pub(super) fn of_object(response: &MetricResponse) -> Result<i64, ResponseError> {
+    match non_empty_items(response, "custom")? {
+        [only] => only.get("value").and_then(milli).ok_or(ResponseError::NoValue),
+        several => Err(ResponseError::SeveralResults(several.len())),
+    }
 }
 
 /// Sums the values of an external metric.
-pub(super) fn of_external(response: &Value) -> Result<i64, String> {
-    let values = non_empty_items(response, "external")?.iter().filter_map(|one| milli(one.get("value")?));
+pub(super) fn of_external(response: &MetricResponse) -> Result<i64, ResponseError> {
+    let values = non_empty_items(response, "external")?.iter().filter_map(|item| milli(item.get("value")?));
     Ok(values.fold(0, i64::saturating_add))
 }
 
-fn non_empty_items<'a>(response: &'a Value, api: &str) -> Result<&'a [Value], String> {
-    let all = items(response, "/items");
-    if all.is_empty() { Err(format!("no metrics returned from {api} metrics API")) } else { Ok(all) }
+fn non_empty_items<'a>(response: &'a MetricResponse, api: &'static str) -> Result<&'a [Value], ResponseError> {
+    let list = response.as_ref().map_err(|message| ResponseError::Failed { api, message: message.clone() })?;
+    match items(list, "/items") {
+        [] => Err(ResponseError::Empty { api }),
+        items => Ok(items),
+    }
 }
 
 fn milli(value: &Value) -> Option<i64> {
     Some(Quantity::from_json(value).ok()?.milli_value())
 }
 
-fn at(one: &Value) -> Option<Timestamp> {
-    meta::parse_time(one.get("timestamp")?.as_str()?)
+fn timestamp(item: &Value) -> Option<Timestamp> {
+    meta::parse_time(item.get("timestamp")?.as_str()?)
 }

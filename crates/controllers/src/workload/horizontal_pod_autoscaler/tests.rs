@@ -174,7 +174,7 @@ fn pods_without_metrics_dampen_scaling() {
         let started = json!({ "phase": "Running", "startTime": meta::time(at(NOW - 60)), "conditions": [
             { "type": "Ready", "status": "True", "lastTransitionTime": meta::time(at(NOW - 10)) },
         ] });
-        case.pods[0]["status"] = started;
+        case.pods[0].as_value_mut()["status"] = started;
     });
     check("just ready", young, None, ["SucceededGetScale", "FailedGetResourceMetric", ""]);
 }
@@ -198,7 +198,8 @@ fn reports_metric_errors() {
         events,
         [format!("FailedGetResourceMetric: {why}"), format!("FailedComputeMetricsReplicas: {all}: {why}")]
     );
-    let modest = case(1, "0").with(|case| case.pods[0]["spec"]["containers"][0]["resources"] = json!({}));
+    let modest =
+        case(1, "0").with(|case| case.pods[0].as_value_mut()["spec"]["containers"][0]["resources"] = json!({}));
     let (reported, _) = message(modest, "ScalingActive");
     assert!(
         reported.ends_with("failed to get cpu utilization: missing request for cpu in container c of Pod p0"),
@@ -269,7 +270,7 @@ fn scales_on_object_and_external_metrics() {
     assert_eq!(path_of(&each), Ok(format!("{custom}/pods/%2A/rate?labelSelector=app%3Da&metricLabelSelector=")));
     let outside = "/apis/external.metrics.k8s.io/v1beta1/namespaces/n/queue?labelSelector=q%3Da";
     assert_eq!(path_of(&queue(Value::Null)), Ok(outside.to_owned()));
-    assert!(metric_path(&each, about, |_, _| false).is_err_and(|why| why.contains("registered")));
+    assert!(metric_path(&each, about, |_, _| false).is_err_and(|why| why.to_string().contains("registered")));
 }
 
 fn percent(value: i64, seconds: i64) -> Value {

@@ -12,7 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::state::{JobState, is_succeeded};
 use super::{is_new, is_tracked};
 use crate::View;
-use crate::lister::condition_of;
+use crate::resource_ext::ResourceExt;
 
 /// The delay after the first failure.
 const FIRST_SECONDS: i64 = 10;
@@ -45,14 +45,14 @@ impl RecentFailures {
         let mut by_uid = Self::stored(state.job);
         let mut last_success = None;
         for pod in &state.pods {
-            if !is_tracked(pod) || state.uncounted.has(meta::uid(pod)) || !state.has_valid_index(pod) {
+            if !is_tracked(pod) || state.uncounted.has(pod.uid()) || !state.has_valid_index(pod) {
                 continue;
             }
 
             if is_succeeded(pod) {
                 last_success = last_success.max(Some(state.view.rebase(finished(pod))));
             } else if state.is_failed(pod) {
-                by_uid.entry(meta::uid(pod).to_owned()).or_insert_with(|| finished(pod));
+                by_uid.entry(pod.uid().to_owned()).or_insert_with(|| finished(pod));
             }
         }
 
@@ -66,7 +66,11 @@ impl RecentFailures {
 
     /// Reads the annotation, unless it is malformed or was copied from another Job. The next write replaces it.
     fn stored(job: &Job) -> BTreeMap<String, Timestamp> {
-        let annotation = meta::annotation(job, RECENT_FAILURES).filter(|_| !is_new(job));
+        if is_new(job) {
+            return BTreeMap::new();
+        }
+
+        let annotation = job.annotation(RECENT_FAILURES);
         let times: BTreeMap<String, String> =
             annotation.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
         times.into_iter().filter_map(|(uid, at)| Some((uid, meta::parse_time(&at)?))).collect()
@@ -94,14 +98,30 @@ impl RecentFailures {
 
 /// Returns when this pod, the latest failure of its index, can be replaced.
 pub(super) fn until_for(view: &dyn View, pod: &Pod) -> Timestamp {
-    let (counted, ignored) = failures(pod);
-    after(view.rebase(finished(pod)), counted + ignored + 1)
+    after(view.rebase(finished(pod)), IndexFailures::before(pod).total() + 1)
 }
 
-/// Returns the counted and the ignored failures of the pod's index before this pod.
-pub(super) fn failures(pod: &Pod) -> (i64, i64) {
-    let number = |name: &str| meta::annotation(pod, name).and_then(|text| text.parse::<i32>().ok()).unwrap_or_default();
-    (i64::from(number(INDEX_FAILURES).max(0)), i64::from(number(INDEX_IGNORED).max(0)))
+/// How often a completion index has failed.
+#[derive(Default)]
+pub(super) struct IndexFailures {
+    pub(super) counted: i64,
+    /// The failures that the pod failure policy ignores.
+    pub(super) ignored: i64,
+}
+
+impl IndexFailures {
+    /// Returns the failures of the pod's index before this pod.
+    pub(super) fn before(pod: &Pod) -> Self {
+        let read = |annotation: &str| {
+            let count: i32 = pod.annotation(annotation).and_then(|text| text.parse().ok()).unwrap_or_default();
+            i64::from(count.max(0))
+        };
+        Self { counted: read(INDEX_FAILURES), ignored: read(INDEX_IGNORED) }
+    }
+
+    pub(super) fn total(&self) -> i64 {
+        self.counted + self.ignored
+    }
 }
 
 fn after(last: Timestamp, failures: i64) -> Timestamp {
@@ -116,7 +136,7 @@ pub(super) fn finished(pod: &Pod) -> Timestamp {
     last_exit(pod)
         .or_else(|| unready_since(pod))
         .or_else(|| deletion_start(pod))
-        .or_else(|| meta::parse_time(meta::creation_timestamp(pod)))
+        .or_else(|| meta::parse_time(pod.metadata().creation_timestamp()))
         .unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
@@ -136,11 +156,11 @@ fn last_exit(pod: &Pod) -> Option<Timestamp> {
 }
 
 fn unready_since(pod: &Pod) -> Option<Timestamp> {
-    let unready = condition_of(pod, "Ready").filter(|ready| ready.status() == "False")?;
+    let unready = pod.condition("Ready").filter(|ready| ready.status() == "False")?;
     meta::parse_time(unready.last_transition_time())
 }
 
 fn deletion_start(pod: &Pod) -> Option<Timestamp> {
     let grace = SignedDuration::from_secs(pod.metadata().deletion_grace_period_seconds());
-    meta::parse_time(meta::deletion_timestamp(pod))?.checked_sub(grace).ok()
+    meta::parse_time(pod.metadata().deletion_timestamp())?.checked_sub(grace).ok()
 }

@@ -8,15 +8,17 @@ use api::kinds::job::{INDEX, INDEX_FAILURES, INDEX_IGNORED};
 use api::kinds::pod::POD;
 use api::kinds::read::child;
 use api::meta;
-use api_json::{Value, json};
-use api_views::Pod;
+use api_json::json;
+use api_views::{Container, EnvVar, Pod, PodTemplateSpec};
 use jiff::Timestamp;
 
+use super::backoff::IndexFailures;
 use super::state::{JobState, index_of};
 use super::{BURST, NAME, TRACKING, backoff, is_tracked, remove_finalizer};
 use crate::replica_set::rank;
+use crate::resource_ext::ResourceExt;
 use crate::workload::{PendingEvent, fresh_name_from, pod_of, strip_generated_suffix};
-use crate::{Action, Plan, Preconditions, Target, View};
+use crate::{Action, Plan, View};
 
 /// The environment variable that holds the completion index.
 const INDEX_ENV: &str = "JOB_COMPLETION_INDEX";
@@ -24,18 +26,28 @@ const INDEX_ENV: &str = "JOB_COMPLETION_INDEX";
 /// The maximum length of a pod name before its generated suffix.
 const STEM_BYTES: usize = 58;
 
+/// The place of a new pod in an Indexed Job.
+#[derive(Clone, Copy)]
+struct Completion<'a> {
+    index: i64,
+    /// The failed pod whose failure counts it inherits.
+    replaces: Option<&'a Pod>,
+}
+
 /// Creates or deletes pods to approach the desired number.
 pub(super) fn manage(view: &dyn View, state: &JobState<'_>) -> Plan {
     if state.job.spec().suspend() {
-        let all = state.active.iter().take(BURST);
-        return Plan { actions: all.flat_map(|pod| delete_uncounted(state, pod)).collect(), wake_at: None };
+        let batch = state.active.iter().take(BURST);
+        return Plan { actions: batch.flat_map(|pod| delete_uncounted(state, pod)).collect(), wake_at: None };
     }
+
     let desired = desired_active(state);
     let surplus = surplus(state, desired);
     if !surplus.is_empty() {
-        let some = surplus.iter().take(BURST);
-        return Plan { actions: some.flat_map(|pod| delete_uncounted(state, pod)).collect(), wake_at: None };
+        let batch = surplus.iter().take(BURST);
+        return Plan { actions: batch.flat_map(|pod| delete_uncounted(state, pod)).collect(), wake_at: None };
     }
+
     let terminating = if state.only_failed { state.terminating().count() } else { 0 };
     match desired.saturating_sub(terminating + state.active.len()) {
         0 => Plan::default(),
@@ -56,19 +68,22 @@ fn desired_active(state: &JobState<'_>) -> usize {
 /// Returns the excess pods: those with an invalid or duplicate index, and those above the desired number.
 fn surplus<'a>(state: &JobState<'a>, desired: usize) -> Vec<&'a Pod> {
     let ranked = rank::ranked(&state.active, &[], state.now);
+
     let mut used_indexes = BTreeSet::new();
     // Pods are ranked in deletion order, so the last pod of each index stays.
     let stays = |pod: &&Pod| state.has_valid_index(pod) && (!state.indexed || used_indexes.insert(index_of(pod)));
-    let (stay, mut go): (Vec<&Pod>, Vec<&Pod>) = ranked.into_iter().rev().partition(stays);
-    let more = state.active.len().saturating_sub(desired + go.len());
-    go.extend(stay.into_iter().rev().take(more));
-    go
+    let (valid, mut surplus): (Vec<&Pod>, Vec<&Pod>) = ranked.into_iter().rev().partition(stays);
+
+    let above_desired = state.active.len().saturating_sub(desired + surplus.len());
+    surplus.extend(valid.into_iter().rev().take(above_desired));
+    surplus
 }
 
 /// Deletes a pod without counting it, by removing its finalizer first.
 fn delete_uncounted(state: &JobState<'_>, pod: &Pod) -> Vec<Action> {
-    let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
+    let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", pod.name()));
     let event = event.record(state.job, NAME);
+
     if is_tracked(pod) {
         return vec![remove_finalizer(pod).then(delete(pod)), event];
     }
@@ -76,66 +91,76 @@ fn delete_uncounted(state: &JobState<'_>, pod: &Pod) -> Vec<Action> {
 }
 
 fn delete(pod: &Pod) -> Action {
-    Action::Delete { target: Target::of(&POD, pod), only: Preconditions::uid(pod), propagation: None }
+    Action::delete(&POD, pod.as_value())
 }
 
 /// Deletes the active pods of a Job that is finishing.
 pub(super) fn stop(state: &JobState<'_>) -> Vec<Action> {
-    let one = |pod: &&Pod| {
-        let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
+    let stop_pod = |pod: &&Pod| {
+        let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", pod.name()));
         delete(pod).then(event.record(state.job, NAME))
     };
-    state.active.iter().take(BURST).map(one).collect()
+    state.active.iter().take(BURST).map(stop_pod).collect()
 }
 
 fn create(view: &dyn View, state: &JobState<'_>, missing: usize) -> Plan {
-    let create_error = view.failure().map(|why| strip_generated_suffix(why, state.job));
+    let create_error = view.failure().map(|why| strip_generated_suffix(why, state.job.as_value()));
     let mut actions = Vec::new();
     if let Some(why) = &create_error {
         let event = PendingEvent::warning("FailedCreate", format!("Error creating: {why}"));
         actions.push(event.record(state.job, NAME));
     }
+
     let batch = batch(state, missing, create_error.is_some());
-    let wake_at = (batch < missing).then_some(state.now);
     if state.failed_indexes.is_some() {
         return create_per_index(view, state, batch, actions);
     }
+
     if let Some(until) = backoff::RecentFailures::of(state).backoff_end(view).filter(|until| *until > state.now) {
         return Plan { actions, wake_at: Some(until) };
     }
+
     if state.indexed {
-        let open = open_indexes(state).into_iter().take(batch).enumerate();
-        actions.extend(open.map(|(at, index)| pod(view, state, at, Some((index, None)))));
+        for (position, index) in open_indexes(state).into_iter().take(batch).enumerate() {
+            actions.push(create_pod(view, state, position, Some(Completion { index, replaces: None })));
+        }
     } else {
-        actions.extend((0..batch).map(|at| pod(view, state, at, None)));
+        actions.extend((0..batch).map(|position| create_pod(view, state, position, None)));
     }
-    Plan { actions, wake_at }
+    Plan { actions, wake_at: (batch < missing).then_some(state.now) }
 }
 
 /// Creates pods for a Job with `backoffLimitPerIndex`, where each index has its own backoff.
 fn create_per_index(view: &dyn View, state: &JobState<'_>, batch: usize, mut actions: Vec<Action>) -> Plan {
     let replaced = replaced(state);
-    let until = |index: &i64| replaced.get(index).map_or(Timestamp::MIN, |pod| backoff::until_for(view, pod));
-    let open: Vec<i64> = open_indexes(state).into_iter().take(BURST).collect();
-    let (ready, waiting): (Vec<i64>, Vec<i64>) = open.into_iter().partition(|index| until(index) <= state.now);
-    let some = ready.iter().take(batch).enumerate();
-    actions.extend(some.map(|(at, index)| pod(view, state, at, Some((*index, replaced.get(index).copied())))));
-    let more = (ready.len() > batch).then_some(state.now);
-    Plan { actions, wake_at: more.or_else(|| waiting.iter().map(until).min()) }
+    let backoff_end = |index: &i64| replaced.get(index).map_or(Timestamp::MIN, |pod| backoff::until_for(view, pod));
+    let (ready, waiting): (Vec<i64>, Vec<i64>) =
+        open_indexes(state).into_iter().partition(|index| backoff_end(index) <= state.now);
+
+    for (position, &index) in ready.iter().take(batch).enumerate() {
+        let completion = Completion { index, replaces: replaced.get(&index).copied() };
+        actions.push(create_pod(view, state, position, Some(completion)));
+    }
+
+    let wake_at = if ready.len() > batch { Some(state.now) } else { waiting.iter().map(backoff_end).min() };
+    Plan { actions, wake_at }
 }
 
 /// Returns the slow-start batch size. It doubles each run, and is one after a failed creation.
 fn batch(state: &JobState<'_>, missing: usize, failed: bool) -> usize {
-    let there = state.active.len() + usize::try_from(state.succeeded).unwrap_or_default();
-    missing.min(if failed { 1 } else { there + 1 }).min(BURST)
+    let started = state.active.len() + usize::try_from(state.succeeded).unwrap_or_default();
+    missing.min(if failed { 1 } else { started + 1 }).min(BURST)
 }
 
 /// Returns the indexes that have no pod and have neither completed nor failed.
 fn open_indexes(state: &JobState<'_>) -> Vec<i64> {
-    let running = state.active.iter().copied().filter_map(index_of);
-    let terminating = state.terminating().filter(|_| state.only_failed).filter_map(index_of);
-    let taken = state.done.with(running.chain(terminating));
-    let taken = state.failed_indexes.as_ref().map_or_else(|| taken.clone(), |lost| taken.union(lost));
+    let terminating = state.only_failed.then(|| state.terminating()).into_iter().flatten();
+    let occupying = state.active.iter().copied().chain(terminating);
+
+    let mut taken = state.done.with(occupying.filter_map(index_of));
+    if let Some(failed) = &state.failed_indexes {
+        taken = taken.union(failed);
+    }
     taken.missing(state.completions.unwrap_or_default()).take(BURST).collect()
 }
 
@@ -143,19 +168,18 @@ fn open_indexes(state: &JobState<'_>) -> Vec<i64> {
 /// count.
 pub(super) fn replaced<'a>(state: &JobState<'a>) -> BTreeMap<i64, &'a Pod> {
     let mut last: BTreeMap<i64, &Pod> = BTreeMap::new();
-    let Some(lost) = &state.failed_indexes else { return last };
+    let Some(failed_indexes) = &state.failed_indexes else { return last };
     let running: BTreeSet<Option<i64>> = state.active.iter().map(|pod| index_of(pod)).collect();
+
     let failed =
         state.pods.iter().copied().filter(|pod| is_tracked(pod) && state.has_valid_index(pod) && state.is_failed(pod));
     for pod in failed {
         let Some(index) = index_of(pod) else { continue };
-        if state.done.has(index) || lost.has(index) || running.contains(&Some(index)) {
+        if state.done.has(index) || failed_indexes.has(index) || running.contains(&Some(index)) {
             continue;
         }
-        let order = |pod: &Pod| {
-            let (counted, ignored) = backoff::failures(pod);
-            (counted + ignored, backoff::finished(pod))
-        };
+
+        let order = |pod: &Pod| (IndexFailures::before(pod).total(), backoff::finished(pod));
         if last.get(&index).is_none_or(|before| order(before) <= order(pod)) {
             last.insert(index, pod);
         }
@@ -163,63 +187,72 @@ pub(super) fn replaced<'a>(state: &JobState<'a>) -> BTreeMap<i64, &'a Pod> {
     last
 }
 
-/// Creates one pod. For an Indexed Job, `index` holds its index and the pod it replaces, if any.
-fn pod(view: &dyn View, state: &JobState<'_>, at: usize, index: Option<(i64, Option<&Pod>)>) -> Action {
-    let mut template = state.job.spec().template().to_value();
-    if let Some((index, before)) = index {
-        set_index(state, &mut template, index, before);
+/// Creates the pod at this position of a batch.
+fn create_pod(view: &dyn View, state: &JobState<'_>, position: usize, completion: Option<Completion<'_>>) -> Action {
+    let mut template = state.job.spec().template().clone();
+    if let Some(completion) = completion {
+        set_index(state, &mut template, completion);
     }
-    let job = meta::name(state.job);
-    let end = index.map_or_else(|| "-".to_owned(), |(index, _)| format!("-{index}-"));
+
+    let job = state.job.name();
+    let end = match completion {
+        Some(Completion { index, .. }) => format!("-{index}-"),
+        None => "-".to_owned(),
+    };
     let start: String = job.chars().take(STEM_BYTES - end.len()).collect();
     let stem = format!("{start}{end}");
-    let name = fresh_name_from(view, &POD, state.job, &stem, at);
+    let name = fresh_name_from(view, &POD, state.job.as_value(), &stem, position);
+
     let event = PendingEvent::normal("SuccessfulCreate", format!("Created pod: {name}"));
-    let mut action = pod_of(state.job, &template, name);
+    let mut action = pod_of(state.job.as_value(), &template, name);
     if let Action::Create { object, .. } = &mut action {
         meta::set_generate_name(object, stem);
-        let others: Vec<&str> = meta::finalizers(&template).filter(|one| *one != TRACKING).collect();
-        object["metadata"]["finalizers"] = others.into_iter().chain([TRACKING]).collect();
+        let others = meta::finalizers(template.as_value()).filter(|finalizer| *finalizer != TRACKING);
+        object["metadata"]["finalizers"] = others.chain([TRACKING]).collect();
     }
     action.then(event.record(state.job, NAME))
 }
 
 /// Sets the completion index in the pod's environment, hostname, labels and annotations.
-fn set_index(state: &JobState<'_>, template: &mut Value, index: i64, before: Option<&Pod>) {
-    for list in ["/spec/initContainers", "/spec/containers"] {
-        let containers = template.pointer_mut(list).and_then(Value::as_array_mut);
-        containers.into_iter().flatten().for_each(add_index_env);
-    }
-    template["spec"]["hostname"] = format!("{}-{index}", meta::name(state.job)).into();
-    if child(template, "metadata").is_none() {
+fn set_index(state: &JobState<'_>, template: &mut PodTemplateSpec, Completion { index, replaces }: Completion<'_>) {
+    let spec = template.spec_mut();
+    spec.init_containers_mut().iter_mut().for_each(add_index_env);
+    spec.containers_mut().iter_mut().for_each(add_index_env);
+    spec.as_value_mut()["hostname"] = format!("{}-{index}", state.job.name()).into();
+
+    if child(template.as_value_mut(), "metadata").is_none() {
         return;
     }
-    let metadata = &mut template["metadata"];
+    let metadata = template.metadata_mut().as_value_mut();
     if let Some(labels) = child(metadata, "labels") {
         labels.insert(INDEX, index.to_string().into());
     }
     let Some(annotations) = child(metadata, "annotations") else { return };
     annotations.insert(INDEX, index.to_string().into());
+
     if state.failed_indexes.is_none() {
         return;
     }
-    let (mut counted, mut ignored) = before.map_or((0, 0), backoff::failures);
-    if let Some(pod) = before {
-        let counts = i64::from(state.counts(pod));
-        counted += counts;
-        ignored += 1 - counts;
+
+    let mut failures = replaces.map(IndexFailures::before).unwrap_or_default();
+    match replaces {
+        Some(pod) if state.counts(pod) => failures.counted += 1,
+        Some(_) => failures.ignored += 1,
+        None => {}
     }
-    annotations.insert(INDEX_FAILURES, counted.to_string().into());
-    if ignored > 0 {
-        annotations.insert(INDEX_IGNORED, ignored.to_string().into());
+
+    annotations.insert(INDEX_FAILURES, failures.counted.to_string().into());
+    if failures.ignored > 0 {
+        annotations.insert(INDEX_IGNORED, failures.ignored.to_string().into());
     }
 }
 
 /// Adds the index variable, unless the container defines it.
-fn add_index_env(container: &mut Value) {
-    let Some(container) = container.as_object_mut() else { return };
+fn add_index_env(container: &mut Container) {
+    let Some(container) = container.as_value_mut().as_object_mut() else { return };
     let Some(list) = container.entry("env").or_insert_with(|| json!([])).as_array_mut() else { return };
-    if list.iter().all(|one| one["name"] != INDEX_ENV) {
+
+    if list.iter().all(|variable| EnvVar::of(variable).name() != INDEX_ENV) {
         let path = format!("metadata.labels['{INDEX}']");
         list.push(json!({ "name": INDEX_ENV, "valueFrom": { "fieldRef": { "apiVersion": "v1", "fieldPath": path } } }));
     }

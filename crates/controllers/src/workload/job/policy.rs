@@ -3,12 +3,11 @@
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#success-policy>.
 
 use api::kinds::job::indexes::Indexes;
-use api::kinds::read::text;
-use api::meta;
-use api_json::Value;
+
+use crate::resource_ext::ResourceExt;
 use api_views::{
-    ContainerStatus, Job, Pod, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyOnPodConditionsPattern,
-    PodFailurePolicyRule, SuccessPolicyRule,
+    Job, Pod, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyOnPodConditionsPattern, PodFailurePolicyRule,
+    SuccessPolicyRule,
 };
 
 /// The failure policy rule that a failed pod matches.
@@ -21,13 +20,14 @@ pub(super) struct RuleMatch {
 
 /// Returns the first failure policy rule that the pod matches.
 pub(super) fn matched(job: &Job, pod: &Pod) -> Option<RuleMatch> {
-    let rules = job.spec().pod_failure_policy().rules().iter().enumerate();
-    rules.filter_map(|(index, rule)| matched_by(index, rule, pod)).next()
+    let rules = job.spec().pod_failure_policy().rules();
+    rules.iter().enumerate().find_map(|(index, rule)| matched_by(index, rule, pod))
 }
 
 fn matched_by(index: usize, rule: &PodFailurePolicyRule, pod: &Pod) -> Option<RuleMatch> {
     let action = rule.action();
-    let pod_key = format!("{}/{}", meta::namespace(pod), meta::name(pod));
+    let pod_key = format!("{}/{}", pod.namespace(), pod.name());
+
     let why = match rule.on_exit_codes_opt() {
         Some(required) => {
             let (container, code) = exit(pod, required)?;
@@ -40,24 +40,35 @@ fn matched_by(index: usize, rule: &PodFailurePolicyRule, pod: &Pod) -> Option<Ru
 
 /// Returns the first container whose non-zero exit code matches, and that code.
 fn exit<'a>(pod: &'a Pod, required: &PodFailurePolicyOnExitCodesRequirement) -> Option<(&'a str, i64)> {
-    let name = required.container_name_opt();
-    let values = required.values();
-    let fits = |code: i64| values.iter().any(|value| value.as_i64() == Some(code)) == (required.operator() == "In");
-    let ended = |status: &'a ContainerStatus| Some((status.name(), status.state().terminated().exit_code_opt()?));
-    let all = pod.status().container_statuses().iter().chain(pod.status().init_container_statuses()).filter_map(ended);
-    all.filter(|(container, _)| name.is_none_or(|name| name == *container)).find(|(_, code)| *code != 0 && fits(*code))
+    for status in pod.status().container_statuses().iter().chain(pod.status().init_container_statuses()) {
+        let code = status.state().terminated().exit_code();
+        if code == 0 || required.container_name_opt().is_some_and(|name| name != status.name()) {
+            continue;
+        }
+
+        let is_listed = required.values().iter().any(|value| value.as_i64() == Some(code));
+        let matches = if required.operator() == "In" { is_listed } else { !is_listed };
+        if matches {
+            return Some((status.name(), code));
+        }
+    }
+    None
 }
 
 /// Returns the type of the first pod condition that matches a pattern.
 fn condition<'a>(pod: &'a Pod, patterns: &[PodFailurePolicyOnPodConditionsPattern]) -> Option<&'a str> {
-    let alike = |one: &Value, other: &Value| ["/type", "/status"].iter().all(|at| text(one, at) == text(other, at));
-    let found = pod.status().conditions().iter().find(|one| patterns.iter().any(|other| alike(one, other)))?;
-    Some(found.type_())
+    let matching = pod.status().conditions().iter().find(|condition| {
+        patterns.iter().any(|pattern| pattern.type_() == condition.type_() && pattern.status() == condition.status())
+    })?;
+    Some(matching.type_())
 }
 
 /// Returns the condition message if the success policy is met.
 pub(super) fn met(job: &Job, done: &Indexes, completions: i64) -> Option<String> {
-    let rules = job.spec().success_policy().rules().iter();
+    if done.is_empty() {
+        return None;
+    }
+
     let holds = |rule: &SuccessPolicyRule| {
         let required = rule.succeeded_count_opt();
         match rule.succeeded_indexes_opt().map(|text| Indexes::read(text, completions)) {
@@ -66,9 +77,7 @@ pub(super) fn met(job: &Job, done: &Indexes, completions: i64) -> Option<String>
             None => required.is_some_and(|required| done.total() >= required),
         }
     };
-    if done.is_empty() {
-        return None;
-    }
-    let index = rules.map(holds).position(|holds| holds)?;
+
+    let index = job.spec().success_policy().rules().iter().position(holds)?;
     Some(format!("Matched rules at index {index}"))
 }

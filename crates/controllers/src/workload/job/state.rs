@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use api::kinds::job::indexes::Indexes;
 use api::kinds::job::{INDEX, is_indexed};
 use api::kinds::pod::is_terminal;
-use api::kinds::read::items;
-use api::meta;
 use api_json::Value;
 use api_views::{Job, Pod};
 use jiff::Timestamp;
 
+use super::backoff::IndexFailures;
 use super::{is_tracked, policy};
 use crate::View;
-use crate::workload::{is_active, is_bound, is_terminating};
+use crate::resource_ext::ResourceExt;
+use crate::workload::{is_active, is_bound, is_terminating, to_count};
 
 /// A Job, its pods and the counts derived from them.
 pub(super) struct JobState<'a> {
@@ -50,21 +50,21 @@ pub(super) struct UncountedPods<'a> {
 
 /// Returns a pod's completion index.
 pub(super) fn index_of(pod: &Pod) -> Option<i64> {
-    meta::annotation(pod, INDEX)?.parse().ok().filter(|index| *index >= 0)
+    pod.annotation(INDEX)?.parse().ok().filter(|index| *index >= 0)
 }
 
 impl<'a> JobState<'a> {
-    pub(super) fn of(view: &'a dyn View, job: &'a Job, all: &'a [Pod], now: Timestamp) -> Self {
-        let list = |name: &str| -> BTreeSet<&'a str> {
-            let uids = items(job, &format!("/status/uncountedTerminatedPods/{name}"));
-            uids.iter().filter_map(Value::as_str).collect()
-        };
-        let indexed = is_indexed(job);
+    pub(super) fn of(view: &'a dyn View, job: &'a Job, owned: &'a [Pod], now: Timestamp) -> Self {
+        let uncounted = job.status().uncounted_terminated_pods();
+        let uids = |list: &'a [Value]| list.iter().filter_map(Value::as_str).collect();
+        let indexed = is_indexed(job.as_value());
         let completions = job.spec().completions_opt();
         let read = |text: &str| Indexes::read(text, completions.unwrap_or_default());
         let has_policy = job.spec().pod_failure_policy_opt().is_some();
-        let mut pods: Vec<&Pod> = all.iter().collect();
-        pods.sort_by_key(|pod| (index_of(pod).filter(|_| indexed), meta::name(pod).to_owned()));
+
+        let mut pods: Vec<&Pod> = owned.iter().collect();
+        pods.sort_by_key(|&pod| (if indexed { index_of(pod) } else { None }, pod.name()));
+
         let mut state = Self {
             view,
             job,
@@ -74,7 +74,7 @@ impl<'a> JobState<'a> {
             completions,
             indexed,
             only_failed: has_policy || job.spec().pod_replacement_policy() == "Failed",
-            uncounted: UncountedPods { succeeded: list("succeeded"), failed: list("failed") },
+            uncounted: UncountedPods { succeeded: uids(uncounted.succeeded()), failed: uids(uncounted.failed()) },
             stored: read(job.status().completed_indexes()),
             done: Indexes::default(),
             failed_indexes: None,
@@ -82,26 +82,29 @@ impl<'a> JobState<'a> {
             failed: 0,
         };
         state.count();
+
         if job.spec().backoff_limit_per_index_opt().is_some() && indexed {
-            let new =
+            let newly_failed =
                 state.pods.iter().filter(|pod| is_tracked(pod) && state.has_valid_index(pod) && state.fails_index(pod));
-            state.failed_indexes = Some(read(job.status().failed_indexes()).with(new.filter_map(|pod| index_of(pod))));
+            state.failed_indexes =
+                Some(read(job.status().failed_indexes()).with(newly_failed.filter_map(|pod| index_of(pod))));
         }
         state
     }
 
     fn count(&mut self) {
-        let open = |pod: &&&Pod| is_tracked(pod) && self.has_valid_index(pod) && !self.uncounted.has(meta::uid(pod));
-        let length = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
-        let fresh: Vec<&&Pod> = self.pods.iter().filter(open).collect();
-        let succeeded = fresh.iter().filter(|pod| is_succeeded(pod)).count();
-        let failed = fresh.iter().filter(|pod| self.is_failed(pod) && self.counts(pod)).count();
-        self.failed = self.job.status().failed() + length(failed + self.uncounted.failed.len());
-        self.succeeded = self.job.status().succeeded() + length(succeeded + self.uncounted.succeeded.len());
+        let is_unrecorded = |pod: &&Pod| is_tracked(pod) && self.has_valid_index(pod) && !self.uncounted.has(pod.uid());
+        let unrecorded: Vec<&Pod> = self.pods.iter().copied().filter(is_unrecorded).collect();
+
+        let succeeded = unrecorded.iter().filter(|pod| is_succeeded(pod)).count();
+        let failed = unrecorded.iter().filter(|pod| self.is_failed(pod) && self.counts(pod)).count();
+        self.failed = self.job.status().failed() + to_count(failed + self.uncounted.failed.len());
+        self.succeeded = self.job.status().succeeded() + to_count(succeeded + self.uncounted.succeeded.len());
+
         if self.indexed {
-            let ended =
+            let completed =
                 self.pods.iter().filter(|pod| is_tracked(pod) && is_succeeded(pod) && self.has_valid_index(pod));
-            self.done = self.stored.with(ended.filter_map(|pod| index_of(pod)));
+            self.done = self.stored.with(completed.filter_map(|pod| index_of(pod)));
             self.succeeded = self.done.total();
         }
     }
@@ -117,7 +120,7 @@ impl<'a> JobState<'a> {
         let phase = pod.status().phase();
         // An unbound pod never reaches the Failed phase by itself.
         let deletion_fails = !self.only_failed || !is_bound(pod);
-        phase == "Failed" || (deletion_fails && meta::is_being_deleted(pod) && phase != "Succeeded")
+        phase == "Failed" || (deletion_fails && pod.is_being_deleted() && phase != "Succeeded")
     }
 
     /// Returns whether the failure policy counts this pod's failure.
@@ -127,11 +130,15 @@ impl<'a> JobState<'a> {
 
     /// Returns whether this pod's failure permanently fails its index.
     fn fails_index(&self, pod: &Pod) -> bool {
-        let rule = policy::matched(self.job, pod);
-        let at_once = rule.as_ref().is_some_and(|rule| rule.action == "FailIndex");
-        let counts = rule.is_none_or(|rule| rule.action != "Ignore");
-        let limit = self.job.spec().backoff_limit_per_index();
-        self.is_failed(pod) && (at_once || (counts && super::backoff::failures(pod).0 >= limit))
+        if !self.is_failed(pod) {
+            return false;
+        }
+
+        match policy::matched(self.job, pod) {
+            Some(rule) if rule.action == "FailIndex" => true,
+            Some(rule) if rule.action == "Ignore" => false,
+            _ => IndexFailures::before(pod).counted >= self.job.spec().backoff_limit_per_index(),
+        }
     }
 
     /// Returns the terminating pods.
@@ -147,5 +154,5 @@ impl UncountedPods<'_> {
 }
 
 pub(super) fn is_succeeded(pod: &Pod) -> bool {
-    is_terminal(pod) && pod.status().phase() == "Succeeded"
+    is_terminal(pod.as_value()) && pod.status().phase() == "Succeeded"
 }

@@ -2,7 +2,7 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#job-tracking-with-finalizers>.
 
 use api::kinds::job::JOB;
-use api::kinds::read::{items, text};
+use api::kinds::read::items;
 use api::kinds::workload::count;
 use api::{condition, meta};
 use api_json::{Value, json};
@@ -14,7 +14,8 @@ use super::state::{JobState, index_of, is_succeeded};
 use super::verdict::Verdict;
 use super::{BURST, NAME, is_tracked, pods, remove_finalizer};
 use crate::Action;
-use crate::workload::{PendingEvent, is_active, ready_since, set_count};
+use crate::resource_ext::ResourceExt;
+use crate::workload::{PendingEvent, is_active, ready_since, set_count, to_count};
 
 /// The maximum number of uncounted UIDs in the status, about 20 KiB.
 const MAX_UNCOUNTED: usize = 500;
@@ -34,24 +35,40 @@ enum TrackingStep {
 
 /// Returns the next step for a tracked pod. Unfinished pods are left alone until the Job's verdict is stored.
 fn next_step(state: &JobState<'_>, pod: &Pod, outcome: Option<&Verdict>, retained: bool) -> TrackingStep {
-    let outcome = outcome.filter(|verdict| verdict.stored);
-    // A pod that is stopped because the Job succeeded is not a failure.
-    let stopped = outcome.is_some_and(|verdict| !verdict.failed) && pod.status().phase() != "Failed";
-    let (uid, succeeded, failed) = (meta::uid(pod), is_succeeded(pod), state.is_failed(pod) && !stopped);
-    let over = meta::is_being_deleted(state.job) || outcome.is_some() || succeeded || (failed && !retained);
-    if !is_tracked(pod) || !over {
+    if !is_tracked(pod) {
         return TrackingStep::Wait;
     }
-    if succeeded && !state.uncounted.failed.contains(uid) {
-        let known = match index_of(pod).filter(|_| state.indexed) {
-            Some(index) => !state.has_valid_index(pod) || state.stored.has(index),
-            None => state.indexed || state.uncounted.succeeded.contains(uid),
-        };
-        return if known { TrackingStep::Release } else { TrackingStep::Succeeded };
+
+    let outcome = outcome.filter(|verdict| verdict.stored);
+    let succeeded = is_succeeded(pod);
+    // A pod that is stopped because the Job succeeded is not a failure.
+    let stopped = outcome.is_some_and(|verdict| !verdict.failed) && pod.status().phase() != "Failed";
+    let failed = state.is_failed(pod) && !stopped;
+
+    let is_job_ending = state.job.is_being_deleted() || outcome.is_some();
+    let is_pod_done = succeeded || (failed && !retained);
+    if !is_job_ending && !is_pod_done {
+        return TrackingStep::Wait;
     }
-    let counts = failed || outcome.is_some_and(|verdict| verdict.failed);
-    let open = counts && state.has_valid_index(pod) && !state.uncounted.failed.contains(uid);
-    if open && state.counts(pod) { TrackingStep::Failed } else { TrackingStep::Release }
+
+    if state.uncounted.failed.contains(pod.uid()) || !state.has_valid_index(pod) {
+        return TrackingStep::Release;
+    }
+    if succeeded {
+        return if is_success_recorded(state, pod) { TrackingStep::Release } else { TrackingStep::Succeeded };
+    }
+
+    // The remaining pods of a failed Job fail with it.
+    let is_failure = failed || outcome.is_some_and(|verdict| verdict.failed);
+    if is_failure && state.counts(pod) { TrackingStep::Failed } else { TrackingStep::Release }
+}
+
+fn is_success_recorded(state: &JobState<'_>, pod: &Pod) -> bool {
+    if state.indexed {
+        index_of(pod).is_some_and(|index| state.stored.has(index))
+    } else {
+        state.uncounted.succeeded.contains(pod.uid())
+    }
 }
 
 /// Returns each pod with its next step.
@@ -59,44 +76,49 @@ fn next_steps<'a>(state: &JobState<'a>, outcome: Option<&Verdict>) -> Vec<(&'a P
     let replaced = pods::replaced(state);
     let retained = |pod: &Pod| {
         let before = index_of(pod).and_then(|index| replaced.get(&index));
-        before.is_some_and(|before| meta::uid(before) == meta::uid(pod))
+        before.is_some_and(|before| before.uid() == pod.uid())
     };
     state.pods.iter().map(|pod| (*pod, next_step(state, pod, outcome, retained(pod)))).collect()
 }
 
 /// Removes the finalizers of the pods whose result is fully reflected in the stored status.
 pub(super) fn release_actions(state: &JobState<'_>, outcome: Option<&Verdict>) -> Vec<Action> {
-    let stored = state.job.status().failed_indexes();
-    let settled = outcome.is_none_or(|verdict| verdict.stored)
-        && state.failed_indexes.as_ref().map(ToString::to_string).unwrap_or_default() == stored;
-    if !settled {
+    if outcome.is_some_and(|verdict| !verdict.stored) {
         return Vec::new();
     }
+
+    let failed_indexes = state.failed_indexes.as_ref().map(ToString::to_string).unwrap_or_default();
+    if failed_indexes != state.job.status().failed_indexes() {
+        return Vec::new();
+    }
+
     // Active pods are deleted first, because a concurrent delete and patch would conflict.
-    let is_inactive = |pod: &Pod| meta::is_being_deleted(state.job) || !is_active(pod);
-    let go = next_steps(state, outcome)
+    let is_inactive = |pod: &Pod| state.job.is_being_deleted() || !is_active(pod);
+    let releasable = next_steps(state, outcome)
         .into_iter()
         .filter(|(pod, next_step)| *next_step == TrackingStep::Release && is_inactive(pod));
-    go.take(BURST).map(|(pod, _)| remove_finalizer(pod)).collect()
+    releasable.take(BURST).map(|(pod, _)| remove_finalizer(pod)).collect()
 }
 
 /// Returns the status write and the Events for what changed.
 pub(super) fn status_actions(state: &JobState<'_>, outcome: Option<&Verdict>, suspended: bool) -> Vec<Action> {
-    let mut status = state.job.get("status").filter(|status| status.is_object()).cloned().unwrap_or_else(|| json!({}));
-    let mut events = Vec::new();
+    let mut status = state.job.status_opt().map_or_else(|| json!({}), JobStatus::to_value);
     start(state, &mut status, suspended);
     count_released(state, &mut status);
     record_finished(state, &mut status, outcome);
-    set_count(&mut status, "active", length(state.active.len()));
-    status["ready"] = length(state.active.iter().filter(|pod| ready_since(pod).is_some()).count()).into();
-    status["terminating"] = length(state.terminating().count()).into();
+
+    set_count(&mut status, "active", to_count(state.active.len()));
+    status["ready"] = to_count(state.active.iter().filter(|pod| ready_since(pod).is_some()).count()).into();
+    status["terminating"] = to_count(state.terminating().count()).into();
+
+    let mut events = Vec::new();
     match outcome {
         Some(verdict) if !verdict.stored => {
-            set_condition(&mut status, (verdict.interim(), "True"), &verdict.reason, &verdict.message, state.now);
+            set_condition(&mut status, verdict.interim(), "True", &verdict.reason, &verdict.message, state.now);
         }
         Some(verdict) if is_over(state, &status) => finish(state, &mut status, verdict, &mut events),
         Some(_) => {}
-        None if meta::is_being_deleted(state.job) => {}
+        None if state.job.is_being_deleted() => {}
         None => suspend(state, &mut status, suspended, &mut events),
     }
 
@@ -110,7 +132,7 @@ pub(super) fn status_actions(state: &JobState<'_>, outcome: Option<&Verdict>, su
     }
 
     let write = Action::Update { kind: &JOB, part: "status", object: job };
-    let mut events = events.into_iter().map(|events: PendingEvent| events.record(state.job, NAME));
+    let mut events = events.into_iter().map(|event| event.record(state.job, NAME));
     let first = match events.next() {
         Some(first) => write.then(first),
         None => write,
@@ -118,8 +140,10 @@ pub(super) fn status_actions(state: &JobState<'_>, outcome: Option<&Verdict>, su
     std::iter::once(first).chain(events).collect()
 }
 
-fn length(count: usize) -> i64 {
-    i64::try_from(count).unwrap_or(i64::MAX)
+/// Returns the number of UIDs in `uncountedTerminatedPods`.
+fn uncounted(status: &Value) -> usize {
+    let lists = JobStatus::of(status).uncounted_terminated_pods();
+    lists.succeeded().len() + lists.failed().len()
 }
 
 fn start(state: &JobState<'_>, status: &mut Value, suspended: bool) {
@@ -130,12 +154,13 @@ fn start(state: &JobState<'_>, status: &mut Value, suspended: bool) {
 
 /// Moves the UIDs of released or deleted pods into the counters.
 fn count_released(state: &JobState<'_>, status: &mut Value) {
-    let waits = |uid: &Value| state.pods.iter().any(|pod| is_tracked(pod) && uid == meta::uid(pod));
+    let has_finalizer = |uid: &Value| state.pods.iter().any(|pod| is_tracked(pod) && uid == pod.uid());
+
     let mut lists = json!({});
     for list in ["succeeded", "failed"] {
-        let all = items(status, &format!("/uncountedTerminatedPods/{list}"));
-        let (retained, gone): (Vec<Value>, Vec<Value>) = all.iter().cloned().partition(waits);
-        let total = count(status, &format!("/{list}")) + length(gone.len());
+        let uids = items(status, &format!("/uncountedTerminatedPods/{list}"));
+        let (retained, released): (Vec<Value>, Vec<Value>) = uids.iter().cloned().partition(has_finalizer);
+        let total = count(status, &format!("/{list}")) + to_count(released.len());
         set_count(status, list, total);
         if !retained.is_empty() {
             lists[list] = retained.into();
@@ -146,56 +171,62 @@ fn count_released(state: &JobState<'_>, status: &mut Value) {
 
 /// Records finished pods: succeeded Indexed pods by index, all others by UID.
 fn record_finished(state: &JobState<'_>, status: &mut Value, outcome: Option<&Verdict>) {
-    let held = |status: &Value, list: &str| items(status, &format!("/uncountedTerminatedPods/{list}")).len();
-    let capacity = MAX_UNCOUNTED.saturating_sub(held(status, "succeeded") + held(status, "failed"));
-    let ended = next_steps(state, outcome)
+    let capacity = MAX_UNCOUNTED.saturating_sub(uncounted(status));
+    let finished = next_steps(state, outcome)
         .into_iter()
         .filter(|(_, next_step)| matches!(next_step, TrackingStep::Succeeded | TrackingStep::Failed));
+
     let mut indexes = Vec::new();
-    for (pod, next_step) in ended.take(capacity) {
-        match (next_step, index_of(pod).filter(|_| state.indexed)) {
-            (TrackingStep::Succeeded, Some(index)) => indexes.push(index),
-            (TrackingStep::Succeeded, None) => push(status, "succeeded", pod),
-            _ => push(status, "failed", pod),
+    for (pod, next_step) in finished.take(capacity) {
+        if next_step == TrackingStep::Failed {
+            add_uncounted(status, "failed", pod);
+        } else if state.indexed
+            && let Some(index) = index_of(pod)
+        {
+            indexes.push(index);
+        } else {
+            add_uncounted(status, "succeeded", pod);
         }
     }
     if !state.indexed {
         return;
     }
+
     let done = state.stored.with(indexes);
     set_count(status, "succeeded", done.total());
     let Some(status) = status.as_object_mut() else { return };
-    match done.is_empty() {
-        true => _ = status.remove("completedIndexes"),
-        false => _ = status.insert("completedIndexes", done.to_string().into()),
+    if done.is_empty() {
+        status.remove("completedIndexes");
+    } else {
+        status.insert("completedIndexes", done.to_string().into());
     }
-    match state.failed_indexes.as_ref().filter(|lost| !lost.is_empty()) {
-        Some(lost) => _ = status.insert("failedIndexes", lost.to_string().into()),
+    match state.failed_indexes.as_ref().filter(|failed| !failed.is_empty()) {
+        Some(failed) => _ = status.insert("failedIndexes", failed.to_string().into()),
         None => _ = status.remove("failedIndexes"),
     }
 }
 
-fn push(status: &mut Value, list: &str, pod: &Pod) {
+fn add_uncounted(status: &mut Value, list: &str, pod: &Pod) {
     let lists = &mut status["uncountedTerminatedPods"];
     let Some(lists) = lists.as_object_mut() else { return };
     if let Some(list) = lists.entry(list).or_insert_with(|| json!([])).as_array_mut() {
-        list.push(meta::uid(pod).into());
+        list.push(pod.uid().into());
     }
 }
 
 /// Returns whether no pod is active, terminating or uncounted.
 fn is_over(state: &JobState<'_>, status: &Value) -> bool {
-    let held = ["succeeded", "failed"]
-        .iter()
-        .any(|list| !items(status, &format!("/uncountedTerminatedPods/{list}")).is_empty());
-    let quiet = state.active.is_empty() && state.terminating().next().is_none();
-    quiet && !held && !state.pods.iter().any(|pod| is_tracked(pod))
+    state.active.is_empty()
+        && state.terminating().next().is_none()
+        && uncounted(status) == 0
+        && !state.pods.iter().any(|pod| is_tracked(pod))
 }
 
 fn finish(state: &JobState<'_>, status: &mut Value, verdict: &Verdict, events: &mut Vec<PendingEvent>) {
     let condition = if verdict.failed { "Failed" } else { "Complete" };
-    set_condition(status, (condition, "True"), &verdict.reason, &verdict.message, state.now);
+    set_condition(status, condition, "True", &verdict.reason, &verdict.message, state.now);
     start(state, status, false);
+
     if verdict.failed {
         // Events need a `&'static str` reason, so look it up in the fixed set.
         const REASONS: &[&str] = &[
@@ -209,6 +240,7 @@ fn finish(state: &JobState<'_>, status: &mut Value, verdict: &Verdict, events: &
         events.push(PendingEvent::warning(reason, verdict.message.clone()));
         return;
     }
+
     status["completionTime"] = meta::time(state.now).into();
     if state.completions.is_some_and(|completions| JobStatus::of(status).succeeded() > completions) {
         let why = "Too many succeeded pods running after completion count reached";
@@ -220,33 +252,38 @@ fn finish(state: &JobState<'_>, status: &mut Value, verdict: &Verdict, events: &
 /// Updates the Suspended condition. `startTime` is cleared on suspension and reset on resumption.
 fn suspend(state: &JobState<'_>, status: &mut Value, suspended: bool, events: &mut Vec<PendingEvent>) {
     if suspended {
-        if set_condition(status, ("Suspended", "True"), "JobSuspended", "Job suspended", state.now) {
+        if set_condition(status, "Suspended", "True", "JobSuspended", "Job suspended", state.now) {
             events.push(PendingEvent::normal("Suspended", "Job suspended".to_owned()));
         }
-        status.as_object_mut().map(|status| status.remove("startTime"));
-    } else if set_condition(status, ("Suspended", "False"), "JobResumed", "Job resumed", state.now) {
+        if let Some(status) = status.as_object_mut() {
+            status.remove("startTime");
+        }
+    } else if set_condition(status, "Suspended", "False", "JobResumed", "Job resumed", state.now) {
         events.push(PendingEvent::normal("Resumed", "Job resumed".to_owned()));
         status["startTime"] = meta::time(state.now).into();
     }
 }
 
 /// Sets a condition and returns whether it changed. Does not add a missing condition with status False.
-fn set_condition(status: &mut Value, is: (&str, &str), reason: &str, message: &str, now: Timestamp) -> bool {
-    let (kind, holds) = is;
-    let known = JobStatus::of(status).conditions().iter().find(|one| one.type_() == kind);
-    let current = |field: &str| known.map_or("", |one| text(one, field));
-    let is_new = match known {
-        Some(_) => [current("/status"), current("/reason"), current("/message")] != [holds, reason, message],
+fn set_condition(status: &mut Value, kind: &str, holds: &str, reason: &str, message: &str, now: Timestamp) -> bool {
+    let existing = JobStatus::of(status).conditions().iter().find(|condition| condition.type_() == kind);
+    let is_new = match existing {
+        Some(existing) => existing.status() != holds || existing.reason() != reason || existing.message() != message,
         None => holds != "False",
     };
     if !is_new {
         return false;
     }
+
     let at = meta::time(now);
     let mut new = json!({ "type": kind, "status": holds, "lastProbeTime": at, "lastTransitionTime": at });
-    for (field, text) in [("reason", reason), ("message", message)].into_iter().filter(|(_, text)| !text.is_empty()) {
-        new[field] = text.into();
+    if !reason.is_empty() {
+        new["reason"] = reason.into();
     }
+    if !message.is_empty() {
+        new["message"] = message.into();
+    }
+
     condition::set(status, new, now);
     true
 }

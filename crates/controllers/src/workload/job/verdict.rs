@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::policy;
 use super::state::JobState;
-use crate::lister::condition_of;
+use crate::resource_ext::ResourceExt;
 
 /// The outcome of a Job that is finishing.
 pub(super) struct Verdict {
@@ -19,8 +19,12 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    fn new(failed: bool, reason: &str, message: impl Into<String>) -> Self {
-        Self { failed, reason: reason.to_owned(), message: message.into(), stored: false }
+    fn success(reason: &str, message: impl Into<String>) -> Self {
+        Self { failed: false, reason: reason.to_owned(), message: message.into(), stored: false }
+    }
+
+    fn failure(reason: &str, message: impl Into<String>) -> Self {
+        Self { failed: true, ..Self::success(reason, message) }
     }
 
     /// Returns the type of the interim condition.
@@ -31,13 +35,15 @@ impl Verdict {
 
 /// Returns the Job's outcome, if any. A stored interim condition is final.
 pub(super) fn of(state: &JobState<'_>) -> Option<Verdict> {
-    let interim = [("SuccessCriteriaMet", false), ("FailureTarget", true)];
-    let interim = interim.into_iter().find(|(condition, _)| has_condition(state.job, condition));
-    if let Some((condition, failed)) = interim {
-        let one = condition_of(state.job, condition)?;
-        let verdict = Verdict::new(failed, one.reason(), one.message());
-        return Some(Verdict { stored: true, ..verdict });
+    if has_condition(state.job.as_value(), "SuccessCriteriaMet") {
+        let condition = state.job.condition("SuccessCriteriaMet")?;
+        return Some(Verdict { stored: true, ..Verdict::success(condition.reason(), condition.message()) });
     }
+    if has_condition(state.job.as_value(), "FailureTarget") {
+        let condition = state.job.condition("FailureTarget")?;
+        return Some(Verdict { stored: true, ..Verdict::failure(condition.reason(), condition.message()) });
+    }
+
     by_failures(state).or_else(|| by_indexes(state)).or_else(|| complete(state))
 }
 
@@ -45,13 +51,16 @@ fn by_failures(state: &JobState<'_>) -> Option<Verdict> {
     let failed = state.pods.iter().filter(|pod| state.is_failed(pod));
     let rule = failed.filter_map(|pod| policy::matched(state.job, pod)).find(|rule| rule.action == "FailJob");
     if let Some(rule) = rule {
-        return Some(Verdict::new(true, "PodFailurePolicy", rule.message));
+        return Some(Verdict::failure("PodFailurePolicy", rule.message));
     }
+
     if state.failed > state.job.spec().backoff_limit() || restarts_too_often(state) {
-        return Some(Verdict::new(true, "BackoffLimitExceeded", "Job has reached the specified backoff limit"));
+        return Some(Verdict::failure("BackoffLimitExceeded", "Job has reached the specified backoff limit"));
     }
-    let late = deadline(state).is_some_and(|deadline| deadline <= state.now);
-    late.then(|| Verdict::new(true, "DeadlineExceeded", "Job was active longer than specified deadline"))
+    if deadline(state).is_some_and(|deadline| deadline <= state.now) {
+        return Some(Verdict::failure("DeadlineExceeded", "Job was active longer than specified deadline"));
+    }
+    None
 }
 
 /// Returns whether container restarts have reached the backoff limit.
@@ -59,6 +68,7 @@ fn restarts_too_often(state: &JobState<'_>) -> bool {
     if state.job.spec().template().spec().restart_policy() != "OnFailure" {
         return false;
     }
+
     let running = state.pods.iter().filter(|pod| matches!(pod.status().phase(), "Running" | "Pending"));
     let statuses =
         running.flat_map(|pod| pod.status().init_container_statuses().iter().chain(pod.status().container_statuses()));
@@ -70,22 +80,31 @@ fn restarts_too_often(state: &JobState<'_>) -> bool {
 pub(super) fn deadline(state: &JobState<'_>) -> Option<Timestamp> {
     let job = state.job;
     let seconds = job.spec().active_deadline_seconds_opt()?;
-    let start = meta::parse_time(job.status().start_time()).filter(|_| !job.spec().suspend())?;
+    if job.spec().suspend() {
+        return None;
+    }
+
+    let start = meta::parse_time(job.status().start_time())?;
     Some(state.view.rebase(start).saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX))
 }
 
 fn by_indexes(state: &JobState<'_>) -> Option<Verdict> {
-    let completions = state.completions.filter(|_| state.indexed)?;
-    let lost = state.failed_indexes.as_ref().map_or(0, api::kinds::job::indexes::Indexes::total);
+    if !state.indexed {
+        return None;
+    }
+
+    let completions = state.completions?;
+    let failed = state.failed_indexes.as_ref().map_or(0, api::kinds::job::indexes::Indexes::total);
     let max_failed = state.job.spec().max_failed_indexes_opt();
-    if max_failed.is_some_and(|max_failed| lost > max_failed) {
-        let why = "Job has exceeded the specified maximal number of failed indexes";
-        return Some(Verdict::new(true, "MaxFailedIndexesExceeded", why));
+    if max_failed.is_some_and(|max_failed| failed > max_failed) {
+        let message = "Job has exceeded the specified maximal number of failed indexes";
+        return Some(Verdict::failure("MaxFailedIndexesExceeded", message));
     }
-    if lost > 0 && lost + state.done.total() >= completions {
-        return Some(Verdict::new(true, "FailedIndexes", "Job has failed indexes"));
+    if failed > 0 && failed + state.done.total() >= completions {
+        return Some(Verdict::failure("FailedIndexes", "Job has failed indexes"));
     }
-    policy::met(state.job, &state.done, completions).map(|why| Verdict::new(false, "SuccessPolicy", why))
+
+    policy::met(state.job, &state.done, completions).map(|message| Verdict::success("SuccessPolicy", message))
 }
 
 fn complete(state: &JobState<'_>) -> Option<Verdict> {
@@ -93,6 +112,9 @@ fn complete(state: &JobState<'_>) -> Option<Verdict> {
         Some(completions) => state.succeeded >= completions,
         None => state.succeeded > 0,
     };
-    let done = enough && state.active.is_empty();
-    done.then(|| Verdict::new(false, "CompletionsReached", "Reached expected number of succeeded pods"))
+
+    if !enough || !state.active.is_empty() {
+        return None;
+    }
+    Some(Verdict::success("CompletionsReached", "Reached expected number of succeeded pods"))
 }

@@ -8,6 +8,7 @@ use api::meta;
 use api_views::{ContainerStatus, Pod};
 use jiff::Timestamp;
 
+use crate::resource_ext::ResourceExt;
 use crate::workload::{is_bound, ready_since};
 
 /// The annotation that holds a pod's deletion cost.
@@ -17,7 +18,7 @@ const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank<'a> {
     bound: bool,
-    phase: u8,
+    phase: Phase,
     ready: bool,
     cost: i32,
     /// The number of related pods on the same node.
@@ -29,6 +30,14 @@ struct Rank<'a> {
     uid: &'a str,
 }
 
+/// Pod phases, in deletion order.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Pending,
+    Unknown,
+    Running,
+}
+
 /// A duration in seconds on a log2 scale. Shorter ones are deleted first, and similar ones compare equal.
 type Magnitude = Option<u32>;
 
@@ -38,29 +47,31 @@ pub(crate) fn ranked<'a>(pods: &[&'a Pod], related: &[Pod], now: Timestamp) -> V
     for pod in related {
         *per_node.entry(pod.spec().node_name()).or_default() += 1;
     }
+
     let mut ranked = pods.to_vec();
     let colocated = |pod: &Pod| per_node.get(pod.spec().node_name()).copied().unwrap_or_default();
-    ranked.sort_by(|one, other| rank(one, colocated(one), now).cmp(&rank(other, colocated(other), now)));
+    ranked.sort_by(|left, right| rank(left, colocated(left), now).cmp(&rank(right, colocated(right), now)));
     ranked
 }
 
 fn rank(pod: &Pod, colocated: usize, now: Timestamp) -> Rank<'_> {
     let phase = match pod.status().phase() {
-        "Pending" | "" => 0,
-        "Unknown" => 1,
-        _ => 2,
+        "Pending" | "" => Phase::Pending,
+        "Unknown" => Phase::Unknown,
+        _ => Phase::Running,
     };
     let ready = ready_since(pod);
+
     Rank {
         bound: is_bound(pod),
         phase,
         ready: ready.is_some(),
-        cost: meta::annotation(pod, COST).and_then(|cost| cost.parse().ok()).unwrap_or_default(),
+        cost: pod.annotation(COST).and_then(|cost| cost.parse().ok()).unwrap_or_default(),
         colocated: Reverse(colocated),
         ready_for: ready.map(|since| magnitude(since, now)),
         restarts: Reverse(restarts(pod)),
-        age: meta::parse_time(meta::creation_timestamp(pod)).map(|since| magnitude(since, now)),
-        uid: meta::uid(pod),
+        age: meta::parse_time(pod.metadata().creation_timestamp()).map(|since| magnitude(since, now)),
+        uid: pod.uid(),
     }
 }
 
@@ -70,6 +81,5 @@ fn magnitude(since: Timestamp, now: Timestamp) -> u32 {
 }
 
 fn restarts(pod: &Pod) -> i64 {
-    let of = |status: &ContainerStatus| status.restart_count();
-    pod.status().container_statuses().iter().map(of).max().unwrap_or_default()
+    pod.status().container_statuses().iter().map(ContainerStatus::restart_count).max().unwrap_or_default()
 }

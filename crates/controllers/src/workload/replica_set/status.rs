@@ -7,10 +7,18 @@ use api_views::{Pod, ReplicaSet, ReplicaSetCondition};
 use jiff::Timestamp;
 
 use crate::View;
-use crate::workload::{available_at, labels, ready_since, set_count};
+use crate::resource_ext::ResourceExt;
+use crate::workload::{available_at, labels, ready_since, set_count, to_count};
 
 /// The condition for pods that could not be created or deleted.
 const FAILURE: &str = "ReplicaFailure";
+
+/// A failed creation or deletion.
+#[derive(Clone, Copy)]
+pub(super) struct Failure<'a> {
+    pub(super) reason: &'static str,
+    pub(super) message: &'a str,
+}
 
 /// The observed state of a ReplicaSet.
 pub(super) struct ObservedSet<'a> {
@@ -19,8 +27,7 @@ pub(super) struct ObservedSet<'a> {
     pub(super) active: &'a [&'a Pod],
     /// The number of terminating pods, if the kind reports it.
     pub(super) terminating: Option<usize>,
-    /// The reason and message of a failed creation or deletion.
-    pub(super) failure: Option<(&'static str, &'a str)>,
+    pub(super) failure: Option<Failure<'a>>,
     pub(super) now: Timestamp,
 }
 
@@ -36,21 +43,21 @@ impl ObservedSet<'_> {
     }
 
     pub(super) fn status(&self) -> Value {
-        let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        let template: Vec<(&str, &str)> = labels(self.set.spec().template());
-        let labelled = |pod: &&&Pod| template.iter().all(|(key, value)| meta::label(pod, key) == Some(value));
+        let template_labels = labels(self.set.spec().template().as_value());
+        let has_labels = |pod: &Pod| template_labels.iter().all(|(key, value)| pod.label(key) == Some(value));
+        let fully_labeled = self.active.iter().filter(|pod| has_labels(pod)).count();
+        let ready = self.active.iter().filter(|pod| ready_since(pod).is_some()).count();
+        let available = self.available().filter(|at| *at <= self.now).count();
+
         let mut status = json!({ "replicas": self.active.len() });
         if let Some(terminating) = self.terminating {
             status["terminatingReplicas"] = terminating.into();
         }
-        for (field, count) in [
-            ("fullyLabeledReplicas", self.active.iter().filter(labelled).count()),
-            ("readyReplicas", self.active.iter().filter(|pod| ready_since(pod).is_some()).count()),
-            ("availableReplicas", self.available().filter(|at| *at <= self.now).count()),
-        ] {
-            set_count(&mut status, field, number(count));
-        }
-        set_count(&mut status, "observedGeneration", meta::generation(self.set));
+        set_count(&mut status, "fullyLabeledReplicas", to_count(fully_labeled));
+        set_count(&mut status, "readyReplicas", to_count(ready));
+        set_count(&mut status, "availableReplicas", to_count(available));
+        set_count(&mut status, "observedGeneration", self.set.metadata().generation());
+
         let conditions = self.conditions();
         if !conditions.is_empty() {
             status["conditions"] = conditions.into();
@@ -59,17 +66,21 @@ impl ObservedSet<'_> {
     }
 
     fn conditions(&self) -> Vec<ReplicaSetCondition> {
-        let known = self.set.status().conditions();
-        let (failures, mut others): (Vec<ReplicaSetCondition>, Vec<ReplicaSetCondition>) =
-            known.iter().cloned().partition(|condition| condition.type_() == FAILURE);
-        if let Some((reason, message)) = self.failure {
-            let new = || {
-                json!({ "type": FAILURE, "status": "True", "reason": reason, "message": message,
-                        "lastTransitionTime": meta::time(self.now) })
-                .into()
-            };
-            others.push(failures.into_iter().next().unwrap_or_else(new));
-        }
-        others
+        let stored = self.set.status().conditions();
+        let mut conditions: Vec<_> = stored.iter().filter(|condition| condition.type_() != FAILURE).cloned().collect();
+        let Some(Failure { reason, message }) = self.failure else { return conditions };
+
+        let failure = match stored.iter().find(|condition| condition.type_() == FAILURE) {
+            Some(existing) => existing.clone(),
+            None => ReplicaSetCondition::from(json!({
+                "type": FAILURE,
+                "status": "True",
+                "reason": reason,
+                "message": message,
+                "lastTransitionTime": meta::time(self.now),
+            })),
+        };
+        conditions.push(failure);
+        conditions
     }
 }

@@ -2,11 +2,11 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#pod-identity>.
 
 use api::kinds::pod::POD;
-use api::meta;
 use api_json::json;
-use api_views::{ControllerRevision, Pod, StatefulSet};
+use api_views::{ControllerRevision, Pod, PodTemplateSpec, StatefulSet};
 
 use super::claims;
+use crate::resource_ext::ResourceExt;
 use crate::workload::controller_revision::{REVISION_LABEL, template_of};
 use crate::workload::pod_of;
 use crate::{Action, Patch, Preconditions, Target};
@@ -19,44 +19,57 @@ const INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 
 /// Parses the ordinal from a pod's name, if the name belongs to this set.
 pub(super) fn ordinal_of(set: &StatefulSet, pod: &Pod) -> Option<i64> {
-    let digits = meta::name(pod).strip_prefix(meta::name(set))?.strip_prefix('-')?;
-    let ordinal = digits.parse::<i32>().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
-    (digits == ordinal.to_string()).then_some(ordinal.into())
+    let digits = pod.name().strip_prefix(set.name())?.strip_prefix('-')?;
+    let ordinal: i32 = digits.parse().ok()?;
+
+    // A sign or a leading zero would give two names the same ordinal.
+    let is_canonical = ordinal >= 0 && digits == ordinal.to_string();
+    is_canonical.then_some(ordinal.into())
 }
 
 /// Returns the name of the pod with this ordinal.
 pub(super) fn name_of(set: &StatefulSet, ordinal: i64) -> String {
-    format!("{}-{ordinal}", meta::name(set))
+    format!("{}-{ordinal}", set.name())
 }
 
 /// Returns the name of the revision that a pod was created from.
 pub(super) fn revision_of(pod: &Pod) -> &str {
-    meta::label(pod, REVISION_LABEL).unwrap_or_default()
+    pod.label(REVISION_LABEL).unwrap_or_default()
 }
 
 /// Creates a pod from a revision.
-pub(super) fn make(set: &StatefulSet, revision: &ControllerRevision, ordinal: i64) -> Action {
+pub(super) fn create(set: &StatefulSet, revision: &ControllerRevision, ordinal: i64) -> Action {
     let name = name_of(set, ordinal);
-    let mut template = template_of(revision);
-    template["metadata"]["labels"][NAME_LABEL] = name.as_str().into();
-    template["metadata"]["labels"][INDEX_LABEL] = ordinal.to_string().into();
-    template["metadata"]["labels"][REVISION_LABEL] = meta::name(revision).into();
-    template["spec"]["hostname"] = name.as_str().into();
+    let mut template = PodTemplateSpec::from(template_of(revision));
+
+    let labels = &mut template.metadata_mut().as_value_mut()["labels"];
+    labels[NAME_LABEL] = name.as_str().into();
+    labels[INDEX_LABEL] = ordinal.to_string().into();
+    labels[REVISION_LABEL] = revision.name().into();
+
+    let spec = template.spec_mut();
+    spec.set_hostname(&name);
     let service = set.spec().service_name();
     if !service.is_empty() {
-        template["spec"]["subdomain"] = service.into();
+        spec.set_subdomain(service);
     }
-    claims::mount(set, ordinal, &mut template["spec"]);
-    pod_of(set, &template, name)
+    claims::mount(set, ordinal, spec);
+
+    pod_of(set.as_value(), &template, name)
 }
 
 /// Adds the identity labels to a pod that lacks its name label, such as an adopted one.
 pub(super) fn repair(set: &StatefulSet, pod: &Pod) -> Option<Action> {
-    if meta::label(pod, NAME_LABEL) == Some(meta::name(pod)) {
+    if pod.label(NAME_LABEL) == Some(pod.name()) {
         return None;
     }
 
-    let labels = json!({ NAME_LABEL: meta::name(pod), INDEX_LABEL: ordinal_of(set, pod)?.to_string() });
+    let labels = json!({ NAME_LABEL: pod.name(), INDEX_LABEL: ordinal_of(set, pod)?.to_string() });
     let patch = Patch::Merge(json!({ "metadata": { "labels": labels } }));
-    Some(Action::Patch { target: Target::of(&POD, pod), part: "", patch, only: Preconditions::unchanged(pod) })
+    Some(Action::Patch {
+        target: Target::of(&POD, pod.as_value()),
+        part: "",
+        patch,
+        only: Preconditions::unchanged(pod.as_value()),
+    })
 }

@@ -1,46 +1,47 @@
 //! Computes a StatefulSet's status.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/stateful-set-v1/#StatefulSetStatus>.
 
-use api::meta;
 use api_json::{Value, json};
 use api_views::{ControllerRevision, Pod};
 
 use super::identity::revision_of;
 use super::steps::Set;
-use crate::workload::set_count;
+use crate::resource_ext::ResourceExt;
+use crate::workload::{set_count, to_count};
 
 impl Set<'_> {
-    fn counted(&self, is: impl Fn(&Pod) -> bool) -> i64 {
-        i64::try_from(self.pods.iter().filter(|pod| is(pod)).count()).unwrap_or(i64::MAX)
+    fn count_pods(&self, matches: impl Fn(&Pod) -> bool) -> i64 {
+        to_count(self.pods.iter().filter(|pod| matches(pod)).count())
     }
 
     /// Counts the non-terminating pods of a revision.
     pub(super) fn of_revision(&self, revision: &ControllerRevision) -> i64 {
-        self.counted(|pod| !meta::is_being_deleted(pod) && revision_of(pod) == meta::name(revision))
+        self.count_pods(|pod| !pod.is_being_deleted() && revision_of(pod) == revision.name())
     }
 
     pub(super) fn status(&self) -> Value {
-        let (mut current, mut name) = (self.of_revision(self.current), meta::name(self.current));
-        let (all, updated) = (self.counted(|_| true), self.of_revision(self.update));
-        let (ready, update) = (self.counted(|pod| self.is_ready(pod)), meta::name(self.update));
-        let rolling = self.set.spec().update_strategy().type_() == "RollingUpdate";
-        if rolling && [updated, ready, all] == [self.desired_replicas(); 3] {
-            (current, name) = (updated, update);
-        }
-        let available = self.counted(|pod| self.is_available(pod));
+        let replicas = to_count(self.pods.len());
+        let updated = self.of_revision(self.update);
+        let ready = self.count_pods(|pod| self.is_ready(pod));
+
+        // Once a rolling update is complete, its revision becomes the current one.
+        let is_rolling = self.set.spec().update_strategy().type_() == "RollingUpdate";
+        let is_complete = replicas == self.desired_replicas() && updated == replicas && ready == replicas;
+        let current = if is_rolling && is_complete { self.update } else { self.current };
+
         let mut status = json!({
-            "replicas": all, "availableReplicas": available, "currentRevision": name, "updateRevision": update,
+            "replicas": replicas,
+            "availableReplicas": self.count_pods(|pod| self.is_available(pod)),
+            "currentRevision": current.name(),
+            "updateRevision": self.update.name(),
             "collisionCount": self.set.status().collision_count(),
         });
-        for (field, number) in [
-            ("observedGeneration", meta::generation(self.set)),
-            ("readyReplicas", ready),
-            ("currentReplicas", current),
-            ("updatedReplicas", updated),
-        ] {
-            set_count(&mut status, field, number);
-        }
-        if let Some(conditions) = self.set.pointer("/status/conditions") {
+        set_count(&mut status, "observedGeneration", self.set.metadata().generation());
+        set_count(&mut status, "readyReplicas", ready);
+        set_count(&mut status, "currentReplicas", self.of_revision(current));
+        set_count(&mut status, "updatedReplicas", updated);
+
+        if let Some(conditions) = self.set.as_value().pointer("/status/conditions") {
             status["conditions"] = conditions.clone();
         }
         status

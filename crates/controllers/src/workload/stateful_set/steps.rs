@@ -7,13 +7,13 @@
 use api::kinds::pod::is_terminal;
 use api::kinds::stateful_set::max_unavailable;
 use api::kinds::workload::percent;
-use api::meta;
 use api_views::{ControllerRevision, Pod, StatefulSet};
 use jiff::{SignedDuration, Timestamp};
 
 use super::claims::{self, ClaimBlocker};
 use super::identity::{self, name_of, ordinal_of, revision_of};
 use super::{NAME, start};
+use crate::resource_ext::ResourceExt;
 use crate::workload::{PendingEvent, available_at, batch, delete_pod_then, ready_since, sooner};
 use crate::{Action, Plan, View};
 
@@ -45,15 +45,15 @@ struct Slot {
     pod: Option<Pod>,
 }
 
-/// The actions for one ordinal, and whether they block later ordinals.
+/// The actions for one ordinal or phase, and whether they block later ones.
 struct Step {
     actions: Vec<Action>,
     blocks: bool,
 }
 
 impl Step {
-    fn of(actions: impl IntoIterator<Item = Action>, blocks: bool) -> Self {
-        Self { actions: actions.into_iter().collect(), blocks }
+    fn blocking(actions: impl IntoIterator<Item = Action>) -> Self {
+        Self { actions: actions.into_iter().collect(), blocks: true }
     }
 }
 
@@ -75,7 +75,7 @@ impl Set<'_> {
     }
 
     fn is_healthy(&self, pod: &Pod) -> bool {
-        self.is_available(pod) && !meta::is_being_deleted(pod)
+        self.is_available(pod) && !pod.is_being_deleted()
     }
 
     fn in_order(&self) -> bool {
@@ -84,30 +84,36 @@ impl Set<'_> {
 
     /// Plans the pod changes and the next wake-up.
     pub(super) fn plan(&self) -> Plan {
-        if meta::is_being_deleted(self.set) {
+        if self.set.is_being_deleted() {
             return Plan::default();
         }
+
         let slots = self.slots();
-        let least = self.set.spec().min_ready_seconds();
-        let later =
-            self.pods.iter().filter_map(|pod| available_at(self.view, pod, least)).filter(|at| *at > self.now).min();
-        let missing = slots.iter().find(|slot| slot.pod.is_none());
-        let taken =
-            missing.filter(|slot| self.is_taken(slot.ordinal)).map(|_| self.now.saturating_add(CONFLICT_RETRY_DELAY));
         let actions = self.actions(&slots);
-        let again = actions.iter().any(claims::writes_claim).then_some(self.now);
-        Plan { actions, wake_at: sooner(again, sooner(later, taken.and_then(Result::ok))) }
+
+        let min_ready = self.set.spec().min_ready_seconds();
+        let available_times = self.pods.iter().filter_map(|pod| available_at(self.view, pod, min_ready));
+        let mut wake_at = available_times.filter(|at| *at > self.now).min();
+
+        let first_missing = slots.iter().find(|slot| slot.pod.is_none());
+        if first_missing.is_some_and(|slot| self.is_taken(slot.ordinal)) {
+            wake_at = sooner(wake_at, self.now.saturating_add(CONFLICT_RETRY_DELAY).ok());
+        }
+        if actions.iter().any(claims::writes_claim) {
+            wake_at = Some(self.now);
+        }
+        Plan { actions, wake_at }
     }
 
     fn actions(&self, slots: &[Slot]) -> Vec<Action> {
-        let condemned = self.condemned();
-        let (mut actions, blocked) = self.fill(slots);
-        if blocked {
+        let Step { mut actions, blocks } = self.fill(slots);
+        if blocks {
             return actions;
         }
-        let (deletions, blocked) = self.shrink(slots, &condemned);
-        actions.extend(deletions);
-        if !blocked && self.set.spec().update_strategy().type_() != "OnDelete" {
+
+        let shrink = self.shrink(slots, &self.condemned());
+        actions.extend(shrink.actions);
+        if !shrink.blocks && self.set.spec().update_strategy().type_() != "OnDelete" {
             actions.extend(self.roll(slots));
         }
         actions
@@ -118,9 +124,12 @@ impl Set<'_> {
         let first = start(self.set);
         let numbers = first..first + self.desired_replicas().min(SLOTS_MAX);
         let mut slots: Vec<Slot> = numbers.map(|ordinal| Slot { ordinal, pod: None }).collect();
+
         for pod in self.pods {
-            let index = ordinal_of(self.set, pod).map(|ordinal| usize::try_from(ordinal - first));
-            if let Some(slot) = index.and_then(Result::ok).and_then(|index| slots.get_mut(index)) {
+            if let Some(ordinal) = ordinal_of(self.set, pod)
+                && let Ok(index) = usize::try_from(ordinal - first)
+                && let Some(slot) = slots.get_mut(index)
+            {
                 slot.pod = Some(pod.clone());
             }
         }
@@ -132,61 +141,67 @@ impl Set<'_> {
         let desired = start(self.set)..start(self.set) + self.desired_replicas();
         let numbered = self.pods.iter().filter_map(|pod| Some((ordinal_of(self.set, pod)?, pod)));
         let mut others: Vec<(i64, &Pod)> = numbered.filter(|(ordinal, _)| !desired.contains(ordinal)).collect();
+
         others.sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
         others.into_iter().map(|(_, pod)| pod).collect()
     }
 
-    /// Creates missing pods and deletes terminal ones for recreation. Also returns whether further steps are blocked.
-    fn fill(&self, slots: &[Slot]) -> (Vec<Action>, bool) {
+    /// Creates missing pods and deletes terminal ones for recreation.
+    fn fill(&self, slots: &[Slot]) -> Step {
         let missing = slots.iter().filter(|slot| slot.pod.is_none()).count();
-        let mut may_make = batch(slots.len() - missing, missing, self.view.failure().is_some()).min(BURST);
+        let mut creations_left = batch(slots.len() - missing, missing, self.view.failure().is_some()).min(BURST);
+
         let mut actions = Vec::new();
         for slot in slots {
             let step = match &slot.pod {
                 Some(pod) => self.sync_pod(pod),
-                None if may_make == 0 => Step::of(None, true),
+                None if creations_left == 0 => Step::blocking([]),
                 None => {
-                    may_make -= 1;
+                    creations_left -= 1;
                     self.create_missing(slot.ordinal)
                 }
             };
+
             actions.extend(step.actions);
             if step.blocks && self.in_order() {
-                return (actions, true);
+                return Step { actions, blocks: true };
             }
         }
-        (actions, false)
+        Step { actions, blocks: false }
     }
 
     /// Creates a missing pod once its name is free and its claims exist. Reports an earlier failure.
     fn create_missing(&self, ordinal: i64) -> Step {
         if self.is_taken(ordinal) {
-            return Step::of(None, true);
+            return Step::blocking([]);
         }
+
         match self.claim_blocker(ordinal) {
-            Some(ClaimBlocker::Missing(make)) => Step::of(make, true),
-            Some(ClaimBlocker::Terminating(why)) => Step::of([self.failed_create(ordinal, &why)], true),
-            Some(ClaimBlocker::Stale) => Step::of(None, true),
+            Some(ClaimBlocker::Missing(creations)) => Step::blocking(creations),
+            Some(ClaimBlocker::Terminating(why)) => Step::blocking([self.failed_create(ordinal, &why)]),
+            Some(ClaimBlocker::Stale) => Step::blocking([]),
             None => {
                 let failed_create = self.view.failure().map(|why| self.failed_create(ordinal, why));
-                Step::of(failed_create.into_iter().chain([self.create_pod(ordinal)]), true)
+                Step::blocking(failed_create.into_iter().chain([self.create_pod(ordinal)]))
             }
         }
     }
 
     /// Returns whether a pod that this set does not own has the name.
     fn is_taken(&self, ordinal: i64) -> bool {
-        self.view.pods().get(meta::namespace(self.set), &name_of(self.set, ordinal)).is_some()
+        self.view.pods().get(self.set.namespace(), &name_of(self.set, ordinal)).is_some()
     }
 
     fn sync_pod(&self, pod: &Pod) -> Step {
-        if is_terminal(pod) {
-            return Step::of((!meta::is_being_deleted(pod)).then(|| self.delete_pod(pod)), true);
+        if is_terminal(pod.as_value()) {
+            return if pod.is_being_deleted() { Step::blocking([]) } else { Step::blocking([self.delete_pod(pod)]) };
         }
+
         let mut actions = self.own_claims(pod);
-        if pod.status().phase() == "Pending" && !meta::is_being_deleted(pod) {
+        if pod.status().phase() == "Pending" && !pod.is_being_deleted() {
             actions.extend(ordinal_of(self.set, pod).map(|ordinal| self.missing(ordinal)).unwrap_or_default());
         }
+
         if !self.is_healthy(pod) && self.in_order() {
             return Step { actions, blocks: true };
         }
@@ -194,33 +209,36 @@ impl Set<'_> {
         Step { actions, blocks: false }
     }
 
-    /// Deletes excess pods, and returns whether further steps are blocked. With `OrderedReady`, deletes only the
-    /// highest, and only if it is available or is the first unhealthy pod.
-    fn shrink(&self, slots: &[Slot], condemned: &[&Pod]) -> (Vec<Action>, bool) {
+    /// Deletes excess pods. With `OrderedReady`, deletes only the highest, and only if it is available or is the first
+    /// unhealthy pod.
+    fn shrink(&self, slots: &[Slot], condemned: &[&Pod]) -> Step {
         // Update the claims' owners while the pods still exist.
-        let owned: Vec<Action> = condemned.iter().flat_map(|pod| self.own_claims(pod)).collect();
-        if !owned.is_empty() {
-            return (owned, true);
+        let claim_updates: Vec<Action> = condemned.iter().flat_map(|pod| self.own_claims(pod)).collect();
+        if !claim_updates.is_empty() {
+            return Step::blocking(claim_updates);
         }
+
         if !self.in_order() {
             let deletions =
-                condemned.iter().filter(|pod| !meta::is_being_deleted(pod)).take(BURST).map(|pod| self.delete_pod(pod));
-            return (deletions.collect(), false);
+                condemned.iter().filter(|pod| !pod.is_being_deleted()).take(BURST).map(|pod| self.delete_pod(pod));
+            return Step { actions: deletions.collect(), blocks: false };
         }
-        let Some(pod) = condemned.first() else { return (Vec::new(), false) };
+
+        let Some(pod) = condemned.first() else { return Step { actions: Vec::new(), blocks: false } };
         let desired = slots.iter().filter_map(|slot| slot.pod.as_ref());
         let unhealthy = desired.chain(condemned.iter().rev().copied()).find(|pod| !self.is_healthy(pod));
-        let is_first_unhealthy = unhealthy.is_some_and(|unhealthy| meta::uid(unhealthy) == meta::uid(pod));
-        let should_delete = !meta::is_being_deleted(pod) && (self.is_available(pod) || is_first_unhealthy);
-        (should_delete.then(|| self.delete_pod(pod)).into_iter().collect(), true)
+        let is_first_unhealthy = unhealthy.is_some_and(|unhealthy| unhealthy.uid() == pod.uid());
+
+        let should_delete = !pod.is_being_deleted() && (self.is_available(pod) || is_first_unhealthy);
+        if should_delete { Step::blocking([self.delete_pod(pod)]) } else { Step::blocking([]) }
     }
 
     /// Deletes pods of old revisions so that they are recreated.
     fn roll(&self, slots: &[Slot]) -> Vec<Action> {
         let partition = usize::try_from(self.set.spec().update_strategy().rolling_update().partition());
         let Some(slots) = slots.get(partition.unwrap_or_default()..) else { return Vec::new() };
-        match max_unavailable(self.set) {
-            Some(most) => self.roll_several(slots, percent::of(most, self.desired_replicas(), false).max(1)),
+        match max_unavailable(self.set.as_value()) {
+            Some(limit) => self.roll_several(slots, percent::of(limit, self.desired_replicas(), false).max(1)),
             None => self.roll_one(slots).into_iter().collect(),
         }
     }
@@ -229,7 +247,7 @@ impl Set<'_> {
     fn roll_one(&self, slots: &[Slot]) -> Option<Action> {
         for slot in slots.iter().rev() {
             let pod = slot.pod.as_ref()?;
-            if self.is_old(pod) && !meta::is_being_deleted(pod) {
+            if self.is_old(pod) && !pod.is_being_deleted() {
                 return Some(self.delete_pod(pod));
             }
             if !self.is_healthy(pod) {
@@ -241,17 +259,18 @@ impl Set<'_> {
 
     /// Deletes outdated pods, highest first, within `maxUnavailable`. Unhealthy outdated pods count only once they are
     /// being replaced, so a broken revision can be rolled back.
-    fn roll_several(&self, slots: &[Slot], most: i64) -> Vec<Action> {
-        let is_old = |pod: &Pod| self.is_old(pod) && !meta::is_being_deleted(pod);
+    fn roll_several(&self, slots: &[Slot], limit: i64) -> Vec<Action> {
+        let is_old = |pod: &Pod| self.is_old(pod) && !pod.is_being_deleted();
         let is_missing = |slot: &&Slot| slot.pod.as_ref().is_none_or(|pod| !is_old(pod) && !self.is_healthy(pod));
         let missing = slots.iter().filter(is_missing).count();
-        let allowed = usize::try_from(most).unwrap_or_default().saturating_sub(missing).min(BURST);
+        let allowed = usize::try_from(limit).unwrap_or_default().saturating_sub(missing).min(BURST);
+
         let old = slots.iter().rev().filter_map(|slot| slot.pod.as_ref()).filter(|pod| is_old(pod));
         old.take(allowed).map(|pod| self.delete_pod(pod)).collect()
     }
 
     fn is_old(&self, pod: &Pod) -> bool {
-        revision_of(pod) != meta::name(self.update)
+        revision_of(pod) != self.update.name()
     }
 
     /// Returns the revision for a new pod with this ordinal.
@@ -263,28 +282,25 @@ impl Set<'_> {
             None if is_rolling => self.of_revision(self.current),
             None => 0,
         };
+
         if ordinal < start(self.set) + below { self.current } else { self.update }
     }
 
     fn create_pod(&self, ordinal: i64) -> Action {
-        let made = identity::make(self.set, self.revision(ordinal), ordinal);
-        let (name, set) = (name_of(self.set, ordinal), meta::name(self.set));
-        let event =
-            PendingEvent::normal("SuccessfulCreate", format!("create Pod {name} in StatefulSet {set} successful"));
-        made.then(event.record(self.set, NAME))
-    }
-
-    fn create_error(&self, ordinal: i64, why: &str) -> String {
-        let (name, set) = (name_of(self.set, ordinal), meta::name(self.set));
-        format!("create Pod {name} in StatefulSet {set} failed error: {why}")
+        let create = identity::create(self.set, self.revision(ordinal), ordinal);
+        let message =
+            format!("create Pod {} in StatefulSet {} successful", name_of(self.set, ordinal), self.set.name());
+        create.then(PendingEvent::normal("SuccessfulCreate", message).record(self.set, NAME))
     }
 
     fn failed_create(&self, ordinal: i64, why: &str) -> Action {
-        PendingEvent::warning("FailedCreate", self.create_error(ordinal, why)).record(self.set, NAME)
+        let name = name_of(self.set, ordinal);
+        let message = format!("create Pod {name} in StatefulSet {} failed error: {why}", self.set.name());
+        PendingEvent::warning("FailedCreate", message).record(self.set, NAME)
     }
 
     fn delete_pod(&self, pod: &Pod) -> Action {
-        let message = format!("delete Pod {} in StatefulSet {} successful", meta::name(pod), meta::name(self.set));
+        let message = format!("delete Pod {} in StatefulSet {} successful", pod.name(), self.set.name());
         delete_pod_then(pod, PendingEvent::normal("SuccessfulDelete", message).record(self.set, NAME))
     }
 }
