@@ -125,8 +125,8 @@ impl ClassAddresses {
 /// Returns the Ingresses that only Traefik serves, and its routes and TLS settings.
 fn traefik_objects(view: &View, snapshot: &Snapshot<'_>, classes: &Classes) -> Vec<Value> {
     let ingresses = snapshot.list(&INGRESS, "").map(Ingress::from);
-    let ingresses =
-        ingresses.filter(|ingress| classes.is_for_traefik(ingress) && !classes.serves(ingress::class(ingress)));
+    let ingresses = ingresses
+        .filter(|ingress| classes.is_for_traefik(ingress) && !classes.serves(ingress::class(ingress.as_value())));
     let mut objects: Vec<Value> = ingresses.map(Value::from).collect();
 
     // From the store, because the API server may not have loaded their CRDs yet.
