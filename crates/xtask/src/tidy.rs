@@ -8,6 +8,7 @@ mod cycles;
 mod layers;
 mod paths;
 mod sources;
+mod unused;
 
 use anyhow::{Result, bail};
 use sources::Source;
@@ -16,6 +17,7 @@ use crate::workspace::Workspace;
 
 /// The crates that contain only pure logic.
 const PURE: &[&str] = &[
+    "go-compat",
     "api-json",
     "api-views",
     "api",
@@ -55,7 +57,8 @@ struct Rule {
 pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let sources = sources::read(&workspace.root)?;
     let mut errors = 0;
-    for rule in layers::RULES.iter().chain(sources::RULES).chain(paths::RULES).chain(cycles::RULES) {
+
+    for rule in [layers::RULES, unused::RULES, sources::RULES, paths::RULES, cycles::RULES].into_iter().flatten() {
         let found = (rule.find)(workspace, &sources);
         if found.is_empty() {
             continue;

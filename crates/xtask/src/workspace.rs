@@ -48,6 +48,8 @@ pub(crate) struct Node {
 /// A dependency edge.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Dependency {
+    /// The name by which code refers to the dependency.
+    pub name: String,
     /// The dependency's package ID.
     pub pkg: String,
     /// The dependency kinds.

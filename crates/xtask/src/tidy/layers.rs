@@ -49,6 +49,7 @@ pub(super) const RULES: &[Rule] = &[
 /// The workspace crates that each crate may depend on. `*` allows all. Dev-dependencies are not restricted.
 const OURS: &[(&str, &[&str])] = &[
     ("api-json", &[]),
+    ("go-compat", &[]),
     ("api-views", &[]),
     ("api-cel", &[]),
     ("api", &["api-cel"]),
@@ -148,8 +149,8 @@ const OURS: &[(&str, &[&str])] = &[
     ("conformance", &["*"]),
 ];
 
-/// The crate with the JSON value type, which every crate may depend on.
-const JSON: &str = "api-json";
+/// The crates that every crate may depend on.
+const FOUNDATIONS: &[&str] = &["api-json", "go-compat"];
 
 /// External crates that only these workspace crates may depend on, even in tests.
 const OWNERS: &[(&str, &[&str])] = &[
@@ -194,7 +195,8 @@ fn own_dependencies(workspace: &Workspace, _: &[Source]) -> Vec<String> {
         let used =
             direct(workspace, member, Kinds::Build).filter(|id| workspace.members.iter().any(|member| member == id));
         let used = used.map(|id| self::name(workspace, id)).filter(|used| *used != name);
-        let refused = used.filter(|used| *used != JSON && !allowed.contains(used) && !allowed.contains(&"*"));
+        let refused =
+            used.filter(|used| !FOUNDATIONS.contains(used) && !allowed.contains(used) && !allowed.contains(&"*"));
         found.extend(refused.map(|used| format!("{name} uses {used}")));
     }
     found
@@ -286,7 +288,7 @@ mod tests {
         let package = |name: &&str| json!({ "id": name, "name": name, "manifest_path": "Cargo.toml" });
         let node = |name: &&str| {
             let deps = edges.iter().filter(|(from, ..)| from == name);
-            let deps = deps.map(|(_, to, kind)| json!({ "pkg": to, "dep_kinds": [{ "kind": kind }] }));
+            let deps = deps.map(|(_, to, kind)| json!({ "name": to, "pkg": to, "dep_kinds": [{ "kind": kind }] }));
             json!({ "id": name, "deps": deps.collect::<Vec<_>>(), "features": features.get(*name).unwrap_or(&json!([])) })
         };
         Workspace::from_metadata(
