@@ -61,9 +61,9 @@ impl Hooks {
     }
 }
 
-/// Applies the requested clock offset to this process until the future is dropped.
-pub(crate) async fn follow_clock(path: PathBuf) {
-    let started = clock::unix_seconds();
+/// Applies the requested clock offset to this process until the future is dropped. `started` is the Unix time at which
+/// the node started.
+pub(crate) async fn follow_clock(path: PathBuf, started: i64) {
     loop {
         clock::tick(POLL_PERIOD).await;
         let ahead = read_hooks(&path).clock_ahead(started);

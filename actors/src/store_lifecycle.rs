@@ -66,7 +66,7 @@ pub(crate) fn start(branch: &ActorSystem, node: &NodeInfo, endpoint: Endpoint) -
     branch.responder("store", NO_DEADLINE, move || lifecycle.clone())
 }
 
-/// Takes snapshots and purges the log until Raft stops. Raft itself does the writing, so a restart interrupts neither.
+/// Takes snapshots and purges the log. Raft itself does the writing, so a restart interrupts neither.
 pub(crate) async fn compact(store: Store) {
     store.raft.run_compaction().await;
 }

@@ -294,7 +294,8 @@ async fn fetch_metrics(run: &Run, autoscaler: &HorizontalPodAutoscaler, scale: &
 
     let fetches = autoscaler.spec().metrics().iter().map(|metric| async move {
         let path =
-            hpa::metric_path(metric.as_value(), scope, |group, version| run.client.is_aggregated(group, version))?;
+            hpa::metric_path(metric.as_value(), scope, |group, version| run.client.is_aggregated(group, version))
+                .map_err(|error| error.to_string())?;
         run.client.read(&path).await.map_err(|error| error.to_string())
     });
     join_all(fetches).await

@@ -11,7 +11,7 @@ use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::timeout;
-use tracing::info_span;
+use tracing::warn_span;
 use volume_plan::deletion::Order;
 use volume_tasks::disk::Disk;
 use volume_tasks::erase::{Data, erase};
@@ -99,7 +99,7 @@ impl VolumeRemover {
         let dir = Disk(self.node.config.data_dir.clone()).volume(handle)?;
         let lock = self.volumes.take_over(handle, Default::default()).await;
 
-        let span = info_span!("volume_task", volume = %handle, task = %"remove");
+        let span = warn_span!("volume_task", volume = %handle, task = %"remove");
         let deletion = move || {
             // The lock moves along, because the deletion continues if the request times out.
             let _lock = lock;

@@ -99,14 +99,8 @@ impl Notifier {
     /// Returns the Secret's URL, or `None` if there is no Secret.
     async fn url(&self) -> Result<Option<Vec<u8>>, Error> {
         // A worker that once was a standby has an outdated copy.
-        if self
-            .health
-            .members
-            .peers
-            .load()
-            .get(self.health.members.local_id)
-            .is_none_or(|peer| peer.role == Role::Worker)
-        {
+        let members = &self.health.members;
+        if members.peers.load().get(members.local_id).is_none_or(|peer| peer.role == Role::Worker) {
             return Ok(None);
         }
 

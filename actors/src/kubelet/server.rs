@@ -139,13 +139,16 @@ impl KubeletServer {
 
     /// Serves direct clients. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        if let Some(listener) = &self.listener {
+        const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+        while let Some(listener) = &self.listener {
             match listener.try_clone().and_then(TcpListener::from_std) {
                 Ok(listener) => {
                     secure_serving::serve("kubelet API", self.certificates.clone(), self.clone(), listener, SHARE).await
                 }
-                Err(error) => warn!(%error, "cannot accept connections on the kubelet API port"),
+                Err(error) => warn!(%error, "cannot accept connections on the kubelet API port; retrying"),
             }
+            tokio::time::sleep(RETRY_DELAY).await;
         }
 
         // Keep the server alive for requests that come through the API server.

@@ -17,7 +17,7 @@ use net_cluster::hints::legacy_exchange;
 use net_cluster::pipe::PipeServer;
 use net_cluster::{Caller, Channel, Endpoint, Gossip, Method, Protocol, Serve};
 use supervisor::Error;
-use tracing::{Instrument, debug, info_span};
+use tracing::{Instrument, debug, warn_span};
 
 use self::unary::UnaryCalls;
 use super::tree::Started;
@@ -171,7 +171,7 @@ impl Serve for Router {
             },
         };
 
-        let span = info_span!(parent: None, "rpc", method = method.0, caller = %id);
+        let span = warn_span!(parent: None, "rpc", method = method.0, caller = %id);
         Box::pin(async move {
             if let Err(error) = handler.instrument(span).await {
                 debug!(?caller, ?method, %error, "failed to handle a call");

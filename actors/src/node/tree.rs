@@ -468,6 +468,8 @@ fn start_monitoring(
 fn start_chaos(branch: &ActorSystem, wiring: &Wiring, tree: Weak<ActorSystem>) {
     let Some(hooks) = &wiring.node.config.chaos_hooks else { return };
 
-    branch.service("clock-skew", hooks.clone(), chaos::follow_clock);
+    // Read once, because the clock may already be skewed when the actor restarts.
+    let started = clock::unix_seconds();
+    branch.service("clock-skew", hooks.clone(), move |hooks| chaos::follow_clock(hooks, started));
     branch.service("panics", hooks.clone(), move |hooks| chaos::follow_panics(hooks, tree.clone()));
 }

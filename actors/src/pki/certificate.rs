@@ -1,7 +1,7 @@
 //! Obtains this node's certificates.
 //!
 //! Members authenticate each other by key alone. Joining nodes verify the node certificate, because their token pins
-//! the CA, so [`renew`] keeps it issued by the current CA. The kubelet port serves a certificate from the API CA,
+//! the CA, so [`Certificates::renew`] keeps it issued by the current CA. The kubelet port serves a certificate from the API CA,
 //! except on workers; see [`Certificates::kubelet`].
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The tracing span of a volume task, which is the same on the leader and on the task's node.
 
-use tracing::{Span, info_span};
+use tracing::{Span, warn_span};
 use volume_plan::{Task, VolumeRef};
 
 /// Returns the span of a task. A task with several volumes is named after its first.
@@ -29,5 +29,5 @@ pub(super) fn named(kind: &str, volume: &VolumeRef) -> Span {
     let volume = if volume.name.is_empty() { &volume.handle } else { &volume.name };
 
     // With a parent, a task that the leader runs itself would show this span twice.
-    info_span!(parent: None, "volume_task", %volume, task = %kind)
+    warn_span!(parent: None, "volume_task", %volume, task = %kind)
 }

@@ -3,7 +3,6 @@
 use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
-use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use api_json::Value;
@@ -59,20 +58,6 @@ impl<T> Typed<T> {
     #[must_use]
     pub fn to_value(&self) -> Value {
         self.0.clone()
-    }
-}
-
-impl<T> Deref for Typed<T> {
-    type Target = Value;
-
-    fn deref(&self) -> &Value {
-        &self.0
-    }
-}
-
-impl<T> DerefMut for Typed<T> {
-    fn deref_mut(&mut self) -> &mut Value {
-        &mut self.0
     }
 }
 

@@ -7,11 +7,11 @@
 //! fire; a repeated time fires twice.
 
 use field::{Bounds, Field};
+use go_compat::duration;
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 
-pub mod duration;
 mod field;
 #[cfg(test)]
 mod tests;
@@ -48,7 +48,7 @@ pub enum ScheduleError {
     Descriptor(String),
     /// The duration after `@every` is invalid.
     #[error("failed to parse duration {0}: {1}")]
-    Duration(String, String),
+    Duration(String, duration::ParseError),
     /// The schedule does not have five fields.
     #[error("expected exactly 5 fields, found {}: [{}]", .0.len(), .0.join(" "))]
     Fields(Vec<String>),
@@ -90,7 +90,7 @@ impl Schedule {
         let (text, zone) = split_zone(text, zone)?;
         if let Some(duration) = text.strip_prefix("@every ") {
             let wrong = |why| ScheduleError::Duration(text.to_owned(), why);
-            let seconds = duration::parse(duration).map_err(wrong)?;
+            let seconds = duration::parse_seconds(duration).map_err(wrong)?;
             return Ok(Self(Form::Every(seconds.max(SHORTEST_SECONDS))));
         }
         if text.starts_with('@') {

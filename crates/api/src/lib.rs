@@ -26,6 +26,7 @@ pub mod patch;
 pub mod protobuf;
 pub mod quantity;
 pub mod quota;
+pub mod safe_sysctls;
 pub mod schema;
 pub mod selector;
 pub mod status;

@@ -109,23 +109,9 @@ fn printed(user: &User) -> String {
 
 /// Percent-decodes a header name. An invalid encoding is returned unchanged.
 fn unescape(key: &str) -> String {
-    let (mut bytes, mut rest) = (Vec::with_capacity(key.len()), key.as_bytes());
-    while let [first, after @ ..] = rest {
-        rest = after;
-        if *first != b'%' {
-            bytes.push(*first);
-            continue;
-        }
-        let [high, low, after @ ..] = after else { return key.to_owned() };
-        let Some((high, low)) = hex(*high).zip(hex(*low)) else { return key.to_owned() };
-        bytes.push(high * 16 + low);
-        rest = after;
-    }
-    String::from_utf8(bytes).unwrap_or_else(|_| key.to_owned())
-}
+    let Some(bytes) = go_compat::url::unescape(key) else { return key.to_owned() };
 
-fn hex(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
+    String::from_utf8(bytes).unwrap_or_else(|_| key.to_owned())
 }
 
 #[cfg(test)]

@@ -14,7 +14,6 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::State;
-use crate::client_certificates::AnyCertificate;
 use crate::handler::Client;
 
 /// Why a Secret's certificate cannot be used.
@@ -116,7 +115,7 @@ impl Tls {
         Ok(Self {
             state,
             without_client_auth: config(Arc::new(NoClientAuth))?,
-            with_client_auth: config(AnyCertificate::new())?,
+            with_client_auth: config(tls_compat::accept_any_client(&tls_compat::provider()))?,
         })
     }
 

@@ -13,38 +13,6 @@ pub fn pod_name(pod: &Pod) -> String {
     format!("{}_{}({})", meta.name, meta.namespace, meta.uid)
 }
 
-/// Formats a duration like Go: `10s`, `1m20s`, `229ms`, `1.234s`.
-#[must_use]
-pub fn go_duration(duration: Duration) -> String {
-    let (seconds, nanos) = (duration.as_secs(), duration.subsec_nanos());
-    if seconds == 0 {
-        return match nanos {
-            0 => "0s".to_owned(),
-            1..1_000 => format!("{nanos}ns"),
-            1_000..1_000_000 => format!("{}µs", decimal(u64::from(nanos), 1_000)),
-            _ => format!("{}ms", decimal(u64::from(nanos), 1_000_000)),
-        };
-    }
-    let (hours, minutes, rest) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
-    let rest = decimal(rest * 1_000_000_000 + u64::from(nanos), 1_000_000_000);
-    match (hours, minutes) {
-        (0, 0) => format!("{rest}s"),
-        (0, _) => format!("{minutes}m{rest}s"),
-        _ => format!("{hours}h{minutes}m{rest}s"),
-    }
-}
-
-/// Formats `value / unit` without trailing zeros.
-fn decimal(value: u64, unit: u64) -> String {
-    let (whole, rest) = (value / unit, value % unit);
-    if rest == 0 {
-        return whole.to_string();
-    }
-    let digits = unit.ilog10() as usize;
-    let fraction = format!("{rest:0digits$}");
-    format!("{whole}.{}", fraction.trim_end_matches('0'))
-}
-
 /// Returns the time from `from` to `to`, or zero if that is negative.
 #[must_use]
 pub fn between(from: Timestamp, to: Timestamp) -> Duration {
@@ -113,21 +81,6 @@ pub fn fingerprint(parts: &[&[u8]]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn formats_durations_like_go() {
-        let check = |duration: Duration, expect: &str| assert_eq!(go_duration(duration), expect);
-        check(Duration::ZERO, "0s");
-        check(Duration::from_secs(10), "10s");
-        check(Duration::from_secs(160), "2m40s");
-        check(Duration::from_secs(300), "5m0s");
-        check(Duration::from_secs(3_661), "1h1m1s");
-        check(Duration::from_millis(229), "229ms");
-        check(Duration::from_micros(1_500), "1.5ms");
-        check(Duration::from_millis(1_234), "1.234s");
-        check(Duration::from_millis(61_050), "1m1.05s");
-        check(Duration::from_nanos(1_500), "1.5µs");
-    }
 
     #[test]
     fn expands_variables_and_handles_escapes() {

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use container_runtime::{ContainerId, ContainerRuntime, ExecSpec, RuntimeError};
+use go_compat::duration;
 use kubelet_core::probe::{Check, ProbeResult};
 use kubelet_core::step::{HookAction, Outcome};
-use kubelet_core::text::go_duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -79,7 +79,7 @@ impl Prober<'_> {
                 Ok(ExecOutput { output, .. }) => ProbeResult::Failure(output),
                 Err(ExecError::TimedOut) => {
                     let command = command.join(" ");
-                    let limit = go_duration(limit);
+                    let limit = duration::format(limit);
                     ProbeResult::Failure(format!("command timed out: {command:?} timed out after {limit}"))
                 }
                 Err(error) => ProbeResult::Error(error.to_string()),

@@ -8,9 +8,8 @@ use tracing_subscriber::EnvFilter;
 const DEFAULT: &str = "warn,mesh=info,actors=info,supervisor=info,kubelet=info,api_client=info,apiserver=info,\
                        consensus=info,net=info,store=info,wal=info,openraft=error,rustic_core=off";
 
-/// The default filter on a terminal, where only problems should interrupt a command's output. The supervisor has
-/// only spans at `info`, which name the actor in a warning.
-const AT_TERMINAL: &str = "warn,supervisor=info,openraft=error,rustic_core=off";
+/// The default filter on a terminal, where only problems should interrupt a command's output.
+const AT_TERMINAL: &str = "warn,openraft=error,rustic_core=off";
 
 /// Installs the log subscriber. An invalid filter prints a warning and falls back to the default. `is_quiet` logs
 /// only problems by default, as on a terminal.

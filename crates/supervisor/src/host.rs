@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime;
 use tokio::time::Instant;
-use tracing::{Instrument, Span, debug, error, info_span, warn};
+use tracing::{Instrument, Span, debug, error, warn, warn_span};
 
 use crate::failure::{Crash, PanicTrigger, injected_panic, join_within};
 use crate::metrics::QueueMetrics;
@@ -350,9 +350,9 @@ impl<K: Key> Host<K> {
     fn span(&self, key: &K) -> Span {
         let is_singleton = size_of::<K>() == 0;
         if is_singleton {
-            info_span!(parent: None, "actor", name = %self.rules.name)
+            warn_span!(parent: None, "actor", name = %self.rules.name)
         } else {
-            info_span!(parent: None, "actor", name = %self.rules.name, ?key)
+            warn_span!(parent: None, "actor", name = %self.rules.name, ?key)
         }
     }
 

@@ -10,7 +10,7 @@ use actix::prelude::*;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tracing::{Instrument, Span, info_span, warn};
+use tracing::{Instrument, Span, warn, warn_span};
 
 use crate::failure::{Crash, injected_panic, join_within};
 use crate::observation::{ActorKind, Observation, Supervised};
@@ -81,7 +81,7 @@ impl<A: Send + 'static> Mailbox<A> {
         let slot = self.shared.slots.clone().acquire_owned().await.map_err(|_| MailboxError::Stopped(name))?;
 
         // The caller's span is the parent, so a log line also says who sent the request.
-        let span = info_span!("actor", %name, request = %short_type_name::<R>());
+        let span = warn_span!("actor", %name, request = %short_type_name::<R>());
         let envelope = Envelope { request, span, slot, response: std::marker::PhantomData };
         self.address.send(envelope).await.map_err(|_| MailboxError::Stopped(name))?
     }

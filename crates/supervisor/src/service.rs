@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{Instrument, info_span, warn};
+use tracing::{Instrument, warn, warn_span};
 
 use crate::failure::{BACKOFF_LONGEST, Crash, PanicTrigger, backoff};
 use crate::observation::{ActorKind, Observation, Supervised};
@@ -74,7 +74,7 @@ async fn supervise(shared: Arc<Shared>, factory: Factory) {
 async fn run_once(shared: &Shared, instance: BoxFuture<'static, ()>) -> Result<(), Crash> {
     shared.status.lock().runs += 1;
 
-    let span = info_span!(parent: None, "actor", name = %shared.name);
+    let span = warn_span!(parent: None, "actor", name = %shared.name);
     let mut task = JoinSet::new();
     task.spawn(shared.panic_trigger.clone().run(instance).instrument(span));
 

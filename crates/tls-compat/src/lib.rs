@@ -1,12 +1,14 @@
 //! Accepts the certificates that Go's `crypto/tls` accepts and rustls rejects, where users supply them: for webhooks,
 //! aggregated API servers, registries and Ingresses. Connections between nodes do not use this crate.
 
+mod any_client;
 mod direct;
 mod ecdsa;
 mod key;
 mod provider;
 mod verifier;
 
+pub use any_client::accept_any_client;
 pub use key::certified_key;
 pub use provider::provider;
 pub use verifier::BundleVerifier;

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use tracing::{debug, info_span};
+use tracing::{debug, warn_span};
 use volume_data::store;
 use volume_data::transfer::Pass;
 use volume_data::volume_dir::VolumeDir;
@@ -39,7 +39,7 @@ pub struct Request {
 #[must_use]
 pub fn run(host: &dyn Host, request: &Request) -> Report {
     let runner = Runner { host, request, volume: &request.subjects[0].volume };
-    let _span = info_span!("volume_task", volume = runner.volume.name).entered();
+    let _span = warn_span!("volume_task", volume = runner.volume.name).entered();
 
     let mut report = Report::default();
     if let Err(error) = runner.execute(&mut report) {

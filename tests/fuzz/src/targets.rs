@@ -56,6 +56,7 @@ pub const TARGETS: &[Target] = &[
     outgoing::REGISTRY,
     outgoing::PROXY,
     settings::DURATION,
+    settings::GO_DURATION,
     settings::ACCESS,
     settings::ID_TOKEN,
     settings::COREFILE,

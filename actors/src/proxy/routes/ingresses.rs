@@ -12,7 +12,7 @@ use api_views::IngressClass;
 use apiserver::object;
 use ingress_routes::classes::{self, ClassOwner};
 use ingress_routes::ingress::{self, ParsedIngress};
-use ingress_routes::settings::Settings;
+use ingress_routes::settings::{SettingError, Settings};
 use ingress_routes::{Name, claims};
 use store::View;
 use tracing::warn;
@@ -34,7 +34,7 @@ pub(crate) fn settings_key() -> store::Key {
 }
 
 /// Returns the settings with the cluster's classes, and each invalid key with the reason.
-pub(crate) fn read_settings(view: &View) -> (Settings, Vec<(String, String)>) {
+pub(crate) fn read_settings(view: &View) -> (Settings, Vec<(String, SettingError)>) {
     let (settings, errors) = Settings::read(&lookup(view, &settings_key()).unwrap_or_default());
 
     let prefix = object::prefix(&INGRESS_CLASS, "");

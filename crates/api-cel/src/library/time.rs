@@ -102,31 +102,5 @@ pub(crate) fn parse_schema_duration(text: &str) -> Option<i64> {
 
 /// Parses a duration as Go writes it, such as `1h30m` or `-1.5s`, into nanoseconds.
 pub(crate) fn parse_duration(text: &str) -> Option<i64> {
-    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if rest == "0" {
-        return Some(0);
-    }
-    let is_numeric = |letter: char| letter.is_ascii_digit() || letter == '.';
-    let mut total = 0_i128;
-    loop {
-        let (number, after) = rest.split_at(rest.find(|letter| !is_numeric(letter))?);
-        let (unit, after) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
-        let unit = match unit {
-            "ns" => 1,
-            "us" | "µs" | "μs" => 1000,
-            "ms" => 1_000_000,
-            "s" => SECOND,
-            "m" => 60 * SECOND,
-            "h" => 3600 * SECOND,
-            _ => return None,
-        };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let fraction = &fraction[..fraction.len().min(15)];
-        let digits: i128 = [whole, fraction].concat().parse().ok()?;
-        total = total.checked_add(digits.checked_mul(unit.into())? / 10_i128.pow(fraction.len() as u32))?;
-        rest = after;
-        if rest.is_empty() {
-            return (if text.starts_with('-') { -total } else { total }).try_into().ok();
-        }
-    }
+    go_compat::duration::parse_nanos(text).ok()
 }

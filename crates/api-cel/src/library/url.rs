@@ -2,14 +2,17 @@
 //! Spec: <https://kubernetes.io/docs/reference/using-api/cel/#kubernetes-url-library>.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::net::Ipv6Addr;
 use std::sync::Arc;
+
+use go_compat::url::{AsciiSet, escape_with, escaping_all_except};
 
 use crate::meter::{Error, Meter, Outcome};
 use crate::value::{Lookup, Map, Value};
 
 pub(super) const FUNCTIONS: &str = "getEscapedPath getHost getHostname getPort getQuery getScheme isURL url";
+
+const ESCAPED_IN_PATH: &AsciiSet = &escaping_all_except(b"-_.~$&+,/:;=@");
 
 /// The text of a valid URL.
 #[derive(Debug)]
@@ -96,11 +99,7 @@ fn split_port(host: &str) -> (&str, &str) {
 }
 
 fn unescape(text: &str) -> Option<String> {
-    let (mut bytes, mut decoded) = (text.bytes(), Vec::new());
-    while let Some(byte) = bytes.next() {
-        let mut digit = || char::from(bytes.next()?).to_digit(16);
-        decoded.push(if byte == b'%' { (digit()? * 16 + digit()?) as u8 } else { byte });
-    }
+    let decoded = go_compat::url::unescape(text)?;
     Some(String::from_utf8_lossy(&decoded).into_owned())
 }
 
@@ -109,14 +108,8 @@ fn escape_path(path: &str) -> String {
     if path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:@[]/%".contains(&byte)) {
         return path.to_owned();
     }
-    let mut escaped = String::new();
-    for byte in unescape(path).unwrap_or_default().bytes() {
-        match byte.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&byte) {
-            true => escaped.push(byte.into()),
-            false => _ = write!(escaped, "%{byte:02X}"),
-        }
-    }
-    escaped
+
+    escape_with(&unescape(path).unwrap_or_default(), ESCAPED_IN_PATH)
 }
 
 /// A map from each key to the list of its values. Pairs that cannot be decoded are left out.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use auth::user::ANONYMOUS;
+use go_compat::url::{AsciiSet, escape_with, escaping_all_except};
 use http::{HeaderMap, HeaderName, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
@@ -83,8 +84,9 @@ pub(crate) fn with_identity(mut headers: HeaderMap, user: &User) -> HeaderMap {
 
 /// Percent-encodes the characters of a key that are not allowed in a header name.
 fn escaped(key: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.!#$&'*+^`|~".contains(&byte);
-    key.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    const NOT_IN_NAME: &AsciiSet = &escaping_all_except(b"-_.!#$&'*+^`|~");
+
+    escape_with(key, NOT_IN_NAME)
 }
 
 #[cfg(test)]

@@ -8,10 +8,10 @@ use api::kinds::read::{items, text};
 use api_json::{Value, json};
 use auth::audit::Stage;
 use auth::{AuthzResult, backup_hook};
+use go_compat::url::escape;
 use http::StatusCode;
 use store::Freshness;
 
-use crate::http::query::encode;
 use crate::object;
 use crate::request::route::Verb;
 use crate::request::{Object, Reply, Request, decode};
@@ -66,10 +66,10 @@ async fn check(shared: &ServerState, request: &Request, report: &Value) -> Resul
 
 /// Returns the query of the equivalent exec.
 fn exec_query(report: &Value) -> String {
-    let mut query = format!("?container={}", encode(text(report, "/container")));
+    let mut query = format!("?container={}", escape(text(report, "/container")));
     for argument in items(report, "/command").iter().filter_map(Value::as_str) {
         query.push_str("&command=");
-        query.push_str(&encode(argument));
+        query.push_str(&escape(argument));
     }
     query
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use api_json::{Value, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use go_compat::url::escape;
 use http::{Method, Request, Response, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -18,7 +19,6 @@ use tracing::debug;
 use crate::audit;
 use crate::http::accept::Encoding;
 use crate::http::body::ReplyBody;
-use crate::http::query::encode;
 use crate::identity::{self, provider};
 use crate::request::head::{Head, Session};
 use crate::response::{error_response, plain};
@@ -94,16 +94,16 @@ async fn redeem(shared: &ServerState, client: &DashboardClient, body: Incoming) 
     let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
     let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
     let sent: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let mut form = format!("grant_type=authorization_code&client_id={}", encode(&client.id));
+    let mut form = format!("grant_type=authorization_code&client_id={}", escape(&client.id));
     // Requiring the verifier keeps a stolen code of another application from being redeemed with the client secret.
     for name in ["code", "code_verifier", "redirect_uri"] {
         let value = sent[name].as_str().filter(|value| !value.is_empty());
         let value = value.ok_or_else(|| ApiError::bad_request(format!("{name} is required")))?;
-        form.push_str(&format!("&{name}={}", encode(value)));
+        form.push_str(&format!("&{name}={}", escape(value)));
     }
     let mut request = Request::post("/").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
     if let Some(secret) = &client.secret {
-        let credentials = STANDARD.encode(format!("{}:{}", encode(&client.id), encode(secret)));
+        let credentials = STANDARD.encode(format!("{}:{}", escape(&client.id), escape(secret)));
         request = request.header(header::AUTHORIZATION, format!("Basic {credentials}"));
     }
     let request = request.body(form.into()).map_err(ApiError::internal)?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::cron::duration;
+use go_compat::duration;
 
 use crate::http::query::Query;
 use crate::status::ApiError;

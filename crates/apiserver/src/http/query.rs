@@ -1,5 +1,7 @@
 //! Query strings and percent-encoding, as produced by browsers and Go (`application/x-www-form-urlencoded`).
 
+use go_compat::url::unescape_lossy;
+
 /// Maximum number of parameters per request. The rest are dropped. Kubernetes defines fewer than thirty.
 const MAX_PARAMETERS: usize = 64;
 
@@ -64,38 +66,14 @@ impl Query {
     }
 }
 
-/// Percent-encodes a value of a query or form.
-pub(crate) fn encode(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
-}
-
 /// Decodes percent-encoding. If `plus` is set, `+` becomes a space. Invalid UTF-8 becomes U+FFFD.
 #[must_use]
 pub fn decode(text: &str, plus: bool) -> String {
-    if !text.bytes().any(|b| b == b'%' || (plus && b == b'+')) {
-        return text.to_owned();
+    if plus && text.contains('+') {
+        return unescape_lossy(&text.replace('+', " "));
     }
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut i = 0;
-    while i < bytes.len() {
-        let escaped = (bytes[i] == b'%').then(|| hex_pair(bytes.get(i + 1..i + 3)?)).flatten();
-        out.push(match (bytes[i], escaped) {
-            (_, Some(byte)) => byte,
-            (b'+', None) if plus => b' ',
-            (byte, None) => byte,
-        });
-        i += if escaped.is_some() { 3 } else { 1 };
-    }
-    String::from_utf8_lossy(&out).into_owned()
-}
 
-fn hex_pair(pair: &[u8]) -> Option<u8> {
-    let digit = |b: u8| (b as char).to_digit(16);
-    u8::try_from(digit(pair[0])? * 16 + digit(pair[1])?).ok()
+    unescape_lossy(text)
 }
 
 #[cfg(test)]

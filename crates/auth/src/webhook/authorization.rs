@@ -171,7 +171,7 @@ impl Webhook {
 /// Returns a positive duration, or `None` if the field is absent or zero.
 fn duration(section: &Section<'_>, field: &str) -> Option<Duration> {
     let text = Some(section.text(field)).filter(|text| !text.is_empty())?;
-    let nanos = api::cron::duration::parse_nanos(&text).ok().and_then(|nanos| u64::try_from(nanos).ok());
+    let nanos = go_compat::duration::parse_nanos(&text).ok().and_then(|nanos| u64::try_from(nanos).ok());
     if nanos.is_none() {
         section.error(field, format_args!("{text:?} must be a duration such as 30s"));
     }

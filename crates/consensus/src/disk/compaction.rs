@@ -123,7 +123,7 @@ fn purge_index(inputs: &PurgeInputs) -> Option<u64> {
     (last >= inputs.first + inputs.retained / 4).then_some(last)
 }
 
-/// Takes snapshots and purges the log until Raft stops.
+/// Takes snapshots and purges the log until it is dropped, or a request to Raft fails.
 pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) {
     let mut progress = inner.published.progress.subscribe();
     let mut pacer = SnapshotPacer::default();

@@ -3,26 +3,11 @@
 //! See <https://kubernetes.io/docs/tasks/administer-cluster/sysctl-cluster/>.
 
 use api::gotext::quote;
+use api::safe_sysctls::is_safe;
 
 use super::admission::REJECTED;
 use crate::model::Pod;
 use crate::pod_history::PodFailure;
-
-/// Upstream's safe sysctls, which are namespaced and cannot affect other pods.
-const SAFE: [&str; 12] = [
-    "kernel.shm_rmid_forced",
-    "net.ipv4.ip_local_port_range",
-    "net.ipv4.tcp_syncookies",
-    "net.ipv4.ping_group_range",
-    "net.ipv4.ip_unprivileged_port_start",
-    "net.ipv4.ip_local_reserved_ports",
-    "net.ipv4.tcp_keepalive_time",
-    "net.ipv4.tcp_fin_timeout",
-    "net.ipv4.tcp_keepalive_intvl",
-    "net.ipv4.tcp_keepalive_probes",
-    "net.ipv4.tcp_rmem",
-    "net.ipv4.tcp_wmem",
-];
 
 /// Prefixes of namespaced sysctls, with their namespace.
 const NAMESPACED: [(&str, &str); 5] =
@@ -85,7 +70,7 @@ pub fn permit(pod: &Pod, allowed: &[String]) -> Result<(), PodFailure> {
 fn permit_one(pod: &Pod, name: &str, allowed: &[String]) -> Result<(), Forbidden> {
     let name = dotted(name);
     let matches = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix));
-    if !SAFE.into_iter().chain(allowed.iter().map(String::as_str)).any(matches) {
+    if !is_safe(&name) && !allowed.iter().map(String::as_str).any(matches) {
         return Err(Forbidden::NotAllowlisted(name));
     }
 

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use go_compat::duration;
+
 use super::run::PlanRun;
 use super::stop::{self, StopRequest};
 use super::view::{AttemptState, IMAGE_LABEL, View, has_other_image, needs_replacement};
@@ -11,7 +13,7 @@ use crate::model::Kind;
 use crate::observed::{Container, ContainerState, Exit};
 use crate::pod_history::{Backoff, exponential_delay};
 use crate::resize::applied::RESOURCES_LABEL;
-use crate::text::{between, go_duration, later, pod_name};
+use crate::text::{between, later, pod_name};
 
 /// The restart delay after a container's second exit. It doubles with each further exit, as upstream.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
@@ -68,7 +70,7 @@ pub(super) fn backoff(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
 
     let pod = pod_name(run.input.pod);
     let name = view.name();
-    let message = format!("back-off {} restarting failed container={name} pod={pod}", go_duration(wait));
+    let message = format!("back-off {} restarting failed container={name} pod={pod}", duration::format(wait));
     if run.set_waiting(view, "CrashLoopBackOff", message) {
         let text = format!("Back-off restarting failed container {name} in pod {pod}");
         run.event(view.warning("BackOff", text));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::gotext::quote;
+use go_compat::duration;
 
 use super::run::PlanRun;
 use super::stop::{self, StopRequest};
@@ -10,7 +11,7 @@ use super::{probes, resize};
 use crate::event::PodEvent;
 use crate::image;
 use crate::step::{Hook, HookAction, Outcome, START_INTERRUPTED, Step, StepResult, Target};
-use crate::text::{between, go_duration};
+use crate::text::between;
 
 /// Attempts for which termination messages are kept: the latest, and the previous one for `lastState`.
 const MESSAGES_MAX: usize = 2;
@@ -135,7 +136,7 @@ fn pulled(run: &mut PlanRun<'_>, result: &StepResult, reference: &str, name: &st
     match &result.outcome {
         Outcome::Pulled(image) => {
             let took = between(result.started_at, result.finished_at);
-            let took = go_duration(Duration::from_millis(u64::try_from(took.as_millis()).unwrap_or_default()));
+            let took = duration::format(Duration::from_millis(u64::try_from(took.as_millis()).unwrap_or_default()));
             let text = format!(
                 "Successfully pulled image {} in {took} ({took} including waiting). Image size: {} bytes.",
                 quote(reference),

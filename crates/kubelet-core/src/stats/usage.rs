@@ -16,7 +16,7 @@ const WINDOW_MIN: i128 = 900_000_000;
 
 /// Time units, in nanoseconds.
 const SECOND: i128 = 1_000_000_000;
-const MINUTE: i128 = 60 * SECOND;
+const MILLISECOND: i128 = 1_000_000;
 
 /// Returns the usage of the node and its pods since the snapshot `before`. A pod is omitted if any of its containers
 /// has no rate yet.
@@ -86,11 +86,8 @@ fn metrics_object(at: Timestamp, window: i128, field: &str, value: Value) -> Val
 
 /// Formats a duration like Go, with millisecond precision.
 fn duration(nanos: i128) -> String {
-    let (minutes, rest) = (nanos / MINUTE, nanos % MINUTE);
-    let (seconds, millis) = (rest / SECOND, rest % SECOND / 1_000_000);
-    let fraction = format!(".{millis:03}");
-    let seconds = format!("{seconds}{}s", fraction.trim_end_matches('0').trim_end_matches('.'));
-    if minutes == 0 { seconds } else { format!("{minutes}m{seconds}") }
+    let millis = u64::try_from(nanos / MILLISECOND).unwrap_or_default();
+    go_compat::duration::format(std::time::Duration::from_millis(millis))
 }
 
 #[cfg(test)]

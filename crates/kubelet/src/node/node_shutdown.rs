@@ -180,9 +180,11 @@ pub(crate) async fn watch(handles: &Handles, bus: &Connection, desired: &GracePe
             terminate_pods(handles, &periods).await;
             // Dropping the lock lets the shutdown proceed.
             lock = None;
-        } else if lock.is_none() {
+        } else {
             resume_pods(handles);
-            lock = Some(hold(&logind).await?);
+            if lock.is_none() {
+                lock = Some(hold(&logind).await?);
+            }
         }
     }
 

@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use go_compat::duration;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Request, header};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kubelet_core::probe::ProbeResult;
-use kubelet_core::text::go_duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -55,7 +55,7 @@ pub(super) async fn probe(host: &str, port: u16, service: &str, limit: Duration)
     let deadline = Instant::now() + limit;
 
     let Ok(stream) = timeout_at(deadline, connect(&address)).await else {
-        let within = go_duration(limit);
+        let within = duration::format(limit);
         return ProbeResult::Failure(format!(
             "timeout: failed to connect service {address:?} within {within}: context deadline exceeded"
         ));
@@ -63,7 +63,9 @@ pub(super) async fn probe(host: &str, port: u16, service: &str, limit: Duration)
 
     match timeout_at(deadline, check(stream, &address, service)).await {
         Ok(result) => result,
-        Err(_) => ProbeResult::Failure(format!("timeout: health rpc did not complete within {}", go_duration(limit))),
+        Err(_) => {
+            ProbeResult::Failure(format!("timeout: health rpc did not complete within {}", duration::format(limit)))
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use go_compat::url::is_validly_escaped;
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
@@ -118,7 +119,7 @@ impl<'a> Exchange<'a> {
 
         // The spec's path may be a whole URL, of which only the path and the query count.
         match url.join(&check.path) {
-            Ok(given) if has_valid_escapes(given.path()) => {
+            Ok(given) if is_validly_escaped(given.path()) => {
                 url.set_path(given.path());
                 url.set_query(given.query());
             }
@@ -212,10 +213,6 @@ impl<'a> Exchange<'a> {
         }
         Ok(request.body(Empty::new())?)
     }
-}
-
-fn has_valid_escapes(path: &str) -> bool {
-    path.split('%').skip(1).all(|rest| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2)
 }
 
 fn is_host(header_name: &str) -> bool {

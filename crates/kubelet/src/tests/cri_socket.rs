@@ -1,8 +1,12 @@
 //! Tests the CRI socket against the in-memory runtime.
 
+use k8s_cri::v1::{
+    ContainerFilter, ContainerStatusRequest, ContainerStatusResponse, ListContainersRequest, ListContainersResponse,
+};
+
 use super::*;
 use crate::plugins::grpc::client::PluginClient;
-use crate::runtime::cri::{self, messages::*};
+use crate::runtime::cri;
 
 #[tokio::test]
 async fn lists_and_inspects_but_never_changes_containers() {
@@ -24,8 +28,8 @@ async fn lists_and_inspects_but_never_changes_containers() {
         listed.await.map(|response: ListContainersResponse| response.containers).unwrap()
     };
     assert_eq!(list("other").await, []);
-    let request = IdRequest { id: list("web").await[0].id.clone() };
-    let stopped = client.call::<_, Empty>("/runtime.v1.RuntimeService/StopContainer", request.clone()).await;
+    let request = ContainerStatusRequest { verbose: false, container_id: list("web").await[0].id.clone() };
+    let stopped = client.call::<_, ()>("/runtime.v1.RuntimeService/StopContainer", request.clone()).await;
     assert_eq!(stopped.unwrap_err().code(), tonic::Code::Unimplemented);
     let response: ContainerStatusResponse =
         client.call("/runtime.v1.RuntimeService/ContainerStatus", request).await.unwrap();

@@ -30,7 +30,7 @@ pub(crate) async fn move_leader(node: &Node, member: Option<&str>) -> Result<Lea
         .leader
         .context("there is no leader; check that a majority of the voters is running")?;
     let moved = node.store.raft.move_leader(to).await;
-    let target = node.map_or("another node".into(), |node| format!("node {node}"));
+    let target = member.map_or("another node".into(), |member| format!("node {member}"));
     match moved {
         Ok(leader) => Ok(LeaderTransfer { leader: name(leader), former: name(former) }),
         Err(MembershipError::Refused(why)) => {

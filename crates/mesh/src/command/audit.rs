@@ -4,9 +4,10 @@ use anyhow::Result;
 use api::catalog::Catalog;
 use api_json::Value;
 use clap::Args;
+use go_compat::url::escape;
 
 use super::events::parse_line;
-use super::logs::{ReaderArgs, encoded, lines, server};
+use super::logs::{ReaderArgs, lines, server};
 use crate::text::{Output, printable, table};
 
 const HEADER: [&str; 7] = ["TIME", "USER", "SOURCE", "VERB", "NAMESPACE", "OBJECT", "CODE"];
@@ -87,7 +88,7 @@ fn path(args: &AuditArgs) -> String {
         ("until", args.until.as_deref()),
         ("limit", tail.as_deref()),
     ];
-    let query = parameters.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(value?))));
+    let query = parameters.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", escape(value?))));
     format!("/mesh/v1/audit?{}", query.collect::<Vec<_>>().join("&"))
 }
 

@@ -3,9 +3,10 @@
 use anyhow::{Result, bail};
 use api_json::Value;
 use clap::Args;
+use go_compat::url::escape;
 use jiff::Timestamp;
 
-use super::logs::{ReaderArgs, encoded, lines, server};
+use super::logs::{ReaderArgs, lines, server};
 use crate::text::{Output, age, printable, table};
 
 const HEADER: [&str; 6] = ["NAMESPACE", "LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE"];
@@ -102,7 +103,7 @@ fn path(args: &EventsArgs, namespace: &str) -> Result<String> {
         ("limit", tail.as_deref()),
         ("follow", follow),
     ];
-    let query = named.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(value?))));
+    let query = named.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", escape(value?))));
     Ok(format!("/mesh/v1/events?{}", query.collect::<Vec<_>>().join("&")))
 }
 

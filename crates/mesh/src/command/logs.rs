@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, anyhow};
 use api_json::Value;
 use clap::Args;
+use go_compat::url::escape;
 use http_body_util::BodyExt;
 
 use crate::admin::{Request, client};
@@ -122,7 +123,7 @@ pub(super) async fn server(args: &ReaderArgs) -> Result<Server> {
 
 fn path(args: &LogsArgs, namespace: &str) -> String {
     let mut query = Vec::new();
-    let mut add = |name: &str, value: &str| query.push(format!("{name}={}", encoded(value)));
+    let mut add = |name: &str, value: &str| query.push(format!("{name}={}", escape(value)));
     if !args.all_namespaces {
         add("namespace", args.namespace.as_deref().unwrap_or(namespace));
     }
@@ -146,11 +147,6 @@ fn path(args: &LogsArgs, namespace: &str) -> String {
         add("follow", "true");
     }
     format!("/mesh/v1/logs?{}", query.join("&"))
-}
-
-pub(super) fn encoded(value: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
-    value.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
 }
 
 struct Style {

@@ -224,7 +224,7 @@ fn is_journal() -> bool {
 
 /// Logs a warning if the host firewall blocks cluster traffic, which would otherwise look like a broken node.
 async fn warn_about_firewall(node: Arc<Node>) {
-    let firewall_result = firewall(node).await.and_then(|firewall| firewall.evaluate());
+    let firewall_result = firewall(&node).await.and_then(|firewall| firewall.evaluate());
     if let Some(firewall_result) = firewall_result.filter(|firewall_result| firewall_result.state != State::Ok) {
         warn!(run = firewall_result.suggested_fix, "{}", firewall_result.message);
     }

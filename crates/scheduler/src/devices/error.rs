@@ -71,10 +71,3 @@ pub struct BindingFailure {
     pub(super) reason: String,
     pub(super) message: String,
 }
-
-/// The message for the pod's Event and condition.
-impl From<BindingFailure> for String {
-    fn from(failure: BindingFailure) -> Self {
-        failure.to_string()
-    }
-}

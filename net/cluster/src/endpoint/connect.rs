@@ -62,13 +62,6 @@ impl fmt::Display for Unreachable {
     }
 }
 
-/// For callers that only pass the reason on.
-impl From<Unreachable> for String {
-    fn from(error: Unreachable) -> Self {
-        error.to_string()
-    }
-}
-
 /// Builds the QUIC configuration for a connection outside the pool.
 pub(crate) fn client_config(
     credentials: Arc<Credentials>,

@@ -281,7 +281,7 @@ impl Engine {
         let mut config = quinn::ClientConfig::new(Arc::new(client.map_err(|error| error.to_string())?));
         let addresses = self.router.addresses(peer.id, &peer.addresses, &[]);
         config.transport_config(self.path_mtus.transport(&addresses, use_min_mtu));
-        let connection = connect_any(&self.endpoint, &config, &addresses).await?;
+        let connection = connect_any(&self.endpoint, &config, &addresses).await.map_err(|error| error.to_string())?;
         let tunnel = Arc::new(Tunnel::new(connection));
         tunnel.send_greeting(self.greeting(slot, &tunnel)).map_err(|error| error.to_string())?;
         let greeted =

@@ -21,6 +21,20 @@ pub(super) const DURATION: Target = Target {
     seeds: || texts(&["0", "300ms", "1h30m", "365d", "18446744073709551615s999999999ns"]),
 };
 
+/// Durations in Kubernetes objects and requests.
+pub(super) const GO_DURATION: Target = Target {
+    name: "Go duration",
+    run: |bytes| {
+        use go_compat::duration::{format, parse_nanos};
+
+        if let Ok(nanos @ 0..) = parse_nanos(&text(bytes)) {
+            let formatted = format(std::time::Duration::from_nanos(nanos.unsigned_abs()));
+            assert_eq!(parse_nanos(&formatted), Ok(nanos), "a duration round-trips");
+        }
+    },
+    seeds: || texts(&["0", "-1.5s", "1h30m.25µs", "9223372036854775807ns"]),
+};
+
 const AUTHENTICATION: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\njwt:\n\
     - issuer: {url: 'https://a.test', audiences: [a]}\n  claimMappings: {username: {expression: claims.sub}}\n";
 

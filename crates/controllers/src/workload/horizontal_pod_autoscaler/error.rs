@@ -22,13 +22,6 @@ pub enum LookupError {
     InvalidSelector(#[from] api::selector::SelectorError),
 }
 
-/// The message for the autoscaler's Event and condition.
-impl From<LookupError> for String {
-    fn from(error: LookupError) -> Self {
-        error.to_string()
-    }
-}
-
 /// Why a metrics API gave no usable response. `api` is `resource`, `custom` or `external`.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ResponseError {

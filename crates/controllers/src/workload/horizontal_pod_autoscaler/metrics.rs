@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 
 use api::catalog::Catalog;
-use api::cron::duration;
 use api::kinds::read::{items, text};
 use api::meta;
 use api::quantity::Quantity;
 use api::selector::Labels;
 use api_json::Value;
 use api_views::{CrossVersionObjectReference, MetricIdentifier, MetricSpec};
+use go_compat::duration;
+use go_compat::url::escape;
 use jiff::{SignedDuration, Timestamp};
 
 use super::any_version;
@@ -58,24 +59,24 @@ pub fn metric_path(
 ) -> Result<String, LookupError> {
     let metric = MetricSpec::of(metric);
     let MetricScope { namespace, selector, catalog } = scope;
-    let selector = escaped(selector);
+    let selector = escape(selector);
 
     match metric.type_() {
         "Pods" => {
             let base = custom_base(namespace, serves)?;
-            let name = escaped(metric.pods().metric().name());
+            let name = escape(metric.pods().metric().name());
             let labels = metric_labels(metric.pods().metric())?;
             Ok(format!("{base}/pods/%2A/{name}?labelSelector={selector}&metricLabelSelector={labels}"))
         }
         "Object" => {
             let base = custom_base(namespace, serves)?;
-            let name = escaped(metric.object().metric().name());
+            let name = escape(metric.object().metric().name());
             let labels = metric_labels(metric.object().metric())?;
             let object = described(metric.object().described_object(), catalog)?;
             Ok(format!("{base}/{object}{name}?metricLabelSelector={labels}"))
         }
         "External" => {
-            let name = escaped(metric.external().metric().name());
+            let name = escape(metric.external().metric().name());
             let labels = metric_labels(metric.external().metric())?;
             Ok(format!("/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}/{name}?labelSelector={labels}"))
         }
@@ -96,7 +97,7 @@ fn metric_labels(metric: &MetricIdentifier) -> Result<String, LookupError> {
         Some(selector) => Labels::from_object(selector.as_value())?,
         None => Labels::everything(),
     };
-    Ok(escaped(&selector.to_string()))
+    Ok(escape(&selector.to_string()))
 }
 
 /// Returns the path segment for an object. A Namespace always means the autoscaler's own.
@@ -107,13 +108,7 @@ fn described(object: &CrossVersionObjectReference, catalog: &Catalog) -> Result<
     }
 
     let kind = any_version(catalog, group, object.kind())?;
-    Ok(format!("{}/{}/", kind.group_resource(), escaped(object.name())))
-}
-
-/// Percent-encodes text for a URL.
-fn escaped(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
-    text.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    Ok(format!("{}/{}/", kind.group_resource(), escape(object.name())))
 }
 
 /// Returns each pod's usage of a resource, for all containers or the named one. Skips pods with incomplete data.
@@ -124,7 +119,7 @@ pub(super) fn of_resource(
 ) -> Result<Samples, ResponseError> {
     let sample = |pod: &Value| {
         let value = usage(pod, resource, container)?;
-        let window = SignedDuration::from_secs(duration::parse(pod.get("window")?.as_str()?).ok()?);
+        let window = SignedDuration::from_secs(duration::parse_seconds(pod.get("window")?.as_str()?).ok()?);
         Some((meta::name(pod).to_owned(), Sample { value, at: timestamp(pod)?, window }))
     };
     Ok(non_empty_items(response, "resource")?.iter().filter_map(sample).collect())

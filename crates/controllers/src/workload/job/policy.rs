@@ -3,12 +3,12 @@
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#success-policy>.
 
 use api::kinds::job::indexes::Indexes;
-
-use crate::resource_ext::ResourceExt;
 use api_views::{
     Job, Pod, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyOnPodConditionsPattern, PodFailurePolicyRule,
     SuccessPolicyRule,
 };
+
+use crate::resource_ext::ResourceExt;
 
 /// The failure policy rule that a failed pod matches.
 pub(super) struct RuleMatch {

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use container_runtime::pushed::{Blob, Digest, PushedName};
 use container_runtime::{ArchiveImages, PlatformImage, read_archive};
 use futures::stream;
+use go_compat::url::escape;
 use http::Method;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::Frame;
@@ -22,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{SHORT_DIGEST, spinner};
 use crate::cli::image::{PushArgs, ScopeArgs};
-use crate::command::logs::{encoded, server};
+use crate::command::logs::server;
 use crate::kubeconfig::Server;
 use crate::text::table;
 
@@ -213,11 +214,11 @@ fn chunks(
 }
 
 fn path(namespace: &str, rest: &str) -> String {
-    format!("/mesh/v1/images/{}{rest}", encoded(namespace))
+    format!("/mesh/v1/images/{}{rest}", escape(namespace))
 }
 
 fn name_path(name: &PushedName) -> String {
-    path(&name.namespace, &format!("/names/{}", encoded(&name.name())))
+    path(&name.namespace, &format!("/names/{}", escape(&name.name())))
 }
 
 async fn call<T: DeserializeOwned>(server: &Server, method: Method, path: &str, request: &Value) -> Result<T> {
