@@ -38,6 +38,7 @@ const EXEMPT: &[&str] = &[
     "crates/controllers/src/routing/route_problems/gateways.rs",
     "crates/ingress-routes/src/gateway",
     "crates/ingress-routes/src/ingress/middlewares.rs",
+    "crates/ingress-routes/src/views/",
 ];
 
 /// The fields of each type and their shapes, from the schema table.

@@ -124,7 +124,8 @@ fn read_dir(root: &Path, dir: &Path, depth: usize, sources: &mut Vec<Source>) ->
     for entry in fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let skipped = name.starts_with("target") || (name.starts_with('.') && name != ".ci");
+        let is_build_output = name == "target" || name.starts_with("target-");
+        let skipped = is_build_output || (name.starts_with('.') && name != ".ci");
         let read = [".rs", ".md", ".toml"].iter().any(|end| name.ends_with(end))
             || dir.file_name().is_some_and(|name| name == ".ci");
         if path.is_dir() && !skipped && depth > 0 {

@@ -10,13 +10,10 @@ use crate::workspace::Workspace;
 pub(super) const RULES: &[Rule] = &[Rule {
     name: "unused dependencies",
     reason: "every dependency costs build time and must be kept up to date",
-    remedy: "remove it from Cargo.toml, or list it in FEATURES_ONLY with the reason",
+    remedy: "remove it from Cargo.toml",
     is_error: true,
     find: |workspace, sources| [unnamed(workspace, sources), not_inherited(sources)].concat(),
 }];
-
-/// Dependencies that a crate has only to turn on their features, as `(crate, dependency)`.
-const FEATURES_ONLY: &[(&str, &str)] = &[];
 
 fn unnamed(workspace: &Workspace, sources: &[Source]) -> Vec<String> {
     let mut violations = Vec::new();
@@ -32,7 +29,7 @@ fn unnamed(workspace: &Workspace, sources: &[Source]) -> Vec<String> {
         for dependency in &workspace.nodes[member].deps {
             let name = dependency.name.as_str();
             // A crate depends on itself to turn on a feature for its tests.
-            let is_exempt = dependency.pkg == *member || FEATURES_ONLY.contains(&(&package.name, name));
+            let is_exempt = dependency.pkg == *member;
 
             if !is_exempt && !texts.iter().any(|text| names_crate(text, name)) {
                 violations.push(format!("{} does not use {name}", package.name));
