@@ -28,6 +28,7 @@ pub mod monitoring;
 pub mod node;
 pub mod pki;
 pub mod proxy;
+mod requests;
 pub mod scheduler;
 mod secure_serving;
 pub mod store;

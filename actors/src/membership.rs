@@ -17,7 +17,6 @@ pub mod ping;
 pub(crate) mod range_conflicts;
 pub(crate) mod reachability;
 pub mod removal;
-pub(crate) mod requests;
 pub(crate) mod settings;
 pub mod upgrade;
 pub mod voters;

@@ -21,7 +21,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::handles::Members;
-use crate::membership::{ping, requests};
+use crate::membership::ping;
+use crate::requests;
 
 /// A response to a probe, or on a voter any contact, shows for this long that a member is alive.
 const FRESH: Duration = Duration::from_secs(2);

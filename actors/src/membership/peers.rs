@@ -22,9 +22,9 @@ use crate::handles::feed::{Feed, FeedUpdate};
 use crate::handles::{LocalNode, Members, Store};
 use crate::membership::feed_server::LONG_POLL_TIMEOUT;
 use crate::membership::join::{peer, peers, removed};
-use crate::membership::requests::{self, RequestError};
 use crate::membership::settings::{Settings, update_settings};
 use crate::pki::certificate::Certificates;
+use crate::requests::{self, RequestError};
 use crate::store_lifecycle::{Lifecycle, SetRole};
 
 /// Resync interval.

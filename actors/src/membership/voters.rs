@@ -18,9 +18,9 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::time::timeout;
 use tracing::info;
 
-use super::requests;
 use crate::audit::Auditor;
 use crate::handles::{ClusterKey, LocalNode, Members, Store, request_id};
+use crate::requests;
 
 /// Resync interval. It bounds how late a dead voter is noticed.
 const PERIOD: Duration = Duration::from_secs(1);

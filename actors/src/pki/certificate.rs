@@ -20,8 +20,8 @@ use tracing::info;
 use super::Unavailable;
 use crate::handles::feed::Feed;
 use crate::handles::{ClusterKey, LocalNode, Members, Store};
-use crate::membership::requests::{self, RequestError};
 use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
+use crate::requests::{self, RequestError};
 
 /// Timeout for a voter to sign or verify a certificate.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -27,10 +27,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::handles::{ClusterKey, LocalApi, Members, Store, unix_now};
-use crate::membership::requests::RequestError;
 use crate::pki::cluster_key::SECRET;
 use crate::pki::secrets::{NAMES, NEXT, Secrets, sealed};
 use crate::pki::{Unavailable, token_secrets};
+use crate::requests::RequestError;
 
 /// Time allowed for new CAs to propagate, in seconds. API servers check every 10 s, and kubelets renew tokens and files
 /// within a minute.

@@ -15,7 +15,7 @@ use tracing::{debug, info, warn};
 use super::OwnAddresses;
 use crate::membership::duplicate;
 use crate::membership::member_record::{self, Handles, RecordError};
-use crate::membership::requests::{self, RequestError};
+use crate::requests::{self, RequestError};
 
 /// How long one voter may take to verify the addresses and commit the record.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

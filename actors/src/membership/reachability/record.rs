@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::handles::request_id;
 use crate::membership::member_record::{self, Handles, RecordError};
-use crate::membership::requests;
+use crate::requests;
 
 /// How long one voter may take to verify the addresses and commit the record.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);

@@ -63,7 +63,7 @@ impl Ingresses {
     pub(super) fn read_settings(&mut self, view: &View) -> bool {
         let (settings, errors) = read_settings(view);
         for (key, error) in errors {
-            warn!(key, error, "ignoring an invalid setting in ConfigMap kube-system/mesh-ingress");
+            warn!(key, %error, "ignoring an invalid setting in ConfigMap kube-system/mesh-ingress");
         }
 
         let is_changed = self.settings != settings;

@@ -37,7 +37,8 @@ pub(super) fn summarize(
 
 /// Pings reachable members, and returns the control path of each member that replied, by name.
 pub(super) async fn probe(node: &Node) -> BTreeMap<String, PathSummary> {
-    let (members, live) = (ping::members(node), node.members.liveness.live().borrow().clone());
+    let members = ping::members(node);
+    let live = node.members.liveness.live().borrow().clone();
     let mut peers: Vec<_> =
         members.iter().filter(|peer| peer.id != node.local.id() && live.contains(&peer.id)).collect();
     peers.sort_by_key(|peer| peer.role != Role::Voter);

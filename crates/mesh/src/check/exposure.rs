@@ -87,8 +87,8 @@ pub(super) fn gather(node: &Node, published: &[PublishedPort]) -> Vec<PublicAddr
     addresses.truncate(ADDRESSES_MAX);
 
     let describe = |(address, member): (IpAddr, Option<&Member>)| {
-        let node = member.map(|member| member.name.clone());
-        let mut public = PublicAddress { address, node, ports: BTreeMap::new() };
+        let name = member.map(|member| member.name.clone());
+        let mut public = PublicAddress { address, node: name, ports: BTreeMap::new() };
         if let Some(member) = member {
             public.add_member(member, node.local.config.kubelet_listen.port(), &ingress_ports);
         }

@@ -52,7 +52,9 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
     let published = published::list(node).await;
     let exposure = published.as_ref().map(|published| exposure::gather(node, published)).unwrap_or_default();
     let firewall = firewall(node).await.map(|firewall| firewall.with_published(&published.unwrap_or_default()));
-    let (now, audit, stored) = (unix_now(), audit(node).await, Some(node.store.raft.usage()));
+    let now = unix_now();
+    let audit = audit(node).await;
+    let stored = Some(node.store.raft.usage());
     Ok(Diagnostics {
         status,
         quorum_read,
@@ -86,7 +88,8 @@ pub(crate) async fn firewall(node: &Node) -> Option<Firewall> {
 
 /// Returns the TCP ports on which this node relays, or none if no member needs it as a relay.
 fn relay_ports(node: &Node) -> Vec<u16> {
-    let (members, config) = (ping::members(node), &node.local.config);
+    let members = ping::members(node);
+    let config = &node.local.config;
     let is_relay = members.iter().any(|member| member.id == node.local.id() && member.is_relay());
     if !is_relay || !members.iter().any(Member::is_closed) {
         return Vec::new();

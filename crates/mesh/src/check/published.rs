@@ -49,13 +49,13 @@ pub(super) fn of_service(service: &Service, allows_external_ips: bool) -> Vec<Pu
     let external = spec.external_ips().iter().filter(|_| allows_external_ips).filter_map(|ip| ip.as_str());
     let addresses: Vec<IpAddr> = balanced.chain(external).filter_map(|ip| ip.parse().ok()).collect();
 
-    let nodes = if exposure::is_private(service) { Binding::PrivateNodes } else { Binding::AllNodes };
+    let nodes = if exposure::is_private(service.as_value()) { Binding::PrivateNodes } else { Binding::AllNodes };
     let publish = |number: i64, protocol: &str, binding| PublishedPort {
         port: format!("{number}/{}", protocol.to_lowercase()),
-        owner: format!("Service {}/{}", meta::namespace(service), meta::name(service)),
+        owner: format!("Service {}/{}", service.metadata().namespace(), service.metadata().name()),
         binding,
         // A Gateway's Service leads to the node's own proxy.
-        is_forwarded: meta::label(service, "mesh.dev/gateway").is_none(),
+        is_forwarded: meta::label(service.as_value(), "mesh.dev/gateway").is_none(),
     };
 
     let mut ports = Vec::new();
@@ -84,7 +84,7 @@ fn of_pod(pod: &Pod) -> Vec<PublishedPort> {
     let ports = containers.flat_map(|container| container.ports()).filter(|port| port.host_port() != 0);
     let published = ports.map(|port| PublishedPort {
         port: format!("{}/{}", port.host_port(), port.protocol().to_lowercase()),
-        owner: format!("Pod {}/{}", meta::namespace(pod), meta::name(pod)),
+        owner: format!("Pod {}/{}", pod.metadata().namespace(), pod.metadata().name()),
         binding: match port.host_ip().parse::<IpAddr>() {
             Ok(ip) if !ip.is_unspecified() => Binding::Addresses(vec![ip]),
             _ => Binding::ThisNode,

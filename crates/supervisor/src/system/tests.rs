@@ -18,6 +18,7 @@ fn with_system(test: impl AsyncFnOnce(&ActorSystem)) {
 
 async fn wait_for(system: &ActorSystem, name: &str, condition: impl Fn(&Observation) -> bool) {
     while !system.observe().await.iter().any(|actor| actor.name == name && condition(actor)) {
+        // awaited: an actor's status can only be polled.
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }

@@ -73,7 +73,7 @@ fn missing_controller(class: &IngressClass, runs: impl Fn(&str) -> bool) -> Opti
 }
 
 fn new_redirect(ingress: &Ingress) -> Option<String> {
-    let decides_itself = meta::annotations(ingress)
+    let decides_itself = meta::annotations(ingress.as_value())
         .any(|(name, _)| name.starts_with(NGINX_PREFIX) || ENTRY_POINT_ANNOTATIONS.contains(&name));
 
     (!ingress.spec().tls().is_empty() && !decides_itself).then(|| {
