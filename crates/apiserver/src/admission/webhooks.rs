@@ -340,10 +340,7 @@ fn denied(webhook: &str, status: &api_views::Status) -> ApiError {
         (message, _) => format!("{denial}: {message}"),
     };
 
-    let code = match u16::try_from(status.code()) {
-        Ok(code @ 400..600) => code,
-        _ => 400,
-    };
+    let code = u16::try_from(status.code()).ok().filter(|code| (400..600).contains(code)).unwrap_or(400);
     Status::failure(code, status.reason(), message, None).into()
 }
 
