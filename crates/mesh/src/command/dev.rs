@@ -70,7 +70,12 @@ async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
         }
     }
     for node in sandbox.nodes() {
-        ready(node).await?;
+        if let Err(error) = ready(node).await {
+            // This node may only lack the quorum of others that could not start.
+            sandbox.nodes().try_for_each(ensure_running)?;
+            return Err(error);
+        }
+
         let site = node.site().map(|site| format!(" in site {}", site.name)).unwrap_or_default();
         tick(&format!("{} is ready at {}{site}", node.name(), node.address()), started);
     }
@@ -126,6 +131,12 @@ async fn ready(node: Node<'_>) -> Result<Status> {
         other => other,
     };
     outcome.with_context(|| format!("{} is not ready; its log ends with:\n{}", node.name(), log_tail(node)))
+}
+
+fn ensure_running(node: Node<'_>) -> Result<()> {
+    let is_running = node.process(Component::Mesh)?.is_some();
+    ensure!(is_running, "mesh exited on {}; its log ends with:\n{}", node.name(), log_tail(node));
+    Ok(())
 }
 
 fn log_tail(node: Node<'_>) -> String {
@@ -225,8 +236,7 @@ fn kill(node: Node<'_>, only: Option<Component>, output: Output) -> Result<()> {
 async fn start(sandbox: &Sandbox, node: Node<'_>, output: Output) -> Result<()> {
     let started = Instant::now();
     node.start(None)?;
-    let is_running = node.process(Component::Mesh)?.is_some();
-    ensure!(is_running, "mesh exited on {}; its log ends with:\n{}", node.name(), log_tail(node));
+    ensure_running(node)?;
 
     let waits = !mostly_up(sandbox)?;
     let state = match waits {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::net::Ipv4Addr;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -345,7 +346,8 @@ impl Node<'_> {
     fn spawn(&self, command: &mut Command, component: Component) -> Result<()> {
         let name = component.name();
         let path = self.log(name);
-        let log = OpenOptions::new().create(true).append(true).open(&path);
+        // The first node prints its join token.
+        let log = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
         let log = log.with_context(|| path.display().to_string())?;
         let command = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut child = command.spawn().with_context(|| format!("cannot run {name}"))?;
