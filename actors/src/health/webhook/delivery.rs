@@ -19,6 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum DeliveryError {
     #[error("the URL must have the form https://HOST/PATH or http://HOST/PATH")]
     InvalidUrl,
+    #[error("the key `url` is missing or empty")]
+    MissingUrl,
     #[error("the TLS handshake failed")]
     Tls,
     #[error("the server is unreachable or does not respond")]
@@ -28,6 +30,10 @@ pub(super) enum DeliveryError {
 }
 
 pub(super) fn parse_url(url: &[u8]) -> Result<Uri, DeliveryError> {
+    if url.is_empty() {
+        return Err(DeliveryError::MissingUrl);
+    }
+
     // A Secret that was created from a file ends with a newline.
     let url = Uri::try_from(url.trim_ascii()).map_err(|_| DeliveryError::InvalidUrl)?;
 

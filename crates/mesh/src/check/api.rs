@@ -1,5 +1,6 @@
 //! The `api` check: whether a linearizable read succeeds through each member's API address.
 
+use super::consensus::{START_VOTERS_FIX, lacks_quorum};
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, fail, ok, warn};
 use crate::admin::api_probe::ApiProbes;
@@ -7,12 +8,10 @@ use crate::admin::api_probe::ApiProbes;
 /// Maximum number of members named in the message. `mesh status -o json` lists all of them.
 const NAMED_MAX: usize = 5;
 
-pub(super) const CHECKS: &[Check<Diagnostics>] =
-    &[Check { name: "api", evaluate: |diagnostics| evaluate(diagnostics.api.as_ref()) }];
+pub(super) const CHECKS: &[Check<Diagnostics>] = &[Check { name: "api", evaluate }];
 
-/// `probes` is `None` if the running node's release does not probe the API.
-fn evaluate(probes: Option<&ApiProbes>) -> Option<CheckResult> {
-    let Some(ApiProbes { serving, unauthorized, failing, unfinished }) = probes else {
+fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let Some(ApiProbes { serving, unauthorized, failing, unfinished }) = &diagnostics.api else {
         return warn(
             "the running node did not probe the API",
             "restart mesh on this node, so that it runs the installed release",
@@ -38,12 +37,20 @@ fn evaluate(probes: Option<&ApiProbes>) -> Option<CheckResult> {
     let named: Vec<_> = failing.iter().take(NAMED_MAX).map(|one| format!("{} ({})", one.name, one.error)).collect();
     let more =
         if failing.len() > NAMED_MAX { format!(" and {} more", failing.len() - NAMED_MAX) } else { String::new() };
-    fail(
-        format!("{summary}; failing: {}{more}", named.join(", ")),
-        format!(
-            "run `mesh check` on {} and read its log; make sure that the address is right (--advertise) and that its TCP port \
-             is open between nodes",
-            first.name
-        ),
+    fail(format!("{summary}; failing: {}{more}", named.join(", ")), suggest_fix(diagnostics, &first.name))
+}
+
+/// Without a quorum or with a wrong clock, probes fail although the address and the port are right.
+fn suggest_fix(diagnostics: &Diagnostics, member: &str) -> String {
+    if lacks_quorum(&diagnostics.status) {
+        return START_VOTERS_FIX.to_owned();
+    }
+    if diagnostics.problems.iter().flatten().any(|problem| problem.name == "clock") {
+        return "correct the wrong clock first, because it can make certificates look invalid".to_owned();
+    }
+
+    format!(
+        "run `mesh check` on {member} and read its log; make sure that the address is right (--advertise) and that its \
+         TCP port is open between nodes"
     )
 }

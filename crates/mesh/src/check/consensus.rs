@@ -40,13 +40,13 @@ pub(super) const CHECKS: &[Check<Diagnostics>] = &[
 ];
 
 /// The suggested fix for a node that is not ready while some voters are unreachable.
-const START_VOTERS_FIX: &str =
+pub(super) const START_VOTERS_FIX: &str =
     "start the voters that are down, or repair the network to them; `mesh status` lists them";
 const OVERLOAD_FIX: &str = "all voters are reachable, so this should resolve by itself; if it persists, check each voter's load and the \
  disk latency that `mesh check` reports there";
 
 /// Returns whether this node reaches no majority of the voters.
-fn lacks_quorum(status: &Status) -> bool {
+pub(super) fn lacks_quorum(status: &Status) -> bool {
     let voters = status.members.iter().filter(|member| member.role == Role::Voter);
     let unreachable = voters.clone().filter(|voter| !voter.reachable).count();
     unreachable > 0 && unreachable * 2 >= voters.count()
@@ -79,11 +79,13 @@ fn voters(status: &Status) -> Option<CheckResult> {
     let voters: Vec<_> = status.members.iter().filter(|member| member.role == Role::Voter).collect();
     let unreachable: Vec<_> = voters.iter().filter(|voter| !voter.reachable).map(|voter| voter.name.as_str()).collect();
     let spare = (voters.len().saturating_sub(1) / 2).saturating_sub(unreachable.len());
-    let message = format!(
-        "{} of {} reachable, can tolerate {spare} more failing",
-        voters.len() - unreachable.len(),
-        voters.len()
-    );
+    let margin = if lacks_quorum(status) {
+        "too few for a quorum".to_owned()
+    } else {
+        format!("can tolerate {spare} more failing")
+    };
+    let message = format!("{} of {} reachable, {margin}", voters.len() - unreachable.len(), voters.len());
+
     match (unreachable.is_empty(), voters.len()) {
         (true, 1) if status.members.len() > 1 => {
             warn(message, "a two-member cluster has one voter, and writes stop if it fails: add a third member")

@@ -58,6 +58,26 @@ fn check(path: &str, value: Value, expect: &[(&str, State)]) {
 }
 
 #[test]
+fn advice_for_a_failed_probe_names_the_cause() {
+    let mut blocked = healthy();
+    blocked["api"]["failing"] = json!([{ "name": "node-3", "error": "no response" }]);
+
+    let mut without_quorum = blocked.clone();
+    for path in ["/status/members/1/heard", "/status/members/2/heard"] {
+        *without_quorum.pointer_mut(path).unwrap() = json!(false);
+    }
+
+    let mut wrong_clock = blocked.clone();
+    wrong_clock["problems"] = json!([Problem::fail("clock", "a day behind", "set it")]);
+
+    for (diagnostics, advice) in [(blocked, "TCP port"), (without_quorum, "start the voters"), (wrong_clock, "clock")] {
+        let findings = running(&api_json::from_value(diagnostics).unwrap());
+        let fix = &findings.iter().find(|finding| finding.name == "api").unwrap().result.suggested_fix;
+        assert!(fix.contains(advice), "{fix}");
+    }
+}
+
+#[test]
 fn detects_each_defect() {
     use State::{Fail, Warn};
     check("", Value::Null, &[]);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use actors::handles::problems::Problem;
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, bail};
+use membership::Role;
 use serde::Serialize;
 
 use super::ping::{millis, path_name};
@@ -110,12 +111,7 @@ fn render(status: &Status, api: Option<&ApiProbes>, problems: &[Problem], only_h
             status.reachable_count(),
             status.members.len()
         ),
-        format!(
-            "Leader   {}, term {}, entry {}",
-            status.leader.as_deref().unwrap_or("none"),
-            status.term,
-            status.applied
-        ),
+        format!("Leader   {}", describe_leader(status)),
         format!(
             "Pods     {}",
             status.dataplane.as_ref().map_or("none on this node (--no-pods)".into(), describe_dataplane)
@@ -127,6 +123,15 @@ fn render(status: &Status, api: Option<&ApiProbes>, problems: &[Problem], only_h
     }
     let below = super::check::render_problems(problems);
     format!("{}\n\n{}{}{below}", head.join("\n"), render_members(status), render_reasons(&status.members))
+}
+
+fn describe_leader(status: &Status) -> String {
+    let is_worker = status.members.iter().any(|member| member.id == status.id && member.role == Role::Worker);
+    if is_worker {
+        return "not known to a worker".to_owned();
+    }
+
+    format!("{}, term {}, entry {}", status.leader.as_deref().unwrap_or("none"), status.term, status.applied)
 }
 
 fn render_members(status: &Status) -> String {
