@@ -84,7 +84,8 @@ impl Voters {
 
         let quorum = quorum(&status, self.handles.node.config.voter_placement);
         let dead = self.dead(&members);
-        let Some(step) = plan(&members, &quorum, &dead, self.handles.node.config.max_voters) else {
+        let step = plan(&members, &quorum, &dead, self.handles.node.config.max_voters);
+        let Some(step) = step.filter(|step| !needs_another_leader(step, &quorum)) else {
             if let Some(successor) = successor(&quorum, &dead) {
                 info!(%successor, "transferring leadership, because this node is no longer a voter");
                 self.handles.store.raft.transfer_leader(successor).await?;
@@ -199,6 +200,12 @@ impl Voters {
     }
 }
 
+/// Returns whether a step would remove the leader from the Raft group. openraft lets such a leader continue for a
+/// moment, but does not support a further change of membership from it.
+fn needs_another_leader(step: &Step, quorum: &Quorum) -> bool {
+    matches!(step, Step::DropLearner(id) if quorum.leader == Some(*id))
+}
+
 /// Describes a step for the audit log. A role decides whether a member holds the cluster's state and its keys.
 fn audit_action(step: &Step, members: &[Member]) -> Option<AuditAction> {
     let action = |verb, id: &NodeId| {
@@ -243,6 +250,16 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn demoted_leader_leaves_its_own_removal_to_a_successor() {
+        let status = consensus::Status { leader: Some(NodeId(1)), ..consensus::Status::default() };
+        let quorum = quorum(&status, Placement::default());
+
+        assert!(needs_another_leader(&Step::DropLearner(NodeId(1)), &quorum));
+        assert!(!needs_another_leader(&Step::DropLearner(NodeId(2)), &quorum));
+        assert!(!needs_another_leader(&Step::SetVoters([NodeId(2)].into()), &quorum));
+    }
 
     #[test]
     fn non_voting_leader_counts_as_caught_up() {
