@@ -2,17 +2,18 @@
 //!
 //! The load generator is `examples/load`. Everything runs on one machine, including the client. Prefer CPU time per
 //! operation to rates when comparing runs, because rates drop when the machine is shared. The lifecycle benchmarks can
-//! run upstream's control plane too. For the others, its results are recorded in the benchmark list.
+//! run upstream's control plane too. For the API benchmarks, its results are recorded in the benchmark list.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
+use std::thread::ScopedJoinHandle;
 
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::build::build;
 use crate::host::packages::{self, PACKAGES};
-use crate::workspace::{Features, Workspace};
+use crate::workspace;
 
 mod churn;
 mod concurrency;
@@ -20,11 +21,14 @@ mod costs;
 mod death;
 mod fleet;
 mod idle;
+mod ingress;
 mod lab;
 mod lifecycle;
 mod nat;
 mod node;
+mod overlay;
 mod pods;
+mod process;
 mod quiet;
 mod row;
 mod rows;
@@ -35,6 +39,7 @@ mod times;
 mod traffic;
 mod upstream;
 mod volumes;
+mod whole_node;
 mod wireguard;
 
 use lab::{Lab, Programs};
@@ -51,7 +56,8 @@ const FLEET: (&str, &[&str]) = ("fleet-", &["-p", "actors", "--example", "swarm"
 const LOAD: &[&str] = &["-p", "xtask", "--example", "load"];
 
 /// The name prefixes of the benchmarks that need only the binary under test.
-const WITHOUT_LOAD: [&str; 5] = ["churn", "nat-", "volume-", "quiet-", "dead-machine"];
+const WITHOUT_LOAD: &[&str] =
+    &["churn", "nat-", "volume-", "quiet-", "dead-machine", "ingress-", "dns-", "overlay-", "node-"];
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -81,6 +87,18 @@ pub(crate) struct Options {
     /// directory. Needs openssl and curl
     #[arg(long, value_name = "DIR")]
     upstream: Option<PathBuf>,
+    /// Upstream's kubelet, for the `node-` benchmarks [default: the one on the PATH, if any]
+    #[arg(long, value_name = "FILE")]
+    kubelet: Option<PathBuf>,
+    /// Number of pods in the `node-` benchmarks
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=110))]
+    node_pods: u32,
+    /// Number of Ingresses in the `ingress-routes-` benchmarks
+    #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..=20_000))]
+    routes: u32,
+    /// Number of WebSockets in `ingress-ws-plain`. `ingress-ws-tls` opens a fifth as many
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    websockets: u32,
     /// Number of pods in the `life-` benchmarks, rounded down to a multiple of five
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(5..=30_000))]
     pods: u32,
@@ -114,7 +132,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<()> {
     let chosen = chosen(&options.only)?;
     packages::install(PACKAGES)?;
-    let workspace = Workspace::load(Features::Default)?;
+    let root = workspace::root()?;
     let profile = if options.release { "release" } else { "fast" };
     let binary: &[&str] = if options.mesh.is_some() { &[] } else { &["-p", "mesh", "--bin", "mesh"] };
     let all_start_with = |prefix| chosen.iter().all(|row| row.name.starts_with(prefix));
@@ -126,14 +144,15 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     };
     let swarm = if chosen.iter().any(|row| row.name.starts_with(FLEET.0)) { FLEET.1 } else { &[] };
     let targets = [load, binary, swarm].concat();
-    let built = if targets.is_empty() { BTreeMap::new() } else { build(&workspace.root, profile, &targets)? };
+    let built = if targets.is_empty() { BTreeMap::new() } else { build(&root, profile, &targets)? };
     let programs = Programs {
         mesh: options.mesh.as_ref().or(built.get("mesh")).context("cargo did not build mesh")?.clone(),
         load: built.get("load").cloned(),
         scheduler: built.get("bench").cloned(),
         swarm: built.get("swarm").cloned(),
         upstream: options.upstream.clone(),
-        dir: workspace.root.join("target/bench"),
+        kubelet: options.kubelet.clone(),
+        dir: root.join("target/bench"),
     };
     let mut lab = Lab::open(programs, options)?;
     if options.output == Output::Table {
@@ -162,7 +181,7 @@ fn measure(rows: &[&Benchmark], lab: &mut Lab, output: Output) -> Vec<String> {
             (Ok(measured), Output::Table) => row.print(&measured, load),
             (Ok(measured), Output::Json) => println!("{}", row.json(&measured, load)),
             (Err(error), _) => {
-                eprintln!("{:<16} {error:#}", row.name);
+                eprintln!("{:<21} {error:#}", row.name);
                 failed.push(format!("{}: {error:#}", row.name));
             }
         }
@@ -187,6 +206,11 @@ fn output_of(command: &mut Command) -> Result<String> {
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{program} {args_text}: {}", errors.trim());
     Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Waits for a thread, and passes on its panic.
+fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 #[cfg(test)]

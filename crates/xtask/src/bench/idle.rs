@@ -1,14 +1,14 @@
 //! Measures the resource usage of an idle node: both processes of one of three voters. It has pods and all features in
 //! use: probes, Services, a load balancer, a network policy, an Ingress, and metric and log history.
 
-use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use super::lab::Lab;
 use super::pods::CHILDREN;
+use super::process::Memory;
 use super::row::Measurement;
 use super::sample::{cpu_microseconds, ticks};
 use super::sandbox::Sandbox;
@@ -71,29 +71,4 @@ fn helper_memory(node: u32) -> Result<f64> {
     };
     let pids = std::fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     pids.filter(is_helper).map(|pid| Ok(Memory::of(pid)?.own)).sum()
-}
-
-/// Resident memory of a process, in MiB.
-struct Memory {
-    /// Anonymous memory.
-    own: f64,
-    /// File-backed memory, mostly the binary.
-    files: f64,
-}
-
-impl Memory {
-    fn of(pid: u32) -> Result<Self> {
-        let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).context("the process has exited")?;
-        let all: BTreeMap<&str, f64> = text.lines().filter_map(parse_line).collect();
-        let find = |name: &str| all.get(name).copied().with_context(|| format!("the kernel does not report {name}"));
-        let own = find("Anonymous")?;
-        Ok(Self { own, files: find("Rss")? - own })
-    }
-}
-
-/// Parses a line such as `Rss:   1024 kB`.
-fn parse_line(line: &str) -> Option<(&str, f64)> {
-    let (name, size) = line.split_once(':')?;
-    let kib: f64 = size.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some((name, kib / 1024.0))
 }

@@ -1,10 +1,11 @@
 //! The environment that benchmarks run in. Nodes start on first use and stop when the run ends.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 
 use super::fleet::Fleet;
 use super::lifecycle::Results;
@@ -13,6 +14,7 @@ use super::quiet::HomeResults;
 use super::row::Measurement;
 use super::sample::Sample;
 use super::sandbox::Sandbox;
+use super::traffic::ROUNDS;
 use super::{Options, output_of};
 
 /// Number of the first node, which determines its ports. Chosen so that a demo can keep running.
@@ -31,6 +33,8 @@ pub(crate) struct Programs {
     pub(crate) swarm: Option<PathBuf>,
     /// The directory with upstream's control plane, if it should run too.
     pub(crate) upstream: Option<PathBuf>,
+    /// Upstream's kubelet, if one was named.
+    pub(crate) kubelet: Option<PathBuf>,
     /// The directory for all node data.
     pub(crate) dir: PathBuf,
 }
@@ -59,6 +63,12 @@ pub(crate) struct Lab {
     pub(crate) rolled: u32,
     /// The large cluster, once it has been started.
     pub(crate) fleet: Option<Fleet>,
+    /// The sizes of the `ingress-routes-`, `ingress-ws-` and `node-` benchmarks.
+    pub(crate) routes: u32,
+    pub(crate) websockets: u32,
+    pub(crate) node_pods: u32,
+    /// The outcomes of [`Lab::shared_run`], by name.
+    shared_runs: BTreeMap<&'static str, Result<Vec<Measurement>>>,
     node: Option<Node>,
     sandbox: Option<Sandbox>,
     /// The cached network results, in the order of `traffic::NetworkPath`.
@@ -88,6 +98,10 @@ impl Lab {
             deployments,
             rolled: rolled.map_or(deployments, |rolled| rolled.min(deployments)),
             fleet: None,
+            routes: options.routes,
+            websockets: options.websockets,
+            node_pods: options.node_pods,
+            shared_runs: BTreeMap::new(),
             node: None,
             sandbox: None,
             traffic: None,
@@ -104,6 +118,26 @@ impl Lab {
             sandbox.down()?;
         }
         node::remove(&self.programs.dir)
+    }
+
+    /// Returns the duration of one round, if a measurement is divided into rounds.
+    pub(crate) fn round_seconds(&self) -> u32 {
+        self.seconds.div_ceil(ROUNDS as u32)
+    }
+
+    /// Returns one result of a run that several benchmarks share. A run happens once, even if it fails.
+    pub(crate) fn shared_run(
+        &mut self,
+        name: &'static str,
+        index: usize,
+        run: fn(&Self) -> Result<Vec<Measurement>>,
+    ) -> Result<Measurement> {
+        if !self.shared_runs.contains_key(name) {
+            self.shared_runs.insert(name, run(self));
+        }
+
+        let results = self.shared_runs[name].as_ref().map_err(|error| anyhow!("{error:#}"))?;
+        Ok(results[index].clone())
     }
 
     /// Returns a node that is not started yet. Number 0 is the node for the request benchmarks.

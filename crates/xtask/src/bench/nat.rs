@@ -49,7 +49,7 @@ fn on_sites(lab: &Lab, flags: &[&str], run: impl FnOnce(&Sandbox) -> Result<Meas
 }
 
 /// Starts a pod on each node.
-fn deploy(sandbox: &Sandbox) -> Result<()> {
+pub(super) fn deploy(sandbox: &Sandbox) -> Result<()> {
     sandbox.apply(include_str!("nat.yaml"))?;
     eventually(QUORUM_LIMIT * 3, || {
         let ready = sandbox.kubectl(&["get", "daemonset", "peer", "-o=jsonpath={.status.numberReady}"])?;
@@ -64,7 +64,7 @@ fn is_relayed(sandbox: &Sandbox, [from, to]: [usize; 2]) -> Result<bool> {
     Ok(!ping["podsPath"]["via"]["relay"].is_null())
 }
 
-fn wait_for_path(sandbox: &Sandbox, pair: [usize; 2], relayed: bool) -> Result<()> {
+pub(super) fn wait_for_path(sandbox: &Sandbox, pair: [usize; 2], relayed: bool) -> Result<()> {
     eventually(QUORUM_LIMIT * 2, || {
         let expected = if relayed { "relayed" } else { "direct" };
         ensure!(is_relayed(sandbox, pair)? == relayed, "the path between the nodes {pair:?} is not {expected}");
@@ -249,12 +249,17 @@ fn longest_pause(replies: impl Iterator<Item = f64>, mut last: f64, mut since: f
     bail!("traffic did not resume")
 }
 
-/// Measures one TCP connection through a relay, alternating with one on a direct path between two NATs.
-/// The relay's rate limit is lifted, because it would be what is measured otherwise.
-pub(crate) fn throughput(lab: &mut Lab) -> Result<Measurement> {
+/// Writes a configuration file that lifts the relay's rate limit, which would otherwise be what is measured. Returns
+/// its path.
+pub(super) fn unlimited_relay(lab: &Lab) -> Result<String> {
     let config = lab.programs.dir.join("unlimited-relay.yaml");
     std::fs::write(&config, "relay:\n  maxMegabitsPerMember: 100000\n")?;
-    on_sites(lab, &[TWO_PAIRS, "--config", &config.to_string_lossy()], |sandbox| {
+    Ok(config.display().to_string())
+}
+
+/// Measures one TCP connection through a relay, alternating with one on a direct path between two NATs.
+pub(crate) fn throughput(lab: &mut Lab) -> Result<Measurement> {
+    on_sites(lab, &[TWO_PAIRS, "--config", &unlimited_relay(lab)?], |sandbox| {
         deploy(sandbox)?;
         let mut rounds = [Vec::new(), Vec::new()];
         for _ in 0..traffic::ROUNDS {

@@ -270,7 +270,7 @@ fn processes(dir: &Path) -> Result<Vec<u32>> {
 }
 
 /// Uses the shell's built-in `kill`, because the binary may not be installed.
-fn signal(name: &str, pid: u32) -> Result<()> {
+pub(super) fn signal(name: &str, pid: u32) -> Result<()> {
     let status =
         Command::new("sh").args(["-c", "kill -s \"$0\" \"$1\" 2> /dev/null", name, &pid.to_string()]).status()?;
     // The process may have exited already. The caller checks that.

@@ -56,7 +56,7 @@ impl Measurement {
 /// Prints the table header.
 pub(crate) fn print_header() {
     println!(
-        "{:<16} {:<36} {:>15} {:>8} {:>8} {:>15} {:>23} {:>5}",
+        "{:<21} {:<36} {:>15} {:>8} {:>8} {:>15} {:>23} {:>5}",
         "row", "what", "value", "p50 ms", "p99 ms", "CPU", "reference: value, CPU", "load"
     );
 }
@@ -73,7 +73,7 @@ impl Benchmark {
         let value = format!("{} {}", short(measured.value), self.unit);
         let cpu = format!("{} {}", short(measured.cpu), self.cpu_unit);
         println!(
-            "{:<16} {:<36} {value:>15} {p50:>8} {p99:>8} {cpu:>15} {reference:>23} {load:>5.1}  {}",
+            "{:<21} {:<36} {value:>15} {p50:>8} {p99:>8} {cpu:>15} {reference:>23} {load:>5.1}  {}",
             self.name, self.what, measured.note
         );
     }

@@ -4,10 +4,14 @@
 //! idle machine of CI's size (2 cores). Reference memory is the total of all control plane processes.
 
 use super::fleet::{self, Stage};
+use super::ingress::routes::{self, Aspect};
+use super::ingress::{dns, requests, websockets};
 use super::lab::Lab;
+use super::overlay::{self, Link};
 use super::quiet::{self, Line};
 use super::row::{Benchmark, Measurement};
 use super::traffic::{self, NetworkPath};
+use super::whole_node::{self, Phase};
 use super::{churn, concurrency, costs, death, idle, lifecycle, nat, pods, times, volumes};
 
 /// Units of CPU time.
@@ -16,6 +20,7 @@ const MILLISECONDS: &str = "ms";
 
 /// Units of a value and of its CPU time.
 const TRAFFIC: [&str; 2] = ["Gbit/s", "s/GB"];
+const OVERLAY: [&str; 2] = ["Mbit/s", "s/GB"];
 const MONTHLY: [&str; 2] = ["GB/month", ""];
 const LIFE: [&str; 2] = ["s", "ms/pod"];
 const FLEET: [&str; 2] = ["s", "ms/worker"];
@@ -112,6 +117,27 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     }),
     unreferenced("net-veth", "node to node via veth and bridge", TRAFFIC, |lab| traffic::on(lab, NetworkPath::Veth)),
     unreferenced("net-lossy", "pod to pod at 1 % loss", TRAFFIC, |lab| traffic::on(lab, NetworkPath::Lossy)),
+    unreferenced("overlay-lan", "pod to pod over QUIC, TCP", OVERLAY, |lab| overlay::compare(lab, Link::Lan)),
+    unreferenced("overlay-lossy", "the same at 100 ms and 1 % loss", OVERLAY, |lab| overlay::compare(lab, Link::Lossy)),
+    unreferenced("overlay-thin", "the same at 20 ms and 50 Mbit/s", OVERLAY, |lab| overlay::compare(lab, Link::Thin)),
+    unreferenced("overlay-relay", "the same through a relay", OVERLAY, |lab| overlay::compare(lab, Link::Relayed)),
+    request("ingress-http1", "HTTP/1.1, 1 KiB", None, requests::http1),
+    request("ingress-h2-small", "HTTP/2 with TLS, 1 KiB", None, requests::http2_small),
+    request("ingress-h2-large", "HTTP/2 with TLS, 1 MiB", None, requests::http2_large),
+    request("ingress-handshake", "new TLS connection and one request", None, requests::handshake),
+    request("ingress-routes-cost", "HTTP/1.1 among many routes", None, |lab| routes::run(lab, Aspect::Cost)),
+    time("ingress-routes-new", "Ingress create to first response", None, |lab| routes::run(lab, Aspect::Delay)),
+    unreferenced("ingress-routes-change", "requests while routes change", ["failed", ""], |lab| {
+        routes::run(lab, Aspect::Changes)
+    }),
+    unreferenced("ingress-ws-plain", "memory per open WebSocket", ["KiB", ""], websockets::plain),
+    unreferenced("ingress-ws-tls", "the same with TLS", ["KiB", ""], websockets::tls),
+    request("dns-query", "DNS query for a Service", None, dns::query),
+    unreferenced("dns-flood", "DNS query beside an ingress flood", ["ms", ""], dns::flood),
+    unreferenced("node-start", "whole node: Deployment to ready", LIFE, |lab| whole_node::run(lab, Phase::Start)),
+    unreferenced("node-idle", "whole node: idle with those pods", ["MiB", "ms/s"], |lab| {
+        whole_node::run(lab, Phase::Idle)
+    }),
     unreferenced("nat-pairs", "working pairs of 7 network kinds", ["of 49", MILLISECONDS], nat::pairs),
     time("nat-join", "join from behind a NAT, to ready", None, nat::join),
     time("nat-direct", "relayed to direct, between homes", None, nat::direct),

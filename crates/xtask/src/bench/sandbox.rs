@@ -1,5 +1,6 @@
 //! A `mesh dev` cluster whose nodes can run pods.
 
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -7,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use testkit::image::Image;
 
+use super::lab::Programs;
 use super::node::{QUORUM_LIMIT, eventually};
 use super::output_of;
 use crate::host::kubectl;
@@ -100,6 +102,11 @@ impl Sandbox {
         Path::new(DEV_DIR).join(self.name).join(format!("node-{node}")).join("data")
     }
 
+    /// Returns a node's state directory.
+    pub(crate) fn state_dir(&self, node: usize) -> PathBuf {
+        Path::new(RUN).join(self.name).join(format!("node-{node}")).join("mesh")
+    }
+
     /// Stops the nodes and removes all their data.
     ///
     /// # Errors
@@ -133,11 +140,17 @@ impl Sandbox {
 
     /// Like [`Sandbox::kubectl`], through this node's API.
     pub(crate) fn kubectl_on(&self, node: usize, arguments: &[&str]) -> Result<String> {
-        let config = self.dir.join("sandbox.kubeconfig");
+        output_of(self.kubectl_command(node)?.args(arguments))
+    }
+
+    /// Returns a kubectl command for this node's API.
+    pub(crate) fn kubectl_command(&self, node: usize) -> Result<Command> {
+        let config = self.dir.join(format!("{}.kubeconfig", self.name));
         std::fs::write(&config, self.dev(&["kubeconfig", &format!("node-{node}")])?)?;
-        let tools = kubectl::dir(&self.dir.with_file_name("tools"))?;
-        let program = tools.map_or_else(|| "kubectl".into(), |tools| tools.join("kubectl"));
-        output_of(Command::new(program).arg("--kubeconfig").arg(config).args(arguments))
+
+        let mut command = Command::new(kubectl_program(&self.dir)?);
+        command.arg("--kubeconfig").arg(config);
+        Ok(command)
     }
 
     /// Creates objects.
@@ -205,7 +218,7 @@ impl Sandbox {
     /// # Errors
     /// Fails if the node does not have exactly one pod in time.
     pub(crate) fn pod_namespace(&self, node: usize) -> Result<PathBuf> {
-        let dir = Path::new(RUN).join(self.name).join(format!("node-{node}")).join("mesh/netns");
+        let dir = self.state_dir(node).join("netns");
         eventually(QUORUM_LIMIT, || {
             let entries = std::fs::read_dir(&dir).with_context(|| dir.display().to_string())?;
             let mut found: Vec<PathBuf> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
@@ -213,4 +226,37 @@ impl Sandbox {
             found.pop().context("no pod was found")
         })
     }
+}
+
+/// A cluster that is removed when it is dropped.
+#[derive(Debug)]
+pub(crate) struct TemporarySandbox(Sandbox);
+
+impl TemporarySandbox {
+    /// See [`Sandbox::up_with`].
+    pub(crate) fn up(programs: &Programs, name: &'static str, flags: &[&str]) -> Result<Self> {
+        Sandbox::up_with(&programs.mesh, &programs.dir, name, flags).map(Self)
+    }
+}
+
+impl Deref for TemporarySandbox {
+    type Target = Sandbox;
+
+    fn deref(&self) -> &Sandbox {
+        &self.0
+    }
+}
+
+impl Drop for TemporarySandbox {
+    fn drop(&mut self) {
+        if let Err(error) = self.down() {
+            eprintln!("warning: {error:#}");
+        }
+    }
+}
+
+/// Returns the machine's kubectl, or one that is installed beside the benchmarks' directory.
+pub(crate) fn kubectl_program(dir: &Path) -> Result<PathBuf> {
+    let tools = kubectl::dir(&dir.with_file_name("tools"))?;
+    Ok(tools.map_or_else(|| "kubectl".into(), |tools| tools.join("kubectl")))
 }

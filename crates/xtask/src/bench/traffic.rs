@@ -89,15 +89,16 @@ fn in_turns(lab: &mut Lab) -> Result<[Measurement; 4]> {
         }
     }
     let [mut pods, through, plain] = turns.map(aggregate);
-    pods.note += &format!("; idle round trip {:.2} ms", idle_round_trip(&paths[0])?);
+    pods.note += &format!("; idle round trip {:.2} ms", idle_round_trip(&paths[0], 200)?);
     let lossy = lossy(sandbox, &paths[0], seconds)?;
     Ok([pods, through, plain.clone(), lossy].map(|measured| relative_to(&plain, measured)))
 }
 
 /// Returns the median round-trip time without load, in milliseconds.
-fn idle_round_trip(path: &PathEnds) -> Result<f64> {
+pub(super) fn idle_round_trip(path: &PathEnds, count: u32) -> Result<f64> {
+    let count = count.to_string();
     let pings =
-        times(&output_of(inside(&path.namespaces[0]).args(["ping", "-i", PING_PERIOD, "-c", "200", &path.address]))?);
+        times(&output_of(inside(&path.namespaces[0]).args(["ping", "-i", PING_PERIOD, "-c", &count, &path.address]))?);
     Ok(Sample::new(pings.len() as u64, pings, Duration::ZERO, 0).p50)
 }
 
@@ -112,7 +113,7 @@ fn lossy(sandbox: &Sandbox, pods: &PathEnds, seconds: u32) -> Result<Measurement
     Ok(Measurement { note: format!("with cubic {:.2}", aggregate(cubic).value), ..aggregate(ours) })
 }
 
-fn median(turns: &[Round], of: impl Fn(&Round) -> f64) -> f64 {
+pub(super) fn median<T>(turns: &[T], of: impl Fn(&T) -> f64) -> f64 {
     let mut all: Vec<f64> = turns.iter().map(of).collect();
     all.sort_by(f64::total_cmp);
     all[all.len() / 2]
