@@ -23,6 +23,7 @@ use net_pod::dataplane::wire::ObjectRef;
 use net_pod::services::{GATEWAY_PORT, HostPorts, PROXY_MARK, Protocol, Topology};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::state::{DataPlaneState, Follower, replace};
@@ -71,7 +72,6 @@ struct Reachability {
 struct Changed {
     routes: bool,
     certificates: bool,
-    backends: bool,
 }
 
 impl Ingress {
@@ -97,7 +97,7 @@ impl Ingress {
         }
 
         let mut config = self.config.lock().await;
-        let mut changed = config.update(self.state.take_changed(Follower::Ingress));
+        let changed = config.update(self.state.take_changed(Follower::Ingress));
         if changed.certificates {
             self.proxy.set_certificates(config.certificates.clone());
         }
@@ -106,7 +106,7 @@ impl Ingress {
         let mut new_table = None;
         if changed.routes || !config.unavailable.is_empty() {
             let table = config.sources.build();
-            changed.backends |= config.backends.set_services(table.services(), &self.state);
+            self.track_backends(&mut config.backends, &table);
             new_table = Some(table);
         }
 
@@ -116,16 +116,39 @@ impl Ingress {
         }
 
         let reachability = self.reachability();
-        if changed.backends || (has_routes && config.reachability != reachability) {
-            self.proxy.set_endpoints(config.backends.resolve(&reachability.topology), &reachability.withdrawn_ranges);
-            config.reachability = reachability;
+        if config.reachability != reachability {
+            config.backends.mark_all_changed();
         }
+
+        let next_expiry = config.backends.remove_expired(Instant::now());
+        let endpoints = config.backends.take_changed(&reachability.topology);
+        if !endpoints.is_empty() {
+            self.proxy.set_endpoints(endpoints, &reachability.withdrawn_ranges);
+        }
+        config.reachability = reachability;
 
         // Update the routes last, so that their backends are already known.
         if let Some(table) = new_table {
             self.set_table(&mut config, table).await;
         }
-        Ok(if config.unavailable.is_empty() { Next::Done } else { Next::After(RETRY_INTERVAL) })
+
+        if !config.unavailable.is_empty() {
+            return Ok(Next::After(RETRY_INTERVAL));
+        }
+        Ok(next_expiry.map_or(Next::Done, Next::After))
+    }
+
+    fn track_backends(&self, backends: &mut Backends, table: &Table) {
+        let used = table.services().map(|service| service.namespace.as_str()).collect();
+
+        // The objects of new namespaces were skipped when they arrived.
+        for namespace in backends.set_namespaces(used, Instant::now()) {
+            for kind in [ObjectKind::Service, ObjectKind::EndpointSlice] {
+                for (object, json) in self.state.objects(kind, namespace) {
+                    backends.update(&object, Some(&json));
+                }
+            }
+        }
     }
 
     /// Serves a route table, and records which of its ports are unavailable.
@@ -194,7 +217,7 @@ impl ProxyConfig {
                     self.update_certificate(&object, json);
                 }
                 ObjectKind::Service | ObjectKind::EndpointSlice => {
-                    changed.backends |= self.backends.update(&object, json.as_deref());
+                    self.backends.update(&object, json.as_deref());
                 }
                 ObjectKind::Pod => changed.routes |= self.update_ports(object, json),
                 _ => {}

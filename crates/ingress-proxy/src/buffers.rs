@@ -21,8 +21,11 @@ pub(crate) const CONNECTION_WINDOW: u32 = 2 * STREAM_WINDOW;
 /// Bytes of one response to buffer for a slow HTTP/2 client.
 pub(crate) const SEND_BUFFER: usize = 16 << 10;
 
-/// Encrypted bytes to buffer for a slow client: one full TLS record.
+/// Encrypted bytes to buffer for a slow HTTP/1 client: one full TLS record.
 pub(crate) const TLS_SEND_BUFFER: usize = 16 << 10;
+
+/// The HTTP/2 frames that are encrypted and written together: four full TLS records.
+pub(crate) const BATCH_BYTES: usize = 64 << 10;
 
 /// `TCP_NOTSENT_LOWAT`. Without it, the kernel queues megabytes for a client that does not read.
 pub(crate) const UNSENT_BYTES_MAX: u32 = 128 << 10;
@@ -35,6 +38,9 @@ pub(crate) const BACKEND_STREAM_WINDOW: u32 = 128 << 10;
 
 /// All clients share the HTTP/2 connection to a backend, so those that do not read must not be able to fill its window.
 pub(crate) const BACKEND_CONNECTION_WINDOW: u32 = 1 << 30;
+
+/// The most that a tunnel holds for a slow receiver.
+pub(crate) const TUNNEL_BUFFER: usize = 8 << 10;
 
 /// A socket to a backend, and a copy buffer for each direction.
 pub(crate) const TUNNEL: Cost = Cost { bytes: 20 << 10, files: 1 };

@@ -51,7 +51,7 @@ impl State {
     pub(crate) async fn upstream(&self, backend: &Backend) -> Option<Arc<Upstream>> {
         match (&backend.external, &backend.port) {
             (Some(host), Port::Number(port)) => {
-                self.external.get(host, *port, backend.reach, &self.network.load_full()).await
+                Box::pin(self.external.get(host, *port, backend.reach, &self.network.load_full())).await
             }
             _ => self.upstreams.load().get(&backend.service, &backend.port),
         }

@@ -20,7 +20,7 @@ mod upgrade;
 mod variables;
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use connection_budget::Permit;
 use http::header::{self, HeaderValue};
@@ -34,7 +34,9 @@ use crate::State;
 use crate::body::{Body, text};
 use crate::client_certificates::Presented;
 use crate::forwarded::Origin;
+use crate::headers::{self, OriginText};
 use crate::observe::Observation;
+use crate::workers::Assignment;
 
 /// A client connection.
 #[derive(Clone, Debug)]
@@ -55,6 +57,9 @@ pub(crate) struct Client {
     pub(crate) certificates: Option<Arc<Presented>>,
     /// Its permit under the connection limit.
     pub(crate) permit: Permit,
+    pub(crate) assignment: Assignment,
+    /// Its address and port, which are formatted once for all of its requests.
+    pub(crate) origin_text: OnceLock<OriginText>,
 }
 
 /// An error response that the proxy generates: status code and message.
@@ -73,19 +78,18 @@ impl From<ErrorResponse> for Response<Body> {
 pub(crate) async fn handle_request(
     state: &Arc<State>,
     client: &Client,
-    mut request: Request<Incoming>,
+    request: &mut Request<()>,
+    body: Incoming,
 ) -> Response<Body> {
-    if let Ok(id) = HeaderValue::try_from(format!("{:032x}", rand::random::<u128>())) {
-        request.headers_mut().entry("x-request-id").or_insert(id);
-    }
+    headers::add_request_id(request.headers_mut());
 
-    let table = state.table.load_full();
+    let table = state.table.load();
     let origin = Origin::of(client, request.headers(), &table.settings);
     client.attribute_to(origin, request.version());
-    let mut observation = state.observer.begin(&request, origin, table.settings.access_log);
+    let mut observation = state.observer.begin(request, origin, table.settings.access_log);
     drop(table);
 
-    let response = try_handle(state, client, origin, request, &mut observation).await;
+    let response = try_handle(state, client, origin, request, body, &mut observation).await;
     observation.finish(response.unwrap_or_else(Response::from))
 }
 
@@ -93,11 +97,12 @@ async fn try_handle(
     state: &Arc<State>,
     client: &Client,
     origin: Origin,
-    mut request: Request<Incoming>,
+    request: &mut Request<()>,
+    body: Incoming,
     observation: &mut Observation,
 ) -> Result<Response<Body>, ErrorResponse> {
-    let target = route::normalize(&mut request)?;
-    let matched = route::find(&state.table.load(), client, origin, &target, &request)?;
+    let target = route::normalize(request)?;
+    let matched = route::find(&state.table.load(), client, origin, &target, request)?;
     observation.routed(&matched);
 
     let rule = &matched.rule;
@@ -109,8 +114,9 @@ async fn try_handle(
         options: &rule.object.options,
         authority: target.authority().clone(),
         host: target.host(),
+        is_logged: observation.is_logged(),
     };
-    Ok(cx.serve(request).await)
+    Ok(cx.serve(request, body).await)
 }
 
 /// Returns the response of a filter that responds without a backend, if there is one.
@@ -152,4 +158,6 @@ struct BackendRequest<'a> {
     authority: HeaderValue,
     /// The host without the port, in lower case.
     host: &'a str,
+    /// Whether the access log is on.
+    is_logged: bool,
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::header::{self, AsHeaderName, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
 use ingress_routes::source::{Filter, HeaderChange};
 
@@ -10,7 +10,7 @@ use crate::client_certificates;
 use crate::forwarded::Origin;
 
 /// Headers that apply to a single connection.
-const HOP_BY_HOP: [HeaderName; 8] = [
+static HOP_BY_HOP: [HeaderName; 8] = [
     header::CONNECTION,
     header::PROXY_AUTHENTICATE,
     header::PROXY_AUTHORIZATION,
@@ -27,18 +27,62 @@ const FORWARDING_PREFIXES: &[&str] = &["x-forwarded-", "x-real-ip", "forwarded",
 /// Holds the `X-Forwarded-For` that the proxy received.
 pub(crate) const ORIGINAL_FORWARDED_FOR: &str = "x-original-forwarded-for";
 
+// A name that is given as a string would be validated and copied for every request.
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const X_FORWARDED_SCHEME: HeaderName = HeaderName::from_static("x-forwarded-scheme");
+const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+const X_SCHEME: HeaderName = HeaderName::from_static("x-scheme");
+
+/// The number of headers that the proxy adds to every request: those above, and `Host`.
+const ADDED_HEADERS: usize = 9;
+
+/// The address and port of an [`Origin`] as header values.
+#[derive(Clone, Debug)]
+pub(crate) struct OriginText {
+    address: HeaderValue,
+    port: HeaderValue,
+}
+
+impl OriginText {
+    pub(crate) fn of(origin: Origin) -> Self {
+        let address = origin.address.to_string().try_into().expect("an IP address is printable");
+        Self { address, port: origin.port.into() }
+    }
+}
+
+/// Gives a request a random ID, unless it has one.
+pub(crate) fn add_request_id(headers: &mut HeaderMap) {
+    headers.reserve(ADDED_HEADERS);
+    headers.entry(X_REQUEST_ID).or_insert_with(|| {
+        let id: u128 = rand::random();
+        let digits: [u8; 32] = std::array::from_fn(|index| b"0123456789abcdef"[(id >> (4 * index)) as usize & 0xf]);
+        HeaderValue::from_bytes(&digits).expect("hexadecimal digits are printable")
+    });
+}
+
 /// Iterates over the items of a header that is a list. An item that is not text reads as `?`.
-pub(crate) fn list<'a>(headers: &'a HeaderMap, name: &'static str) -> impl DoubleEndedIterator<Item = &'a str> {
+pub(crate) fn list(headers: &HeaderMap, name: impl AsHeaderName) -> impl DoubleEndedIterator<Item = &str> {
     let items = headers.get_all(name).into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     items.map(|item| std::str::from_utf8(item).unwrap_or("?").trim())
 }
 
 /// Removes hop-by-hop headers, including those listed in `Connection`.
 pub(crate) fn strip(headers: &mut HeaderMap) {
-    let present = list(headers, "connection").filter(|name| headers.contains_key(*name));
-    let named: Vec<HeaderName> = present.filter_map(|name| name.parse().ok()).collect();
+    // The usual value names only a header that is removed anyway.
+    if headers.get_all(header::CONNECTION).iter().any(|value| value != "keep-alive") {
+        let present = list(headers, header::CONNECTION).filter(|name| headers.contains_key(*name));
+        let named: Vec<HeaderName> = present.filter_map(|name| name.parse().ok()).collect();
+        for name in named {
+            headers.remove(name);
+        }
+    }
 
-    for name in named.iter().chain(&HOP_BY_HOP) {
+    // Few of them are present, and comparing names is cheaper than hashing them.
+    while let Some(name) = headers.keys().find_map(|name| HOP_BY_HOP.iter().find(|hop| *hop == name)) {
         headers.remove(name);
     }
 }
@@ -81,12 +125,10 @@ pub(crate) fn select_for_subrequest(headers: &HeaderMap, names: &[String]) -> He
 }
 
 /// Sets the forwarding headers as ingress-nginx does, and removes any that the client sent.
-pub(crate) fn set_forwarded(headers: &mut HeaderMap, origin: Origin, host: &HeaderValue) {
-    let received: Vec<HeaderValue> = headers.get_all("x-forwarded-for").iter().cloned().collect();
-    let host = match headers.get("x-forwarded-host") {
-        Some(forwarded) if origin.is_forwarded => forwarded.clone(),
-        _ => host.clone(),
-    };
+pub(crate) fn set_forwarded(headers: &mut HeaderMap, origin: Origin, text: OriginText, host: &HeaderValue) {
+    let received: Vec<HeaderValue> = headers.get_all(X_FORWARDED_FOR).iter().cloned().collect();
+    let forwarded_host = if origin.is_forwarded { headers.get(X_FORWARDED_HOST) } else { None };
+    let host = forwarded_host.unwrap_or(host).clone();
 
     remove_matching(headers, |name| {
         // CGI applications would read `Proxy` as the HTTP_PROXY variable (CVE-2016-5385).
@@ -98,19 +140,17 @@ pub(crate) fn set_forwarded(headers: &mut HeaderMap, origin: Origin, host: &Head
     for hops in received {
         headers.append(ORIGINAL_FORWARDED_FOR, hops);
     }
-    describe_origin(headers, origin, host);
+    describe_origin(headers, origin, text, host);
 }
 
 /// Sets the headers for the client's address, and for the scheme, host and port that it requested.
-pub(crate) fn describe_origin(headers: &mut HeaderMap, origin: Origin, host: HeaderValue) {
-    if let Ok(address) = HeaderValue::try_from(origin.address.to_string()) {
-        headers.insert("x-forwarded-for", address.clone());
-        headers.insert("x-real-ip", address);
-    }
+pub(crate) fn describe_origin(headers: &mut HeaderMap, origin: Origin, text: OriginText, host: HeaderValue) {
+    headers.insert(X_FORWARDED_FOR, text.address.clone());
+    headers.insert(X_REAL_IP, text.address);
+    headers.insert(X_FORWARDED_HOST, host);
+    headers.insert(X_FORWARDED_PORT, text.port);
 
-    headers.insert("x-forwarded-host", host);
-    headers.insert("x-forwarded-port", origin.port.into());
-    for name in ["x-forwarded-proto", "x-forwarded-scheme", "x-scheme"] {
+    for name in [X_FORWARDED_PROTO, X_FORWARDED_SCHEME, X_SCHEME] {
         headers.insert(name, HeaderValue::from_static(origin.scheme()));
     }
 }
@@ -208,7 +248,7 @@ mod tests {
         }
         let origin = Origin { address: "192.0.2.7".parse().unwrap(), port: 443, secure: true, is_forwarded: false };
         strip(&mut headers);
-        set_forwarded(&mut headers, origin, &HeaderValue::from_static("a.test"));
+        set_forwarded(&mut headers, origin, OriginText::of(origin), &HeaderValue::from_static("a.test"));
         let mut left: Vec<_> =
             headers.iter().map(|(name, value)| format!("{name}={}", value.to_str().unwrap())).collect();
         left.sort_unstable();

@@ -3,6 +3,7 @@
 //! The caller supplies the table, each Service's endpoints and the certificates. Each is swapped atomically, and
 //! in-flight requests finish with the state that they started with. Caching and compression are not supported.
 
+mod batched_writes;
 mod body;
 mod buffers;
 mod certificates;
@@ -22,7 +23,9 @@ mod shared_ports;
 mod short_reads;
 #[cfg(test)]
 mod tests;
+mod tunnel;
 mod upstreams;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,13 +35,13 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 pub use certificates::{CertificateError, Certificates};
 use connection_budget::{Budget, Share};
-use ingress_routes::Table;
+use ingress_routes::{Name, Table};
 use ipnet::IpNet;
 pub use listen::bind_shared;
 pub use observe::{Observer, Sample};
 use serve::Mode;
 use tokio::sync::Semaphore;
-pub use upstreams::{Network, UpstreamEndpoint, Upstreams};
+pub use upstreams::{Network, ServiceEndpoints, UpstreamEndpoint, Upstreams};
 
 /// The limits that all ports share. The rest is for the data plane's other listeners and for idle backend connections.
 const SHARE: Share = Share { listener: "ingress", memory_percent: 45, files_percent: 70, files_max: usize::MAX };
@@ -124,17 +127,20 @@ impl Proxy {
         self.listeners.serve(ports).await
     }
 
-    /// Switches to new endpoints. Unchanged endpoints keep their connections. Requests that are waiting for a removed
-    /// endpoint in the `dead` CIDRs are retried on other endpoints.
-    pub fn set_endpoints(
-        &self,
-        endpoints: BTreeMap<(ingress_routes::Name, ingress_routes::Port), Vec<UpstreamEndpoint>>,
-        dead: &[IpNet],
-    ) {
-        let before = self.state.upstreams.load_full();
-        let next = Arc::new(before.next(endpoints, &self.state.network.load()));
-        self.state.upstreams.store(next.clone());
-        before.cancel_dead(&next, dead);
+    /// Replaces the endpoints of these Services, and removes those without ports. Calls must not overlap.
+    ///
+    /// Unchanged endpoints keep their connections. Requests that are waiting for a removed endpoint in the `dead` CIDRs
+    /// are retried on other endpoints.
+    pub fn set_endpoints(&self, services: BTreeMap<Name, ServiceEndpoints>, dead: &[IpNet]) {
+        let mut upstreams = Upstreams::clone(&self.state.upstreams.load());
+        let removed = upstreams.update(services, &self.state.network.load());
+        self.state.upstreams.store(Arc::new(upstreams));
+
+        for endpoint in removed {
+            if dead.iter().any(|range| range.contains(&endpoint.address.ip())) {
+                endpoint.lost.cancel();
+            }
+        }
     }
 
     /// Sets the cluster's addresses. Endpoints that are already known keep their source address.

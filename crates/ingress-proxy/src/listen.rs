@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::serve::{Mode, Server};
+use crate::workers::Workers;
 use crate::{State, certificates};
 
 /// The listen backlog.
@@ -24,6 +25,7 @@ const BACKLOG: i32 = 4096;
 #[derive(Debug)]
 pub(crate) struct Listeners {
     state: Arc<State>,
+    workers: Arc<Workers>,
     mark: Option<u32>,
     ports: Mutex<BTreeMap<u16, Listening>>,
 }
@@ -38,19 +40,17 @@ struct Listening {
 
 impl Listeners {
     pub(crate) fn new(state: Arc<State>, mark: Option<u32>) -> Self {
-        Self { state, mark, ports: Mutex::default() }
+        Self { state, workers: Arc::new(Workers::new()), mark, ports: Mutex::default() }
     }
 
     /// Listens on exactly these ports. Returns those that could not be bound.
     pub(crate) async fn serve(&self, desired: BTreeMap<u16, Mode>) -> BTreeMap<u16, io::Error> {
-        self.ports.lock().retain(|port, listening| {
-            let stays = desired.get(port) == Some(&listening.mode);
-            if !stays {
-                info!(port, "stopped listening");
-                listening.close();
-            }
-            stays
-        });
+        let is_obsolete = |port: &u16, listening: &mut Listening| desired.get(port) != Some(&listening.mode);
+        let obsolete: Vec<_> = self.ports.lock().extract_if(.., is_obsolete).collect();
+        for (port, listening) in obsolete {
+            listening.close().await;
+            info!(port, "stopped listening");
+        }
 
         let mut failed = BTreeMap::new();
         for (port, mode) in desired {
@@ -66,6 +66,10 @@ impl Listeners {
     }
 
     fn listen(&self, port: u16, mode: Mode) -> io::Result<Listening> {
+        // A flood of connections must not occupy the caller's runtime either.
+        let runtime = self.workers.assign()?.runtime();
+        let _entered = runtime.enter();
+
         let listener = bind_shared((Ipv6Addr::UNSPECIFIED, port).into(), self.mark)?;
         let tls = certificates::Tls::new(self.state.clone()).map_err(io::Error::other)?;
         info!(port, ?mode, "listening for ingress traffic");
@@ -73,7 +77,7 @@ impl Listeners {
         let graceful = Arc::new(Mutex::new(Some(GracefulShutdown::new())));
         let server = Arc::new(Server { state: self.state.clone(), port, mode, tls, graceful: graceful.clone() });
         let mut accepting = JoinSet::new();
-        accepting.spawn(server.accept(listener));
+        accepting.spawn(server.accept(listener, self.workers.clone()));
         Ok(Listening { mode, graceful, accepting })
     }
 
@@ -95,8 +99,8 @@ impl Listeners {
 
 impl Listening {
     /// Stops accepting. Connections close after their current request.
-    fn close(&mut self) {
-        self.accepting.abort_all();
+    async fn close(mut self) {
+        self.accepting.shutdown().await;
         if let Some(graceful) = self.graceful.lock().take() {
             tokio::spawn(graceful.shutdown());
         }

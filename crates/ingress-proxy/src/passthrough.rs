@@ -10,13 +10,13 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use ingress_routes::{Rule, host};
 use rustls::server::Acceptor;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::State;
 use crate::upstreams::{Choice, Preference};
+use crate::{State, tunnel};
 
 /// Maximum bytes read to find the SNI name: one TLS record.
 const HELLO_BYTES: usize = 17 << 10;
@@ -70,7 +70,7 @@ pub(crate) async fn pass(state: &Arc<State>, rule: &Rule, mut client: Replayed) 
         let Some(Choice { endpoint, .. }) = next else { return };
 
         if let Ok(Ok(mut stream)) = timeout(CONNECT_TIMEOUT, endpoint.connect()).await {
-            if let Err(error) = copy_bidirectional(&mut client, &mut stream).await {
+            if let Err(error) = tunnel::relay(&mut client, &mut stream, None).await {
                 debug!(%error, "TLS passthrough connection failed");
             }
             return;

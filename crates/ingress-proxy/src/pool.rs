@@ -1,5 +1,5 @@
-//! The connection pool for one endpoint. Idle HTTP/1 connections are reused, and one HTTP/2 connection carries all
-//! requests.
+//! The connection pools for one endpoint. On each thread, idle HTTP/1 connections are reused, and one HTTP/2
+//! connection carries all requests.
 //!
 //! This uses hyper's connection API, because its pooled client does not return an unsent request, which could be
 //! retried on another endpoint.
@@ -30,9 +30,14 @@ use tokio_util::sync::CancellationToken;
 use crate::body::{Body, Error};
 use crate::buffers;
 use crate::short_reads::ShortReads;
+use crate::workers::{PerWorker, THREADS};
 
-/// Maximum idle connections per endpoint.
-const IDLE_MAX: usize = 64;
+/// Maximum idle connections per endpoint, which the threads divide among them. With fewer, the streams of a few HTTP/2
+/// clients keep opening new ones.
+const IDLE_MAX: usize = 256;
+
+/// Each thread may keep this many, however many threads there are.
+const IDLE_PER_THREAD_MIN: usize = 16;
 
 /// Idle timeout. Many servers close idle connections after 5 s, and a request must not race with that.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -55,14 +60,22 @@ pub(crate) struct Endpoint {
     server_name: ServerName<'static>,
     /// Cancelled when the endpoint's node is dead, which aborts waiting requests.
     pub(crate) lost: CancellationToken,
+    pools: PerWorker<Pool>,
+    since: Instant,
+    /// The time until which it is avoided, in milliseconds after `since`.
+    avoid_until: AtomicU64,
+}
+
+/// The connections of one thread.
+struct Pool {
+    /// A child of the endpoint's token. Waiting takes the token's lock, which threads should not share.
+    lost: CancellationToken,
+    /// The most recently used connection is last.
     idle: Mutex<Vec<Idle>>,
     /// Whether the task that closes idle connections is running.
     closing: AtomicBool,
     /// The HTTP/2 connections without and with TLS.
     http2: [tokio::sync::Mutex<Option<http2::SendRequest<Body>>>; 2],
-    since: Instant,
-    /// The time until which it is avoided, in milliseconds after `since`.
-    avoid_until: AtomicU64,
 }
 
 struct Idle {
@@ -122,12 +135,19 @@ impl Endpoint {
             source,
             server_name: named.unwrap_or(ServerName::IpAddress(address.ip().into())),
             lost: CancellationToken::new(),
-            idle: Mutex::default(),
-            closing: AtomicBool::new(false),
-            http2: Default::default(),
+            pools: PerWorker::default(),
             since: Instant::now(),
             avoid_until: AtomicU64::new(0),
         }
+    }
+
+    fn pool(&self) -> &Pool {
+        self.pools.get_or_init(|| Pool {
+            lost: self.lost.child_token(),
+            idle: Mutex::default(),
+            closing: AtomicBool::new(false),
+            http2: Default::default(),
+        })
     }
 
     fn age_millis(&self) -> u64 {
@@ -136,7 +156,8 @@ impl Endpoint {
 
     /// Returns whether the endpoint failed recently.
     pub(crate) fn failed_recently(&self) -> bool {
-        self.avoid_until.load(Ordering::Relaxed) > self.age_millis()
+        let until = self.avoid_until.load(Ordering::Relaxed);
+        until > 0 && until > self.age_millis()
     }
 
     /// Records a failure.
@@ -147,7 +168,7 @@ impl Endpoint {
 
     /// Completes when the endpoint's node is known to be dead.
     pub(crate) async fn until_lost(&self) -> Error {
-        self.lost.cancelled().await;
+        self.pool().lost.cancelled().await;
         "the endpoint's node is unreachable".into()
     }
 
@@ -185,14 +206,14 @@ impl Endpoint {
     pub(crate) async fn send(
         self: &Arc<Self>,
         connection: Connection,
-        request: Request<Body>,
+        request: Box<Request<Body>>,
     ) -> Result<Response<Incoming>, Failure> {
         match connection {
-            Connection::Http2(mut sender) => Ok(sender.try_send_request(request).await?),
+            Connection::Http2(mut sender) => Ok(sender.try_send_request(*request).await?),
             Connection::Http1 { mut sender, security, .. } => {
-                let response = sender.try_send_request(request).await?;
+                let response = sender.try_send_request(*request).await?;
                 if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
-                    tokio::spawn(self.clone().release(sender, security));
+                    self.release(sender, security);
                 }
                 Ok(response)
             }
@@ -200,7 +221,7 @@ impl Endpoint {
     }
 
     async fn shared_http2(&self, secure: bool) -> Result<http2::SendRequest<Body>, Error> {
-        let mut shared = self.http2[usize::from(secure)].lock().await;
+        let mut shared = self.pool().http2[usize::from(secure)].lock().await;
         if let Some(sender) = shared.as_ref().filter(|sender| !sender.is_closed()) {
             return Ok(sender.clone());
         }
@@ -210,30 +231,41 @@ impl Endpoint {
     }
 
     fn take_idle(&self, security: &Security) -> Option<http1::SendRequest<Body>> {
-        let mut idle = self.idle.lock();
-        idle.retain(Idle::is_reusable);
-
-        let newest = idle.iter().rposition(|connection| connection.security == *security)?;
-        Some(idle.remove(newest).sender)
+        let mut idle = self.pool().idle.lock();
+        loop {
+            let newest = idle.iter().rposition(|connection| connection.security == *security)?;
+            let connection = idle.remove(newest);
+            if connection.is_reusable() {
+                return Some(connection.sender);
+            }
+        }
     }
 
     /// Returns the connection to the pool once the response has been read.
-    async fn release(self: Arc<Self>, mut sender: http1::SendRequest<Body>, security: Security) {
-        if sender.ready().await.is_ok() {
-            self.keep(Idle { sender, security, since: Instant::now() });
+    fn release(self: &Arc<Self>, mut sender: http1::SendRequest<Body>, security: Security) {
+        // A small body arrives with its headers.
+        if sender.is_ready() {
+            return self.keep(sender, security);
         }
+
+        let endpoint = self.clone();
+        tokio::spawn(async move {
+            if sender.ready().await.is_ok() {
+                endpoint.keep(sender, security);
+            }
+        });
     }
 
-    fn keep(self: Arc<Self>, connection: Idle) {
-        let mut idle = self.idle.lock();
-        if idle.len() >= IDLE_MAX || self.lost.is_cancelled() {
+    fn keep(self: &Arc<Self>, sender: http1::SendRequest<Body>, security: Security) {
+        let mut idle = self.pool().idle.lock();
+        if idle.len() >= (IDLE_MAX / *THREADS).max(IDLE_PER_THREAD_MIN) || self.pool().lost.is_cancelled() {
             return;
         }
 
-        idle.push(connection);
-        if !self.closing.swap(true, Ordering::Relaxed) {
+        idle.push(Idle { sender, security, since: Instant::now() });
+        if !self.pool().closing.swap(true, Ordering::Relaxed) {
             drop(idle);
-            tokio::spawn(self.close_idle());
+            tokio::spawn(self.clone().close_idle());
         }
     }
 
@@ -242,11 +274,11 @@ impl Endpoint {
         loop {
             sleep(IDLE_TIMEOUT).await;
 
-            let mut idle = self.idle.lock();
+            let mut idle = self.pool().idle.lock();
             idle.retain(Idle::is_reusable);
             if idle.is_empty() {
                 // Do this under the lock, so that the next insertion starts a new task.
-                self.closing.store(false, Ordering::Relaxed);
+                self.pool().closing.store(false, Ordering::Relaxed);
                 return;
             }
         }
@@ -311,8 +343,10 @@ impl Idle {
 async fn handshake(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> Result<http1::SendRequest<Body>, Error> {
-    let (sender, connection) =
-        http1::Builder::new().max_buf_size(buffers::BACKEND_BUFFER).handshake(TokioIo::new(ShortReads(stream))).await?;
+    let (sender, connection) = http1::Builder::new()
+        .max_buf_size(buffers::BACKEND_BUFFER)
+        .handshake(TokioIo::new(ShortReads::new(stream)))
+        .await?;
 
     // Senders observe any connection error.
     tokio::spawn(async move { drop(connection.with_upgrades().await) });

@@ -1,10 +1,11 @@
 //! Accepts and serves client connections.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use connection_budget::http::Meter;
@@ -25,14 +26,16 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{Instrument, Span, debug, debug_span};
 
+use crate::batched_writes::BatchedWrites;
 use crate::buffers::{
-    BACKEND_STREAM_WINDOW, CONNECTION_WINDOW, HEAD_BYTES, HEADERS_MAX, PROFILE, SEND_BUFFER, STREAM_WINDOW,
-    STREAMS_MAX, TLS_SEND_BUFFER, TUNNEL, UNSENT_BYTES_MAX,
+    BACKEND_STREAM_WINDOW, BATCH_BYTES, CONNECTION_WINDOW, HEAD_BYTES, HEADERS_MAX, PROFILE, SEND_BUFFER,
+    STREAM_WINDOW, STREAMS_MAX, TLS_SEND_BUFFER, TUNNEL, UNSENT_BYTES_MAX,
 };
 use crate::certificates::Tls;
 use crate::client_certificates::Presented;
 use crate::forwarded::Origin;
 use crate::handler::{Client, handle_request};
+use crate::workers::{Assignment, Workers};
 use crate::{State, forwarded, passthrough};
 
 /// Timeout for a TLS handshake and for an HTTP/2 ping.
@@ -48,6 +51,9 @@ const USER_TIMEOUT: Duration = Duration::from_secs(60);
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
+
+/// With this, hyper is compiled once instead of for each kind of stream.
+type BoxedStream = Box<dyn Stream>;
 
 /// A listening port's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,24 +96,45 @@ impl Client {
 
 impl Server {
     /// Accepts connections until aborted.
-    pub(crate) async fn accept(self: Arc<Self>, listener: TcpListener) {
+    pub(crate) async fn accept(self: Arc<Self>, listener: TcpListener, workers: Arc<Workers>) {
         loop {
             let (stream, client, permit) = self.state.budget.accept(&listener).await;
-            let server = self.clone();
-            tokio::spawn(async move {
-                permit.until_shed(pin!(server.connection(stream, client, permit.clone()))).await;
-            });
+            if let Err(error) = self.clone().hand_over(stream, client, permit, &workers) {
+                debug!(%error, "failed to pass a connection to its thread");
+            }
         }
     }
 
+    fn hand_over(
+        self: Arc<Self>,
+        stream: TcpStream,
+        client: SocketAddr,
+        permit: Permit,
+        workers: &Workers,
+    ) -> io::Result<()> {
+        let assignment = workers.assign()?;
+        let runtime = assignment.runtime();
+
+        // A socket reports its events to the runtime in which it is registered.
+        let stream = stream.into_std()?;
+        runtime.spawn(async move {
+            let stream = match TcpStream::from_std(stream) {
+                Ok(stream) => stream,
+                Err(error) => return debug!(%error, "failed to register a connection"),
+            };
+            permit.until_shed(pin!(self.connection(stream, client, permit.clone(), assignment))).await;
+        });
+        Ok(())
+    }
+
     /// Serves one connection. Later phases are boxed, so that a client that sends nothing costs little.
-    async fn connection(&self, mut stream: TcpStream, client: SocketAddr, permit: Permit) {
+    async fn connection(&self, mut stream: TcpStream, client: SocketAddr, permit: Permit, assignment: Assignment) {
         // The connection works without these options.
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(USER_TIMEOUT));
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 
-        let Some(mut client) = self.client(&stream, client, permit) else { return };
+        let Some(mut client) = self.client(&stream, client, permit, assignment) else { return };
         let table = self.state.table.load_full();
         let has_header = table.settings.proxy_protocol && table.settings.trusts(client.address);
         if table.settings.shared_ports.is_some() && client.gateway.is_none() {
@@ -128,7 +155,7 @@ impl Server {
         let Ok(Ok(1)) = timeout(limit, stream.peek(&mut [0])).await else { return };
 
         if !client.secure {
-            Box::pin(self.serve(stream, client)).await;
+            Box::pin(self.serve(Box::new(stream), client, None)).await;
         } else if client.shared_address.is_some() || self.check_port(&client, Table::has_passthrough) {
             Box::pin(self.pass_or_terminate(stream, client)).await;
         } else {
@@ -137,7 +164,7 @@ impl Server {
     }
 
     /// Returns `None` if the original destination belongs to no Gateway.
-    fn client(&self, stream: &TcpStream, from: SocketAddr, permit: Permit) -> Option<Client> {
+    fn client(&self, stream: &TcpStream, from: SocketAddr, permit: Permit, assignment: Assignment) -> Option<Client> {
         let mut client = Client {
             address: from.ip().to_canonical(),
             gateway: None,
@@ -147,6 +174,8 @@ impl Server {
             server_name: None,
             certificates: None,
             permit,
+            assignment,
+            origin_text: OnceLock::new(),
         };
 
         if self.mode == Mode::Translated {
@@ -191,7 +220,12 @@ impl Server {
         }
 
         match timeout(CLIENT_TIMEOUT, Box::pin(self.handshake(stream, &mut client))).await {
-            Ok(Ok(stream)) => self.serve(stream, client).await,
+            Ok(Ok(mut stream)) if stream.get_ref().1.alpn_protocol() == Some(b"h2") => {
+                stream.get_mut().1.set_buffer_limit(Some(BATCH_BYTES));
+                let batched = BatchedWrites::<BoxedStream>::new(stream, client.permit.clone());
+                self.serve(Box::new(batched.clone()), client, Some(batched)).await;
+            }
+            Ok(Ok(stream)) => self.serve(stream, client, None).await,
             Ok(Err(error)) => debug!(%error, "TLS handshake failed"),
             Err(_) => debug!("TLS handshake timed out"),
         }
@@ -218,12 +252,23 @@ impl Server {
         Ok(Box::new(stream))
     }
 
-    async fn serve(&self, stream: impl Stream, client: Client) {
+    /// `batched` is the other handle of `stream`, if its writes are batched.
+    async fn serve(&self, stream: BoxedStream, client: Client, batched: Option<BatchedWrites<BoxedStream>>) {
         let permit = client.permit.clone();
         let (meter, stream) = Meter::new(stream, permit.clone(), &PROFILE);
         let session = Arc::new(Session { state: self.state.clone(), client, meter: meter.clone() });
         let Some(mut connection) = self.start_http(stream, session) else { return };
 
+        let mut connection = poll_fn(|cx| {
+            let outcome = connection.as_mut().poll(cx);
+            if let Some(batched) = &batched {
+                // A full socket wakes this task when it has capacity again.
+                let _ = batched.poll_send(cx)?;
+            }
+            outcome
+        });
+
+        // This also limits the wait for a request head, so hyper needs no timer for each request.
         loop {
             let remaining = IDLE.saturating_sub(permit.idle_time().unwrap_or_default());
             if remaining.is_zero() {
@@ -242,9 +287,13 @@ impl Server {
             let session = session.clone();
             let span = request_span(&session.client, &request);
 
+            // Each `async fn` that took the head by value would add two copies of it to the future.
+            let (head, body) = request.into_parts();
+            let mut head = Request::from_parts(head, ());
+
             // Unboxed, the handler's memory would stay allocated while an HTTP/1 connection is idle.
             let handling = Box::pin(async move {
-                let response = handle_request(&session.state, &session.client, request).await;
+                let response = handle_request(&session.state, &session.client, &mut head, body).await;
                 if response.version() == Version::HTTP_2 {
                     busy.add_bytes(BACKEND_STREAM_WINDOW as usize);
                 }
@@ -285,12 +334,7 @@ fn original_destination(stream: &TcpStream) -> Option<SocketAddr> {
 
 fn builder() -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(IDLE)
-        .max_buf_size(HEAD_BYTES)
-        .max_headers(HEADERS_MAX);
+    builder.http1().header_read_timeout(None).max_buf_size(HEAD_BYTES).max_headers(HEADERS_MAX);
 
     let mut http2 = builder.http2();
     http2.timer(TokioTimer::new()).max_header_list_size(u32::try_from(HEAD_BYTES).unwrap_or(u32::MAX));

@@ -21,6 +21,7 @@ use crate::body::{Body, empty, text};
 mod annotations;
 mod fairness;
 mod gateways;
+mod growth;
 mod protection;
 
 /// A test backend. Depending on the request, it echoes the request line and headers, the body, or an upgraded stream.
@@ -135,9 +136,10 @@ async fn proxy(rules: Vec<Rule>, endpoints: &[(&str, &[SocketAddr])]) -> (Proxy,
     (proxy, port)
 }
 
-fn endpoint_map(endpoints: &[(&str, &[SocketAddr])]) -> BTreeMap<(Name, Port), Vec<UpstreamEndpoint>> {
+fn endpoint_map(endpoints: &[(&str, &[SocketAddr])]) -> BTreeMap<Name, ServiceEndpoints> {
     let endpoint = |address: &SocketAddr| UpstreamEndpoint { address: *address, protocol: None };
-    endpoints.iter().map(|(name, all)| (service(name), all.iter().map(endpoint).collect())).collect()
+    let ports = |all: &[SocketAddr]| vec![(Port::Number(80), all.iter().map(endpoint).collect())];
+    endpoints.iter().map(|(name, all)| (Name::new("d", name), ports(all))).collect()
 }
 
 async fn send_request(port: u16, request: Request<Full<Bytes>>) -> (StatusCode, HeaderMap, String) {
@@ -284,7 +286,6 @@ async fn port_in_use_is_reported_and_retried() {
     assert!(proxy.set_table(desired_table(), &none()).await.is_empty());
     assert_eq!(send_request(port, get("/")).await.0, 404);
     assert!(proxy.set_table(Table::default(), &none()).await.is_empty());
-    tokio::task::yield_now().await;
     assert!(TcpStream::connect(("127.0.0.1", port)).await.is_err());
 }
 

@@ -1,10 +1,11 @@
 //! The current endpoints of each Service port.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use imbl::HashMap;
 use ingress_routes::source::BackendProtocol;
 use ingress_routes::{Name, Port};
 use ipnet::IpNet;
@@ -19,6 +20,9 @@ pub struct UpstreamEndpoint {
     /// The protocol that the Service specifies, if any.
     pub protocol: Option<BackendProtocol>,
 }
+
+/// The endpoints of each port of a Service.
+pub type ServiceEndpoints = Vec<(Port, Vec<UpstreamEndpoint>)>;
 
 /// The cluster's addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,11 +59,12 @@ pub(crate) enum Preference {
     Hash(u64),
 }
 
-/// The endpoints and connection pools of all Service ports.
-#[derive(Debug, Default)]
+/// The endpoints and connection pools of all Service ports. Cheap to clone.
+#[derive(Clone, Debug, Default)]
 pub struct Upstreams {
-    services: HashMap<(Name, Port), Arc<Upstream>>,
-    endpoints: HashMap<SocketAddr, Arc<Endpoint>>,
+    services: HashMap<Name, Vec<(Port, Arc<Upstream>)>>,
+    /// Each endpoint, with the number of Service ports that use it.
+    endpoints: HashMap<SocketAddr, (Arc<Endpoint>, usize)>,
 }
 
 /// The endpoints of one Service port.
@@ -79,42 +84,54 @@ pub(crate) struct Choice {
 }
 
 impl Upstreams {
-    /// Builds the next version. Unchanged endpoints keep their connections.
-    pub(crate) fn next(&self, targets: BTreeMap<(Name, Port), Vec<UpstreamEndpoint>>, network: &Network) -> Self {
-        let mut next = Self::default();
-        for (port, targets) in targets {
-            let mut endpoints = Vec::with_capacity(targets.len());
-            for &UpstreamEndpoint { address, .. } in &targets {
-                let endpoint = next.endpoints.entry(address).or_insert_with(|| self.reuse_or_create(address, network));
-                endpoints.push(endpoint.clone());
+    /// Replaces the endpoints of some Services. Returns those that no Service uses any more.
+    pub(crate) fn update(
+        &mut self,
+        services: BTreeMap<Name, ServiceEndpoints>,
+        network: &Network,
+    ) -> Vec<Arc<Endpoint>> {
+        let mut replaced = Vec::new();
+        for (service, ports) in services {
+            let mut upstreams = Vec::with_capacity(ports.len());
+            for (port, targets) in ports {
+                let endpoints = targets.iter().map(|target| self.acquire(target.address, network)).collect();
+                let protocol = targets.first().and_then(|target| target.protocol);
+                upstreams.push((port, Upstream::new(endpoints, protocol)));
             }
 
-            let protocol = targets.first().and_then(|target| target.protocol);
-            next.services.insert(port, Upstream::new(endpoints, protocol));
-        }
-        next
-    }
-
-    fn reuse_or_create(&self, address: SocketAddr, network: &Network) -> Arc<Endpoint> {
-        match self.endpoints.get(&address) {
-            Some(endpoint) => endpoint.clone(),
-            None => Arc::new(Endpoint::new(address, network.source(address.ip()), None)),
-        }
-    }
-
-    /// Aborts the requests that are waiting for removed endpoints on dead nodes.
-    pub(crate) fn cancel_dead(&self, next: &Self, dead: &[IpNet]) {
-        for (address, endpoint) in &self.endpoints {
-            let is_removed = !next.endpoints.contains_key(address);
-            if is_removed && dead.iter().any(|range| range.contains(&address.ip())) {
-                endpoint.lost.cancel();
+            replaced.extend(self.services.remove(&service).unwrap_or_default());
+            if !upstreams.is_empty() {
+                self.services.insert(service, upstreams);
             }
         }
+
+        // This comes last, so that unchanged endpoints keep their connections.
+        let endpoints = replaced.iter().flat_map(|(_, upstream)| upstream.endpoints());
+        endpoints.filter_map(|endpoint| self.release(endpoint.address)).collect()
+    }
+
+    fn acquire(&mut self, address: SocketAddr, network: &Network) -> Arc<Endpoint> {
+        let create = || (Arc::new(Endpoint::new(address, network.source(address.ip()), None)), 0);
+        let (endpoint, users) = self.endpoints.entry(address).or_insert_with(create);
+        *users += 1;
+        endpoint.clone()
+    }
+
+    /// Returns the endpoint if this was its last user.
+    fn release(&mut self, address: SocketAddr) -> Option<Arc<Endpoint>> {
+        let (_, users) = self.endpoints.get_mut(&address)?;
+        *users -= 1;
+        if *users > 0 {
+            return None;
+        }
+
+        self.endpoints.remove(&address).map(|(endpoint, _)| endpoint)
     }
 
     /// Returns the endpoints of a Service port, or `None` if it does not exist.
     pub(crate) fn get(&self, service: &Name, port: &Port) -> Option<Arc<Upstream>> {
-        self.services.get(&(service.clone(), port.clone())).cloned()
+        let (_, upstream) = self.services.get(service)?.iter().find(|(candidate, _)| candidate == port)?;
+        Some(upstream.clone())
     }
 }
 

@@ -37,6 +37,16 @@ pub(crate) struct PatternMap<T> {
     any_host: Option<T>,
 }
 
+/// A step of a search in a [`PatternMap`]. A request starts several searches, so their state must be small.
+#[derive(Clone, Copy)]
+enum Lookup<'a> {
+    Exact,
+    OneLabel(&'a str),
+    AnyLabels(&'a str),
+    AnyHost,
+    Finished,
+}
+
 impl<T: Clone> PatternMap<T> {
     pub(crate) fn set(&mut self, pattern: &str, value: Option<T>) {
         if pattern.is_empty() {
@@ -59,11 +69,34 @@ impl<T: Clone> PatternMap<T> {
 
     /// Iterates lazily over the values whose patterns match a host, in the order of [`patterns`].
     pub(crate) fn matching<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a T> {
-        let suffixes = || host.match_indices('.').map(|(dot, _)| &host[dot..]);
-        let keys = std::iter::once((&self.exact, host))
-            .chain(suffixes().take(1).map(|suffix| (&self.one_label, suffix)))
-            .chain(suffixes().map(|suffix| (&self.any_labels, suffix)));
-        keys.filter(|(map, _)| !map.is_empty()).filter_map(|(map, key)| map.get(key)).chain(&self.any_host)
+        let mut next = Lookup::Exact;
+        std::iter::from_fn(move || {
+            loop {
+                let value = match next {
+                    Lookup::Exact => self.exact.get(host),
+                    Lookup::OneLabel(suffix) => self.one_label.get(suffix),
+                    Lookup::AnyLabels(suffix) => self.any_labels.get(suffix),
+                    Lookup::AnyHost => self.any_host.as_ref(),
+                    Lookup::Finished => return None,
+                };
+
+                next = self.after(next, host);
+                if value.is_some() {
+                    return value;
+                }
+            }
+        })
+    }
+
+    fn after<'a>(&self, lookup: Lookup<'a>, host: &'a str) -> Lookup<'a> {
+        let suffix_of = |name: &'a str| name.find('.').map(|dot| &name[dot..]);
+        match lookup {
+            Lookup::Exact if self.one_label.is_empty() && self.any_labels.is_empty() => Lookup::AnyHost,
+            Lookup::Exact => suffix_of(host).map_or(Lookup::AnyHost, Lookup::OneLabel),
+            Lookup::OneLabel(suffix) => Lookup::AnyLabels(suffix),
+            Lookup::AnyLabels(suffix) => suffix_of(&suffix[1..]).map_or(Lookup::AnyHost, Lookup::AnyLabels),
+            Lookup::AnyHost | Lookup::Finished => Lookup::Finished,
+        }
     }
 }
 

@@ -161,7 +161,7 @@ pub enum Protocol {
 }
 
 /// A port to listen on, for the hosts of one pattern (see [`crate::host`]).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Listener {
     /// The port on every node.

@@ -10,6 +10,7 @@ mod matcher;
 mod members;
 mod nginx;
 mod object;
+mod path_index;
 mod search;
 mod traefik;
 mod virtual_host;
@@ -174,9 +175,9 @@ impl Table {
         })
     }
 
-    /// Returns every Service that a rule refers to.
-    pub fn services(&self) -> BTreeSet<Name> {
-        self.services.keys().cloned().collect()
+    /// Iterates in order over the Services that rules refer to.
+    pub fn services(&self) -> impl Iterator<Item = &Name> {
+        self.services.keys()
     }
 
     /// Returns whether the TLS handshake for an SNI name must request a client certificate.

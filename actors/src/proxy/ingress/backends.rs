@@ -1,11 +1,14 @@
-//! Tracks the Services that routes refer to, and their endpoints. Other Services are skipped without parsing.
+//! Tracks the Services and endpoints of the namespaces that routes lead to. Other namespaces are skipped without parsing.
+//!
+//! A new route therefore usually finds its backend ready, and a change costs only as much as its own Service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use api_json::Value;
 use api_views::Service;
-use ingress_proxy::UpstreamEndpoint;
+use ingress_proxy::{ServiceEndpoints, UpstreamEndpoint};
 use ingress_routes::source::BackendProtocol;
 use ingress_routes::{Name, Port};
 use net_pod::dataplane::ObjectKind;
@@ -13,16 +16,29 @@ use net_pod::dataplane::wire::ObjectRef;
 use net_pod::services::choose::{Candidate, Choice, Policy, choose};
 use net_pod::services::objects::SlicePort;
 use net_pod::services::{Protocol, Slice, Topology};
+use tokio::time::Instant;
 use tracing::warn;
 
-use crate::proxy::state::DataPlaneState;
+/// How long a namespace is tracked after its last route. A request that was routed just before the change may still be
+/// waiting for an authentication server or a retry.
+const RETENTION: Duration = Duration::from_secs(120);
 
 /// The Services and EndpointSlices behind the routes.
 #[derive(Default)]
 pub(super) struct Backends {
-    /// The referenced Services. The port list is empty if the Service does not exist.
-    services: BTreeMap<Name, Vec<ServicePort>>,
-    slices: BTreeMap<ObjectRef, Slice>,
+    namespaces: BTreeMap<String, Namespace>,
+    /// The Services whose endpoints the proxy has yet to receive.
+    changed: BTreeSet<Name>,
+}
+
+#[derive(Default)]
+struct Namespace {
+    /// Set while no route leads here.
+    expires: Option<Instant>,
+    services: BTreeMap<String, Vec<ServicePort>>,
+    /// By the names of the Service and of the EndpointSlice.
+    slices: BTreeMap<(String, String), Slice>,
+    service_of_slice: BTreeMap<String, String>,
 }
 
 struct ServicePort {
@@ -43,79 +59,91 @@ impl ServicePort {
 }
 
 impl Backends {
-    /// Sets the Services to track. Returns whether the set changed.
-    pub(super) fn set_services(&mut self, referenced: BTreeSet<Name>, state: &DataPlaneState) -> bool {
-        let before: BTreeSet<Name> = self.services.keys().cloned().collect();
-        if before == referenced {
-            return false;
-        }
-
-        self.services.retain(|name, _| referenced.contains(name));
-        let added: Vec<Name> = referenced.difference(&before).cloned().collect();
-        self.services.extend(added.iter().map(|name| (name.clone(), Vec::new())));
-
-        // The objects of the added Services were skipped when they arrived.
-        let namespaces: BTreeSet<&str> = added.iter().map(|name| name.namespace.as_str()).collect();
-        for namespace in namespaces {
-            for kind in [ObjectKind::Service, ObjectKind::EndpointSlice] {
-                for (object, json) in state.objects(kind, namespace) {
-                    self.update(&object, Some(&json));
-                }
+    /// Sets the namespaces that routes lead to. Returns the new ones, whose objects the caller must pass to
+    /// [`Self::update`].
+    pub(super) fn set_namespaces<'a>(&mut self, mut used: BTreeSet<&'a str>, now: Instant) -> BTreeSet<&'a str> {
+        for (name, namespace) in &mut self.namespaces {
+            if used.remove(name.as_str()) {
+                namespace.expires = None;
+            } else {
+                namespace.expires.get_or_insert(now + RETENTION);
             }
         }
 
-        let services = &self.services;
-        self.slices.retain(|object, slice| services.contains_key(&Name::new(&object.namespace, &slice.service)));
-        true
+        self.namespaces.extend(used.iter().map(|&name| (name.to_owned(), Namespace::default())));
+        used
     }
 
-    /// Applies a change to a Service or EndpointSlice. Returns whether it affects a route.
-    pub(super) fn update(&mut self, object: &ObjectRef, json: Option<&[u8]>) -> bool {
-        if self.services.is_empty() {
-            return false;
+    /// Forgets the namespaces that are no longer needed. Returns the time until the next one expires.
+    pub(super) fn remove_expired(&mut self, now: Instant) -> Option<Duration> {
+        let is_expired = |_: &String, namespace: &mut Namespace| namespace.expires.is_some_and(|time| time <= now);
+        for (name, namespace) in self.namespaces.extract_if(.., is_expired) {
+            self.changed.extend(namespace.services.keys().map(|service| Name::new(&name, service)));
         }
+
+        self.namespaces.values().filter_map(|namespace| namespace.expires).min().map(|time| time - now)
+    }
+
+    /// Applies a change to a Service or EndpointSlice.
+    pub(super) fn update(&mut self, object: &ObjectRef, json: Option<&[u8]>) {
+        let Some(namespace) = self.namespaces.get_mut(&object.namespace) else { return };
 
         if object.kind == ObjectKind::Service {
-            let Some(ports) = self.services.get_mut(&Name::new(&object.namespace, &object.name)) else { return false };
-            *ports = json.map(ports_of).unwrap_or_default();
-            return true;
+            match json {
+                Some(json) => namespace.services.insert(object.name.clone(), ports_of(json)),
+                None => namespace.services.remove(&object.name),
+            };
+            self.changed.insert(Name::new(&object.namespace, &object.name));
+            return;
         }
 
-        let was_tracked = self.slices.remove(object).is_some();
-        let Some(json) = json else { return was_tracked };
+        if let Some(service) = namespace.service_of_slice.remove(&object.name) {
+            self.changed.insert(Name::new(&object.namespace, &service));
+            namespace.slices.remove(&(service, object.name.clone()));
+        }
 
-        match Slice::read_any(json) {
-            Ok(Some(slice)) if self.services.contains_key(&Name::new(&object.namespace, &slice.service)) => {
-                self.slices.insert(object.clone(), slice);
-                true
+        match json.map_or(Ok(None), Slice::read_any) {
+            Ok(Some(slice)) => {
+                self.changed.insert(Name::new(&object.namespace, &slice.service));
+                namespace.service_of_slice.insert(object.name.clone(), slice.service.clone());
+                namespace.slices.insert((slice.service.clone(), object.name.clone()), slice);
             }
-            Ok(_) => was_tracked,
-            Err(error) => {
-                warn!(%error, name = object.name, "failed to parse an EndpointSlice; ignoring its endpoints");
-                was_tracked
-            }
+            Ok(None) => {}
+            Err(error) => warn!(%error, name = object.name, "failed to parse an EndpointSlice; ignoring its endpoints"),
         }
     }
 
-    /// Returns the endpoints of each Service port, by port number and by port name.
-    pub(super) fn resolve(&self, topology: &Topology) -> BTreeMap<(Name, Port), Vec<UpstreamEndpoint>> {
-        let mut slices: BTreeMap<Name, Vec<&Slice>> = BTreeMap::new();
-        for (object, slice) in &self.slices {
-            slices.entry(Name::new(&object.namespace, &slice.service)).or_default().push(slice);
+    pub(super) fn mark_all_changed(&mut self) {
+        for (name, namespace) in &self.namespaces {
+            self.changed.extend(namespace.services.keys().map(|service| Name::new(name, service)));
         }
+    }
 
+    /// Returns the endpoints of the Services that have changed since the last call. A removed Service has no ports.
+    pub(super) fn take_changed(&mut self, topology: &Topology) -> BTreeMap<Name, ServiceEndpoints> {
         let mut resolved = BTreeMap::new();
-        for (service, ports) in &self.services {
-            let slices = slices.get(service).map(Vec::as_slice).unwrap_or_default();
-            for port in ports {
-                let endpoints = endpoints(slices, &port.name, topology);
-                let upstreams: Vec<_> = endpoints
-                    .into_iter()
-                    .map(|address| UpstreamEndpoint { address, protocol: port.protocol })
-                    .collect();
-                resolved.insert((service.clone(), Port::Name(port.name.clone())), upstreams.clone());
-                resolved.insert((service.clone(), Port::Number(port.number)), upstreams);
-            }
+        for service in std::mem::take(&mut self.changed) {
+            let namespace = self.namespaces.get(&service.namespace);
+            let ports = namespace.map(|namespace| namespace.resolve(&service.name, topology));
+            resolved.insert(service, ports.unwrap_or_default());
+        }
+        resolved
+    }
+}
+
+impl Namespace {
+    /// Returns the endpoints of each port of a Service, by port number and by port name.
+    fn resolve(&self, service: &str, topology: &Topology) -> ServiceEndpoints {
+        let following = self.slices.range((service.to_owned(), String::new())..).map(|(_, slice)| slice);
+        let slices: Vec<&Slice> = following.take_while(|slice| slice.service == service).collect();
+
+        let mut resolved = Vec::new();
+        for port in self.services.get(service).into_iter().flatten() {
+            let addresses = endpoints(&slices, &port.name, topology).into_iter();
+            let upstreams: Vec<_> =
+                addresses.map(|address| UpstreamEndpoint { address, protocol: port.protocol }).collect();
+            resolved.push((Port::Number(port.number), upstreams.clone()));
+            resolved.push((Port::Name(port.name.clone()), upstreams));
         }
         resolved
     }
@@ -153,5 +181,65 @@ fn endpoints(slices: &[&Slice], port_name: &str, topology: &Topology) -> Vec<Soc
     match choose(&candidates, Policy::Cluster, topology) {
         Choice::Endpoints(endpoints) => endpoints,
         Choice::NoEndpoints | Choice::NoLocalEndpoints => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api_json::json;
+
+    use super::*;
+
+    fn put(backends: &mut Backends, kind: ObjectKind, name: &str, value: &Value) {
+        let object = ObjectRef { kind, namespace: "shop".into(), name: name.into() };
+        backends.update(&object, Some(value.to_string().as_bytes()));
+    }
+
+    fn with_services(now: Instant) -> Backends {
+        let mut backends = Backends::default();
+        assert_eq!(backends.set_namespaces(["shop"].into(), now), ["shop"].into());
+        for name in ["a", "b"] {
+            put(&mut backends, ObjectKind::Service, name, &json!({ "spec": { "ports": [{ "port": 80 }] } }));
+        }
+
+        assert_eq!(changes(&mut backends), ["a: 0", "b: 0"]);
+        backends
+    }
+
+    /// Returns each changed Service with its number of endpoints.
+    fn changes(backends: &mut Backends) -> Vec<String> {
+        let describe = |(service, ports): (Name, ServiceEndpoints)| match ports.first() {
+            Some((_, endpoints)) => format!("{}: {}", service.name, endpoints.len()),
+            None => format!("{}: removed", service.name),
+        };
+        backends.take_changed(&Topology::default()).into_iter().map(describe).collect()
+    }
+
+    #[test]
+    fn a_slice_changes_only_its_old_and_new_service() {
+        let mut backends = with_services(Instant::now());
+        for (service, expected) in [("a", &["a: 1"][..]), ("b", &["a: 0", "b: 1"])] {
+            let slice = json!({
+                "metadata": { "labels": { "kubernetes.io/service-name": service } },
+                "addressType": "IPv4",
+                "ports": [{ "port": 8080 }],
+                "endpoints": [{ "addresses": ["192.0.2.1"], "conditions": { "ready": true } }],
+            });
+            put(&mut backends, ObjectKind::EndpointSlice, "one", &slice);
+            assert_eq!(changes(&mut backends), expected);
+        }
+    }
+
+    #[test]
+    fn backends_outlive_their_routes_for_requests_in_flight() {
+        let now = Instant::now();
+        let mut backends = with_services(now);
+
+        backends.set_namespaces(BTreeSet::new(), now);
+        assert_eq!(backends.remove_expired(now), Some(RETENTION));
+        assert!(changes(&mut backends).is_empty());
+
+        assert_eq!(backends.remove_expired(now + RETENTION), None);
+        assert_eq!(changes(&mut backends), ["a: removed", "b: removed"]);
     }
 }

@@ -73,7 +73,7 @@ impl BackendRequest<'_> {
         let mut outgoing = head.headers().clone();
         headers::strip_request(&mut outgoing);
         outgoing.remove(header::HOST);
-        headers::set_forwarded(&mut outgoing, self.origin, &self.authority);
+        headers::set_forwarded(&mut outgoing, self.origin, self.origin_text(), &self.authority);
         grant.describe_certificate(&mut outgoing);
         self.describe_request(head, Dialect::Nginx, &mut outgoing);
 

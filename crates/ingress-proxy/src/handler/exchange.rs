@@ -23,7 +23,7 @@ use crate::State;
 use crate::body::{self, Body, ClientTimedOut, Error, Progress, TooLarge};
 use crate::observe::Served;
 use crate::pool::{Endpoint, Failure};
-use crate::upstreams::{Choice, Preference};
+use crate::upstreams::{Choice, Preference, Upstream};
 
 /// Maximum endpoints tried per request.
 const TRIES: usize = 4;
@@ -90,26 +90,38 @@ impl<'a> Transport<'a> {
         }
     }
 
+    /// Returns the protocol that the backend's Service specifies, or else that of the transport.
+    fn protocol_of(&self, upstream: Option<&Upstream>) -> BackendProtocol {
+        // A Service's `appProtocol` must not turn off TLS that is configured in detail.
+        if self.tls.is_some() && self.protocol == BackendProtocol::Https {
+            return BackendProtocol::Https;
+        }
+
+        upstream.and_then(|upstream| upstream.protocol).unwrap_or(self.protocol)
+    }
+
     /// Sends a request to one endpoint.
     async fn attempt(
-        self,
+        &self,
         endpoint: &Arc<Endpoint>,
-        mut request: Request<Body>,
+        mut request: Box<Request<Body>>,
         connect_timeout: Duration,
         progress: Option<&Progress>,
     ) -> Result<Response<Incoming>, AttemptError> {
         loop {
             let connection = tokio::select! {
+                biased;
                 connection = endpoint.checkout(self.protocol, self.tls, connect_timeout) => connection,
                 error = endpoint.until_lost() => Err(error),
             };
             let connection = match connection {
                 Ok(connection) => connection,
-                Err(error) => return Err(AttemptError::Failed(Failure { error, unsent: Some(request.into()) })),
+                Err(error) => return Err(AttemptError::Failed(Failure { error, unsent: Some(request) })),
             };
 
             let is_reused = connection.is_reused();
             let result = tokio::select! {
+                biased;
                 result = endpoint.send(connection, request) => result,
                 error = endpoint.until_lost() => Err(Failure { error, unsent: None }),
                 () = self.timeouts.expire(progress) => return Err(AttemptError::Timeout),
@@ -117,7 +129,7 @@ impl<'a> Transport<'a> {
 
             match result {
                 // The backend closed an idle connection, which does not mean that it is unhealthy.
-                Err(Failure { unsent: Some(unsent), .. }) if is_reused => request = *unsent,
+                Err(Failure { unsent: Some(unsent), .. }) if is_reused => request = unsent,
                 result => return result.map_err(AttemptError::Failed),
             }
         }
@@ -154,7 +166,8 @@ impl BackendRequest<'_> {
             count_hop(&mut head.headers)?;
         }
 
-        transport.protocol = self.protocol(&transport);
+        let mut upstream = self.state.upstream(backend).await;
+        transport.protocol = transport.protocol_of(upstream.as_deref());
         prepare_head(&mut head, &host, transport.protocol, trailers).ok_or(BAD_HOST)?;
         if let Some(protocol) = upgrade {
             head.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
@@ -162,28 +175,22 @@ impl BackendRequest<'_> {
         }
 
         let repeatable = (body.is_end_stream() && IDEMPOTENT.contains(&head.method)).then(|| head.clone());
-        let mut request = Request::from_parts(head, body);
+        let mut request = Box::new(Request::from_parts(head, body));
         let mut tried = Vec::new();
         let mut last_error = NO_ENDPOINTS;
 
         while tried.len() < TRIES {
-            // Reload for each attempt, because the endpoints may have changed.
-            let chosen = self.state.upstream(backend).await.and_then(|upstream| upstream.choose(&tried, preference));
+            let chosen = upstream.and_then(|upstream| upstream.choose(&tried, preference));
             let Some(Choice { endpoint, has_others }) = chosen else { break };
             if transport.hides_host {
-                request = transport.address_to(&endpoint, request).ok_or(BAD_HOST)?;
+                *request = transport.address_to(&endpoint, *request).ok_or(BAD_HOST)?;
             }
 
             let is_last = !has_others || tried.len() + 1 == TRIES;
             let connect_timeout = if is_last { transport.timeouts.connect } else { transport.timeouts.failover };
             let failure = match transport.attempt(&endpoint, request, connect_timeout, progress.as_ref()).await {
                 Ok(mut response) => {
-                    let served = Served {
-                        service: backend.service.name.clone(),
-                        address: endpoint.address,
-                        endpoint: endpoint.id,
-                    };
-                    response.extensions_mut().insert(served);
+                    self.record_backend(backend, &endpoint, &mut response);
                     return Ok(response);
                 }
                 // Do not fail over. Another endpoint is unlikely to be faster, and all of them would end up working on
@@ -199,30 +206,34 @@ impl BackendRequest<'_> {
             request = match (failure.unsent, &repeatable) {
                 (Some(unsent), _) => {
                     endpoint.mark_failed();
-                    *unsent
+                    unsent
                 }
-                (None, Some(head)) => Request::from_parts(head.clone(), body::empty()),
+                (None, Some(head)) => Box::new(Request::from_parts(head.clone(), body::empty())),
                 (None, None) => break,
             };
+
+            // The endpoints may have changed meanwhile.
+            upstream = self.state.upstream(backend).await;
         }
         Err(last_error)
     }
 
-    /// Returns the protocol that the backend's Service specifies, or else that of the transport.
-    fn protocol(&self, transport: &Transport<'_>) -> BackendProtocol {
-        // A Service's `appProtocol` must not turn off TLS that is configured in detail.
-        if transport.tls.is_some() && transport.protocol == BackendProtocol::Https {
-            return BackendProtocol::Https;
+    /// Adds [`Served`], unless nothing would read more from it than the rule says. An extension takes four allocations.
+    fn record_backend(&self, backend: &Backend, endpoint: &Endpoint, response: &mut Response<Incoming>) {
+        let is_first = self.matched.rule.backends.first().is_some_and(|first| std::ptr::eq(first, backend));
+        if is_first && !self.is_logged && self.options.affinity.is_none() {
+            return;
         }
 
-        let upstream = self.state.upstreams.load().get(&transport.backend.service, &transport.backend.port);
-        upstream.and_then(|upstream| upstream.protocol).unwrap_or(transport.protocol)
+        let served = Served { service: backend.service.name.clone(), address: endpoint.address, endpoint: endpoint.id };
+        response.extensions_mut().insert(served);
     }
 }
 
 /// Rewrites the request head for the backend's protocol.
 fn prepare_head(head: &mut Parts, host: &HeaderValue, protocol: BackendProtocol, trailers: bool) -> Option<()> {
-    let path = head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
+    let path =
+        std::mem::take(&mut head.uri).into_parts().path_and_query.unwrap_or_else(|| PathAndQuery::from_static("/"));
     head.extensions.clear();
 
     if matches!(protocol, BackendProtocol::Http1 | BackendProtocol::Https) {
@@ -281,7 +292,7 @@ pub(super) fn mirror(state: &Arc<State>, backend: &Backend, mut head: Parts, bod
 
     tokio::spawn(async move {
         let transport = Transport::new(&backend, NGINX_TIMEOUT);
-        let request = Request::from_parts(head, body);
+        let request = Box::new(Request::from_parts(head, body));
         if transport.attempt(&endpoint, request, transport.timeouts.connect, None).await.is_err() {
             debug!(?endpoint, "mirrored request failed");
         }

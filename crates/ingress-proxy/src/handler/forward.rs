@@ -2,7 +2,7 @@
 
 use http::header::{self, HeaderValue};
 use http::request::Parts;
-use http::{Request, Response, StatusCode};
+use http::{Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Incoming};
 use ingress_routes::Backend;
@@ -42,26 +42,26 @@ impl Delivery<'_> {
 }
 
 impl BackendRequest<'_> {
-    pub(super) fn split(&self, mut request: Request<Incoming>) -> (Head, Delivery<'_>) {
-        let upgrade = upgrade::requested(&mut request);
-        let accepts_trailers = request.headers().get(header::TE).is_some_and(|value| value == "trailers");
-        let backend = self.choose_backend(request.headers());
-        let preference = self.preference(&request);
-
-        let (head, body) = request.into_parts();
-        (Head::from_parts(head, ()), Delivery { body, upgrade, accepts_trailers, backend, preference })
+    pub(super) fn delivery(&self, head: &mut Head, body: Incoming) -> Delivery<'_> {
+        Delivery {
+            body,
+            upgrade: upgrade::requested(head),
+            accepts_trailers: head.headers().get(header::TE).is_some_and(|value| value == "trailers"),
+            backend: self.choose_backend(head.headers()),
+            preference: self.preference(head),
+        }
     }
 
-    /// Forwards the request, unless its rule or its backend has a filter that responds.
-    pub(super) async fn dispatch(&self, head: Head, delivery: Delivery<'_>) -> Response<Body> {
-        if let Some(response) = self.own_response(&head) {
+    /// Forwards the request, unless its rule or its backend has a filter that responds. It may empty `head`.
+    pub(super) async fn dispatch(&self, head: &mut Head, delivery: Delivery<'_>) -> Response<Body> {
+        if let Some(response) = self.own_response(head) {
             return response;
         }
         let Some(backend) = delivery.backend.filter(|backend| !backend.service.name.is_empty()) else {
             return ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, "the backend is missing or not permitted").into();
         };
 
-        let cors = CorsDecision::of(&backend.filters, &head, self.dialect());
+        let cors = CorsDecision::of(&backend.filters, head, self.dialect());
         let preflight = cors.as_ref().and_then(CorsDecision::preflight);
         let local =
             preflight.or_else(|| local_response(&backend.filters, self.origin, self.host, head.uri(), self.matched));
@@ -70,7 +70,7 @@ impl BackendRequest<'_> {
             (Some(response), _) => Ok(response),
             (None, None) => self.forward(backend, head, delivery).await,
             (None, Some(limit)) => {
-                timeout(limit, self.forward(backend, head, delivery)).await.unwrap_or(Err(TIMED_OUT))
+                Box::pin(timeout(limit, self.forward(backend, head, delivery))).await.unwrap_or(Err(TIMED_OUT))
             }
         };
         let response = result.unwrap_or_else(Response::from);
@@ -84,17 +84,39 @@ impl BackendRequest<'_> {
     async fn forward(
         &self,
         backend: &Backend,
-        mut head: Head,
+        head: &mut Head,
         delivery: Delivery<'_>,
     ) -> Result<Response<Body>, ErrorResponse> {
         let rule = &self.matched.rule;
         delivery.check_size(rule.body_limit)?;
 
+        let outbound = OutboundRequest {
+            trailers: delivery.accepts_trailers,
+            preference: delivery.preference,
+            upgrade: delivery.upgrade.as_ref().map(|upgrade| upgrade.protocol.clone()),
+            ..self.filter_and_mirror(backend, std::mem::take(head), delivery.body)?
+        };
+        let mut response = match &rule.retry {
+            Some(retry) => Box::pin(self.send_with_retries(retry, self.transport(backend), outbound)).await?,
+            None => self.exchange(self.transport(backend), outbound).await?,
+        };
+
+        self.set_affinity_cookie(delivery.preference, &mut response);
+        Ok(self.relay(backend, response, delivery.upgrade))
+    }
+
+    fn filter_and_mirror(
+        &self,
+        backend: &Backend,
+        mut head: Head,
+        body: Incoming,
+    ) -> Result<OutboundRequest, ErrorResponse> {
+        let rule = &self.matched.rule;
         steps::apply_unordered_prefixes(self.options, &mut head)?;
         let (mut head, ()) = head.into_parts();
         let host = self.apply_request_filters(backend, &mut head)?;
 
-        let mut body = ForwardedBody::new(delivery.body, rule.body_limit);
+        let mut body = ForwardedBody::new(body, rule.body_limit);
         for filter in self.filters().chain(&backend.filters) {
             if let Filter::Mirror(mirror) = filter
                 && rand::random_range(0..1_000_000) < mirror.per_million
@@ -103,20 +125,18 @@ impl BackendRequest<'_> {
             }
         }
 
-        let outbound = OutboundRequest {
+        // The timeout of a route includes the upload.
+        let progress = if rule.object.is_ingress { body.track_progress() } else { None };
+        let body = if body.is_end_stream() { body::empty() } else { body.boxed_unsync() };
+        Ok(OutboundRequest {
             head,
+            body,
             host,
-            // The timeout of a route includes the upload.
-            progress: if rule.object.is_ingress { body.track_progress() } else { None },
-            body: body.boxed_unsync(),
-            trailers: delivery.accepts_trailers,
-            preference: delivery.preference,
-            upgrade: delivery.upgrade.as_ref().map(|upgrade| upgrade.protocol.clone()),
-        };
-        let mut response = self.send_with_retries(self.transport(backend), outbound).await?;
-
-        self.set_affinity_cookie(delivery.preference, &mut response);
-        Ok(self.relay(backend, response, delivery.upgrade))
+            progress,
+            trailers: false,
+            preference: Preference::RoundRobin,
+            upgrade: None,
+        })
     }
 
     /// Returns the host for the backend.
@@ -158,7 +178,7 @@ impl BackendRequest<'_> {
         let read_timeout = if rule.object.is_ingress { timeouts::duration(rule.backend_timeout) } else { None };
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let idle_timeout = if self.dialect() == Dialect::Nginx { read_timeout } else { None };
-            return upgrade::relay(response, upgrade, self.client.clone(), idle_timeout);
+            return upgrade::relay(response, upgrade, self.client, idle_timeout);
         }
 
         headers::strip(response.headers_mut());

@@ -14,7 +14,7 @@ use super::cors::CorsDecision;
 use super::forward::Delivery;
 use super::{BackendRequest, ErrorResponse, HTTPS, local_response, redirect};
 use crate::body::{self, Body};
-use crate::headers;
+use crate::headers::{self, OriginText};
 use crate::limits::Active;
 
 /// A request without its body.
@@ -38,9 +38,9 @@ pub(super) fn over_limit(limits: &Limits) -> ErrorResponse {
 }
 
 impl BackendRequest<'_> {
-    pub(super) async fn serve(&self, request: Request<Incoming>) -> Response<Body> {
-        let (head, delivery) = self.split(request);
-        let cors = CorsDecision::of(self.filters(), &head, self.dialect());
+    pub(super) async fn serve(&self, head: &mut Head, body: Incoming) -> Response<Body> {
+        let delivery = self.delivery(head, body);
+        let cors = CorsDecision::of(self.filters(), head, self.dialect());
         let mut response = self.run_phases(head, delivery, cors.as_ref()).await.unwrap_or_else(|early| *early);
 
         // Unlike the filters of a route, a snippet also applies to the proxy's own responses.
@@ -64,34 +64,34 @@ impl BackendRequest<'_> {
 
     async fn run_phases(
         &self,
-        mut head: Head,
+        head: &mut Head,
         delivery: Delivery<'_>,
         cors: Option<&CorsDecision>,
     ) -> Result<Response<Body>, EarlyResponse> {
         let mut grant = Grant::default();
-        self.check_certificate(&head, &mut grant)?;
+        self.check_certificate(head, &mut grant)?;
 
         let preflight = cors.and_then(CorsDecision::preflight);
         if self.dialect() == Dialect::Nginx {
             delivery.check_size(self.matched.rule.body_limit)?;
-            respond_if(preflight.or_else(|| self.own_response(&head)).or_else(|| self.https_redirect(&head)))?;
+            respond_if(preflight.or_else(|| self.own_response(head)).or_else(|| self.https_redirect(head)))?;
         } else {
             self.check_address()?;
-            respond_if(self.https_redirect(&head).or(preflight))?;
+            respond_if(self.https_redirect(head).or(preflight))?;
         }
 
         let active = self.check_limits()?;
         // The rare phases are boxed, so that they do not enlarge the future of every request.
         if !self.matched.guards.is_empty() {
-            Box::pin(self.check_guards(&head)).await?;
+            Box::pin(self.check_guards(head)).await?;
         }
-        self.check_access(&head, &mut grant).await?;
+        self.check_access(head, &mut grant).await?;
 
-        self.prepare_headers(&mut head, &grant);
+        self.prepare_headers(head, &grant);
         let mut response = if self.options.steps.is_empty() {
             self.dispatch(head, delivery).await
         } else {
-            Box::pin(self.run_steps(head, delivery)).await
+            Box::pin(self.run_steps(std::mem::take(head), delivery)).await
         };
 
         grant.add_cookies(&mut response);
@@ -163,6 +163,14 @@ impl BackendRequest<'_> {
         Ok(())
     }
 
+    pub(super) fn origin_text(&self) -> OriginText {
+        // Each request from a trusted proxy can have another origin.
+        if self.origin.is_forwarded {
+            return OriginText::of(self.origin);
+        }
+        self.client.origin_text.get_or_init(|| OriginText::of(self.origin)).clone()
+    }
+
     fn prepare_headers(&self, head: &mut Head, grant: &Grant) {
         let configured = match self.options.summary {
             Some(_) => HeaderMap::new(),
@@ -173,7 +181,7 @@ impl BackendRequest<'_> {
         let outgoing = head.headers_mut();
         headers::strip_request(outgoing);
         outgoing.insert(header::HOST, self.authority.clone());
-        headers::set_forwarded(outgoing, self.origin, &self.authority);
+        headers::set_forwarded(outgoing, self.origin, self.origin_text(), &self.authority);
         headers::replace(outgoing, &configured);
         grant.apply(outgoing);
     }

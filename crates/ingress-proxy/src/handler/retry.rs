@@ -24,12 +24,16 @@ type BackendResult = Result<Response<Incoming>, ErrorResponse>;
 
 impl BackendRequest<'_> {
     /// Returns the first response that needs no retry, or the last one.
-    pub(super) async fn send_with_retries(&self, transport: Transport<'_>, request: OutboundRequest) -> BackendResult {
+    pub(super) async fn send_with_retries(
+        &self,
+        retry: &Retry,
+        transport: Transport<'_>,
+        request: OutboundRequest,
+    ) -> BackendResult {
         let is_small = request.body.size_hint().exact().is_some_and(|length| length <= MAX_BUFFERED_BODY);
-        let retry = match &self.matched.rule.retry {
-            Some(retry) if is_small => retry,
-            _ => return self.exchange(transport, request).await,
-        };
+        if !is_small {
+            return self.exchange(transport, request).await;
+        }
 
         let OutboundRequest { head, body, host, trailers, upgrade, preference, .. } = request;
         let buffered = body.collect().await.map_err(|error| to_error_response(&error))?.to_bytes();

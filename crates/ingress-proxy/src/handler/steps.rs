@@ -53,7 +53,7 @@ impl<'a> BackendRequest<'a> {
     pub(super) async fn run_steps(&self, head: Head, delivery: Delivery<'_>) -> Response<Body> {
         let mut passage = Passage { head, body_size: delivery.size(), ..Passage::default() };
         let response = match self.pass(&self.options.steps, &mut passage).await {
-            Ok(()) => self.dispatch(passage.head, delivery).await,
+            Ok(()) => self.dispatch(&mut passage.head, delivery).await,
             Err(early) => *early,
         };
 

@@ -9,15 +9,11 @@ use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::copy_bidirectional;
-use tokio::sync::Notify;
-use tokio::time::timeout;
-use tokio_util::io::InspectReader;
 use tracing::debug;
 
 use super::{Client, ErrorResponse};
 use crate::body::{Body, empty};
-use crate::headers;
+use crate::{headers, tunnel};
 
 /// Protocols that carry further HTTP requests, which would reach the backend without routing or access checks.
 const TUNNELS: [&str; 4] = ["h2c", "h2", "http", "tls"];
@@ -29,7 +25,7 @@ pub(super) struct Upgrade {
 }
 
 /// Returns `None` if the request is to be forwarded as an ordinary one.
-pub(super) fn requested(request: &mut Request<Incoming>) -> Option<Upgrade> {
+pub(super) fn requested(request: &mut Request<()>) -> Option<Upgrade> {
     if request.version() != Version::HTTP_11 {
         return None;
     }
@@ -48,7 +44,7 @@ pub(super) fn requested(request: &mut Request<Incoming>) -> Option<Upgrade> {
 pub(super) fn relay(
     mut response: Response<Incoming>,
     upgrade: Option<Upgrade>,
-    client: Client,
+    client: &Client,
     idle_timeout: Option<Duration>,
 ) -> Response<Body> {
     // A backend that only passes on another server's status still speaks HTTP, and names no protocol.
@@ -58,10 +54,15 @@ pub(super) fn relay(
     };
 
     let backend = hyper::upgrade::on(&mut response);
+    let permit = client.permit.clone();
+    let address = client.address;
+    let assignment = client.assignment.clone();
+
     tokio::spawn(async move {
+        let _assignment = assignment;
         let relayed = pin!(pass(upgrade.connection, backend, idle_timeout));
-        if let Err(error) = client.permit.until_shed(relayed).await.unwrap_or(Ok(())) {
-            debug!(%error, client = %client.address, "upgraded connection failed");
+        if let Err(error) = permit.until_shed(relayed).await.unwrap_or(Ok(())) {
+            debug!(%error, client = %address, "upgraded connection failed");
         }
     });
     response.map(|_| empty())
@@ -69,18 +70,5 @@ pub(super) fn relay(
 
 async fn pass(client: OnUpgrade, backend: OnUpgrade, idle_timeout: Option<Duration>) -> io::Result<()> {
     let (client, backend) = tokio::try_join!(client, backend).map_err(io::Error::other)?;
-    let Some(idle_timeout) = idle_timeout else {
-        return copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(backend)).await.map(drop);
-    };
-
-    // As in nginx, data in either direction restarts the timeout.
-    let activity = Notify::new();
-    let mut client = InspectReader::new(TokioIo::new(client), |_| activity.notify_one());
-    let mut backend = InspectReader::new(TokioIo::new(backend), |_| activity.notify_one());
-    let idle = async { while timeout(idle_timeout, activity.notified()).await.is_ok() {} };
-
-    tokio::select! {
-        copied = copy_bidirectional(&mut client, &mut backend) => copied.map(drop),
-        () = idle => Err(io::ErrorKind::TimedOut.into()),
-    }
+    tunnel::relay(&mut TokioIo::new(client), &mut TokioIo::new(backend), idle_timeout).await
 }

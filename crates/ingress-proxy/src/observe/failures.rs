@@ -75,7 +75,8 @@ impl Failures {
 
     fn on_failure(&mut self, route: &Route, weight: u64, now: Instant) {
         if let Some(outage) = self.outages.get_mut(route).filter(|outage| !outage.is_over(now)) {
-            outage.last_failure = now;
+            // The batches of different threads overlap in time.
+            outage.last_failure = outage.last_failure.max(now);
             outage.failures += 1;
             outage.tolerated_successes = (outage.tolerated_successes + weight).min(TOLERATED_MAX);
             outage.has_succeeded_since = false;

@@ -13,7 +13,7 @@ use tokio_rustls::client::TlsStream;
 use crate::body::Error;
 
 /// Like [`connect_to`], and negotiates HTTP/2.
-pub(super) async fn connect_http2<S: Stream>(name: ServerName<'static>, stream: S) -> Result<TlsStream<S>, Error> {
+pub(crate) async fn connect_http2<S: Stream>(name: ServerName<'static>, stream: S) -> Result<TlsStream<S>, Error> {
     static CONFIG: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
         let mut config = Arc::unwrap_or_clone(tls_insecure::client());
         config.alpn_protocols = vec![b"h2".to_vec()];

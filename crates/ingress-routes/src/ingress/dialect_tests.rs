@@ -201,7 +201,7 @@ fn updates_give_the_same_table_as_a_fresh_start() {
 
         let updated = builder.build();
         let fresh = Table::new(present.iter().map(|index| (sources[*index].0.as_str(), &sources[*index].1)));
-        assert_eq!(updated.services(), fresh.services());
+        assert!(updated.services().eq(fresh.services()));
         for url in ["a/x", "a/X", "b/", "b/x", "b/X", "c.w/x", "d.c.w/x", "e/"] {
             assert_eq!(outcome(&updated, url), outcome(&fresh, url), "{present:?} {url}");
         }

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use super::matcher::PathTest;
 use super::members::{Member, nginx_order, server_name};
 use super::object::{Entry, Purpose};
+use super::path_index::PathIndex;
 use crate::regex::budget::RegexCache;
 use crate::source::{Filter, PathChange, Redirect, RuleKind};
 use crate::{path, regex};
@@ -16,7 +17,7 @@ use crate::{path, regex};
 /// The counterpart of a `server` in nginx's configuration.
 #[derive(Debug)]
 pub(super) struct Server {
-    pub(super) locations: Vec<Location>,
+    pub(super) locations: PathIndex<Location>,
     /// Whether any Ingress has a TLS section. Plain HTTP is then redirected, even without a usable certificate.
     pub(super) has_tls: bool,
     /// Whether the host is only an alias of another.
@@ -76,7 +77,11 @@ impl Server {
         locations.extend(fallback.map(|entry| Location::new(PathTest::Any, entry)));
 
         let has_tls = members.iter().any(|member| member.route.routing.is_some_and(|routing| routing.has_tls));
-        Some(Self { locations, has_tls, is_alias: primary.is_some() })
+        Some(Self {
+            locations: PathIndex::new(locations, |location| &location.test),
+            has_tls,
+            is_alias: primary.is_some(),
+        })
     }
 }
 

@@ -181,7 +181,7 @@ impl<'a> Search<'a> {
 
         // A rule that only redirects on this port yields to an equal one that is served on it.
         let mut redirecting: Option<&Entry> = None;
-        for entry in host.entries.iter().filter(|entry| entry.has_port(port) && applies(entry)) {
+        for entry in host.entries.candidates(self.path).filter(|entry| entry.has_port(port) && applies(entry)) {
             if redirecting.is_some_and(|first| first.matcher.rank != entry.matcher.rank) {
                 break;
             }
@@ -211,8 +211,10 @@ impl<'a> Search<'a> {
     }
 
     fn by_nginx(&mut self, host: &'a VirtualHost) -> Outcome<'a> {
+        let Some(server) = &host.server else { return Ok(None) };
+
         let applies = self.table.applies(host, self.name);
-        for location in host.server.iter().flat_map(|server| &server.locations) {
+        for location in server.locations.candidates(self.path) {
             let entry = &location.entry;
             if entry.has_port(self.request.port) && applies(entry) && self.matches(&location.test, self.path)? {
                 return Ok(Some(Candidate { host, entry, test: &location.test }));
@@ -230,7 +232,7 @@ impl<'a> Search<'a> {
         let mut best: Option<(&VirtualHost, &Router)> = None;
         for host in self.hosts().filter(|host| !host.routers.is_empty() && includes(host)) {
             let applies = self.table.applies(host, self.name);
-            for router in &host.routers {
+            for router in host.routers.candidates(path) {
                 if best.is_some_and(|(_, best)| best.precedence() >= router.precedence()) {
                     break;
                 }

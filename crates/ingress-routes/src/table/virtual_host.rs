@@ -1,9 +1,11 @@
 //! Everything that is served under one host pattern, compiled from all objects that name it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::members::{HostIndex, Member, nginx_order};
 use super::object::{Entry, Purpose};
+use super::path_index::PathIndex;
 use super::{nginx, traefik};
 use crate::regex::budget::RegexCache;
 use crate::source::{Dialect, Listener};
@@ -14,13 +16,13 @@ pub(super) struct VirtualHost {
     /// The order that selects a rule on ports 80 and 443.
     pub(super) dialect: Dialect,
     /// All rules, in the order of the specifications.
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: PathIndex<Entry>,
     /// The entries that can deny a request, in the same order.
-    pub(super) restricted: Vec<Entry>,
+    pub(super) restricted: PathIndex<Entry>,
     /// The rules of Ingresses, as ingress-nginx orders them.
     pub(super) server: Option<nginx::Server>,
     /// The rules of Ingresses, as Traefik orders them.
-    pub(super) routers: Vec<traefik::Router>,
+    pub(super) routers: PathIndex<traefik::Router>,
     /// Whether ingress-nginx would deny any request.
     pub(super) has_nginx_protection: bool,
     /// Whether Traefik would deny any request.
@@ -40,7 +42,7 @@ impl VirtualHost {
     /// Returns `None` if nothing is served under the pattern.
     pub(super) fn compile(pattern: &str, index: &HostIndex, cache: &mut RegexCache) -> Option<Self> {
         let members = index.members(pattern);
-        let listeners: Vec<Listener> = index.parts(pattern).flat_map(|(_, part)| part.listeners.clone()).collect();
+        let listeners = distinct(index.parts(pattern).flat_map(|(_, part)| &part.listeners));
         if members.is_empty() && listeners.is_empty() {
             return None;
         }
@@ -61,12 +63,15 @@ impl VirtualHost {
         host.dialect = common_dialect(&with_paths);
         order_client_cas(&mut host.client_cas, host.dialect);
         host.server = nginx::Server::compile(&with_paths, cache);
-        host.entries = with_paths.into_iter().flat_map(|member| member.entries).collect();
-        host.routers = traefik::routers(pattern, &host.entries);
+        let mut entries: Vec<Entry> = with_paths.into_iter().flat_map(|member| member.entries).collect();
+        host.routers = PathIndex::new(traefik::routers(pattern, &entries), |router| &router.test);
 
         // The sort is stable, so the older object wins a tie.
-        host.entries.sort_by(|left, right| right.matcher.rank.cmp(&left.matcher.rank));
-        host.restricted = host.entries.iter().filter(|entry| entry.is_restricted).cloned().collect();
+        entries.sort_by(|left, right| right.matcher.rank.cmp(&left.matcher.rank));
+        let restricted = entries.iter().filter(|entry| entry.is_restricted).cloned().collect();
+        host.restricted = PathIndex::new(restricted, |entry| &entry.matcher.path);
+        host.entries = PathIndex::new(entries, |entry| &entry.matcher.path);
+
         host.has_nginx_protection = host.restricted.iter().any(|entry| entry.routing().for_nginx);
         host.has_traefik_protection = host.restricted.iter().any(|entry| entry.routing().for_traefik);
         host.has_custom_order = host.entries.iter().any(Entry::has_custom_order);
@@ -76,6 +81,12 @@ impl VirtualHost {
     pub(super) fn listeners(&self, port: u16) -> impl Iterator<Item = &Listener> {
         self.listeners.iter().filter(move |listener| listener.port == port)
     }
+}
+
+/// The Ingresses of a host usually repeat the same listeners, which handshakes and redirects search.
+fn distinct<'a>(listeners: impl Iterator<Item = &'a Listener>) -> Vec<Listener> {
+    let mut seen = BTreeSet::new();
+    listeners.filter(|listener| seen.insert(*listener)).cloned().collect()
 }
 
 /// Returns the dialect that all routes share. Only Mesh's can order the routes of different classes and of Gateways.

@@ -11,7 +11,7 @@ use tracing::debug;
 
 use crate::cli::DirArgs;
 
-/// Runtime threads, in addition to the overlay's own. The data plane mostly waits for the kernel.
+/// Threads for the actors, which mostly wait for the kernel. The overlay and the ingress (ADR 143) have their own.
 const THREADS: usize = 2;
 
 /// The autogroup nice value. It prioritizes packet forwarding, but leaves other processes a quarter of each core

@@ -49,7 +49,7 @@ impl BackendRequest<'_> {
             names => headers::select_for_subrequest(head.headers(), names),
         };
         outgoing.remove(header::HOST);
-        headers::describe_origin(&mut outgoing, self.origin, self.authority.clone());
+        headers::describe_origin(&mut outgoing, self.origin, self.origin_text(), self.authority.clone());
         self.describe_request(head, Dialect::Traefik, &mut outgoing);
 
         // The client's own forwarding headers are already gone, so these come from the proxy or from earlier steps.

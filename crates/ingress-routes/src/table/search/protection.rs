@@ -13,6 +13,10 @@ use crate::table::object::Entry;
 impl<'a> Search<'a> {
     /// Returns the rule that handles the request, and records the guards that it must pass as well.
     pub(super) fn protect(&mut self, selected: Candidate<'a>) -> Result<Candidate<'a>, Undecided> {
+        if self.hosts().all(|host| host.restricted.is_empty()) {
+            return Ok(selected);
+        }
+
         // An Ingress's redirect exposes nothing, and the next request is checked again.
         if selected.entry.kind().is_some() && matches!(selected.entry.rule.filters[..], [Filter::Redirect(_)]) {
             return Ok(selected);
@@ -67,7 +71,7 @@ impl<'a> Search<'a> {
         for host in self.hosts() {
             if !host.restricted.is_empty() {
                 let applies = self.table.applies(host, self.name);
-                for entry in host.restricted.iter().filter(|entry| applies(entry)) {
+                for entry in host.restricted.candidates(self.path).filter(|entry| applies(entry)) {
                     if self.competes(entry, selected) && self.covers(entry, selected.test.ignores_case())? {
                         return Ok(Some(Candidate::by_specification(host, entry)));
                     }
