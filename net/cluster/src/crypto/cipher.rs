@@ -1,11 +1,11 @@
 //! Encrypts datagrams that are sent alongside QUIC. See ADR 060 for the rationale.
 //!
-//! The cipher is AES-128-GCM (RFC 5116). Keys are exported from the peers' QUIC connection (RFC 8446 §7.5), so only its
-//! two ends have them. A datagram consists of an authenticated 12-byte header, the packet and a 16-byte tag. Each
-//! direction of a connection has its own key, and each packet has a unique counter under that key.
+//! Keys are exported from the peers' QUIC connection (RFC 8446 §7.5), so only its two ends have them. A datagram
+//! consists of an authenticated 12-byte header, the packet and a 16-byte tag. Each direction of a connection has its own
+//! key, and each packet has a unique counter under that key.
 
 use quinn::Connection;
-use ring::aead::{AES_128_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::aead::{AES_128_GCM, Aad, Algorithm, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 /// Header size in bytes.
 pub const HEADER: usize = 12;
@@ -13,7 +13,7 @@ pub const HEADER: usize = 12;
 /// Authentication tag size in bytes.
 const TAG: usize = 16;
 
-/// Key size in bytes.
+/// Size of an AES key in bytes.
 const KEY_BYTES: usize = 16;
 
 /// Bytes added to each packet.
@@ -24,6 +24,45 @@ const QUIC: u8 = 0x40;
 
 /// Width of a key ID.
 pub const ID_BITS: u32 = 24;
+
+/// An authenticated cipher (RFC 5116).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cipher {
+    /// AES-GCM, which every release supports. Datagrams use 128-bit keys.
+    Aes,
+    /// ChaCha20-Poly1305, which is faster on a CPU without AES instructions.
+    ChaCha20,
+}
+
+impl Cipher {
+    /// Returns the faster cipher on this machine.
+    pub fn fastest() -> Self {
+        if has_aes_instructions() { Self::Aes } else { Self::ChaCha20 }
+    }
+
+    fn algorithm(self) -> &'static Algorithm {
+        match self {
+            Self::Aes => &AES_128_GCM,
+            Self::ChaCha20 => &CHACHA20_POLY1305,
+        }
+    }
+}
+
+/// GCM also needs carry-less multiplication.
+#[cfg(target_arch = "x86_64")]
+fn has_aes_instructions() -> bool {
+    is_x86_feature_detected!("aes") && is_x86_feature_detected!("pclmulqdq")
+}
+
+#[cfg(target_arch = "aarch64")]
+fn has_aes_instructions() -> bool {
+    std::arch::is_aarch64_feature_detected!("aes")
+}
+
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+fn has_aes_instructions() -> bool {
+    false
+}
 
 /// The payload type. The values are part of the wire format and are unassigned in RFC 9443.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,17 +141,28 @@ impl std::fmt::Debug for Key {
 }
 
 impl Key {
-    /// Derives the key from the connection's TLS exporter. A different layout or cipher must use a different label.
+    /// Derives an AES key from the connection's TLS exporter. A different layout or cipher must use a different label.
     pub fn export(connection: &Connection, label: &[u8], context: &[u8]) -> Option<Self> {
         let mut secret = [0; KEY_BYTES + NONCE_LEN];
         connection.export_keying_material(&mut secret, label, context).ok()?;
         Self::new(&secret)
     }
 
-    /// `secret` is the key followed by the salt.
+    /// Derives a key from the secret that `export` writes. Returns `None` if that fails.
+    pub fn derive<E>(cipher: Cipher, export: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Option<Self> {
+        let mut secret = vec![0; cipher.algorithm().key_len() + NONCE_LEN];
+        export(&mut secret).ok()?;
+        Self::from_secret(cipher, &secret)
+    }
+
+    /// `secret` is an AES key followed by the salt.
     pub fn new(secret: &[u8; KEY_BYTES + NONCE_LEN]) -> Option<Self> {
-        let (key, salt) = secret.split_first_chunk::<KEY_BYTES>()?;
-        let key = LessSafeKey::new(UnboundKey::new(&AES_128_GCM, key).ok()?);
+        Self::from_secret(Cipher::Aes, secret)
+    }
+
+    fn from_secret(cipher: Cipher, secret: &[u8]) -> Option<Self> {
+        let (key, salt) = secret.split_at_checked(cipher.algorithm().key_len())?;
+        let key = LessSafeKey::new(UnboundKey::new(cipher.algorithm(), key).ok()?);
         Some(Self { key, salt: salt.try_into().ok()? })
     }
 

@@ -23,12 +23,13 @@ use rustls::{
 };
 
 use crate::crypto::ca::is_signed_by;
+use crate::crypto::cipher::Cipher;
 use crate::crypto::key;
 use crate::join::token::CaHash;
 use crate::{KeyFingerprint, KeyPairP256, Protocol};
 
 /// Sent as the SNI because TLS needs one. No certificate is checked against it.
-pub(crate) const SERVER_NAME: &str = "node.mesh.internal";
+pub const SERVER_NAME: &str = "node.mesh.internal";
 
 /// The ALPN ID of each protocol. Add a protocol's next version above its current one.
 const ALPN: &[(Protocol, &[u8])] = &[
@@ -77,17 +78,26 @@ impl TlsError {
 
 /// This node's certificate chain and key. They can be replaced while connections are open.
 #[derive(Debug)]
-pub struct Credentials(ArcSwap<CertifiedKey>);
+pub struct Credentials {
+    certified: ArcSwap<CertifiedKey>,
+    /// A connection uses ChaCha20 if either end prefers it.
+    cipher: Cipher,
+}
 
 impl Credentials {
     /// Takes a DER chain, leaf first, and the leaf's key.
     pub fn new(chain: Vec<Vec<u8>>, key: &KeyPairP256) -> Result<Arc<Self>, TlsError> {
-        Ok(Arc::new(Self(ArcSwap::from_pointee(certified(chain, key)?))))
+        Self::with_cipher(chain, key, Cipher::fastest())
+    }
+
+    /// Like [`Credentials::new`], for handshakes that prefer `cipher`.
+    pub fn with_cipher(chain: Vec<Vec<u8>>, key: &KeyPairP256, cipher: Cipher) -> Result<Arc<Self>, TlsError> {
+        Ok(Arc::new(Self { certified: ArcSwap::from_pointee(certified(chain, key)?), cipher }))
     }
 
     /// Uses another chain for new handshakes.
     pub(crate) fn replace(&self, chain: Vec<Vec<u8>>, key: &KeyPairP256) -> Result<(), TlsError> {
-        self.0.store(Arc::new(certified(chain, key)?));
+        self.certified.store(Arc::new(certified(chain, key)?));
         Ok(())
     }
 }
@@ -103,13 +113,13 @@ fn certified(chain: Vec<Vec<u8>>, key: &KeyPairP256) -> Result<CertifiedKey, Tls
 
 impl ResolvesServerCert for Credentials {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.load_full())
+        Some(self.certified.load_full())
     }
 }
 
 impl ResolvesClientCert for Credentials {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.load_full())
+        Some(self.certified.load_full())
     }
 
     fn has_certs(&self) -> bool {
@@ -227,6 +237,20 @@ impl ClientCertVerifier for ClientCheck {
     }
 }
 
+/// Returns a provider that lists the preferred cipher suite first.
+fn provider(cipher: Cipher, protocols: &[Protocol]) -> Arc<CryptoProvider> {
+    let preferred = match cipher {
+        Cipher::ChaCha20 => CipherSuite::TLS13_CHACHA20_POLY1305_SHA256,
+        // AES-256 would cost a fifth of the throughput.
+        Cipher::Aes if protocols == PODS => CipherSuite::TLS13_AES_128_GCM_SHA256,
+        Cipher::Aes => CipherSuite::TLS13_AES_256_GCM_SHA384,
+    };
+
+    let mut provider = ring::default_provider();
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != preferred);
+    Arc::new(provider)
+}
+
 /// Builds the client configuration for one handshake.
 pub(crate) fn client(
     credentials: Arc<Credentials>,
@@ -242,13 +266,7 @@ pub(crate) fn client_over_tcp(
     protocol: Protocol,
     expect: Expect,
 ) -> Result<ClientConfig, TlsError> {
-    let mut provider = ring::default_provider();
-    if protocol == Protocol::Pods {
-        // AES-256 would cost a fifth of the throughput. The server follows the client's preference.
-        provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
-    }
-
-    let provider = Arc::new(provider);
+    let provider = provider(credentials.cipher, &[protocol]);
     let mut config = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])
         .map_err(TlsError::new)?
@@ -280,13 +298,16 @@ pub fn server(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<Qui
 
 /// Like [`server`], without QUIC.
 pub(crate) fn server_over_tcp(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<ServerConfig, TlsError> {
-    let provider = Arc::new(ring::default_provider());
+    let cipher = credentials.cipher;
+    let provider = provider(cipher, offered);
     let mut config = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])
         .map_err(TlsError::new)?
         .with_client_cert_verifier(Arc::new(ClientCheck(provider)))
         .with_cert_resolver(credentials);
 
+    // A server with AES instructions follows the client, which may lack them.
+    config.ignore_client_order = cipher == Cipher::ChaCha20;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.alpn_protocols = alpn_ids(offered);
@@ -300,7 +321,7 @@ pub(crate) fn negotiated_protocol(handshake: Option<Box<dyn Any>>) -> Option<Pro
 }
 
 /// Returns whether both ends of a completed handshake monitor the connection.
-pub(crate) fn is_monitored(handshake: Option<Box<dyn Any>>) -> bool {
+pub fn is_monitored(handshake: Option<Box<dyn Any>>) -> bool {
     let agreed = handshake.and_then(|data| data.downcast::<HandshakeData>().ok()?.protocol);
     agreed.is_some_and(|agreed| MONITORED_ALPN.iter().any(|(_, alpn)| *alpn == agreed))
 }
@@ -311,7 +332,7 @@ impl Credentials {
         let Some(peer_chain) = peer_chain(identity) else { return false };
         let Some(peer_leaf) = peer_chain.first() else { return false };
 
-        match self.0.load().cert.as_slice() {
+        match self.certified.load().cert.as_slice() {
             [_leaf, authority, ..] => is_signed_by(peer_leaf, authority),
             _ => false,
         }
@@ -325,4 +346,37 @@ pub fn peer_key(identity: Option<Box<dyn Any>>) -> Option<KeyFingerprint> {
 
 fn peer_chain(identity: Option<Box<dyn Any>>) -> Option<Vec<CertificateDer<'static>>> {
     identity?.downcast().ok().map(|chain| *chain)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::{ClientConnection, ServerConnection};
+
+    use super::*;
+    use crate::Identity;
+
+    fn negotiate(dialer: Cipher, listener: Cipher) -> CipherSuite {
+        let identity = Identity::ephemeral(&mut rand::rng()).unwrap();
+        let certificate = rcgen::CertificateParams::default().self_signed(identity.key().inner()).unwrap();
+        let credentials =
+            |cipher| Credentials::with_cipher(vec![certificate.der().to_vec()], identity.key(), cipher).unwrap();
+
+        let config = client_over_tcp(credentials(dialer), Protocol::Pods, Expect::Key(identity.fingerprint())).unwrap();
+        let mut client = ClientConnection::new(Arc::new(config), SERVER_NAME.try_into().unwrap()).unwrap();
+        let mut hello = Vec::new();
+        client.write_tls(&mut hello).unwrap();
+
+        let config = server_over_tcp(credentials(listener), PODS).unwrap();
+        let mut server = ServerConnection::new(Arc::new(config)).unwrap();
+        server.read_tls(&mut hello.as_slice()).unwrap();
+        server.process_new_packets().unwrap();
+        server.negotiated_cipher_suite().unwrap().suite()
+    }
+
+    #[test]
+    fn uses_chacha20_if_either_end_prefers_it() {
+        assert_eq!(negotiate(Cipher::Aes, Cipher::Aes), CipherSuite::TLS13_AES_128_GCM_SHA256);
+        assert_eq!(negotiate(Cipher::Aes, Cipher::ChaCha20), CipherSuite::TLS13_CHACHA20_POLY1305_SHA256);
+        assert_eq!(negotiate(Cipher::ChaCha20, Cipher::Aes), CipherSuite::TLS13_CHACHA20_POLY1305_SHA256);
+    }
 }

@@ -137,11 +137,20 @@ pub async fn connect_any(
     config: &quinn::ClientConfig,
     addresses: &[SocketAddr],
 ) -> Result<Connection, Unreachable> {
+    race(addresses, |address| handshake(endpoint, config, address)).await
+}
+
+/// Like [`connect_any`], for any kind of endpoint. It adds a timeout to each `handshake`.
+pub async fn race<C, F>(addresses: &[SocketAddr], handshake: impl Fn(SocketAddr) -> F) -> Result<C, Unreachable>
+where
+    F: Future<Output = Result<C, ConnectError>>,
+{
+    let handshake = &handshake;
     let mut attempts = FuturesUnordered::new();
     for (index, &address) in addresses.iter().enumerate() {
         attempts.push(async move {
             sleep(NEXT_ADDRESS_AFTER * index as u32).await;
-            connect(endpoint, config, address).await.map_err(|error| FailedAttempt::At(address, error))
+            with_timeout(handshake(address)).await.map_err(|error| FailedAttempt::At(address, error))
         });
     }
 
@@ -160,7 +169,17 @@ pub(crate) async fn connect(
     config: &quinn::ClientConfig,
     address: SocketAddr,
 ) -> Result<Connection, ConnectError> {
-    let connecting = endpoint.connect_with(config.clone(), address, tls::SERVER_NAME)?;
-    let connection = timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| ConnectError::TimedOut)??;
-    Ok(connection)
+    with_timeout(handshake(endpoint, config, address)).await
+}
+
+async fn handshake(
+    endpoint: &quinn::Endpoint,
+    config: &quinn::ClientConfig,
+    address: SocketAddr,
+) -> Result<Connection, ConnectError> {
+    Ok(endpoint.connect_with(config.clone(), address, tls::SERVER_NAME)?.await?)
+}
+
+async fn with_timeout<C>(handshake: impl Future<Output = Result<C, ConnectError>>) -> Result<C, ConnectError> {
+    timeout(CONNECT_TIMEOUT, handshake).await.map_err(|_| ConnectError::TimedOut)?
 }

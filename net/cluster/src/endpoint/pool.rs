@@ -13,7 +13,7 @@ use quinn::{AsyncUdpSocket, Connection, VarInt};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-pub use super::connect::{ConnectError, Unreachable, connect_any};
+pub use super::connect::{ConnectError, Unreachable, connect_any, race};
 use super::connect::{client_config, connect, connect_member};
 use crate::crypto::tls::{self, Credentials, Expect};
 use crate::endpoint::accept::code;
