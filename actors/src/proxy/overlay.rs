@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use ipnet::IpNet;
+use net_cluster::cipher::Cipher;
 use net_cluster::{Identity, NodeId};
 use net_pod::dataplane::{DataplaneNode, PeerReachability};
 use net_pod::overlay::{Overlay, OverlayConfig, OverlayPeer, Paths, TransportMode};
@@ -150,6 +151,7 @@ impl Tunnels {
                 addresses: overlay_addresses(&info),
                 mtu: info.mtu,
                 mode,
+                cipher: Cipher::fastest(),
                 fences,
             };
             let overlay = Overlay::start(config, peers)?;

@@ -1,7 +1,8 @@
 //! Runs one of two nodes with an overlay and a pod, in the current network namespace. The overlay benchmark uses it.
 //!
 //! Usage: `overlay DIRECTORY NUMBER PEER MTU`. Each node listens on `192.0.2.NUMBER:7444` and finds its peer's identity
-//! in the directory. The pod's namespace is `DIRECTORY/NUMBER/netns/pod`.
+//! in the directory. The pod's namespace is `DIRECTORY/NUMBER/netns/pod`. It uses QUIC if `MESH_OVERLAY_MODE` is
+//! `quic`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use net_cluster::Identity;
+use net_cluster::cipher::Cipher;
 use net_pod::overlay::TransportMode;
 use net_pod::pod::overlay_address;
 use net_pod::{Overlay, OverlayConfig, OverlayPeer, PathState, PodNetwork, PodNetworkConfig};
@@ -44,7 +46,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         ranges,
         addresses,
         mtu,
-        mode: TransportMode::default(),
+        mode: if std::env::var("MESH_OVERLAY_MODE").ok().is_none_or(|mode| mode != "quic") {
+            TransportMode::Joined
+        } else {
+            TransportMode::Quic
+        },
+        cipher: Cipher::fastest(),
         fences: Default::default(),
     };
     let (_peers, following) = watch::channel(vec![peer]);

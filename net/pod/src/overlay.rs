@@ -1,18 +1,20 @@
 //! The encrypted pod overlay network. Packets enter a TUN device and are sent, encrypted, to the node that owns their
 //! destination.
 //!
-//! Each pair of nodes keeps a QUIC connection, which authenticates them. Packets are encrypted with keys exported from
-//! it and sent alongside it from the same port. Nodes of older versions receive them as QUIC datagrams (RFC 9221). Lost
-//! packets are not retransmitted.
+//! Each pair of nodes keeps a QUIC connection, which authenticates them. Packets are its datagrams (RFC 9221), or are
+//! encrypted with keys exported from it and sent alongside it from the same port. See [`TransportMode`]. Lost packets
+//! are not retransmitted.
 //!
 //! The overlay has its own endpoint and threads, so that heavy pod traffic cannot delay heartbeats. Services and
 //! network policies are implemented elsewhere.
 
 mod connect;
+mod datagrams;
 mod device;
 mod engine;
 mod fences;
 pub(crate) mod fuzz;
+mod greeting;
 mod gro;
 mod liveness;
 mod offload;
@@ -25,6 +27,7 @@ mod port;
 mod probe;
 #[cfg(test)]
 mod properties;
+mod quic;
 mod receive;
 mod routes;
 mod sealed;
@@ -48,6 +51,7 @@ pub use device::OVERLAY_LINK;
 use engine::Engine;
 pub use fences::SharedFences;
 use ipnet::IpNet;
+use net_cluster::cipher::Cipher;
 use net_cluster::tls::TlsError;
 use net_cluster::{BindError, Identity, KeyFingerprint, NodeId, Router};
 pub(crate) use outbox::packets_per_batch;
@@ -73,19 +77,20 @@ pub struct OverlayConfig {
     pub mtu: u16,
     /// The transport mode.
     pub mode: TransportMode,
+    /// The preferred cipher. A tunnel uses ChaCha20 if either end prefers it.
+    pub cipher: Cipher,
     /// The local addresses that each peer must not exchange packets with.
     pub fences: SharedFences,
 }
 
-/// How packets are sent to peers that support all modes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// How pod packets are sent. A tunnel uses QUIC if either end chooses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransportMode {
-    /// Encrypted datagrams, batched with GSO and GRO. Falls back automatically if offload does not work.
-    #[default]
+    /// Mesh's own format, batched with GSO and GRO. Falls back automatically if offload does not work.
     Joined,
-    /// Encrypted datagrams, sent one at a time.
+    /// Mesh's own format, sent one at a time.
     Single,
-    /// QUIC datagrams, which all versions support.
+    /// QUIC datagrams, batched like [`Self::Joined`].
     Quic,
 }
 

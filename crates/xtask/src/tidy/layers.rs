@@ -157,6 +157,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("actix", &["supervisor"]),
     ("actix-rt", &["supervisor"]),
     ("quinn", &["net-cluster", "net-pod"]),
+    ("quinn-proto", &["net-pod"]),
     ("chitchat", &["net-cluster"]),
     ("openraft", &["consensus"]),
     ("k8s-openapi", &["kube-rs"]),

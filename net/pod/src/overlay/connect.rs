@@ -6,21 +6,22 @@ use std::time::Duration;
 
 use net_cluster::callers::may_connect;
 use net_cluster::hints::canonical;
-use net_cluster::liveness::legacy;
-use net_cluster::pool::connect_any;
+use net_cluster::pool::race;
 use net_cluster::router::is_virtual;
 use net_cluster::tls::{self, Expect};
 use net_cluster::{Caller, Protocol};
-use quinn::{ConnectionError, Incoming};
+use quinn::ConnectionError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, error, info};
 
 use super::engine::Engine;
+use super::greeting::Greeting;
 use super::peers::{Origin, Slot};
-use super::sealed::Offer;
-use super::tunnel::{Greeting, GreetingError, Tunnel, code};
-use super::{PathState, TransportMode};
+use super::quic::Connection;
+use super::receive::Inbox;
+use super::tunnel::{GreetingError, Tunnel, code};
+use super::{PathState, TransportMode, transport};
 
 /// How long a path may have no tunnel before it is dead. Applies at startup and after the peer closes a tunnel, for
 /// example to restart.
@@ -63,38 +64,50 @@ impl Engine {
     /// tunnel is read a little longer in case the peer sent on it.
     fn adopt(self: &Arc<Self>, slot: &Arc<Slot>, origin: Origin, tunnel: &Arc<Tunnel>) {
         debug!(peer = %slot.id, dialed_by = %origin.dialed_by, "tunnel up");
-        tokio::spawn(self.clone().downlink(slot.clone(), tunnel.clone()));
+        tokio::spawn(self.clone().remove_keys_when_closed(tunnel.clone()));
+
         if let Some(other) = slot.adopt(self.me, origin, tunnel.clone()) {
             tokio::spawn(async move {
                 sleep(DUPLICATE_LINGER).await;
                 other.close(code::DUPLICATE, "another connection is preferred");
             });
         }
+
+        // Deliver last, so that the responses find the tunnel.
+        if let Some(received) = tunnel.connection().authorize(slot) {
+            self.deliver_datagrams(&mut Inbox::default(), &received);
+        }
+    }
+
+    async fn remove_keys_when_closed(self: Arc<Self>, tunnel: Arc<Tunnel>) {
+        tunnel.closed().await;
+        self.openers.remove(&tunnel);
     }
 
     /// Accepts connections until the endpoint closes.
     pub(super) async fn accept(self: Arc<Self>) {
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
-        while let Some(incoming) = self.endpoint.accept().await {
+        while let Some(incoming) = self.endpoint.next_incoming().await {
             let busy = handshakes.available_permits() < HANDSHAKES - HANDSHAKES_UNVALIDATED;
             if busy && !incoming.remote_address_validated() && incoming.may_retry() {
-                let _ = incoming.retry();
+                self.endpoint.retry(incoming);
                 continue;
             }
-            match handshakes.clone().try_acquire_owned() {
-                Ok(permit) => drop(tokio::spawn(self.clone().handle_incoming(incoming, permit))),
-                Err(_) => incoming.refuse(),
+
+            let Ok(permit) = handshakes.clone().try_acquire_owned() else {
+                self.endpoint.refuse(incoming);
+                continue;
+            };
+            if let Some(connecting) = self.endpoint.accept(incoming) {
+                tokio::spawn(self.clone().handle_incoming(connecting, permit));
             }
         }
     }
 
     /// Authorizes an incoming connection by its authenticated key.
-    async fn handle_incoming(self: Arc<Self>, incoming: Incoming, _permit: OwnedSemaphorePermit) {
-        let address = incoming.remote_address();
-        let mut server = self.server.clone();
-        server.transport_config(self.path_mtus.transport(&[address], false));
-        let Ok(connecting) = incoming.accept_with(Arc::new(server)) else { return };
-        let connection = match timeout(HANDSHAKE_TIMEOUT, connecting).await {
+    async fn handle_incoming(self: Arc<Self>, connecting: Connection, _permit: OwnedSemaphorePermit) {
+        let address = connecting.path().to;
+        let connection = match timeout(HANDSHAKE_TIMEOUT, connecting.established()).await {
             Ok(Ok(connection)) => connection,
             failed => {
                 // The peer's packet arrived, so our response may have exceeded the path MTU.
@@ -102,7 +115,7 @@ impl Engine {
                 return debug!(%address, ?failed, "handshake failed or timed out");
             }
         };
-        let caller = match tls::peer_key(connection.peer_identity()) {
+        let caller = match tls::peer_key(connection.inspect(|quic| quic.crypto_session().peer_identity())) {
             Some(key) => self.table.load().caller(&key),
             None => Caller::Anonymous,
         };
@@ -110,7 +123,7 @@ impl Engine {
             Caller::Member(id, _) if may_connect(Protocol::Pods, caller) => self.directory.slot(id),
             _ => None,
         };
-        let tunnel = Arc::new(Tunnel::new(connection));
+        let tunnel = Arc::new(Tunnel::new(connection, self.path_mtus.expected(address, false)));
         let Some(slot) = slot else {
             debug!(%address, ?caller, "caller rejected");
             return tunnel.close(code::REFUSED, "not a member");
@@ -139,32 +152,28 @@ impl Engine {
 
     /// Sends the greeting on an accepted tunnel and starts using it.
     fn welcome(self: &Arc<Self>, slot: &Arc<Slot>, theirs: Greeting, tunnel: &Arc<Tunnel>) {
-        match tunnel.send_greeting(self.greeting(slot, tunnel)) {
-            Ok(()) => {
-                self.seal_to(tunnel, theirs);
-                self.adopt(slot, Origin { dialed_by: slot.id, instance: theirs.instance }, tunnel);
-            }
-            Err(reason) => debug!(peer = %slot.id, %reason, "cannot send greeting"),
-        }
+        let own = self.greeting(slot, tunnel);
+        tunnel.send_greeting(own);
+        tunnel.agree(own, theirs, self.packets_per_key);
+        self.adopt(slot, Origin { dialed_by: slot.id, instance: theirs.instance }, tunnel);
     }
 
     /// Builds this node's greeting and starts accepting the peer's encrypted datagrams.
     fn greeting(&self, slot: &Arc<Slot>, tunnel: &Arc<Tunnel>) -> Greeting {
-        let seals = self.mode != TransportMode::Quic;
-        let id = seals.then(|| self.openers.add(slot, tunnel, self.packets_per_key)).flatten();
-        Greeting { instance: self.instance, offer: id.map(|id| Offer { id, longest: self.mtu }) }
-    }
-
-    /// Switches to encrypted datagrams if the peer offers to accept them.
-    fn seal_to(&self, tunnel: &Tunnel, theirs: Greeting) {
-        if let Some(offer) = theirs.offer.filter(|_| self.mode != TransportMode::Quic) {
-            tunnel.seal(offer, self.mtu, self.packets_per_key);
+        let key_id = self.openers.add(slot, tunnel, self.packets_per_key);
+        Greeting {
+            instance: self.instance,
+            requires_quic: self.mode == TransportMode::Quic || key_id.is_none(),
+            key_id: key_id.unwrap_or_default(),
+            mtu: self.mtu,
+            is_extended: key_id.is_some(),
+            cipher: self.cipher,
         }
     }
 
     /// Rotates keys by opening a new connection, on the side that dialed. The old connection is used until then.
     async fn rekey(self: Arc<Self>, slot: Arc<Slot>, mut tunnel: Arc<Tunnel>) {
-        // QUIC datagrams do not need this, because QUIC updates its own keys.
+        // A tunnel without exported keys does not need this, because QUIC updates its own.
         while tunnel.sealer().is_some() {
             tokio::select! {
                 () = tunnel.rekey_needed().notified() => {}
@@ -201,7 +210,7 @@ impl Engine {
     async fn wait_for_close(&self, slot: &Slot, tunnel: &Tunnel) -> Duration {
         let reason = tokio::select! {
             reason = tunnel.closed() => reason,
-            () = self.heartbeat_until_dead(slot, legacy::is_legacy(tunnel.connection())) => {
+            () = self.heartbeat_until_dead(slot, tunnel.is_legacy()) => {
                 tunnel.close(code::HEARTBEAT_TIMEOUT, "heartbeat timeout");
                 ConnectionError::TimedOut
             }
@@ -280,14 +289,19 @@ impl Engine {
         let client = tls::monitored_client(self.credentials.clone(), Protocol::Pods, Expect::Key(peer.key));
         let mut config = quinn::ClientConfig::new(Arc::new(client.map_err(|error| error.to_string())?));
         let addresses = self.router.addresses(peer.id, &peer.addresses, &[]);
-        config.transport_config(self.path_mtus.transport(&addresses, use_min_mtu));
-        let connection = connect_any(&self.endpoint, &config, &addresses).await.map_err(|error| error.to_string())?;
-        let tunnel = Arc::new(Tunnel::new(connection));
-        tunnel.send_greeting(self.greeting(slot, &tunnel)).map_err(|error| error.to_string())?;
+        config.transport_config(transport::config(self.mtu));
+        let connected = race(&addresses, |address| self.endpoint.connect(config.clone(), address)).await;
+        let connection = connected.map_err(|error| error.to_string())?;
+
+        let expected_mtu = self.path_mtus.expected(connection.path().to, use_min_mtu);
+        let tunnel = Arc::new(Tunnel::new(connection, expected_mtu));
+        let own = self.greeting(slot, &tunnel);
+        tunnel.send_greeting(own);
+
         let greeted =
             tunnel.receive_greeting().await.inspect_err(|reason| self.record_greeting_error(tunnel.address(), reason));
         let theirs = greeted.map_err(|error| error.to_string())?;
-        self.seal_to(&tunnel, theirs);
+        tunnel.agree(own, theirs, self.packets_per_key);
         Ok((Origin { dialed_by: self.me, instance: theirs.instance }, tunnel))
     }
 }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use net_cluster::cipher::Cipher;
 use net_cluster::router::Audience;
 use net_cluster::tls::{self, Credentials};
 use net_cluster::{NodeId, Peer, PeerTable, Role, Router};
-use quinn::AsyncUdpSocket;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
@@ -19,12 +19,12 @@ use tracing::warn;
 
 use super::device::{self, Device};
 use super::fences::SharedFences;
-use super::gro::Piece;
 use super::path_mtu::PathMtus;
-use super::peers::{Directory, Slot};
+use super::peers::Directory;
 use super::port::Port;
+use super::quic::Endpoint;
 use super::sealed::Openers;
-use super::tunnel::{BATCH, Tunnel, code};
+use super::tunnel::code;
 use super::{Counters, OverlayConfig, OverlayError, OverlayPeer, TransportMode, transport};
 use crate::netlink::RouteMonitor;
 
@@ -40,10 +40,8 @@ pub(super) struct Engine {
     /// Distinguishes this process from earlier ones on the same node.
     pub(super) instance: u64,
     addresses: Vec<IpAddr>,
-    pub(super) endpoint: quinn::Endpoint,
+    pub(super) endpoint: Arc<Endpoint>,
     pub(super) credentials: Arc<Credentials>,
-    /// Configuration for incoming connections, without the MTU settings.
-    pub(super) server: quinn::ServerConfig,
     pub(super) path_mtus: PathMtus,
     pub(super) table: Arc<PeerTable>,
     pub(super) directory: Directory,
@@ -54,6 +52,7 @@ pub(super) struct Engine {
     pub(super) device: Device,
     route_monitor: RouteMonitor,
     pub(super) mode: TransportMode,
+    pub(super) cipher: Cipher,
     /// The pod MTU.
     pub(super) mtu: u16,
     /// Maximum number of packets encrypted with one key.
@@ -65,20 +64,17 @@ impl Engine {
     /// Binds the port and creates the device. Call this on the runtime that will run the engine.
     pub(super) fn open(config: &OverlayConfig, packets_per_key: u64) -> Result<Arc<Self>, OverlayError> {
         let credentials = credentials(config)?;
-        let server = quinn::ServerConfig::with_crypto(Arc::new(tls::server(credentials.clone(), tls::PODS)?));
+        let mut server = quinn::ServerConfig::with_crypto(Arc::new(tls::server(credentials.clone(), tls::PODS)?));
+        server.transport_config(transport::config(config.mtu));
+
         let port = Port::new(transport::socket(config.listen)?, config.mode != TransportMode::Single);
         let port = Arc::new(port.map_err(OverlayError::Socket)?);
-        let endpoint = quinn::Endpoint::new_with_abstract_socket(
-            transport::endpoint(&config.identity, config.mtu),
-            Some(server.clone()),
-            port.clone(),
-            Arc::new(quinn::TokioRuntime),
-        )
-        .map_err(OverlayError::Socket)?;
+        let endpoint = Endpoint::new(transport::endpoint(&config.identity, config.mtu), server, port.clone())
+            .map_err(OverlayError::Socket)?;
         let device = Device::open(config.mtu, &config.addresses).map_err(OverlayError::Device)?;
         let table = PeerTable::new();
         let router = port
-            .local_addr()
+            .local_address()
             .and_then(|local| Router::start(&config.identity, credentials.clone(), table.clone(), port.clone(), local))
             .map_err(OverlayError::Socket)?;
         port.set_router(&router);
@@ -89,7 +85,6 @@ impl Engine {
             addresses: config.addresses.clone(),
             endpoint,
             credentials,
-            server,
             path_mtus: PathMtus::new(config.mtu),
             table,
             router,
@@ -100,6 +95,7 @@ impl Engine {
             device,
             route_monitor: RouteMonitor::open().map_err(OverlayError::Device)?,
             mode: config.mode,
+            cipher: config.cipher,
             mtu: config.mtu,
             packets_per_key,
             counters: Arc::default(),
@@ -123,28 +119,10 @@ impl Engine {
                 warn!(%error, "cannot remove the routes to other nodes' pods");
             }
         }
-        self.endpoint.close(if permanent { code::LEFT } else { code::STOPPED }, b"stopping");
-        let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
-        self.router.stop();
-    }
 
-    /// Receives the packets that a peer sends as QUIC datagrams, until its tunnel closes.
-    pub(super) async fn downlink(self: Arc<Self>, slot: Arc<Slot>, tunnel: Arc<Tunnel>) {
-        let (mut batch, mut buffer, mut pieces) = (Vec::with_capacity(BATCH), Vec::new(), Vec::new());
-        while tunnel.receive(&mut batch).await.is_ok() {
-            slot.mark_alive();
-            // Empty datagrams are liveness probes.
-            batch.retain(|packet| !packet.is_empty());
-            let mut admitted = None;
-            for packet in batch.drain(..).filter(|packet| self.admits(&slot, packet, &mut admitted)) {
-                pieces.push(Piece { at: buffer.len(), length: packet.len(), is_partial: false });
-                buffer.extend_from_slice(&packet);
-            }
-            self.deliver(&mut buffer, &pieces);
-            buffer.clear();
-            pieces.clear();
-        }
-        self.openers.remove(&tunnel);
+        let code = if permanent { code::LEFT } else { code::STOPPED };
+        let _ = timeout(CLOSE_TIMEOUT, self.endpoint.close(code, "stopping")).await;
+        self.router.stop();
     }
 
     /// Keeps peers and routes in sync with the membership. If the sender is dropped, the last state stays in effect.
@@ -223,5 +201,5 @@ fn credentials(config: &OverlayConfig) -> Result<Arc<Credentials>, OverlayError>
     let key = config.identity.key();
     let certificate =
         rcgen::CertificateParams::default().self_signed(key.inner()).map_err(OverlayError::Certificate)?;
-    Ok(Credentials::new(vec![certificate.der().to_vec()], key)?)
+    Ok(Credentials::with_cipher(vec![certificate.der().to_vec()], key, config.cipher)?)
 }

@@ -2,16 +2,18 @@
 
 use net_cluster::cipher::Header;
 
-use super::MTU_MIN;
+use super::greeting::Greeting;
 use super::gro::{Piece, coalesce};
 use super::offload::Offload;
-use super::sealed::Offer;
 use super::segment::Segments;
+use super::{MTU_MIN, datagrams};
 
 /// Treats the input as decrypted packets: a 2-byte length, then consecutive packets of that length. Coalesces them as
 /// for the kernel and segments the result again.
 pub(crate) fn pass_packets(bytes: &[u8]) {
-    let _ = (Header::read(bytes), Offer::read(bytes), Offload::split(bytes));
+    let _ = (Header::read(bytes), Greeting::read(bytes), Offload::split(bytes));
+    datagrams::decode(bytes, &mut Vec::new());
+
     let Some((length, packets)) = bytes.split_first_chunk() else { return };
     let (length, mut buffer) = (usize::from(u16::from_be_bytes(*length)).max(1), packets.to_vec());
     let offsets = (0..packets.len()).step_by(length);

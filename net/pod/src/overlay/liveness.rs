@@ -68,7 +68,7 @@ impl Engine {
         let Some(sealed) = tunnel.sealer() else { return };
         let mut datagram = [0; OVERHEAD];
         sealed.seal(Kind::Heartbeat, &mut datagram);
-        self.port.post(sealed.path(), &datagram);
+        self.port.post(tunnel.path(), &datagram);
     }
 }
 
@@ -97,7 +97,7 @@ fn probes_needed(pace: Pace, idle: Duration, awaits_response: bool) -> Option<u3
 
 async fn responds_to_probes(slot: &Slot, tunnel: &Tunnel, mut probes_left: u32) -> bool {
     let acknowledgements = tunnel.acknowledgements();
-    while !is_dead(slot.idle_time(), probes_left, tunnel.connection().rtt()) {
+    while !is_dead(slot.idle_time(), probes_left, tunnel.round_trip()) {
         tunnel.send_liveness_probe();
         probes_left = probes_left.saturating_sub(1);
         sleep(PROBE_INTERVAL).await;

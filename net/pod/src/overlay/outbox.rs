@@ -10,6 +10,7 @@ use std::io::{self, IoSliceMut, Read};
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use net_cluster::cipher::{HEADER, OVERHEAD};
 
 use super::offload;
@@ -19,10 +20,10 @@ use super::tunnel::Tunnel;
 pub(super) const PACKET_MAX: usize = 65_535;
 
 /// Maximum UDP payload over IPv4. The kernel treats a batch as one datagram.
-const BATCH_MAX: usize = 65_507;
+pub(super) const BATCH_MAX: usize = 65_507;
 
 /// Maximum segments per batch (`UDP_MAX_SEGMENTS` in older kernels).
-const DATAGRAMS_MAX: usize = 64;
+pub(super) const DATAGRAMS_MAX: usize = 64;
 
 /// Buffer size. Fits all segments of a GSO packet with their headers, for any layout that [`Layout::of`] accepts.
 const CAPACITY: usize = 96 << 10;
@@ -68,6 +69,8 @@ impl Layout {
 pub(super) struct Outbox {
     /// The tunnel that the batch is for.
     pub(super) tunnel: Option<Arc<Tunnel>>,
+    /// Packets that QUIC will encrypt. The other fields are for Mesh's own format.
+    pub(super) for_quic: Vec<Bytes>,
     datagrams: Vec<u8>,
     length: usize,
     count: usize,
@@ -79,11 +82,19 @@ pub(super) struct Outbox {
 
 impl Outbox {
     pub(super) fn new() -> Self {
-        Self { tunnel: None, datagrams: vec![0; CAPACITY], length: 0, count: 0, step: 0, layout: None }
+        Self {
+            tunnel: None,
+            for_quic: Vec::new(),
+            datagrams: vec![0; CAPACITY],
+            length: 0,
+            count: 0,
+            step: 0,
+            layout: None,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.count == 0
+        self.count == 0 && self.for_quic.is_empty()
     }
 
     /// Returns whether the next packet may be read directly into the buffer, which must then be empty.

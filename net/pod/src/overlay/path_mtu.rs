@@ -1,4 +1,4 @@
-//! Chooses the packet size for a connection: the outgoing device's MTU, or less if large packets were lost further
+//! Chooses the first packet size of a tunnel: the outgoing device's MTU, or less if large packets were lost further
 //! along the path.
 //!
 //! A healthy path starts at the full size. A path that lost large packets starts at QUIC's minimum and runs path MTU
@@ -6,13 +6,11 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use net_cluster::router::is_virtual;
 use nix::sys::socket::{getsockopt, sockopt};
 use parking_lot::Mutex;
-use quinn::TransportConfig;
 
 use super::transport;
 
@@ -36,13 +34,15 @@ impl PathMtus {
         Self { mtu, reduced: Mutex::default() }
     }
 
-    /// Returns the transport settings for a connection to one of these addresses.
-    pub(super) fn transport(&self, addresses: &[SocketAddr], discover_mtu: bool) -> Arc<TransportConfig> {
-        let real = addresses.iter().copied().filter(|address| !is_virtual(*address));
-        let first = real.filter_map(route_payload_limit).min().unwrap_or(u16::MAX);
+    /// Returns the size of the pod packets that the path to this address is expected to carry.
+    pub(super) fn expected(&self, address: SocketAddr, use_minimum: bool) -> usize {
         // The path behind a virtual address can change at any time.
-        let discover_mtu = discover_mtu || addresses.iter().any(|one| is_virtual(*one) || self.is_reduced(one.ip()));
-        transport::config(transport::udp_payload_size(self.mtu).min(first), discover_mtu)
+        let payload = if use_minimum || is_virtual(address) || self.is_reduced(address.ip()) {
+            transport::MIN_UDP_PAYLOAD
+        } else {
+            transport::udp_payload_size(self.mtu).min(route_payload_limit(address).unwrap_or(u16::MAX))
+        };
+        usize::from(payload - transport::OVERHEAD)
     }
 
     /// Records that large packets to this address were lost.

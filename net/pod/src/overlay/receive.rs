@@ -1,5 +1,4 @@
-//! The overlay's receive path. One thread decrypts packets in place and writes them to the kernel. QUIC packets are
-//! passed to quinn.
+//! The overlay's receive path. One thread decrypts packets of both formats and writes them to the kernel.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSliceMut};
@@ -12,13 +11,14 @@ use quinn::udp::RecvMeta;
 use tokio::task::yield_now;
 use tracing::debug;
 
-use super::Counters;
 use super::engine::Engine;
 use super::gro::Piece;
 use super::packet::source_and_destination;
 use super::peers::Slot;
 use super::port::UdpPath;
+use super::quic::Received;
 use super::sealed::{OpenError, Opener};
+use super::{Counters, TransportMode, datagrams};
 
 /// Buffers per receive call. Each holds up to 64 KiB of datagrams from one peer, coalesced by GRO.
 const BUFFERS: usize = 8;
@@ -45,6 +45,8 @@ pub(super) struct Inbox {
     admitted: Option<(IpAddr, IpAddr)>,
     /// The key ID and decryptor of the last packet.
     opener: Option<(u32, Arc<Opener>)>,
+    /// The packets from QUIC datagrams, which quinn returns as read-only slices.
+    unpacked: Vec<u8>,
     bad_gro_count: u32,
 }
 
@@ -106,8 +108,12 @@ impl Engine {
     fn handle_buffer(&self, inbox: &mut Inbox, buffer: &mut [u8], meta: &RecvMeta) {
         let step = meta.stride.max(1);
         if buffer.chunks(step).all(is_quic) {
-            return self.port.forward_to_quic(buffer, *meta);
+            return self.handle_quic(inbox, buffer, meta);
         }
+        for packet in buffer.chunks(step).filter(|datagram| is_quic(datagram)) {
+            self.handle_quic(inbox, packet, meta);
+        }
+
         // The cached key and route may be stale.
         (inbox.opener, inbox.admitted) = (None, None);
         inbox.pieces.clear();
@@ -115,7 +121,6 @@ impl Engine {
         let mut forged = 0;
         for (index, datagram) in buffer.chunks_mut(step).enumerate() {
             if is_quic(datagram) {
-                self.port.forward_to_quic(datagram, RecvMeta { len: datagram.len(), stride: datagram.len(), ..*meta });
                 continue;
             }
             match self.unseal(inbox, datagram, udp_path) {
@@ -132,6 +137,36 @@ impl Engine {
         if count > 1 {
             self.check_gro(inbox, forged > 0 && inbox.opener.is_none());
         }
+    }
+
+    fn handle_quic(&self, inbox: &mut Inbox, packets: &[u8], meta: &RecvMeta) {
+        for received in self.endpoint.receive(packets, meta) {
+            self.deliver_datagrams(inbox, &received);
+            if packets.len() > meta.stride {
+                self.check_gro(inbox, received.is_unreadable);
+            }
+        }
+    }
+
+    /// Writes the admitted packets among a peer's QUIC datagrams to the kernel.
+    pub(super) fn deliver_datagrams(&self, inbox: &mut Inbox, received: &Received) {
+        if received.datagrams.is_empty() {
+            return;
+        }
+        received.slot.mark_alive();
+
+        let mut admitted = None;
+        inbox.unpacked.clear();
+        inbox.pieces.clear();
+        for datagram in &received.datagrams {
+            if let Some(piece) = datagrams::decode(datagram, &mut inbox.unpacked)
+                && self.admits(&received.slot, piece.of(&inbox.unpacked), &mut admitted)
+            {
+                inbox.pieces.push(piece);
+            }
+        }
+
+        self.deliver(&mut inbox.unpacked, &inbox.pieces);
     }
 
     /// Disables GRO if the kernel coalesces datagrams incorrectly.
@@ -157,6 +192,10 @@ impl Engine {
         };
         let packet = &datagram[HEADER..HEADER + length];
         match header.kind {
+            // A node that chose QUIC does not rely on Mesh's own format for what reaches its pods.
+            Kind::Packet | Kind::Partial if self.mode == TransportMode::Quic => {
+                Counters::add(&self.counters.refused, 1)
+            }
             Kind::Packet | Kind::Partial => {
                 let is_partial = header.kind == Kind::Partial;
                 let is_good = self.admits(&opener.slot, packet, &mut inbox.admitted);
@@ -182,12 +221,12 @@ impl Engine {
         let mut ack = [0; OVERHEAD + 2];
         ack[HEADER..HEADER + 2].copy_from_slice(&(length as u16).to_be_bytes());
         sealed.seal(Kind::ProbeAck, &mut ack);
-        self.port.post(sealed.path(), &ack);
+        self.port.post(tunnel.path(), &ack);
     }
 
     /// Admits a packet only if its source is in the peer's CIDRs and its destination is in ours. `admitted` caches the
     /// last accepted pair.
-    pub(super) fn admits(&self, slot: &Arc<Slot>, packet: &[u8], admitted: &mut Option<(IpAddr, IpAddr)>) -> bool {
+    fn admits(&self, slot: &Arc<Slot>, packet: &[u8], admitted: &mut Option<(IpAddr, IpAddr)>) -> bool {
         let addresses = source_and_destination(packet);
         if addresses.is_some() && addresses == *admitted {
             return true;
@@ -207,7 +246,7 @@ impl Engine {
     }
 
     /// Writes admitted packets to the kernel.
-    pub(super) fn deliver(&self, buffer: &mut [u8], pieces: &[Piece]) {
+    fn deliver(&self, buffer: &mut [u8], pieces: &[Piece]) {
         let (taken, why) = self.device.write(buffer, pieces);
         Counters::add(&self.counters.received, taken);
         if let Some(error) = why {

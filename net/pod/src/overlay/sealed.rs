@@ -1,7 +1,6 @@
 //! Encrypts ([`Sealer`]) and decrypts ([`Opener`]) the datagrams that are sent alongside a peer's QUIC connection.
 //!
-//! Each side's greeting includes an [`Offer`] with the ID of its decryption key. A peer that sends no offer runs an
-//! older version and receives QUIC datagrams.
+//! They carry heartbeats and path MTU probes, and also pod packets unless those are QUIC datagrams.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -9,25 +8,37 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use net_cluster::cipher::{self, Header, Key, Kind, OVERHEAD};
+use net_cluster::cipher::{self, Cipher, Header, Key, Kind};
 use net_cluster::window::ReplayWindow;
 use parking_lot::Mutex;
-use quinn::{Connection, Side};
+use quinn::Side;
 use tokio::sync::Notify;
 
 use super::peers::Slot;
 use super::port::UdpPath;
 use super::probe::{Probe, ProbeRequest};
-use super::transport::MIN_UDP_PAYLOAD;
+use super::quic::Connection;
 use super::tunnel::Tunnel;
 
-/// The TLS exporter label. A different layout or cipher must use a different label.
-const LABEL: &[u8] = b"EXPORTER-mesh-pods-1";
-
 /// Derives the key that `sender` encrypts with.
-fn exported(connection: &Connection, sender: Side) -> Option<Key> {
+fn exported(quic: &quinn_proto::Connection, sender: Side, cipher: Cipher) -> Option<Key> {
+    // A different layout or cipher must use a different label.
+    let label: &[u8] = match cipher {
+        Cipher::Aes => b"EXPORTER-mesh-pods-1",
+        Cipher::ChaCha20 => b"EXPORTER-mesh-pods-chacha20-1",
+    };
     let context: &[u8] = if sender.is_client() { b"dialer" } else { b"listener" };
-    Key::export(connection, LABEL, context)
+
+    Key::derive(cipher, |secret| quic.crypto_session().export_keying_material(secret, label, context))
+}
+
+/// Returns the ID of a cipher's key, given the ID in a greeting. Each cipher has its own, because a peer's first packets
+/// can arrive before its greeting has been read.
+fn key_id(announced: u32, cipher: Cipher) -> u32 {
+    match cipher {
+        Cipher::Aes => announced,
+        Cipher::ChaCha20 => announced ^ 1,
+    }
 }
 
 /// Maximum bytes encrypted with one key: 2^28 packets of 2^11 bytes (RFC 9001 §B.1.1), or fewer larger packets.
@@ -38,43 +49,11 @@ pub(super) fn packets_per_key(longest: u16) -> u64 {
     BYTES_PER_KEY / u64::from(longest.max(2048)).next_power_of_two()
 }
 
-/// A peer's offer to receive encrypted datagrams: layout version (1 byte), key ID (3) and maximum packet size (2),
-/// big-endian. All zeros means no offer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Offer {
-    /// The key ID to put in headers.
-    pub(super) id: u32,
-    /// The maximum packet size in bytes.
-    pub(super) longest: u16,
-}
-
-/// The only layout version so far. Later versions must also support it.
-const LAYOUT: u8 = 1;
-
-impl Offer {
-    /// Encoded size in a greeting.
-    pub(super) const LENGTH: usize = 6;
-
-    pub(super) fn to_bytes(self) -> [u8; Self::LENGTH] {
-        let ([_, a, b, c], [d, e]) = (self.id.to_be_bytes(), self.longest.to_be_bytes());
-        [LAYOUT, a, b, c, d, e]
-    }
-
-    /// Parses the bytes that follow the instance ID in a greeting.
-    pub(super) fn read(bytes: &[u8]) -> Option<Self> {
-        let [layout, a, b, c, d, e] = *bytes.first_chunk()?;
-        (layout >= LAYOUT).then_some(Self { id: u32::from_be_bytes([0, a, b, c]), longest: u16::from_be_bytes([d, e]) })
-    }
-}
-
 /// Encrypts datagrams for one peer.
 #[derive(Debug)]
 pub(super) struct Sealer {
     key: Key,
     id: u32,
-    path: Mutex<UdpPath>,
-    /// Whether the peer dialed. Only a client may change its address (RFC 9000 §9).
-    may_move: bool,
     sealed: AtomicU64,
     max_packets: u64,
     /// Notified when the key should be rotated by opening a new connection.
@@ -88,46 +67,27 @@ pub(super) struct Sealer {
 }
 
 impl Sealer {
-    /// Creates a sealer from the peer's offer. `limit` is the packet size that the connection is known to carry, and
-    /// `longest` is the local MTU.
+    /// Creates a sealer for the key ID in the peer's greeting.
     pub(super) fn new(
         connection: &Connection,
-        offer: Offer,
-        limit: usize,
-        longest: u16,
+        cipher: Cipher,
+        announced_id: u32,
+        probe: Probe,
         rekey_needed: Arc<Notify>,
         max_packets: u64,
     ) -> Option<Self> {
-        let key = exported(connection, connection.side())?;
-        let (began, target) = (Instant::now(), usize::from(longest.min(offer.longest)));
-        let probe = Probe::new(usize::from(MIN_UDP_PAYLOAD) - OVERHEAD, limit, target, began);
         let limit = AtomicUsize::new(probe.limit());
         Some(Self {
-            key,
-            id: offer.id,
-            path: Mutex::new(UdpPath { to: connection.remote_address(), from: connection.local_ip() }),
-            may_move: connection.side().is_server(),
+            key: connection.inspect(|quic| exported(quic, quic.side(), cipher))?,
+            id: key_id(announced_id, cipher),
             sealed: AtomicU64::new(0),
             max_packets,
             rekey_needed,
             probe: Mutex::new(probe),
             limit,
             due: AtomicU64::new(0),
-            began,
+            began: Instant::now(),
         })
-    }
-
-    /// Returns the peer's current UDP path.
-    pub(super) fn path(&self) -> UdpPath {
-        *self.path.lock()
-    }
-
-    /// Switches to the path of the peer's latest packet. QUIC would also migrate, but it sends very little here, and
-    /// its packets are lost when the path is saturated.
-    fn migrate(&self, path: UdpPath) {
-        if self.may_move {
-            *self.path.lock() = path;
-        }
     }
 
     /// Returns the current path MTU.
@@ -198,6 +158,17 @@ pub(super) enum OpenError {
 }
 
 impl Opener {
+    fn new(slot: &Arc<Slot>, tunnel: &Arc<Tunnel>, cipher: Cipher, max_packets: u64) -> Option<Arc<Self>> {
+        Some(Arc::new(Self {
+            slot: slot.clone(),
+            tunnel: Arc::downgrade(tunnel),
+            key: tunnel.connection().inspect(|quic| exported(quic, !quic.side(), cipher))?,
+            window: Mutex::new(ReplayWindow::new()),
+            rekey_at: max_packets / 2,
+            rekey_requested: AtomicBool::new(false),
+        }))
+    }
+
     /// Decrypts a datagram in place. See [`Key::open`].
     pub(super) fn open(&self, header: Header, datagram: &mut [u8]) -> Result<usize, OpenError> {
         let mut window = self.window.lock();
@@ -216,8 +187,8 @@ impl Opener {
     pub(super) fn on_authenticated(&self, header: Header, path: UdpPath) {
         self.slot.mark_alive();
         let tunnel = self.tunnel.upgrade().filter(|_| self.window.lock().top == header.counter);
-        if let Some(sealed) = tunnel.as_deref().and_then(Tunnel::sealer) {
-            sealed.migrate(path);
+        if let Some(tunnel) = tunnel {
+            tunnel.connection().migrate(path);
         }
     }
 }
@@ -227,32 +198,29 @@ impl Opener {
 pub(super) struct Openers(ArcSwap<HashMap<u32, Arc<Opener>>>);
 
 impl Openers {
-    /// Registers an opener for a peer and returns its key ID. `max_packets` is the limit per key.
+    /// Registers an opener for each cipher, and returns the key ID to announce. `max_packets` is the limit per key.
     pub(super) fn add(&self, slot: &Arc<Slot>, tunnel: &Arc<Tunnel>, max_packets: u64) -> Option<u32> {
-        let connection = tunnel.connection();
-        let opener = Arc::new(Opener {
-            slot: slot.clone(),
-            tunnel: Arc::downgrade(tunnel),
-            key: exported(connection, !connection.side())?,
-            window: Mutex::new(ReplayWindow::new()),
-            rekey_at: max_packets / 2,
-            rekey_requested: AtomicBool::new(false),
-        });
+        let aes = Opener::new(slot, tunnel, Cipher::Aes, max_packets)?;
+        let chacha20 = Opener::new(slot, tunnel, Cipher::ChaCha20, max_packets)?;
+
         let mut id = rand::random::<u32>() >> (u32::BITS - cipher::ID_BITS);
         self.0.rcu(|openers| {
             let mut openers = HashMap::clone(openers);
             // Drop the openers of tunnels that were never used.
             openers.retain(|_, opener| opener.tunnel.strong_count() > 0);
+
+            // IDs are taken in pairs, so the other one is free too.
             while openers.contains_key(&id) {
                 id = rand::random::<u32>() >> (u32::BITS - cipher::ID_BITS);
             }
-            openers.insert(id, opener.clone());
+            openers.insert(key_id(id, Cipher::Aes), aes.clone());
+            openers.insert(key_id(id, Cipher::ChaCha20), chacha20.clone());
             openers
         });
         Some(id)
     }
 
-    /// Removes the opener of a closed tunnel.
+    /// Removes the openers of a closed tunnel.
     pub(super) fn remove(&self, tunnel: &Arc<Tunnel>) {
         self.0.rcu(|openers| {
             let mut openers = HashMap::clone(openers);
@@ -269,19 +237,6 @@ impl Openers {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn older_version_sends_no_offer() {
-        let offer = Offer { id: 0x12_3456, longest: 8914 };
-        let [layout, rest @ ..] = offer.to_bytes();
-        assert_eq!(Offer::read(&offer.to_bytes()), Some(offer));
-        assert_eq!(
-            Offer::read(&[&[layout + 1], &rest[..]].concat()),
-            Some(offer),
-            "a later layout version also supports ours"
-        );
-        assert_eq!([Offer::read(&[0; 100]), Offer::read(&[1; 5])], [None, None]);
-    }
 
     #[test]
     fn packets_per_key_respects_rfc_limit() {

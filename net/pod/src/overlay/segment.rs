@@ -200,7 +200,7 @@ impl<'a> Segments<'a> {
         put16(packet, checksum, !fold(pseudo + (length - start) as u32));
     }
 
-    /// Returns all segments with complete checksums, for peers that do not accept partial ones.
+    /// Returns all segments with complete checksums.
     pub(super) fn complete(mut self) -> impl Iterator<Item = Vec<u8>> {
         self.is_partial = false;
         (0..self.count()).map(move |index| {

@@ -13,6 +13,9 @@ use crate::testing::lab::{Machine, parse};
 /// A generous timeout, for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// A mode for each packet format.
+const FORMATS: [TransportMode; 2] = [TransportMode::Quic, TransportMode::Joined];
+
 /// A node with one pod. Its addresses are derived from its number.
 struct Node {
     number: u8,
@@ -22,6 +25,7 @@ struct Node {
     pod: Machine,
     mtu: u16,
     mode: TransportMode,
+    cipher: Cipher,
     fences: SharedFences,
     packets_per_key: u64,
     peers: watch::Sender<Vec<OverlayPeer>>,
@@ -41,7 +45,7 @@ impl Node {
         let pod = Machine::mounted(&runtime.block_on(network.attach("pod")).unwrap().netns);
         let identity = Arc::new(Identity::ephemeral(&mut rand::rng()).unwrap());
         let (peers, _) = watch::channel(Vec::new());
-        let (carriage, packets_per_key) = (TransportMode::default(), sealed::packets_per_key(mtu));
+        let packets_per_key = sealed::packets_per_key(mtu);
         Self {
             number,
             machine,
@@ -49,7 +53,8 @@ impl Node {
             network,
             pod,
             mtu,
-            mode: carriage,
+            mode: TransportMode::Quic,
+            cipher: Cipher::Aes,
             fences: SharedFences::default(),
             packets_per_key,
             peers,
@@ -85,6 +90,7 @@ impl Node {
             addresses: ranges(self.number).into_iter().filter_map(overlay_address).collect(),
             mtu: self.mtu,
             mode: self.mode,
+            cipher: self.cipher,
             fences: self.fences.clone(),
         };
         let (peers, packets_per_key) = (self.peers.subscribe(), self.packets_per_key);
@@ -135,6 +141,15 @@ fn pair(mtus: [u16; 2]) -> [Node; 2] {
     [a, b]
 }
 
+/// Like [`pair`], with both nodes in the given mode.
+fn pair_in(mode: TransportMode, mtus: [u16; 2]) -> [Node; 2] {
+    let mut nodes = pair(mtus);
+    for node in &mut nodes {
+        node.mode = mode;
+    }
+    nodes
+}
+
 /// Creates two nodes with running, connected overlays.
 fn connected(mtus: [u16; 2]) -> [Node; 2] {
     started(pair(mtus))
@@ -155,21 +170,23 @@ fn count(counter: &AtomicU64) -> u64 {
 
 #[test]
 fn pods_of_two_nodes_reach_each_other() {
-    let [a, b] = connected([1280, 1280]);
-    for (from, to) in [(&a, &b), (&b, &a)] {
-        for (own, address) in from.addresses().into_iter().zip(to.addresses()) {
-            let largest = if address.is_ipv4() { 1280 - 28 } else { 1280 - 48 };
-            for length in [1, largest, largest + 1, 20_000] {
-                assert_eq!(from.pod.datagram(None, &to.pod, address, length), Some(own), "{length} bytes");
+    for mode in FORMATS {
+        let [a, b] = started(pair_in(mode, [1280, 1280]));
+        for (from, to) in [(&a, &b), (&b, &a)] {
+            for (own, address) in from.addresses().into_iter().zip(to.addresses()) {
+                let largest = if address.is_ipv4() { 1280 - 28 } else { 1280 - 48 };
+                for length in [1, largest, largest + 1, 20_000] {
+                    assert_eq!(from.pod.datagram(None, &to.pod, address, length), Some(own), "{length} bytes");
+                }
+                assert_eq!(from.pod.stream(&to.pod, address, 4 << 20).unwrap(), own);
             }
-            assert_eq!(from.pod.stream(&to.pod, address, 4 << 20).unwrap(), own);
         }
+        assert_eq!(count(&a.overlay().counters().refused), 0);
     }
-    assert_eq!(count(&a.overlay().counters().refused), 0);
 }
 
 #[test]
-fn older_peer_receives_quic_datagrams() {
+fn either_end_can_require_quic() {
     for carriages in [[TransportMode::Quic, TransportMode::Joined], [TransportMode::Joined, TransportMode::Quic]] {
         let [mut a, mut b] = pair([1414, 1414]);
         (a.mode, b.mode) = (carriages[0], carriages[1]);
@@ -185,6 +202,30 @@ fn older_peer_receives_quic_datagrams() {
 }
 
 #[test]
+fn node_without_aes_can_dial_and_be_dialed() {
+    for mode in FORMATS {
+        for [dialer, listener] in [[Cipher::ChaCha20, Cipher::Aes], [Cipher::Aes, Cipher::ChaCha20]] {
+            let [mut a, mut b] = pair_in(mode, [1414; 2]);
+            a.cipher = dialer;
+            b.cipher = listener;
+            b.peers.send_modify(|peers| peers[0].addresses.clear());
+
+            let [a, b] = started([a, b]);
+            assert_eq!(a.pod.stream(&b.pod, b.addresses()[0], 1 << 20).unwrap(), a.addresses()[0]);
+            assert_eq!(count(&a.overlay().counters().unsealed) + count(&b.overlay().counters().unsealed), 0);
+        }
+    }
+}
+
+#[test]
+fn first_packet_can_have_full_size() {
+    for mode in FORMATS {
+        let [a, b] = started(pair_in(mode, [1408; 2]));
+        assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 1408 - 28), Some(a.addresses()[0]));
+    }
+}
+
+#[test]
 fn remote_pods_see_node_overlay_address() {
     let [a, b] = connected([1280, 1280]);
     for (address, expect) in b.addresses().into_iter().zip(["10.42.1.1", "fd42:1::1"]) {
@@ -196,82 +237,92 @@ fn remote_pods_see_node_overlay_address() {
 
 #[test]
 fn oversized_packets_are_segmented_or_get_icmp_error() {
-    // The second node has an MTU of 1280, which the first does not know.
-    let [a, b] = connected([1400, 1280]);
-    for (own, address) in a.addresses().into_iter().zip(b.addresses()) {
-        assert_eq!(a.pod.stream(&b.pod, address, 1 << 20).unwrap(), own);
-        // The first packet triggers an ICMP error, which updates the sender's path MTU.
-        let _ = a.pod.datagram(None, &b.pod, address, 1340);
-        assert_eq!(a.pod.datagram(None, &b.pod, address, 1340), Some(own));
+    for mode in FORMATS {
+        // The second node has an MTU of 1280, which the first does not know.
+        let [a, b] = started(pair_in(mode, [1400, 1280]));
+        for (own, address) in a.addresses().into_iter().zip(b.addresses()) {
+            assert_eq!(a.pod.stream(&b.pod, address, 1 << 20).unwrap(), own);
+            // The first packet triggers an ICMP error, which updates the sender's path MTU.
+            let _ = a.pod.datagram(None, &b.pod, address, 1340);
+            assert_eq!(a.pod.datagram(None, &b.pod, address, 1340), Some(own));
+        }
+        assert!(count(&a.overlay().counters().too_long) > 0);
     }
-    assert!(count(&a.overlay().counters().too_long) > 0);
 }
 
 #[test]
 fn discovers_mtu_of_path_that_drops_large_packets() {
-    let [mut a, mut b] = pair([1414, 1414]);
-    // A veth silently drops packets that exceed the other end's MTU.
-    b.machine.set_mtu("up0", 1280);
-    a.start();
-    b.start();
-    a.await_path(b.id(), PathState::Alive);
-    b.await_path(a.id(), PathState::Alive);
-    for (from, to) in [(&a, &b), (&b, &a)] {
-        let (own, address) = (from.addresses()[0], to.addresses()[0]);
-        assert_eq!(from.pod.stream(&to.pod, address, 1 << 20).unwrap(), own);
-        assert_eq!(from.pod.datagram(None, &to.pod, address, 1000), Some(own));
+    for mode in FORMATS {
+        let [mut a, mut b] = pair_in(mode, [1414, 1414]);
+        // A veth silently drops packets that exceed the other end's MTU.
+        b.machine.set_mtu("up0", 1280);
+        a.start();
+        b.start();
+        a.await_path(b.id(), PathState::Alive);
+        b.await_path(a.id(), PathState::Alive);
+        for (from, to) in [(&a, &b), (&b, &a)] {
+            let (own, address) = (from.addresses()[0], to.addresses()[0]);
+            assert_eq!(from.pod.stream(&to.pod, address, 1 << 20).unwrap(), own);
+            assert_eq!(from.pod.datagram(None, &to.pod, address, 1000), Some(own));
+        }
     }
 }
 
 #[test]
 fn drops_spoofed_source() {
-    let [a, b] = connected([1280, 1280]);
-    for (forged, address) in ["10.42.7.7", "fd42:7::7"].into_iter().zip(b.addresses()) {
-        a.machine.add_address("lo", parse(forged));
-        let before = count(&b.overlay().counters().refused);
-        assert_eq!(a.machine.datagram(Some(parse(forged)), &b.pod, address, 100), None);
-        assert_eq!(count(&b.overlay().counters().refused), before + 1);
+    for mode in FORMATS {
+        let [a, b] = started(pair_in(mode, [1280, 1280]));
+        for (forged, address) in ["10.42.7.7", "fd42:7::7"].into_iter().zip(b.addresses()) {
+            a.machine.add_address("lo", parse(forged));
+            let before = count(&b.overlay().counters().refused);
+            assert_eq!(a.machine.datagram(Some(parse(forged)), &b.pod, address, 100), None);
+            assert_eq!(count(&b.overlay().counters().refused), before + 1);
+        }
+        let own = a.addresses()[0];
+        assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), Some(own));
     }
-    let own = a.addresses()[0];
-    assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), Some(own));
 }
 
 #[test]
 fn unresponsive_peer_is_dead_within_2_s_and_recovers() {
-    let [a, b] = connected([1280, 1280]);
-    b.machine.set_link("up0", false);
-    let took = a.await_path(b.id(), PathState::Dead);
-    eprintln!("dead after {took:?}");
-    assert!((Duration::from_secs(1)..Duration::from_secs(4)).contains(&took), "{took:?}");
-    assert_eq!(
-        b.await_path(a.id(), PathState::Dead).as_secs(),
-        0,
-        "both nodes detect the failure at about the same time"
-    );
-    b.machine.set_link("up0", true);
-    b.machine.route("up0", "192.0.2.1");
-    let took = a.await_path(b.id(), PathState::Alive);
-    eprintln!("recovered after {took:?}");
-    assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), Some(a.addresses()[0]));
+    for mode in FORMATS {
+        let [a, b] = started(pair_in(mode, [1280, 1280]));
+        b.machine.set_link("up0", false);
+        let took = a.await_path(b.id(), PathState::Dead);
+        eprintln!("dead after {took:?}");
+        assert!((Duration::from_secs(1)..Duration::from_secs(4)).contains(&took), "{took:?}");
+        assert_eq!(
+            b.await_path(a.id(), PathState::Dead).as_secs(),
+            0,
+            "both nodes detect the failure at about the same time"
+        );
+        b.machine.set_link("up0", true);
+        b.machine.route("up0", "192.0.2.1");
+        let took = a.await_path(b.id(), PathState::Alive);
+        eprintln!("recovered after {took:?}");
+        assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), Some(a.addresses()[0]));
+    }
 }
 
 #[test]
 fn restarted_peer_reconnects_before_path_is_dead() {
-    let [mut a, mut b] = connected([1280, 1280]);
-    for restarts_first in [true, false] {
-        let (still, restarted) = if restarts_first { (&mut b, &mut a) } else { (&mut a, &mut b) };
-        let (from, to) = (still.addresses()[0], restarted.addresses()[0]);
-        // Simulate a kill: the peer receives no close.
-        restarted.machine.set_link("up0", false);
-        restarted.crash();
-        restarted.machine.set_link("up0", true);
-        restarted.machine.route("up0", &format!("192.0.2.{}", still.number));
-        restarted.start();
-        let took = restarted.await_path(still.id(), PathState::Alive);
-        eprintln!("reconnected after {took:?}");
-        still.await_path(restarted.id(), PathState::Alive);
-        assert_eq!(restarted.pod.datagram(None, &still.pod, from, 100), Some(to));
-        assert_eq!(still.pod.datagram(None, &restarted.pod, to, 100), Some(from));
+    for mode in FORMATS {
+        let [mut a, mut b] = started(pair_in(mode, [1280, 1280]));
+        for restarts_first in [true, false] {
+            let (still, restarted) = if restarts_first { (&mut b, &mut a) } else { (&mut a, &mut b) };
+            let (from, to) = (still.addresses()[0], restarted.addresses()[0]);
+            // Simulate a kill: the peer receives no close.
+            restarted.machine.set_link("up0", false);
+            restarted.crash();
+            restarted.machine.set_link("up0", true);
+            restarted.machine.route("up0", &format!("192.0.2.{}", still.number));
+            restarted.start();
+            let took = restarted.await_path(still.id(), PathState::Alive);
+            eprintln!("reconnected after {took:?}");
+            still.await_path(restarted.id(), PathState::Alive);
+            assert_eq!(restarted.pod.datagram(None, &still.pod, from, 100), Some(to));
+            assert_eq!(still.pod.datagram(None, &restarted.pod, to, 100), Some(from));
+        }
     }
 }
 
@@ -320,7 +371,8 @@ fn rejects_second_overlay_and_small_mtu() {
         ranges: ranges(1),
         addresses: vec![],
         mtu: 1280,
-        mode: TransportMode::default(),
+        mode: TransportMode::Quic,
+        cipher: Cipher::Aes,
         fences: SharedFences::default(),
     };
     let mut start = |mtu| {
@@ -334,21 +386,23 @@ fn rejects_second_overlay_and_small_mtu() {
 
 #[test]
 fn fence_blocks_one_address_in_both_directions() {
-    let [a, b] = connected([1280; 2]);
-    let [fenced, open] = a.addresses();
-    let [near, far] = [&a, &b].map(|node| node.pod.run(|| std::net::UdpSocket::bind("[::]:9").unwrap()));
-    a.fences.set([(b.id(), [fenced].into())].into());
+    for mode in FORMATS {
+        let [a, b] = started(pair_in(mode, [1280; 2]));
+        let [fenced, open] = a.addresses();
+        let [near, far] = [&a, &b].map(|node| node.pod.run(|| std::net::UdpSocket::bind("[::]:9").unwrap()));
+        a.fences.set([(b.id(), [fenced].into())].into());
 
-    for (sender, receiver, [v4, v6]) in [(&far, &near, [fenced, open]), (&near, &far, b.addresses())] {
-        sender.send_to(b"fenced", (v4, 9)).unwrap();
-        sender.send_to(b"open", (v6, 9)).unwrap();
+        for (sender, receiver, [v4, v6]) in [(&far, &near, [fenced, open]), (&near, &far, b.addresses())] {
+            sender.send_to(b"fenced", (v4, 9)).unwrap();
+            sender.send_to(b"open", (v6, 9)).unwrap();
 
-        let mut buffer = [0; 8];
-        receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let length = receiver.recv(&mut buffer).unwrap();
-        assert_eq!(&buffer[..length], b"open");
+            let mut buffer = [0; 8];
+            receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
+            let length = receiver.recv(&mut buffer).unwrap();
+            assert_eq!(&buffer[..length], b"open");
+        }
+
+        a.fences.set(Default::default());
+        assert!(b.pod.stream(&a.pod, fenced, 10).is_ok());
     }
-
-    a.fences.set(Default::default());
-    assert!(b.pod.stream(&a.pod, fenced, 10).is_ok());
 }

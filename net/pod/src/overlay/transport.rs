@@ -25,21 +25,21 @@ const INITIAL_RTT: Duration = Duration::from_millis(50);
 /// Maximum bytes in flight per peer, as a safeguard only. Allows 5 Gbit/s at a round-trip time of 100 ms.
 const WINDOW: u64 = 64 << 20;
 
-/// Send buffer per peer, enough for a few GSO packets. More would only add latency.
+/// Send buffer per peer. It is empty unless a new path is being validated or the window is full.
 const SEND_BUFFER: usize = 1 << 20;
 
-/// Receive buffer per peer, for packets waiting to be written to the TUN device.
+/// Receive buffer per peer, for packets that arrive before the tunnel is in use.
 const RECEIVE_BUFFER: usize = 4 << 20;
 
 /// Datagrams per acknowledgement. Nothing waits for acknowledgements; they only bound the sender's bookkeeping.
-const ACKNOWLEDGE_EVERY: u32 = 64;
+const ACKNOWLEDGE_EVERY: u32 = 512;
 
-/// Maximum acknowledgement delay.
-const ACKNOWLEDGE_AFTER: Duration = Duration::from_millis(5);
+/// Maximum acknowledgement delay. It is shorter than the interval between liveness probes.
+pub(super) const ACKNOWLEDGE_AFTER: Duration = Duration::from_millis(20);
 
-/// QUIC overhead per packet in bytes: type (1), connection ID (8), packet number (4), tag (16), and the datagram
+/// The bytes that quinn reserves per packet: type (1), connection ID (8), packet number (4), tag (16), and the datagram
 /// frame's type and length (9).
-const OVERHEAD: u16 = 38;
+pub(super) const OVERHEAD: u16 = 38;
 
 /// Kernel socket buffer size in each direction. Holds a few milliseconds of traffic at full speed.
 const SOCKET_BUFFER: usize = 8 << 20;
@@ -51,12 +51,16 @@ pub(super) const MIN_UDP_PAYLOAD: u16 = 1200;
 /// look like a smaller path MTU.
 const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(1);
 
-/// Returns the settings for UDP payloads of up to `payload` bytes. With `discover_mtu`, the connection starts at the
-/// minimum and runs path MTU discovery. Otherwise it does that only after it loses large packets.
-pub(super) fn config(payload: u16, discover_mtu: bool) -> Arc<TransportConfig> {
+/// Returns the settings for pod packets of up to `mtu` bytes. Quinn starts at the full size, and the tunnel keeps its
+/// packets within the path MTU. Quinn's own discovery matters only for older peers, which do not answer probes.
+pub(super) fn config(mtu: u16) -> Arc<TransportConfig> {
+    let payload = udp_payload_size(mtu);
+
     let mut acknowledgements = AckFrequencyConfig::default();
     acknowledgements
         .ack_eliciting_threshold(VarInt::from_u32(ACKNOWLEDGE_EVERY))
+        // Nothing is retransmitted, so a gap is no reason to acknowledge sooner.
+        .reordering_threshold(VarInt::from_u32(0))
         .max_ack_delay(Some(ACKNOWLEDGE_AFTER));
 
     let mut discovery = MtuDiscoveryConfig::default();
@@ -69,7 +73,7 @@ pub(super) fn config(payload: u16, discover_mtu: bool) -> Arc<TransportConfig> {
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .mtu_discovery_config(Some(discovery))
-        .initial_mtu(if discover_mtu { MIN_UDP_PAYLOAD } else { payload })
+        .initial_mtu(payload)
         .ack_frequency_config(Some(acknowledgements))
         .congestion_controller_factory(Arc::new(FixedWindow))
         .datagram_send_buffer_size(SEND_BUFFER)

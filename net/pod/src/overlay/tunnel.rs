@@ -1,31 +1,28 @@
-//! The tunnel to one peer: a mutually authenticated QUIC connection. Packets are sent as encrypted datagrams alongside
-//! it, or as QUIC datagrams if the peer supports nothing else.
+//! The tunnel to one peer: a mutually authenticated QUIC connection. Pod packets are its datagrams, or are sent
+//! alongside it in Mesh's own format.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::FutureExt;
-use quinn::{Connection, ConnectionError, SendDatagramError, VarInt};
+use net_cluster::{cipher, tls};
+use quinn::{ConnectionError, VarInt};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::sealed::{Offer, Sealer};
+use super::greeting::{Agreement, Greeting};
+use super::port::UdpPath;
+use super::probe::Probe;
+use super::quic::{self, Connection};
+use super::sealed::Sealer;
+use super::transport::MIN_UDP_PAYLOAD;
 
-/// Maximum packets per batch, slightly more than a 64 KiB GSO packet has.
-pub(super) const BATCH: usize = 64;
+/// How many more bytes a pod packet takes in QUIC than in Mesh's own format, which the probes have.
+const QUIC_EXCESS: usize = quic::PACKET_OVERHEAD - cipher::OVERHEAD;
 
-/// A tunnel that accepts no packet for this long is treated as stuck, so that it does not block other tunnels.
-const SEND_TIMEOUT: Duration = Duration::from_millis(20);
-
-/// The first byte of a greeting, which no IP packet starts with. It is followed by the sender's instance ID (8 bytes,
-/// big-endian), its [`Offer`] and zero padding to full packet size.
-///
-/// Each side starts using a tunnel once it receives the greeting. That proves that the peer authorized it and that the
-/// path carries full-size packets.
-const GREETING: u8 = 0;
+/// Quinn lowers its path MTU after this many separate losses of large packets.
+const BLACK_HOLE_LOSSES: usize = 4;
 
 /// A greeting takes one round trip. If it is lost, a new connection is needed.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,9 +33,6 @@ pub(super) enum GreetingError {
     /// The peer closed the connection.
     #[error(transparent)]
     Closed(#[from] ConnectionError),
-    /// The greeting could not be sent.
-    #[error(transparent)]
-    Send(#[from] SendDatagramError),
     /// The greeting was lost or exceeds the path MTU.
     #[error("no greeting of {0} bytes arrived within {GREETING_TIMEOUT:?}")]
     Timeout(usize),
@@ -62,29 +56,28 @@ pub(super) mod code {
     pub(in crate::overlay) const HEARTBEAT_TIMEOUT: VarInt = VarInt::from_u32(5);
 }
 
-/// The first message on a tunnel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Greeting {
-    /// Identifies the sender's process.
-    pub(super) instance: u64,
-    /// `None` from an older version.
-    pub(super) offer: Option<Offer>,
-}
-
 /// An authenticated connection to a peer.
 #[derive(Debug)]
 pub(super) struct Tunnel {
     connection: Connection,
-    is_stuck: AtomicBool,
-    /// Set once the peer's offer has arrived.
+    /// The size of the greeting, and of the first pod packets.
+    expected_mtu: usize,
+    /// Set once the peer's greeting has arrived.
+    agreement: OnceLock<Agreement>,
     sealer: OnceLock<Sealer>,
     rekey_needed: Arc<Notify>,
 }
 
 impl Tunnel {
     /// Wraps an authenticated connection.
-    pub(super) fn new(connection: Connection) -> Self {
-        Self { connection, is_stuck: AtomicBool::new(false), sealer: OnceLock::new(), rekey_needed: Arc::default() }
+    pub(super) fn new(connection: Connection, expected_mtu: usize) -> Self {
+        Self {
+            expected_mtu: expected_mtu.min(connection.max_datagram_size()),
+            connection,
+            agreement: OnceLock::new(),
+            sealer: OnceLock::new(),
+            rekey_needed: Arc::default(),
+        }
     }
 
     /// Returns the underlying QUIC connection.
@@ -92,15 +85,51 @@ impl Tunnel {
         &self.connection
     }
 
-    /// Starts sending encrypted datagrams as the peer offered. `longest` is the local MTU and `max_packets` is the
-    /// limit per key.
-    pub(super) fn seal(&self, offer: Offer, longest: u16, max_packets: u64) {
-        if let Some(sealed) =
-            Sealer::new(&self.connection, offer, self.limit(), longest, self.rekey_needed.clone(), max_packets)
-        {
-            // A peer makes only one offer.
-            let _ = self.sealer.set(sealed);
+    /// Prepares to send as the two greetings agree. `max_packets` is the limit per key.
+    pub(super) fn agree(&self, own: Greeting, theirs: Greeting, max_packets: u64) {
+        let agreement = self.agreement.get_or_init(|| own.agree(theirs));
+        let Some(cipher) = agreement.cipher else { return self.test_full_size(own) };
+
+        let shortest = usize::from(MIN_UDP_PAYLOAD) - cipher::OVERHEAD;
+        let target = usize::from(own.mtu.min(theirs.mtu));
+        let probe = Probe::new(shortest, self.expected_mtu + self.excess(), target + self.excess(), Instant::now());
+
+        let rekey_needed = self.rekey_needed.clone();
+        if let Some(sealer) = Sealer::new(&self.connection, cipher, theirs.key_id, probe, rekey_needed, max_packets) {
+            self.sealer.get_or_init(|| sealer);
         }
+    }
+
+    /// Lets quinn notice a small path MTU to a peer that answers no probes, before it costs pod packets.
+    fn test_full_size(&self, own: Greeting) {
+        let full_size = self.connection.max_datagram_size();
+        if self.expected_mtu >= full_size {
+            return;
+        }
+
+        let large_and_small = [own.to_bytes(full_size).into(), Bytes::new()];
+        for _ in 0..BLACK_HOLE_LOSSES {
+            let _ = self.connection.send(&large_and_small, self.expected_mtu);
+        }
+    }
+
+    fn uses_quic(&self) -> bool {
+        self.agreement.get().is_none_or(|agreement| agreement.uses_quic)
+    }
+
+    /// Returns how much larger a probe must be than the pod packets that it stands for.
+    fn excess(&self) -> usize {
+        if self.uses_quic() { QUIC_EXCESS } else { 0 }
+    }
+
+    /// Returns whether the peer accepts partial checksums in QUIC datagrams.
+    pub(super) fn allows_partial(&self) -> bool {
+        self.agreement.get().is_some_and(|agreement| agreement.allows_partial)
+    }
+
+    /// Returns the sealer for pod packets, or `None` if they are QUIC datagrams.
+    pub(super) fn packet_sealer(&self) -> Option<&Sealer> {
+        if self.uses_quic() { None } else { self.sealer() }
     }
 
     /// Returns the sealer, if there is one and its key is not exhausted.
@@ -115,37 +144,49 @@ impl Tunnel {
 
     /// Returns the peer's address.
     pub(super) fn address(&self) -> SocketAddr {
-        self.connection.remote_address()
+        self.path().to
+    }
+
+    pub(super) fn path(&self) -> UdpPath {
+        self.connection.path()
+    }
+
+    pub(super) fn round_trip(&self) -> Duration {
+        self.connection.inspect(quinn_proto::Connection::rtt)
+    }
+
+    /// Returns whether the peer runs release 0.2.0 or earlier.
+    pub(super) fn is_legacy(&self) -> bool {
+        !tls::is_monitored(self.connection.inspect(|quic| quic.crypto_session().handshake_data()))
     }
 
     /// Returns whether the connection is not known to be closed.
     pub(super) fn is_open(&self) -> bool {
-        self.connection.close_reason().is_none()
+        self.connection.is_open()
     }
 
-    /// Returns the maximum QUIC datagram size, or 0 if datagrams are unavailable.
+    /// Returns the size of the largest pod packet that the path carries, or 0 if datagrams are unavailable.
     pub(super) fn limit(&self) -> usize {
-        self.connection.max_datagram_size().unwrap_or(0)
+        match self.sealer() {
+            Some(sealer) => sealer.limit() - self.excess(),
+            None => self.connection.max_datagram_size(),
+        }
     }
 
     /// Sends an empty datagram, which a live peer acknowledges.
     pub(super) fn send_liveness_probe(&self) {
         // A send failure shows up as a missing acknowledgement.
-        let _ = self.connection.send_datagram(Bytes::new());
+        let _ = self.connection.send(&[Bytes::new()], self.limit().min(self.expected_mtu));
     }
 
     /// Returns the number of ACK frames received.
     pub(super) fn acknowledgements(&self) -> u64 {
-        self.connection.stats().frame_rx.acks
+        self.connection.inspect(|quic| quic.stats().frame_rx.acks)
     }
 
-    /// Sends the greeting. The instance ID is a random number that is fixed for the life of the process.
-    pub(super) fn send_greeting(&self, own: Greeting) -> Result<(), GreetingError> {
-        let mut greeting = vec![GREETING];
-        greeting.extend_from_slice(&own.instance.to_be_bytes());
-        greeting.extend_from_slice(&own.offer.map_or([0; Offer::LENGTH], Offer::to_bytes));
-        greeting.resize(self.limit().max(greeting.len()), 0);
-        Ok(self.connection.send_datagram(greeting.into())?)
+    pub(super) fn send_greeting(&self, own: Greeting) {
+        // A send failure shows up as the peer's timeout.
+        let _ = self.connection.send(&[own.to_bytes(self.expected_mtu).into()], self.expected_mtu);
     }
 
     /// Waits for the peer's greeting and drops any earlier datagrams.
@@ -153,57 +194,20 @@ impl Tunnel {
         let greeting = async {
             loop {
                 let packet = self.connection.read_datagram().await?;
-                if let Some((&GREETING, rest)) = packet.split_first()
-                    && let Some((instance, rest)) = rest.split_first_chunk()
-                {
-                    return Ok(Greeting { instance: u64::from_be_bytes(*instance), offer: Offer::read(rest) });
+                if let Some(greeting) = Greeting::read(&packet) {
+                    return Ok(greeting);
                 }
             }
         };
         timeout(GREETING_TIMEOUT, greeting).await.unwrap_or_else(|_| {
             self.close(code::NO_GREETING, "greeting timed out");
-            Err(GreetingError::Timeout(self.limit()))
+            Err(GreetingError::Timeout(self.expected_mtu))
         })
-    }
-
-    /// Sends packets in order, waiting briefly if the tunnel is full. Returns the number that were not sent.
-    pub(super) async fn send(&self, packets: &mut Vec<Bytes>) -> usize {
-        let count = packets.len();
-        let length = packets.first().map_or(0, Bytes::len);
-        if self.is_stuck.load(Ordering::Relaxed) && self.connection.datagram_send_buffer_space() < length {
-            packets.clear();
-            return count;
-        }
-        let mut sent = 0;
-        let sending = async {
-            for packet in packets.drain(..) {
-                match self.connection.send_datagram_wait(packet).await {
-                    Ok(()) => sent += 1,
-                    Err(SendDatagramError::TooLarge) => {}
-                    Err(_) => return,
-                }
-            }
-        };
-        let is_stuck = timeout(SEND_TIMEOUT, sending).await.is_err();
-        self.is_stuck.store(is_stuck, Ordering::Relaxed);
-        count - sent
-    }
-
-    /// Receives between one and [`BATCH`] packets.
-    pub(super) async fn receive(&self, batch: &mut Vec<Bytes>) -> Result<(), ConnectionError> {
-        batch.push(self.connection.read_datagram().await?);
-        while batch.len() < BATCH {
-            match self.connection.read_datagram().now_or_never() {
-                Some(Ok(packet)) => batch.push(packet),
-                _ => break,
-            }
-        }
-        Ok(())
     }
 
     /// Closes the connection with a reason for the peer.
     pub(super) fn close(&self, code: VarInt, reason: &str) {
-        self.connection.close(code, reason.as_bytes());
+        self.connection.close(code, reason);
     }
 
     /// Waits for the connection to close and returns the reason.

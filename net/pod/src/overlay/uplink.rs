@@ -11,17 +11,17 @@ use net_cluster::router::is_virtual;
 use tokio::task::yield_now;
 use tracing::debug;
 
-use super::Counters;
 use super::engine::Engine;
 use super::offload::{self, Offload};
-use super::outbox::{Layout, Outbox, PACKET_MAX};
+use super::outbox::{DATAGRAMS_MAX, Layout, Outbox, PACKET_MAX};
 use super::packet::{destination, source};
-use super::port::is_too_long;
+use super::port::{UdpPath, is_too_long};
 use super::probe::ProbeRequest;
 use super::sealed::Sealer;
 use super::segment::{SegmentError, Segments};
 use super::too_big::too_big;
 use super::tunnel::Tunnel;
+use super::{Counters, datagrams};
 
 /// Packets read before yielding to other tasks on this thread.
 const PACKETS_PER_YIELD: usize = 64;
@@ -71,7 +71,7 @@ impl Engine {
     fn seal_in_place(&self, outbox: &mut Outbox, read: &[u8], layout: Layout) -> Option<()> {
         let (offload, head) = Offload::split(&read[..layout.start()])?;
         let tunnel = self.tunnel_for(head)?;
-        let sealed = tunnel.sealer()?;
+        let sealed = tunnel.packet_sealer()?;
         let length = read.len() - offload::LENGTH;
         let segments = Segments::in_place(&offload, head, length, layout.step, sealed.limit())?;
         (0..segments.count()).for_each(|index| seal(outbox, sealed, &segments, index));
@@ -86,7 +86,7 @@ impl Engine {
         let Some(tunnel) = self.tunnel_for(packet) else {
             return Counters::add(&self.counters.unrouted, 1);
         };
-        let limit = tunnel.sealer().map_or_else(|| tunnel.limit(), Sealer::limit);
+        let limit = tunnel.limit();
         if limit == 0 {
             return Counters::add(&self.counters.unrouted, 1);
         }
@@ -96,14 +96,14 @@ impl Engine {
             Err(SegmentError::Malformed) => return Counters::add(&self.counters.malformed, 1),
         };
         Counters::add(&self.counters.too_long, usize::from(segments.is_shortened));
-        if tunnel.sealer().is_some() {
-            self.enqueue(outbox, &tunnel, &segments).await;
-        } else {
+
+        if !outbox.tunnel.as_ref().is_some_and(|present| Arc::ptr_eq(present, &tunnel)) {
             self.flush(outbox).await;
-            let mut packets: Vec<Bytes> = segments.complete().map(Bytes::from).collect();
-            let count = packets.len();
-            let unsent = tunnel.send(&mut packets).await;
-            self.count(count - unsent, count);
+            outbox.tunnel = Some(tunnel.clone());
+        }
+        match tunnel.packet_sealer() {
+            Some(sealer) => self.enqueue_sealed(outbox, sealer, &segments).await,
+            None => self.enqueue_quic(outbox, &tunnel, segments).await,
         }
     }
 
@@ -126,12 +126,17 @@ impl Engine {
         }
     }
 
-    async fn enqueue(&self, outbox: &mut Outbox, tunnel: &Arc<Tunnel>, segments: &Segments<'_>) {
-        if !outbox.tunnel.as_ref().is_some_and(|present| Arc::ptr_eq(present, tunnel)) {
+    async fn enqueue_quic(&self, outbox: &mut Outbox, tunnel: &Tunnel, mut segments: Segments<'_>) {
+        segments.is_partial &= tunnel.allows_partial();
+        datagrams::encode(&segments, &mut outbox.for_quic);
+
+        // A GSO packet is a batch of its own. Single packets wait until the device's queue is empty.
+        if segments.count() > 1 {
             self.flush(outbox).await;
-            outbox.tunnel = Some(tunnel.clone());
         }
-        let Some(sealed) = tunnel.sealer() else { return };
+    }
+
+    async fn enqueue_sealed(&self, outbox: &mut Outbox, sealed: &Sealer, segments: &Segments<'_>) {
         for index in 0..segments.count() {
             if !outbox.fits(segments.length(index) + OVERHEAD) {
                 self.flush(outbox).await;
@@ -144,32 +149,47 @@ impl Engine {
     /// Sends the pending batch and any path MTU probes that are due.
     async fn flush(&self, outbox: &mut Outbox) {
         let Some(tunnel) = outbox.tunnel.clone().filter(|_| !outbox.is_empty()) else { return };
+        self.flush_sealed(&tunnel, outbox).await;
+        self.flush_quic(&tunnel, &mut outbox.for_quic);
+
+        if let Some(sealer) = tunnel.sealer()
+            && let Some(request) = sealer.due_probes()
+        {
+            self.send_probes(sealer, tunnel.path(), request).await;
+        }
+    }
+
+    async fn flush_sealed(&self, tunnel: &Tunnel, outbox: &mut Outbox) {
         let (batches, step) = outbox.take();
-        // The key was exhausted in the meantime.
-        let Some(sealed) = tunnel.sealer() else { return };
-        let path = sealed.path();
-        let mut is_too_big = false;
         for batch in batches {
-            let sent = self.port.send(path, batch, step).await;
             let count = batch.len().div_ceil(step);
-            self.count(if sent.is_ok() { count } else { 0 }, count);
-            is_too_big |= sent.is_err_and(|error| is_too_long(&error));
-        }
-        if is_too_big {
-            sealed.probe(|probe| probe.on_too_long(Instant::now()));
-        }
-        if let Some(request) = sealed.due_probes() {
-            self.send_probes(sealed, request).await;
+            let sent = self.port.send(tunnel.path(), batch, step).await;
+            self.record_send(tunnel, count, sent.map(|()| count));
         }
     }
 
-    fn count(&self, sent: usize, of: usize) {
+    fn flush_quic(&self, tunnel: &Tunnel, datagrams: &mut Vec<Bytes>) {
+        for batch in datagrams.chunks(DATAGRAMS_MAX) {
+            let sent = tunnel.connection().send(batch, tunnel.limit());
+            self.record_send(tunnel, batch.len(), sent);
+        }
+        datagrams.clear();
+    }
+
+    /// Records how many of `count` packets were sent.
+    fn record_send(&self, tunnel: &Tunnel, count: usize, sent: io::Result<usize>) {
+        if sent.as_ref().is_err_and(is_too_long)
+            && let Some(sealer) = tunnel.sealer()
+        {
+            sealer.probe(|probe| probe.on_too_long(Instant::now()));
+        }
+
+        let sent = sent.unwrap_or(0);
         Counters::add(&self.counters.sent, sent);
-        Counters::add(&self.counters.unsent, of - sent);
+        Counters::add(&self.counters.unsent, count - sent);
     }
 
-    async fn send_probes(&self, sealed: &Sealer, request: ProbeRequest) {
-        let path = sealed.path();
+    async fn send_probes(&self, sealed: &Sealer, path: UdpPath, request: ProbeRequest) {
         let probe_of = |length: usize| {
             let mut datagram = vec![0; length + OVERHEAD];
             sealed.seal(Kind::Probe, &mut datagram);

@@ -33,6 +33,8 @@ struct Relay {
     ended: Arc<AtomicBool>,
     /// The socket that the node sees as its peer.
     back: Arc<ArcSwap<UdpSocket>>,
+    /// Counts the heartbeats on their way to the node.
+    heartbeats: watch::Receiver<u32>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -85,10 +87,12 @@ impl Relay {
         let client = Arc::new(ArcSwap::from_pointee(None));
         let ended = Arc::new(AtomicBool::new(false));
         let (there, behind, who, end) = (front.clone(), back.clone(), client.clone(), ended.clone());
+        let (counter, heartbeats) = watch::channel(0);
         let inward = move || {
             let receive = |buffer: &mut [u8]| {
                 let (length, from) = there.recv_from(buffer)?;
                 who.store(Arc::new(Some(from)));
+                counter.send_modify(|count| *count += u32::from(buffer[0] == Kind::Heartbeat as u8));
                 Ok(length)
             };
             forward(&end, quality, receive, |datagram| drop(behind.load().send_to(datagram, &port)));
@@ -102,7 +106,7 @@ impl Relay {
                 }
             });
         };
-        Self { ended, back, threads: vec![thread::spawn(inward), thread::spawn(outward)] }
+        Self { ended, back, heartbeats, threads: vec![thread::spawn(inward), thread::spawn(outward)] }
     }
 
     /// Changes the address that the node sees and closes the old socket.
@@ -119,8 +123,8 @@ impl Drop for Relay {
 }
 
 /// Creates two connected nodes, the second behind a relay.
-fn behind_relay(quality: LinkQuality) -> ([Node; 2], Relay) {
-    let [mut a, mut b] = pair([1414, 1414]);
+fn behind_relay(mode: TransportMode, quality: LinkQuality) -> ([Node; 2], Relay) {
+    let [mut a, mut b] = pair_in(mode, [1414, 1414]);
     let mut behind = b.as_peer();
     behind.addresses = vec!["192.0.2.2:7555".parse().unwrap()];
     a.peers.send_replace(vec![behind]);
@@ -138,31 +142,63 @@ fn behind_relay(quality: LinkQuality) -> ([Node; 2], Relay) {
 
 #[test]
 fn survives_lossy_path_and_address_change() {
-    let ([a, b], relay) = behind_relay(LinkQuality::Faulty);
+    check_lossy_path(TransportMode::Joined, |from, to| Some(Flood::start(from, to)));
+}
+
+/// Unoptimized, QUIC is slower than the flood, which would leave no capacity for the transfers.
+#[test]
+fn quic_survives_lossy_path_and_address_change() {
+    check_lossy_path(TransportMode::Quic, |_, _| None);
+}
+
+fn check_lossy_path(mode: TransportMode, start_flood: fn(&Node, &Node) -> Option<Flood>) {
+    let ([a, b], relay) = behind_relay(mode, LinkQuality::Faulty);
     let paths = [a.overlay().paths(), b.overlay().paths()];
     for turn in 0..3 {
         for (from, to) in [(&a, &b), (&b, &a)] {
-            let flood = Flood::start(from, to);
+            let flood = start_flood(from, to);
             assert_eq!(from.pod.stream(&to.pod, to.addresses()[0], 2 << 20).unwrap(), from.addresses()[0], "{turn}");
             drop(flood);
         }
         relay.rebind(&b);
     }
-    assert!(count(&b.overlay().counters().replayed) > 0, "duplicates are counted");
+    if mode == TransportMode::Joined {
+        assert!(count(&b.overlay().counters().replayed) > 0, "duplicates are counted");
+    }
     assert_eq!(count(&b.overlay().counters().unsealed), 0);
     assert!(paths.iter().all(|paths| paths.borrow().values().all(|state| *state == PathState::Alive)));
 }
 
 #[test]
 fn reply_reaches_peer_that_just_moved() {
-    let ([a, b], relay) = behind_relay(LinkQuality::Good);
-    for turn in 0..5 {
-        relay.rebind(&b);
-        // Neither datagram is retried.
-        for (from, to) in [(&a, &b), (&b, &a)] {
-            assert_eq!(from.pod.datagram(None, &to.pod, to.addresses()[0], 100), Some(from.addresses()[0]), "{turn}");
+    for mode in FORMATS {
+        let ([a, b], relay) = behind_relay(mode, LinkQuality::Good);
+        for turn in 0..5 {
+            relay.rebind(&b);
+            // Neither datagram is retried.
+            for (from, to) in [(&a, &b), (&b, &a)] {
+                assert_eq!(
+                    from.pod.datagram(None, &to.pod, to.addresses()[0], 100),
+                    Some(from.addresses()[0]),
+                    "{turn}"
+                );
+            }
         }
     }
+}
+
+#[test]
+fn heartbeats_keep_idle_peer_reachable_after_it_moved() {
+    let ([a, b], relay) = behind_relay(TransportMode::Quic, LinkQuality::Good);
+    let mut heartbeats = relay.heartbeats.clone();
+    relay.rebind(&b);
+
+    // The first may have left through the old socket, and the node may not have read the last one yet.
+    let enough = *heartbeats.borrow() + 3;
+    let passed = async { tokio::time::timeout(TIMEOUT, heartbeats.wait_for(|count| *count >= enough)).await.is_ok() };
+    assert!(a.runtime.block_on(passed));
+
+    assert_eq!(b.pod.datagram(None, &a.pod, a.addresses()[0], 100), Some(b.addresses()[0]));
 }
 
 #[test]
@@ -186,9 +222,20 @@ fn packets_for_previous_process_do_not_disable_gro() {
 
 #[test]
 fn shrinking_mtu_does_not_stall_traffic() {
+    check_shrinking_mtu(TransportMode::Single);
+}
+
+#[test]
+fn shrinking_mtu_does_not_stall_quic() {
+    check_shrinking_mtu(TransportMode::Quic);
+}
+
+/// The receiver's mode determines the format.
+fn check_shrinking_mtu(receiver: TransportMode) {
     let [mut a, mut b] = pair([1414, 1414]);
     // A veth drops oversized packets only if they are not GSO packets.
-    (a.mode, b.mode) = (TransportMode::Single, TransportMode::Single);
+    a.mode = TransportMode::Single;
+    b.mode = receiver;
     let [a, b] = started([a, b]);
     // First the far end silently drops large packets, then the local device rejects them, then the MTU is restored.
     for mtus in [[1500, 1300], [1300, 1300], [1500, 1500]] {
@@ -203,7 +250,7 @@ fn shrinking_mtu_does_not_stall_traffic() {
 
 #[test]
 fn rotates_keys_under_traffic() {
-    let [mut a, mut b] = pair([1414, 1414]);
+    let [mut a, mut b] = pair_in(TransportMode::Joined, [1414, 1414]);
     // Each key is rotated after 8,192 packets.
     (a.packets_per_key, b.packets_per_key) = (1 << 14, 1 << 14);
     let [a, b] = started([a, b]);

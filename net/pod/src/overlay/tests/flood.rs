@@ -18,16 +18,18 @@ const OPENS_WITHIN: Duration = Duration::from_secs(10);
 /// Runs for `FLOOD_SECONDS`, or two seconds by default.
 #[test]
 fn bidirectional_flood_does_not_stall_or_kill_paths() {
-    let seconds = std::env::var("FLOOD_SECONDS").map_or(2, |seconds| seconds.parse().expect("FLOOD_SECONDS"));
-    let [a, b] = connected([1414, 1414]);
-    let end = Instant::now() + Duration::from_secs(seconds);
-    check_under_flood(&a, &b, || Instant::now() < end);
+    for mode in FORMATS {
+        let seconds = std::env::var("FLOOD_SECONDS").map_or(2, |seconds| seconds.parse().expect("FLOOD_SECONDS"));
+        let [a, b] = started(pair_in(mode, [1414, 1414]));
+        let end = Instant::now() + Duration::from_secs(seconds);
+        check_under_flood(&a, &b, || Instant::now() < end);
+    }
 }
 
 #[test]
 fn flood_with_key_rotation_does_not_stall() {
     const PACKETS_PER_KEY: u64 = 1 << 18;
-    let [mut a, mut b] = pair([1414, 1414]);
+    let [mut a, mut b] = pair_in(TransportMode::Joined, [1414, 1414]);
     (a.packets_per_key, b.packets_per_key) = (PACKETS_PER_KEY, PACKETS_PER_KEY);
     let [a, b] = started([a, b]);
     check_under_flood(&a, &b, || count(&a.overlay().counters().sent) < PACKETS_PER_KEY * 5 / 4);
