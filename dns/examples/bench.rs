@@ -4,6 +4,7 @@
 //! Run with `cargo run --release -p dns --example bench`.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use api_json::json;
@@ -21,9 +22,15 @@ const CLIENTS: usize = 32;
 /// Queries per client.
 const QUERIES: usize = 5000;
 
-/// This thread's CPU time.
-fn cpu() -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+/// Returns the `/proc` directory of the thread that serves UDP, once it has started.
+fn server_thread() -> Option<PathBuf> {
+    let mut threads = std::fs::read_dir("/proc/self/task").ok()?.flatten().map(|entry| entry.path());
+    threads.find(|thread| std::fs::read(thread.join("comm")).is_ok_and(|name| name == b"dns\n"))
+}
+
+/// Returns the CPU time of the thread with this `/proc` directory.
+fn cpu(thread: &Path) -> Duration {
+    let stat = std::fs::read_to_string(thread.join("schedstat")).unwrap_or_default();
     Duration::from_nanos(stat.split(' ').next().and_then(|nanos| nanos.parse().ok()).unwrap_or_default())
 }
 
@@ -31,14 +38,15 @@ async fn start() -> Server {
     let listen = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 0))];
     let config = ServerConfig { listen, domain: "cluster.local".into(), upstream: Upstream::default() };
     let server = Server::start(config).await.expect("a free port");
-    let started = cpu();
+    let this_thread = Path::new("/proc/thread-self");
+    let started = cpu(this_thread);
     for n in 0..SERVICES {
         let ip = format!("10.43.{}.{}", n / 250, n % 250 + 1);
         let service = json!({ "spec": { "type": "ClusterIP", "clusterIPs": [ip], "ports": [] } });
         let name = format!("s{n}");
         server.zone().apply(Change { kind: Object::Service, namespace: "a", name: &name, object: Some(&service) });
     }
-    println!("apply: {:?} per Service, {SERVICES} Services", (cpu() - started) / SERVICES as u32);
+    println!("apply: {:?} per Service, {SERVICES} Services", (cpu(this_thread) - started) / SERVICES as u32);
     server
 }
 
@@ -58,33 +66,20 @@ async fn client(server: SocketAddr, host: &'static str) {
     }
 }
 
-fn main() {
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let (ready, address) = std::sync::mpsc::channel();
-    std::thread::spawn(move || {
-        runtime().block_on(async move {
-            let server = start().await;
-            ready.send(server.addresses()[0]).expect("heard");
-            let (mut before, mut seen) = (cpu(), 0);
-            loop {
-                tokio::time::sleep(Duration::from_millis(200)).await;
-                let requests = server.metrics().requests.get();
-                if requests > seen && requests % (CLIENTS * QUERIES) as u64 == 0 {
-                    println!("  server: {:?} CPU per query", (cpu() - before) / (requests - seen) as u32);
-                    (before, seen) = (cpu(), requests);
-                }
-            }
-        });
-    });
-    let address = address.recv().expect("started");
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let server = start().await;
+    let server_cpu = || server_thread().map(|thread| cpu(&thread)).unwrap_or_default();
+    let queries = CLIENTS * QUERIES;
+
     for host in ["s7.a.svc.cluster.local.", "none.a.svc.cluster.local.", "s7.a.svc.cluster.local.a.svc.cluster.local."]
     {
         let started = Instant::now();
-        runtime().block_on(async {
-            futures::future::join_all((0..CLIENTS).map(|_| client(address, host))).await;
-        });
-        let rate = (CLIENTS * QUERIES) as f64 / started.elapsed().as_secs_f64();
+        let cpu_before = server_cpu();
+        futures::future::join_all((0..CLIENTS).map(|_| client(server.addresses()[0], host))).await;
+
+        let rate = queries as f64 / started.elapsed().as_secs_f64();
         println!("{host} {rate:.0} queries/s");
-        std::thread::sleep(Duration::from_millis(500));
+        println!("  server: {:?} CPU per query", (server_cpu() - cpu_before) / queries as u32);
     }
 }

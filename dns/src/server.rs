@@ -1,23 +1,28 @@
 //! The DNS server, over UDP and TCP. See RFC 1035, RFC 2308 (negative answers), RFC 6891 (EDNS) and RFC 7766 (TCP).
 //!
-//! Queries for the cluster zone are answered inline. Other queries are forwarded by a bounded number of tasks. Zone
-//! transfers, updates and DNSSEC for the cluster zone are not supported. Upstream signatures are passed through.
+//! Queries for the cluster zone and cache hits are answered inline. Other queries are forwarded by a bounded number of
+//! tasks. Zone transfers, updates and DNSSEC for the cluster zone are not supported. Upstream signatures are passed
+//! through.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tracing::info;
 
 use crate::Custom;
 use crate::metrics::Metrics;
 use crate::zone::{Change, Zone};
 
+mod batch;
 mod cache;
+mod encoded;
 mod exchange;
 mod forward;
 #[doc(hidden)]
@@ -25,7 +30,9 @@ pub mod fuzz;
 mod listen;
 mod message;
 mod outages;
+mod plain;
 mod resolve;
+mod respond;
 mod tcp;
 mod udp;
 mod upstream;
@@ -35,6 +42,9 @@ pub use upstream::Upstream;
 
 /// Maximum concurrent forwarded queries across all clients. Further queries get SERVFAIL.
 const FORWARDS: usize = 1024;
+
+/// How long a server that shuts down waits for upstream responses. Its successor waits too, so this is short.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
 /// Configuration of a [`Server`].
 #[derive(Clone, Debug)]
@@ -59,14 +69,16 @@ pub enum StartError {
         #[source]
         source: io::Error,
     },
+    /// A thread cannot be created.
+    #[error("cannot start a DNS thread")]
+    Thread(#[source] io::Error),
 }
 
 impl StartError {
     /// Returns whether the address is already in use.
     #[must_use]
     pub fn is_taken(&self) -> bool {
-        let Self::Bind { source, .. } = self;
-        source.kind() == io::ErrorKind::AddrInUse
+        matches!(self, Self::Bind { source, .. } if source.kind() == io::ErrorKind::AddrInUse)
     }
 }
 
@@ -107,6 +119,7 @@ impl SharedZone {
 pub struct Server {
     shared: Arc<Shared>,
     addresses: Vec<SocketAddr>,
+    udp_listeners: Vec<udp::Listener>,
     tasks: JoinSet<()>,
 }
 
@@ -116,6 +129,8 @@ struct Shared {
     zone: SharedZone,
     forwarder: Forwarder,
     forwards: Arc<Semaphore>,
+    /// Set at the end of a shutdown, to fail the UDP queries that still wait for an upstream server.
+    cancel_forwards: watch::Sender<bool>,
     metrics: Metrics,
 }
 
@@ -152,19 +167,22 @@ impl Server {
                 zone,
                 forwarder: Forwarder::new(upstream, metrics.clone()),
                 forwards: Arc::new(Semaphore::new(FORWARDS)),
+                cancel_forwards: watch::Sender::new(false),
                 metrics,
             });
+
+            let mut udp_listeners = Vec::new();
             let mut tasks = JoinSet::new();
             for (own, udp, listener) in sockets {
                 info!(listen = %own, "serving DNS");
-                tasks.spawn(udp::serve(shared.clone(), Arc::new(udp)));
+                udp_listeners.push(udp::Listener::start(shared.clone(), udp).map_err(StartError::Thread)?);
                 tasks.spawn(tcp::serve(shared.clone(), listener));
             }
 
             let checker = shared.clone();
             tasks.spawn(async move { checker.forwarder.check_outages().await });
 
-            Ok(Self { shared, addresses, tasks })
+            Ok(Self { shared, addresses, udp_listeners, tasks })
         })
     }
 
@@ -194,9 +212,20 @@ impl Server {
         self.shared.forwarder.failing_servers()
     }
 
-    /// Stops the server and releases its addresses.
-    pub async fn stop(mut self) {
+    /// Stops the server and releases its addresses. Every UDP query that it has received gets a response, whereas
+    /// dropping the server loses those that wait for an upstream server.
+    pub async fn shutdown(mut self) {
+        let _open_sockets: Vec<_> = self.udp_listeners.drain(..).map(udp::Listener::finish).collect();
+        self.wait_for_forwards().await;
+
+        self.shared.cancel_forwards.send_replace(true);
         self.tasks.shutdown().await;
+        self.wait_for_forwards().await;
+    }
+
+    async fn wait_for_forwards(&self) {
+        // A forwarded query holds a permit until it has its response.
+        let _ = timeout(SHUTDOWN_GRACE, self.shared.forwards.acquire_many(FORWARDS as u32)).await;
     }
 
     /// Replaces the upstream servers.

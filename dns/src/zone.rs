@@ -90,6 +90,11 @@ impl Zone {
         self.domain.join(".")
     }
 
+    /// Returns the serial number of the SOA record.
+    pub(crate) fn serial(&self) -> u32 {
+        self.serial
+    }
+
     /// Returns the number of Services.
     #[must_use]
     pub fn services(&self) -> usize {

@@ -1,11 +1,17 @@
 //! Caches upstream responses, including negative ones (RFC 2308).
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, Record};
+
+use super::encoded::EncodedResponse;
+use super::exchange::Request;
+use super::plain::PlainQuery;
 
 /// Maximum entries. When the cache is full, expired entries are evicted, or all of them if none has expired.
 const MAX_ENTRIES: usize = 4096;
@@ -19,14 +25,34 @@ const MAX_TTL: u32 = 30;
 /// Identifies a query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Key {
-    /// The queried name, in lower case.
-    pub(super) name: String,
+    /// The queried name in lower case. It is in wire form, because a label may contain a dot.
+    name: Vec<u8>,
     /// The record type.
-    pub(super) kind: u16,
+    kind: u16,
     /// The DO (DNSSEC OK) and CD (checking disabled) flags.
-    pub(super) flags: (bool, bool),
+    flags: (bool, bool),
     /// The servers that a forwarding rule names, if any.
-    pub(super) servers: Vec<std::net::SocketAddr>,
+    pub(super) servers: Vec<SocketAddr>,
+}
+
+impl Key {
+    pub(super) fn new(request: &Request, servers: Vec<SocketAddr>) -> Self {
+        let mut name = Vec::with_capacity(request.query.name.len() + 1);
+        for label in &request.query.name {
+            // A label has at most 63 bytes.
+            name.push(label.len() as u8);
+            name.extend(label.iter().map(u8::to_ascii_lowercase));
+        }
+        name.push(0);
+
+        let flags = (request.dnssec_ok, request.checking_disabled);
+        Self { name, kind: request.query.query_type.into(), flags, servers }
+    }
+
+    fn from_plain(query: &PlainQuery<'_>, servers: &[SocketAddr]) -> Self {
+        let flags = (query.wants_dnssec(), query.is_unchecked());
+        Self { name: query.name.into(), kind: query.record_type.into(), flags, servers: servers.to_vec() }
+    }
 }
 
 /// A bounded cache of responses.
@@ -38,6 +64,15 @@ struct CacheEntry {
     since: Instant,
     until: Instant,
     message: Arc<Message>,
+    /// Set at the first hit. Holds `None` if the response is too large for UDP.
+    encoded: OnceCell<Option<Box<EncodedResponse>>>,
+}
+
+impl CacheEntry {
+    /// Returns the age in whole seconds.
+    fn age(&self, now: Instant) -> u32 {
+        u32::try_from(now.duration_since(self.since).as_secs()).unwrap_or(u32::MAX)
+    }
 }
 
 impl Cache {
@@ -48,7 +83,7 @@ impl Cache {
             self.0.remove(key);
             return None;
         }
-        let age = u32::try_from(now.duration_since(entry.since).as_secs()).unwrap_or(u32::MAX);
+        let age = entry.age(now);
         if age == 0 {
             return Some(entry.message.clone());
         }
@@ -57,6 +92,19 @@ impl Cache {
             record.ttl = record.ttl.saturating_sub(age);
         }
         Some(Arc::new(message))
+    }
+
+    /// Like [`Self::get`], but writes the encoded response. Also returns `None` if hickory must encode it.
+    pub(super) fn write(
+        &self,
+        query: &PlainQuery<'_>,
+        servers: &[SocketAddr],
+        now: Instant,
+        out: &mut Vec<u8>,
+    ) -> Option<()> {
+        let entry = self.0.get(&Key::from_plain(query, servers)).filter(|entry| entry.until > now)?;
+        let encoded = entry.encoded.get_or_init(|| EncodedResponse::new(query, &entry.message).map(Box::new));
+        encoded.as_ref()?.write(query, entry.age(now), out)
     }
 
     /// Caches a response for its TTL, up to the maximum.
@@ -69,7 +117,7 @@ impl Cache {
             self.0.clear();
         }
         let until = now + Duration::from_secs(seconds.min(MAX_TTL).into());
-        self.0.insert(key, CacheEntry { since: now, until, message: message.clone() });
+        self.0.insert(key, CacheEntry { since: now, until, message: message.clone(), encoded: OnceCell::new() });
     }
 
     pub(super) fn clear(&mut self) {

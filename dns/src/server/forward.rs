@@ -20,8 +20,8 @@ use tracing::debug;
 
 use super::cache::{Cache, Key};
 use super::exchange::{Exchange, Request, exchange};
-use super::message::labels;
 use super::outages::Outages;
+use super::plain::PlainQuery;
 use super::upstream::Upstream;
 use crate::metrics::Metrics;
 
@@ -99,19 +99,32 @@ impl Forwarder {
         }
     }
 
+    /// Caches a response if its TTL and size permit.
+    pub(super) fn store(&self, key: Key, answer: &Arc<Message>) {
+        self.cache.lock().put(key, answer, Instant::now().into_std());
+    }
+
+    /// Returns a cached response, and counts the hit.
+    pub(super) fn cached(&self, key: &Key) -> Option<Arc<Message>> {
+        let answer = self.cache.lock().get(key, Instant::now().into_std())?;
+        self.metrics.cached.inc();
+        Some(answer)
+    }
+
+    /// Writes a cached response, and counts the hit. Returns `None` if there is none, or if hickory must encode it.
+    pub(super) fn write_cached(&self, query: &PlainQuery<'_>, servers: &[SocketAddr], out: &mut Vec<u8>) -> Option<()> {
+        self.cache.lock().write(query, servers, Instant::now().into_std(), out)?;
+        self.metrics.cached.inc();
+        Some(())
+    }
+
     /// Resolves a query from the cache or from `servers`, which default to the upstream servers.
     ///
     /// # Errors
     /// Fails if no server responds.
     pub(super) async fn resolve(&self, request: Request, servers: Vec<SocketAddr>) -> Outcome {
-        let key = Key {
-            name: labels(&request.query.name).join("."),
-            kind: request.query.query_type.into(),
-            flags: (request.dnssec_ok, request.checking_disabled),
-            servers,
-        };
-        if let Some(answer) = self.cache.lock().get(&key, Instant::now().into_std()) {
-            self.metrics.cached.inc();
+        let key = Key::new(&request, servers);
+        if let Some(answer) = self.cached(&key) {
             return Ok(answer);
         }
 
@@ -119,7 +132,7 @@ impl Forwarder {
             Ok(flight) => {
                 let outcome = self.forward(request, &key.servers).await;
                 match &outcome {
-                    Ok(answer) => self.cache.lock().put(key, answer, Instant::now().into_std()),
+                    Ok(answer) => self.store(key, answer),
                     Err(Unanswered) => _ = self.metrics.failed.inc(),
                 }
                 flight.result.send_replace(Some(outcome.clone()));

@@ -9,13 +9,18 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record as WireRecord, RecordType}
 use crate::zone::{Data, Kind, Record, TTL};
 
 /// Maximum UDP response size in bytes, which avoids fragmentation on any path.
-const UDP_MAX: u16 = 1232;
+pub(super) const UDP_MAX: u16 = 1232;
 
 /// Maximum UDP response size for a client without EDNS.
-const UDP_PLAIN: u16 = 512;
+pub(super) const UDP_PLAIN: u16 = 512;
 
 /// Maximum message size over TCP.
 pub(super) const TCP_MAX: u16 = u16::MAX;
+
+// The timers of the SOA record, in seconds.
+pub(super) const SOA_REFRESH: i32 = 7200;
+pub(super) const SOA_RETRY: i32 = 1800;
+pub(super) const SOA_EXPIRE: i32 = 86_400;
 
 /// A client's query, with what is needed to build its response.
 #[derive(Clone, Debug)]
@@ -73,17 +78,7 @@ impl Question {
 
     /// Returns the requested record type.
     pub(super) fn kind(&self) -> Kind {
-        match self.query.query_type {
-            RecordType::A => Kind::A,
-            RecordType::AAAA => Kind::Aaaa,
-            RecordType::SRV => Kind::Srv,
-            RecordType::CNAME => Kind::Cname,
-            RecordType::PTR => Kind::Ptr,
-            RecordType::TXT => Kind::Txt,
-            RecordType::SOA => Kind::Soa,
-            RecordType::NS => Kind::Ns,
-            _ => Kind::Other,
-        }
+        kind(self.query.query_type)
     }
 
     /// Returns the maximum UDP response size.
@@ -143,8 +138,23 @@ impl Question {
     }
 }
 
+/// Converts a record type to the zone's.
+pub(super) fn kind(record_type: RecordType) -> Kind {
+    match record_type {
+        RecordType::A => Kind::A,
+        RecordType::AAAA => Kind::Aaaa,
+        RecordType::SRV => Kind::Srv,
+        RecordType::CNAME => Kind::Cname,
+        RecordType::PTR => Kind::Ptr,
+        RecordType::TXT => Kind::Txt,
+        RecordType::SOA => Kind::Soa,
+        RecordType::NS => Kind::Ns,
+        _ => Kind::Other,
+    }
+}
+
 /// Returns whether the query type is a meta type instead of a record type.
-fn is_meta(kind: RecordType) -> bool {
+pub(super) fn is_meta(kind: RecordType) -> bool {
     matches!(kind, RecordType::AXFR | RecordType::IXFR | RecordType::ANY | RecordType::OPT | RecordType::ZERO)
 }
 
@@ -161,7 +171,7 @@ pub(super) fn labels(name: &Name) -> Vec<String> {
 fn soa(zone: Option<&str>, query_name: &Name, serial: u32) -> Option<RData> {
     let origin = zone.map_or_else(|| Some(query_name.clone()), name)?;
     let below = |labels: &str| name(labels)?.append_domain(&origin).ok();
-    Some(RData::SOA(SOA::new(below("ns.dns")?, below("hostmaster")?, serial, 7200, 1800, 86_400, TTL)))
+    Some(RData::SOA(SOA::new(below("ns.dns")?, below("hostmaster")?, serial, SOA_REFRESH, SOA_RETRY, SOA_EXPIRE, TTL)))
 }
 
 /// Returns a FORMERR response to an unparsable packet if its header is readable.

@@ -6,6 +6,7 @@ use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, Record as WireRecord};
 
 use super::Shared;
+use super::cache::Key;
 use super::exchange::Request;
 use super::message::{Question, labels, name};
 use crate::custom::Lookup;
@@ -34,16 +35,22 @@ pub(super) struct PendingQuery {
     servers: Vec<SocketAddr>,
 }
 
-/// Resolves as much as possible from the zone.
-pub(super) fn resolve_locally(zone: &Zone, question: &Question) -> Resolution {
-    let mut current = labels(&question.query().name);
+/// Looks up a name, given as lower-case labels, in the administrator's additions and the zone.
+pub(super) fn lookup(zone: &Zone, labels: &[&str], kind: Kind) -> Lookup {
+    match &zone.custom {
+        Some(custom) => custom.lookup(zone, labels, kind),
+        None => Lookup { answer: zone.answer(labels, kind), rewritten: None, servers: Vec::new() },
+    }
+}
+
+/// Resolves as much as possible from the zone. `first` is the lookup of the queried name, if the caller has done it.
+pub(super) fn resolve_locally(zone: &Zone, question: &Question, mut first: Option<Lookup>) -> Resolution {
+    let mut current = if first.is_some() { Vec::new() } else { labels(&question.query().name) };
     let mut aliases: Vec<Record> = Vec::new();
     for _ in 0..MAX_CNAMES {
         let borrowed: Vec<&str> = current.iter().map(String::as_str).collect();
-        let Lookup { answer, rewritten, servers } = match &zone.custom {
-            Some(custom) => custom.lookup(zone, &borrowed, question.kind()),
-            None => Lookup { answer: zone.answer(&borrowed, question.kind()), rewritten: None, servers: Vec::new() },
-        };
+        let Lookup { answer, rewritten, servers } =
+            first.take().unwrap_or_else(|| lookup(zone, &borrowed, question.kind()));
         let own = (!aliases.is_empty()).then(|| current.join("."));
         match answer {
             Answer::Foreign => return forward(question, aliases, own, rewritten.as_deref(), servers),
@@ -123,27 +130,41 @@ fn rotate_addresses(records: &mut [Record], message: &mut Message) {
 
 /// Completes the response from upstream.
 pub(super) async fn resolve_upstream(shared: &Shared, question: &Question, pending: PendingQuery) -> Message {
-    let forwarded = pending.query.name.clone();
-    let request = Request {
-        query: pending.query,
-        dnssec_ok: question.wants_dnssec(),
-        checking_disabled: question.is_unchecked(),
-    };
-    let answer = shared.forwarder.resolve(request, pending.servers).await;
-    let Ok(answer) = answer else { return question.reply(ResponseCode::ServFail) };
-    let mut message = question.reply(answer.metadata.response_code);
-    message.metadata.authentic_data =
-        answer.metadata.authentic_data && pending.aliases.is_empty() && pending.original.is_none();
-    message.answers = pending.aliases;
-    message.answers.extend(answer.answers.iter().cloned());
-    if let Some(original) = pending.original {
-        message
-            .answers
-            .iter_mut()
-            .filter(|record| record.name == forwarded)
-            .for_each(|record| record.name = original.clone());
+    match shared.forwarder.resolve(pending.request(question), pending.servers.clone()).await {
+        Ok(answer) => pending.complete(question, &answer),
+        Err(_) => question.reply(ResponseCode::ServFail),
     }
-    message.authorities = answer.authorities.clone();
-    message.additionals = answer.additionals.clone();
-    message
+}
+
+impl PendingQuery {
+    fn request(&self, question: &Question) -> Request {
+        Request {
+            query: self.query.clone(),
+            dnssec_ok: question.wants_dnssec(),
+            checking_disabled: question.is_unchecked(),
+        }
+    }
+
+    pub(super) fn cache_key(&self, question: &Question) -> Key {
+        Key::new(&self.request(question), self.servers.clone())
+    }
+
+    /// Builds the response from the upstream server's answer.
+    pub(super) fn complete(self, question: &Question, answer: &Message) -> Message {
+        let mut message = question.reply(answer.metadata.response_code);
+        message.metadata.authentic_data =
+            answer.metadata.authentic_data && self.aliases.is_empty() && self.original.is_none();
+
+        message.answers = self.aliases;
+        message.answers.extend(answer.answers.iter().cloned());
+        if let Some(original) = self.original {
+            for record in message.answers.iter_mut().filter(|record| record.name == self.query.name) {
+                record.name = original.clone();
+            }
+        }
+
+        message.authorities = answer.authorities.clone();
+        message.additionals = answer.additionals.clone();
+        message
+    }
 }

@@ -91,7 +91,7 @@ async fn build_response(shared: &Shared, packet: &[u8]) -> Option<Vec<u8>> {
             return None;
         }
     };
-    let message = match shared.zone.with(|zone| resolve::resolve_locally(zone, &question)) {
+    let message = match shared.zone.with(|zone| resolve::resolve_locally(zone, &question, None)) {
         Resolution::Done(message) => {
             shared.metrics.local.inc();
             message

@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use api_json::{Value, json};
-use hickory_proto::op::{Edns, Message, OpCode, Query, ResponseCode};
-use hickory_proto::rr::{DNSClass, RecordType};
+use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{DNSClass, Name, RecordType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
@@ -89,17 +89,137 @@ async fn stopping_server_answers_queued_queries() {
     let (local, forwarded) = ("web.shop.svc.cluster.local", "www.shop.svc.example.com");
     send_query(&cluster, &question(local, RecordType::A)).await;
     let client = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    // The runtime has one thread, so the server cannot read these before it is dropped.
-    for host in [local, forwarded] {
-        client.send_to(&question(host, RecordType::A).to_vec().unwrap(), cluster.addresses()[0]).unwrap();
+
+    // The lock holds the server's thread at the first query, so the second is still queued when the socket closes.
+    {
+        let _zone = cluster.shared.zone.0.write();
+        for host in [local, forwarded] {
+            client.send_to(&question(host, RecordType::A).to_vec().unwrap(), cluster.addresses()[0]).unwrap();
+        }
+        cluster.udp_listeners[0].close();
     }
     drop(cluster);
     client.set_nonblocking(true).unwrap();
-    let (client, mut buffer) = (UdpSocket::from_std(client).unwrap(), [0; 512]);
-    for code in [ResponseCode::NoError, ResponseCode::ServFail] {
-        let length = tokio::time::timeout(TIMEOUT, client.recv(&mut buffer)).await.unwrap().unwrap();
-        assert_eq!(Message::from_vec(&buffer[..length]).unwrap().metadata.response_code, code);
+    let client = UdpSocket::from_std(client).unwrap();
+    let codes = [receive_code(&client).await, receive_code(&client).await];
+    assert!(codes.contains(&ResponseCode::NoError) && codes.contains(&ResponseCode::ServFail), "{codes:?}");
+}
+
+/// A server whose client waits for a response that the upstream server has not sent yet.
+struct PendingForward {
+    server: Server,
+    client: UdpSocket,
+    upstream: UdpSocket,
+    response: Vec<u8>,
+}
+
+async fn pending_forward() -> PendingForward {
+    let upstream = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let server = server("cluster.local", &[upstream.local_addr().unwrap()]).await;
+    let client = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    client.send_to(&question("slow.example", RecordType::A).to_vec().unwrap(), server.addresses()[0]).await.unwrap();
+
+    let mut buffer = [0; 512];
+    let (length, source) = upstream.recv_from(&mut buffer).await.unwrap();
+    upstream.connect(source).await.unwrap();
+
+    let mut response = Message::from_vec(&buffer[..length]).unwrap();
+    response.metadata.message_type = MessageType::Response;
+    PendingForward { server, client, upstream, response: response.to_vec().unwrap() }
+}
+
+async fn receive_code(client: &UdpSocket) -> ResponseCode {
+    let mut buffer = [0; 512];
+    let length = tokio::time::timeout(TIMEOUT, client.recv(&mut buffer)).await.unwrap().unwrap();
+    Message::from_vec(&buffer[..length]).unwrap().metadata.response_code
+}
+
+#[tokio::test]
+async fn dropped_server_loses_forwarded_queries() {
+    let PendingForward { server, client, upstream, response } = pending_forward().await;
+    let forwards = server.shared.forwards.clone();
+    drop(server);
+
+    upstream.send(&response).await.unwrap();
+    let _finished = forwards.acquire_many(super::FORWARDS as u32).await.unwrap();
+    assert!(client.into_std().unwrap().recv(&mut [0; 512]).is_err());
+}
+
+#[tokio::test]
+async fn shutdown_finishes_forwarded_queries_while_the_successor_serves() {
+    let PendingForward { server, client, upstream, response } = pending_forward().await;
+    let listen = server.addresses().to_vec();
+    let config = ServerConfig { listen, domain: "cluster.local".into(), upstream: Upstream::default() };
+    let successor = Server::start(config).await.unwrap();
+
+    // The grace period cannot end before the future is polled again.
+    let mut shutdown = Box::pin(server.shutdown());
+    assert!(futures::FutureExt::now_or_never(&mut shutdown).is_none());
+
+    for _ in 0..20 {
+        send_query(&successor, &question("svc.cluster.local", RecordType::A)).await;
     }
+    assert_eq!(successor.metrics().local.get(), 20);
+
+    upstream.send(&response).await.unwrap();
+    assert_eq!(receive_code(&client).await, ResponseCode::NoError);
+    shutdown.await;
+}
+
+#[tokio::test]
+async fn shutdown_fails_queries_that_upstream_does_not_answer() {
+    let pending = pending_forward().await;
+
+    tokio::time::pause();
+    pending.server.shutdown().await;
+    tokio::time::resume();
+
+    assert_eq!(receive_code(&pending.client).await, ResponseCode::ServFail);
+}
+
+#[tokio::test]
+async fn zone_and_cache_are_served_while_the_runtime_is_blocked() {
+    let (cluster, _internet) = servers().await;
+    send_query(&cluster, &question("www.shop.svc.example.com", RecordType::A)).await;
+    let _all_forwards = cluster.shared.forwards.try_acquire_many(super::FORWARDS as u32).unwrap();
+
+    // This socket blocks the runtime's only thread.
+    let client = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
+    client.connect(cluster.addresses()[0]).unwrap();
+
+    // An empty packet must not be taken for the socket's shutdown.
+    client.send(&[]).unwrap();
+
+    let mut buffer = [0; 512];
+    for (host, code) in [
+        ("web.shop.svc.cluster.local", ResponseCode::NoError),
+        ("www.shop.svc.example.com", ResponseCode::NoError),
+        ("ext.shop.svc.cluster.local", ResponseCode::NoError),
+        ("uncached.example.com", ResponseCode::ServFail),
+    ] {
+        client.send(&question(host, RecordType::A).to_vec().unwrap()).unwrap();
+        let length = client.recv(&mut buffer).unwrap();
+        assert_eq!(Message::from_vec(&buffer[..length]).unwrap().metadata.response_code, code, "{host}");
+    }
+
+    let metrics = cluster.metrics();
+    assert_eq!(metrics.requests.get(), 6);
+    assert_eq!(metrics.local.get(), 1);
+    assert_eq!(metrics.cached.get(), 2);
+    assert_eq!(metrics.dropped.get(), 2);
+}
+
+#[tokio::test]
+async fn label_with_a_dot_has_its_own_cache_entry() {
+    let (cluster, _internet) = servers().await;
+    let host = "www.shop.svc.example.com";
+
+    let mut lookalike = question(host, RecordType::A);
+    lookalike.queries[0].name = Name::from_labels(["www.shop.svc", "example", "com"].map(str::as_bytes)).unwrap();
+    assert_eq!(send_query(&cluster, &lookalike).await.metadata.response_code, ResponseCode::NXDomain);
+
+    check(&cluster, host, RecordType::A, ResponseCode::NoError, &["www.shop.svc.example.com. 192.0.2.80"]).await;
 }
 
 #[tokio::test]
@@ -171,7 +291,7 @@ async fn takeover_at_same_address_loses_no_query() {
     for _ in 0..20 {
         check_lookup().await;
     }
-    old.stop().await;
+    old.shutdown().await;
     for _ in 0..20 {
         check_lookup().await;
     }
@@ -275,7 +395,7 @@ async fn stopped_server_frees_its_address() {
     client.send_to(&packet, first.addresses()[0]).await.expect("sent");
     unresponsive.recv(&mut [0; 512]).await.expect("forwarded");
     let listen = first.addresses().to_vec();
-    first.stop().await;
+    first.shutdown().await;
     let config = ServerConfig { listen, domain: "cluster.local".into(), upstream: Upstream::default() };
     assert!(Server::start(config).await.is_ok());
 }

@@ -113,11 +113,13 @@ impl Zone {
         {
             return self.pointer(labels, kind);
         }
-        let Some(split) = labels.len().checked_sub(self.domain.len()) else { return Answer::Foreign };
-        if self.domain.iter().zip(&labels[split..]).any(|(ours, label)| ours != label) {
-            return Answer::Foreign;
-        }
-        self.within(&labels[..split], kind)
+        self.relative_name(labels).map_or(Answer::Foreign, |relative| self.within(relative, kind))
+    }
+
+    /// Returns the labels before the cluster domain, or `None` if the name is outside it.
+    pub(crate) fn relative_name<'a>(&self, labels: &'a [&'a str]) -> Option<&'a [&'a str]> {
+        let (relative, domain) = labels.split_at(labels.len().checked_sub(self.domain.len())?);
+        (self.domain == domain).then_some(relative)
     }
 
     /// Looks up a name relative to the cluster domain.

@@ -11,6 +11,7 @@ use hickory_proto::rr::{RData, Record};
 use tokio::time::timeout;
 
 use super::*;
+use crate::server::message::labels;
 use crate::server::message::name;
 use crate::server::outages::FORGET_AFTER;
 

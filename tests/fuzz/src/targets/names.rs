@@ -10,7 +10,7 @@ use crate::Target;
 /// The maximum size of a UDP response.
 const UDP_MAX: usize = 1232;
 
-/// A DNS query against an empty zone.
+/// A DNS query against an empty zone. The parser for plain queries must agree with hickory.
 pub(super) const PACKET: Target = Target {
     name: "DNS packet",
     run: |bytes| {
@@ -27,7 +27,12 @@ pub(super) const PACKET: Target = Target {
         // One query with EDNS, and one with a compression pointer loop.
         let edns = [&head(1)[..], name, &[0, 33, 0, 1], &[0, 0, 41, 4, 208, 0, 0, 128, 0, 0, 0]].concat();
         let ring = [&head(0)[..], &[0xc0, 12, 0, 1, 0, 1]].concat();
-        vec![plain, edns, ring]
+
+        // A pod's name has an address even in an empty zone.
+        let pod = b"\x0810-1-0-1\x07default\x03pod\x07cluster\x05local\x00";
+        let option = [0, 0, 41, 4, 208, 0, 0, 0, 0, 0, 12, 0, 10, 0, 8];
+        let cookie = [&head(1)[..], pod, &[0, 1, 0, 1], &option, &[7; 8]].concat();
+        vec![plain, edns, ring, cookie]
     },
 };
 
