@@ -131,6 +131,14 @@ impl Dns {
         self.serving.lock().await.as_ref().map(|serving| serving.server.failing_upstreams()).unwrap_or_default()
     }
 
+    /// Stops the server after it has answered the queries that it has received. The actor must have stopped.
+    pub(crate) async fn shutdown(&self) {
+        let serving = self.serving.lock().await.take();
+        if let Some(serving) = serving {
+            serving.server.shutdown().await;
+        }
+    }
+
     /// Applies pending changes to the zone.
     fn update_zone(&self, zone: &SharedZone) {
         for (object, json) in self.state.take_changed(Follower::Dns) {

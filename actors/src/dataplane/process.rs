@@ -31,6 +31,7 @@ pub struct Process {
     end: watch::Receiver<Option<StopMode>>,
     tree: Arc<ActorSystem>,
     tunnels: Arc<Tunnels>,
+    dns: Arc<Dns>,
     ingress: Arc<Ingress>,
     api: Arc<ApiSocket>,
     settings: Settings,
@@ -84,7 +85,7 @@ impl Process {
             state: state.clone(),
             settings: settings.clone(),
             tunnels: tunnels.clone(),
-            dns,
+            dns: dns.clone(),
             ingress: ingress.clone(),
             server,
             api: api.clone(),
@@ -93,7 +94,7 @@ impl Process {
         };
         actors::start(&tree, parts);
 
-        Ok(Self { state, end: ended, tree, tunnels, ingress, api, settings, _lock: lock })
+        Ok(Self { state, end: ended, tree, tunnels, dns, ingress, api, settings, _lock: lock })
     }
 
     /// Waits until a stop is requested.
@@ -114,6 +115,9 @@ impl Process {
 
         self.tree.stop_all(ActorKind::Reconciler).await;
         self.ingress.shutdown().await;
+
+        // The tunnels must still work, because an upstream server may be a pod on another node.
+        self.dns.shutdown().await;
 
         // Do this before releasing the lock, because the successor needs the port and device immediately.
         self.tunnels.shutdown(removed).await;
