@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use membership::NodeId;
+use membership::{NodeId, Role};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -80,7 +80,13 @@ impl Monitor {
             summary.has_started = uptime >= START_TIME;
             summary.overlay = overlay;
         });
-        super::update_list(health);
+
+        // The list costs a parse of every member's record. A worker serves neither the dashboard nor the metric, and
+        // commands compute their own list.
+        let members = &health.members;
+        if members.peers.load().get(members.local_id).is_some_and(|peer| peer.role != Role::Worker) {
+            super::update_list(health);
+        }
         Ok(Next::Done)
     }
 
@@ -111,7 +117,11 @@ impl Monitor {
         }
 
         let paths = self.handles.paths.get().unwrap_or_default();
-        let (overlay, problem) = history.paths.check(health.members.local_id, &MemberHealth::of_all(health), &paths);
+        // The members' records only decide who reports a dead path.
+        let has_dead_path = paths.values().any(|is_alive| !is_alive);
+        let others = if has_dead_path { MemberHealth::of_all(health) } else { Vec::new() };
+
+        let (overlay, problem) = history.paths.check(members.local_id, &others, &paths);
         suspected.extend(problem);
         overlay
     }
