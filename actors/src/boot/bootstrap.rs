@@ -75,6 +75,7 @@ fn cluster(config: &Config, ranges: Ranges) -> Cluster {
         service_ranges: ranges.services,
         node_prefix: config.node_prefix,
         domain: config.domain.clone(),
+        quic_overlay: true,
     }
 }
 

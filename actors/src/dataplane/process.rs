@@ -47,7 +47,7 @@ impl std::fmt::Debug for Process {
 impl Process {
     /// Starts from the persisted state and receives updates over the socket. Takes over from a running data plane of
     /// another build. Unless the control process started it (`by_node`), it writes a marker file, so that only the
-    /// supervisor restarts it.
+    /// supervisor restarts it. Without a `transport_mode`, the cluster's default applies.
     ///
     /// # Errors
     /// Returns a `ProcessError`.
@@ -55,7 +55,7 @@ impl Process {
         system: &ActorSystem,
         settings: Settings,
         by_node: bool,
-        transport_mode: TransportMode,
+        transport_mode: Option<TransportMode>,
     ) -> Result<Self, ProcessError> {
         let state = Arc::new(DataPlaneState::new(load_persisted(&settings)));
         persist::restore_fences(&state, &settings.data_dir);

@@ -103,7 +103,7 @@ impl JoinedNetwork {
         topology
     }
 
-    /// Returns what the data plane of `local` needs, or `None` on a plain network without measured sites.
+    /// Returns what the data plane of `local` needs, or `None` if all of it has the default value.
     pub(crate) fn overlay(&self, feed: &Feed, local: &Member, relay: &Relay) -> Option<Network> {
         let mut topology = self.control(feed, local.id, relay);
 
@@ -118,7 +118,8 @@ impl JoinedNetwork {
         topology.mapped = topology.mapped.into_iter().filter_map(with_port).collect::<BTreeMap<_, _>>();
 
         let remote = topology.distant.clone();
-        let network = Network { topology, remote };
+        let quic_overlay = feed.cluster.as_ref().is_some_and(|cluster| cluster.quic_overlay);
+        let network = Network { topology, remote, quic_overlay };
         if network == Network::default() { None } else { Some(network) }
     }
 }

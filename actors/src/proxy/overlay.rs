@@ -34,7 +34,8 @@ pub(crate) fn rules() -> Rules<()> {
 pub(crate) struct Tunnels {
     state: Arc<DataPlaneState>,
     data_dir: PathBuf,
-    transport_mode: TransportMode,
+    /// This node's own choice, which overrides the cluster's default.
+    transport_mode: Option<TransportMode>,
     peers: watch::Sender<Vec<OverlayPeer>>,
     running: Mutex<Option<Running>>,
 }
@@ -54,12 +55,13 @@ struct WrongNode {
 
 struct Running {
     node: DataplaneNode,
+    mode: TransportMode,
     overlay: Overlay,
     _tasks: JoinSet<()>,
 }
 
 impl Tunnels {
-    pub(crate) fn new(state: Arc<DataPlaneState>, data_dir: PathBuf, transport_mode: TransportMode) -> Self {
+    pub(crate) fn new(state: Arc<DataPlaneState>, data_dir: PathBuf, transport_mode: Option<TransportMode>) -> Self {
         Self { state, data_dir, transport_mode, peers: watch::Sender::default(), running: Mutex::default() }
     }
 
@@ -87,6 +89,10 @@ impl Tunnels {
         Ok(Next::Done)
     }
 
+    fn mode(&self) -> TransportMode {
+        self.transport_mode.unwrap_or_else(|| self.state.network().default_mode())
+    }
+
     fn set_topology(&self) {
         let router = self.state.router.lock().upgrade();
         if let Some(router) = router {
@@ -98,7 +104,7 @@ impl Tunnels {
     async fn runs_for(&self, node: &DataplaneNode) -> bool {
         let Some(mut running) = self.running.lock().take() else { return false };
         let ended = timeout(Duration::ZERO, running.overlay.ended()).await.is_ok();
-        if !ended && same_settings(&running.node, node) {
+        if !ended && same_settings(&running.node, node) && running.mode == self.mode() {
             *self.running.lock() = Some(running);
             return true;
         }
@@ -135,7 +141,7 @@ impl Tunnels {
         let data_dir = self.data_dir.clone();
         let info = node.clone();
         let peers = self.peers.subscribe();
-        let mode = self.transport_mode;
+        let mode = self.mode();
         let fences = self.state.fences.clone();
 
         let start = move || -> Result<Overlay, Error> {
@@ -161,7 +167,7 @@ impl Tunnels {
             Ok(overlay)
         };
         let overlay = tokio::task::spawn_blocking(start).await??;
-        info!(listen = %node.listen, "the pod overlay is listening");
+        info!(listen = %node.listen, ?mode, "the pod overlay is listening");
         *self.state.router.lock() = overlay.router();
 
         let mut tasks = JoinSet::new();
@@ -170,7 +176,7 @@ impl Tunnels {
         }
         tasks.spawn(track_reachability(self.state.clone(), overlay.paths()));
 
-        *self.running.lock() = Some(Running { node: node.clone(), overlay, _tasks: tasks });
+        *self.running.lock() = Some(Running { node: node.clone(), mode, overlay, _tasks: tasks });
         Ok(())
     }
 

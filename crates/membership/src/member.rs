@@ -31,6 +31,10 @@ pub struct Cluster {
     pub node_prefix: u8,
     /// The cluster's DNS domain.
     pub domain: String,
+    /// Whether pod packets are QUIC datagrams unless a node chooses its own mode. Clusters that were created by release
+    /// 0.2.0 or earlier lack the field, and keep Mesh's own format.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub quic_overlay: bool,
 }
 
 /// Whether a member may become a voter.
@@ -177,6 +181,15 @@ mod tests {
             assert_ne!(Auto.with_request(requested), Barred, "{requested:?}: a member cannot bar itself");
         }
         assert!(Never.with_request(Prefer).may_vote());
+    }
+
+    #[test]
+    fn cluster_of_an_earlier_release_keeps_its_overlay_format() {
+        let stored = r#"{"id":"a","incarnation":0,"podRanges":[],"serviceRanges":[],"nodePrefix":24,"domain":"b"}"#;
+        let cluster: super::Cluster = serde_json::from_str(stored).unwrap();
+
+        assert!(!cluster.quic_overlay);
+        assert_eq!(serde_json::to_string(&cluster).unwrap(), stored);
     }
 
     #[test]

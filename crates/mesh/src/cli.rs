@@ -195,7 +195,7 @@ pub(crate) enum Command {
         /// from it
         #[arg(long, hide = true)]
         takes_api: bool,
-        /// Overlay transport mode. Change it if your kernel or NIC drops GSO packets [default: gso]
+        /// Overlay transport mode [default: quic, or gso if release 0.2.0 or earlier created the cluster]
         #[arg(long = "overlay-mode", env = "MESH_OVERLAY_MODE", value_enum, value_name = "MODE")]
         packets: Option<crate::command::dataplane::OverlayMode>,
         /// The former name of --overlay-mode

@@ -66,6 +66,7 @@ fn bootstrapped() -> World {
         service_ranges: Vec::new(),
         node_prefix: 24,
         domain: "cluster.local".into(),
+        quic_overlay: true,
     };
     let mut world = World::default();
     world.apply(bootstrap(&cluster, &a_member(1), &[], RequestId(0)));

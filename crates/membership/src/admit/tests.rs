@@ -16,6 +16,7 @@ fn test_cluster() -> Cluster {
         service_ranges: vec!["10.43.0.0/16".parse().unwrap()],
         node_prefix: 24,
         domain: "cluster.local".into(),
+        quic_overlay: true,
     }
 }
 

@@ -18,6 +18,7 @@ fn bootstrapped() -> State {
         service_ranges: vec![net("10.43.0.0/16")],
         node_prefix: 24,
         domain: "cluster.local".into(),
+        quic_overlay: true,
     };
     let addresses = vec!["192.168.1.5:7443".parse().unwrap()];
     let first = Member { addresses, pod_ranges: vec![net("10.42.0.0/24")], ..fixture::member(1, Role::Voter) };

@@ -13,6 +13,7 @@ fn cluster_of(incarnation: u64) -> Cluster {
         service_ranges: Vec::new(),
         node_prefix: 24,
         domain: "cluster.local".into(),
+        quic_overlay: true,
     }
 }
 

@@ -23,25 +23,24 @@ const NICE: &str = "-5";
 const REMOVED: i32 = 4;
 
 /// How the overlay sends pod packets between nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum OverlayMode {
-    /// Send packets in batches, using segmentation offload where it is available
-    #[default]
+    /// Send packets in Mesh's own format, in batches. This is the fastest mode
     #[value(name = "gso", alias = "joined")]
     Joined,
-    /// Send each packet separately
+    /// Send packets in Mesh's own format, one at a time
     Single,
-    /// Send packets as QUIC datagrams. This is slow
+    /// Send packets as QUIC datagrams
     #[value(name = "quic", alias = "datagrams")]
     Datagrams,
 }
 
 impl OverlayMode {
-    /// Returns the mode given under either name of the flag, or the default.
-    pub(crate) fn choose(current: Option<Self>, legacy: Option<Self>) -> Result<Self> {
+    /// Returns the mode given under either name of the flag, if any.
+    pub(crate) fn choose(current: Option<Self>, legacy: Option<Self>) -> Result<Option<Self>> {
         let (current, legacy) =
             (("--overlay-mode (MESH_OVERLAY_MODE)", current), ("--packets (MESH_PODS_PACKETS)", legacy));
-        Ok(crate::legacy::either(current, legacy)?.unwrap_or_default())
+        crate::legacy::either(current, legacy)
     }
 }
 
@@ -56,7 +55,12 @@ impl From<OverlayMode> for TransportMode {
 }
 
 /// Runs the data plane.
-pub(crate) fn run(here: DirArgs, by_node: bool, chaos_hooks: Option<PathBuf>, packets: OverlayMode) -> Result<()> {
+pub(crate) fn run(
+    here: DirArgs,
+    by_node: bool,
+    chaos_hooks: Option<PathBuf>,
+    packets: Option<OverlayMode>,
+) -> Result<()> {
     // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // Start a new session, so that signals for the terminal or the parent process do not reach the data plane.
@@ -66,7 +70,7 @@ pub(crate) fn run(here: DirArgs, by_node: bool, chaos_hooks: Option<PathBuf>, pa
     }
     let runtime = super::daemon_runtime("dataplane", Some(THREADS))?;
     let system = ActorSystem::open(&runtime)?;
-    let removed = runtime.block_on(serve(&system, here, by_node, chaos_hooks, packets.into()))?;
+    let removed = runtime.block_on(serve(&system, here, by_node, chaos_hooks, packets.map(Into::into)))?;
     if removed {
         std::process::exit(REMOVED);
     }
@@ -86,7 +90,7 @@ async fn serve(
     here: DirArgs,
     by_node: bool,
     chaos_hooks: Option<PathBuf>,
-    carriage: TransportMode,
+    carriage: Option<TransportMode>,
 ) -> Result<bool> {
     let mut signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     // Both directories may be relative to the working directory.

@@ -147,10 +147,10 @@ fn old_and_current_flags_are_equivalent() {
         assert_eq!(args.node_timeout().ok().map(|timeout| timeout.as_secs()), expected, "{flags}");
     }
     let modes = [
-        ("", Some(OverlayMode::Joined)),
-        ("--packets joined --overlay-mode gso", Some(OverlayMode::Joined)),
-        ("--packets datagrams", Some(OverlayMode::Datagrams)),
-        ("--overlay-mode quic", Some(OverlayMode::Datagrams)),
+        ("", Some(None)),
+        ("--packets joined --overlay-mode gso", Some(Some(OverlayMode::Joined))),
+        ("--packets datagrams", Some(Some(OverlayMode::Datagrams))),
+        ("--overlay-mode quic", Some(Some(OverlayMode::Datagrams))),
         ("--packets single --overlay-mode quic", None),
     ];
     for (flags, expected) in modes {

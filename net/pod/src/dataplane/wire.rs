@@ -17,7 +17,7 @@ use net_cluster::wire::WireRange;
 use net_cluster::{KeyFingerprint, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::overlay::OverlayPeer;
+use crate::overlay::{OverlayPeer, TransportMode};
 use crate::pod::{Fences, References};
 
 /// The protocol versions that this binary supports.
@@ -51,8 +51,8 @@ pub enum ObjectKind {
     /// A cluster-wide network policy. Nodes receive it along with routes and compile it. It is never sent to the data
     /// plane.
     ClusterPolicy,
-    /// How the members are connected: [`Network`]. It is absent on a plain network with one site, so that the previous
-    /// release can still read the state file there.
+    /// How the members are connected: [`Network`]. It is absent while it has its default value, so that releases before
+    /// 0.2.0 can still read the state file.
     Network,
 }
 
@@ -64,6 +64,16 @@ pub struct Network {
     pub topology: Topology,
     /// The members at other sites.
     pub remote: BTreeSet<NodeId>,
+    /// Whether the cluster's pod packets are QUIC datagrams by default.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub quic_overlay: bool,
+}
+
+impl Network {
+    /// Returns the mode of a node that does not choose its own.
+    pub fn default_mode(&self) -> TransportMode {
+        if self.quic_overlay { TransportMode::Quic } else { TransportMode::Joined }
+    }
 }
 
 impl ObjectKind {

@@ -101,3 +101,12 @@ const NODE_V1: &str = "0001ab026e31017a01000a2a00001801000a2a00001002000a2b00001
                        636c75737465722e6c6f63616c0000000000fb141dfb0005";
 const PEERS_V1: &str =
     "00020101026e3207070707070707070707070707070707070707070707070707070707070707070100c0000202fb141d01000a2a010018";
+
+#[test]
+fn state_of_an_earlier_release_keeps_its_overlay_mode() {
+    let mode = |json| serde_json::from_str::<Network>(json).unwrap().default_mode();
+
+    assert_eq!(Network::default().default_mode(), TransportMode::Joined);
+    assert_eq!(mode(r#"{"remote":[]}"#), TransportMode::Joined);
+    assert_eq!(mode(r#"{"quicOverlay":true}"#), TransportMode::Quic);
+}
