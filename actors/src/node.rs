@@ -174,7 +174,10 @@ impl Node {
     /// Waits until this node's Node object has a status. Returns at once if the node runs no pods.
     pub async fn wait_for_node_status(&self) {
         let Some(kubelet) = &self.kubelet else { return };
-        let has_status = |node: &api_json::Value| !api_views::Node::of(node).status().conditions().is_empty();
+
+        // The node lifecycle controller also writes conditions, but only the kubelet writes its version.
+        let has_status =
+            |node: &api_json::Value| !api_views::Node::of(node).status().node_info().kubelet_version().is_empty();
 
         // The kubelet owns the sender, so this cannot fail.
         let _ = kubelet.context.node.subscribe().wait_for(|node| node.as_deref().is_some_and(has_status)).await;

@@ -9,38 +9,35 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The reachable members, and since when the others have been unreachable.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Liveness {
-    /// When tracking started. Members never reached count as unreachable since then.
-    started: Instant,
-    /// When each formerly reachable member became unreachable.
+    /// When each member became unreachable. For one that was never reached, this is when this node learned of it.
     lost: Mutex<BTreeMap<NodeId, Instant>>,
     live: watch::Sender<BTreeSet<NodeId>>,
     /// Which members are reachable but cannot use the API.
     pub(crate) api_access: ApiAccess,
 }
 
-impl Default for Liveness {
-    fn default() -> Self {
-        Self {
-            started: Instant::now(),
-            lost: Mutex::default(),
-            live: watch::Sender::default(),
-            api_access: ApiAccess::default(),
-        }
-    }
-}
-
 impl Liveness {
     /// Returns how long another member has been unreachable, or `None` if it is reachable.
     pub fn unreachable_for(&self, id: NodeId) -> Option<Duration> {
-        let lost = self.lost.lock();
+        let mut lost = self.lost.lock();
         if self.live.borrow().contains(&id) {
             return None;
         }
 
-        let since = lost.get(&id).unwrap_or(&self.started);
+        // The store can show a new member before the failure detector tracks it.
+        let since = lost.entry(id).or_insert_with(Instant::now);
         Some(since.elapsed())
+    }
+
+    /// Starts counting for those of `members` that this node has not reached yet.
+    pub(crate) fn track(&self, members: impl Iterator<Item = NodeId>, now: Instant) {
+        let mut lost = self.lost.lock();
+        let live = self.live.borrow();
+        for id in members.filter(|id| !live.contains(id)) {
+            lost.entry(id).or_insert(now);
+        }
     }
 
     /// Subscribes to the set of reachable members, which includes this node.

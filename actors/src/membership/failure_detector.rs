@@ -191,6 +191,7 @@ impl FailureDetector {
         // An outage is dated from the start of the probe that confirmed it.
         let probed_at = live_before.difference(&live).filter_map(|id| self.suspects.get(id)?.probed_at).max();
         self.members.liveness.set_live(live, probed_at.unwrap_or(now));
+        self.members.liveness.track(peers.ids(), now);
 
         self.suspects.is_empty() && !awaits_report
     }
@@ -293,9 +294,25 @@ mod tests {
         changes.mark_unchanged();
         liveness.set_live([two].into(), Instant::now());
         assert!(changes.has_changed().unwrap());
-        assert!(liveness.unreachable_for(one).unwrap() <= liveness.unreachable_for(NodeId(3)).unwrap());
+        assert!(liveness.unreachable_for(one).is_some());
         liveness.set_live([one].into(), Instant::now());
         assert_eq!(liveness.unreachable_for(one), None);
+    }
+
+    #[test]
+    fn new_member_was_not_unreachable_before_it_joined() {
+        let liveness = Liveness::default();
+        let [old, tracked, untracked] = [NodeId(1), NodeId(2), NodeId(3)];
+        let started = Instant::now();
+        liveness.track([old].into_iter(), started);
+
+        let joined = Instant::now();
+        liveness.track([old, tracked].into_iter(), joined);
+
+        assert!(started.elapsed() <= liveness.unreachable_for(old).unwrap());
+        for new in [tracked, untracked] {
+            assert!(liveness.unreachable_for(new).unwrap() <= joined.elapsed());
+        }
     }
 
     #[test]
