@@ -34,6 +34,9 @@ use crate::handles::{LocalApi, Members, RequestedCertificates, Store};
 /// How often a voter checks whether it should store or release host claims, while there are any.
 const CLAIMS_PERIOD: Duration = Duration::from_secs(1);
 
+/// The most transactions that are read before routes are published again.
+const TRANSACTIONS_MAX: usize = 4096;
+
 #[derive(Clone)]
 pub(crate) struct Publisher {
     pub(crate) store: Store,
@@ -58,6 +61,9 @@ impl Publisher {
             watches.push(self.store.raft.watch(Scope { prefix, index: None }, view.revision())?);
         }
 
+        // A round visits every claim, and writes again those that it has not read back. So it takes all waiting events.
+        let mut watches = watches.ready_chunks(TRANSACTIONS_MAX);
+
         let cache = SnapshotCache::default();
         let mut reader = RouteReader::default();
         let mut claims = ClaimWriter::default();
@@ -76,15 +82,18 @@ impl Publisher {
 
             tokio::select! {
                 () = tokio::time::sleep(CLAIMS_PERIOD), if has_pending_claims => {}
-                batch = watches.next() => {
-                    let batch = batch.ok_or("the watches ended")??;
-                    for event in batch.iter() {
-                        reader.on_event(event, &mut changed);
+                batches = watches.next() => {
+                    let mut newest = view.revision();
+                    for batch in batches.ok_or("the watches ended")? {
+                        for event in batch?.iter() {
+                            reader.on_event(event, &mut changed);
+                            newest = newest.max(event.revision);
+                        }
                     }
 
-                    if !changed.is_empty() && let Some(last) = batch.last() {
+                    if !changed.is_empty() {
                         // Watches are notified before views are updated.
-                        view = self.store.raft.read(Freshness::AtLeast(last.revision)).await?;
+                        view = self.store.raft.read(Freshness::AtLeast(newest)).await?;
                     }
                 }
                 result = catalogs.changed() => {
