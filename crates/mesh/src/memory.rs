@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use tokio::runtime::Handle;
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
 use tokio::time::sleep;
 
 /// The time allowed for startup, and the interval between idle checks.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// The runtime is idle if it was busy for less than this in one period. A busy process would only have to fault the
+/// The process is idle if it was busy for less than this in one period. A busy process would only have to fault the
 /// released memory back in.
 const IDLE_BUSY_MAX: Duration = Duration::from_secs(3);
 
@@ -53,9 +54,11 @@ pub(crate) async fn release_when_idle() {
     }
 }
 
+/// Returns the CPU time of all threads. The ingress, DNS and the overlay run outside the main runtime.
 fn busy() -> Duration {
-    let metrics = Handle::current().metrics();
-    (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum()
+    let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) else { return Duration::ZERO };
+    let total = usage.user_time() + usage.system_time();
+    Duration::from_micros(total.num_microseconds().unsigned_abs())
 }
 
 #[cfg(test)]
