@@ -6,6 +6,7 @@
 use std::io;
 use std::net::UdpSocket;
 use std::os::fd::AsRawFd;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
@@ -23,7 +24,7 @@ use super::message::Question;
 use super::resolve::{self, PendingQuery};
 use super::respond::{Outcome, respond};
 
-/// Delay after a socket error, so that a persistent one does not spin.
+/// Delay after a socket error or a panic, so that a persistent one does not spin.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Maximum queries answered while stopping. A socket's default buffer holds a few hundred.
@@ -53,7 +54,11 @@ impl Listener {
 
         let thread = thread::Builder::new().name("dns".into()).spawn(move || {
             let _context = runtime.enter();
-            worker.run();
+
+            // A panic costs one batch of queries, not the node's DNS. The panic hook has already reported it.
+            while catch_unwind(AssertUnwindSafe(|| worker.run())).is_err() && !worker.is_stopping() {
+                thread::sleep(PAUSE);
+            }
         })?;
         Ok(Self { worker: weak, thread: Some(thread) })
     }
