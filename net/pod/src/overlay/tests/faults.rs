@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use net_cluster::cipher::Kind;
 use nix::sys::socket::{setsockopt, sockopt};
 
-use super::flood::Flood;
+use super::flood::{Flood, OPENS_WITHIN};
 use super::*;
 
 /// One in this many packets is lost, duplicated or delayed. A delayed packet arrives `LATE_BY` packets later.
@@ -142,22 +142,24 @@ fn behind_relay(mode: TransportMode, quality: LinkQuality) -> ([Node; 2], Relay)
 
 #[test]
 fn survives_lossy_path_and_address_change() {
-    check_lossy_path(TransportMode::Joined, |from, to| Some(Flood::start(from, to)));
+    check_lossy_path(TransportMode::Joined, u64::MAX);
 }
 
-/// Unoptimized, QUIC is slower than the flood, which would leave no capacity for the transfers.
+/// The flood is finite, because unoptimized QUIC is much slower than it. An endless one would keep a queue of the device
+/// full, and starve a transfer that shares that queue.
 #[test]
 fn quic_survives_lossy_path_and_address_change() {
-    check_lossy_path(TransportMode::Quic, |_, _| None);
+    check_lossy_path(TransportMode::Quic, 4096);
 }
 
-fn check_lossy_path(mode: TransportMode, start_flood: fn(&Node, &Node) -> Option<Flood>) {
+fn check_lossy_path(mode: TransportMode, flood_datagrams: u64) {
     let ([a, b], relay) = behind_relay(mode, LinkQuality::Faulty);
     let paths = [a.overlay().paths(), b.overlay().paths()];
     for turn in 0..3 {
         for (from, to) in [(&a, &b), (&b, &a)] {
-            let flood = start_flood(from, to);
-            assert_eq!(from.pod.stream(&to.pod, to.addresses()[0], 2 << 20).unwrap(), from.addresses()[0], "{turn}");
+            let flood = Flood::start(from, to, flood_datagrams);
+            let source = from.pod.stream_within(OPENS_WITHIN, &to.pod, to.addresses()[0], 2 << 20);
+            assert_eq!(source.unwrap(), from.addresses()[0], "{turn}");
             drop(flood);
         }
         relay.rebind(&b);

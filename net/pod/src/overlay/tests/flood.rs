@@ -13,7 +13,7 @@ use crate::testing::lab::PACKET_TIMEOUT;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A connection that shares a queue with the flood may lose its SYN several times.
-const OPENS_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const OPENS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Runs for `FLOOD_SECONDS`, or two seconds by default.
 #[test]
@@ -40,7 +40,7 @@ fn flood_with_key_rotation_does_not_stall() {
 fn check_under_flood(a: &Node, b: &Node, keep_going: impl Fn() -> bool) {
     let mut paths = [a.overlay().paths(), b.overlay().paths()];
     paths.iter_mut().for_each(Paths::mark_unchanged);
-    let _floods = [Flood::start(a, b), Flood::start(b, a)];
+    let _floods = [Flood::start(a, b, u64::MAX), Flood::start(b, a, u64::MAX)];
     let counters = [a, b].map(|node| node.overlay().counters());
     let (transfers, pause) = thread::scope(|scope| {
         let (going, ended) = channel();
@@ -77,15 +77,15 @@ fn longest_pause(counters: [&Counters; 2], ended: &Receiver<()>) -> Duration {
     POLL_INTERVAL * longest
 }
 
-/// Sends unread datagrams as fast as possible until dropped.
+/// Sends unread datagrams as fast as possible, up to a limit or until dropped.
 pub(super) struct Flood(Arc<AtomicBool>, Option<JoinHandle<()>>);
 
 impl Flood {
-    pub(super) fn start(from: &Node, to: &Node) -> Self {
+    pub(super) fn start(from: &Node, to: &Node, max_datagrams: u64) -> Self {
         let (ended, address) = (Arc::new(AtomicBool::new(false)), SocketAddr::new(to.addresses()[0], 9));
         let (socket, end) = (from.pod.run(|| UdpSocket::bind("0.0.0.0:0").unwrap()), ended.clone());
         let run = move || {
-            while !end.load(Ordering::Relaxed) {
+            for _ in (0..max_datagrams).take_while(|_| !end.load(Ordering::Relaxed)) {
                 let _ = socket.send_to(&[7; 1200], address);
                 thread::yield_now();
             }
