@@ -6,6 +6,7 @@
 mod batch;
 mod connection;
 mod endpoint;
+mod lock;
 mod state;
 
 pub(super) use connection::{Connection, Received};

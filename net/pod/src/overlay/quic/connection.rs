@@ -2,16 +2,16 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 use std::time::Instant;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
 use quinn_proto::{ConnectionError, ConnectionEvent, EndpointEvent, Event, VarInt};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout_at;
 
 use super::batch::Batch;
+use super::lock::{Lock, TicketLock};
 use super::state::State;
 use crate::overlay::peers::Slot;
 use crate::overlay::port::{Port, UdpPath};
@@ -40,9 +40,10 @@ pub(in crate::overlay) struct Received {
 /// The connection as its owner, the endpoint and its task share it.
 #[derive(Debug)]
 pub(super) struct Shared {
-    state: Mutex<State>,
+    state: Lock<State>,
     /// Held from numbering datagrams until they are sent. Quinn drops a packet that 128 others have overtaken.
-    send_order: Mutex<()>,
+    /// The lock is fair, so that a light flow waits for at most one batch of each heavy one.
+    send_order: TicketLock,
     port: Arc<Port>,
     /// Also signals the datagrams that arrive before `peer` is set.
     phase: watch::Sender<Phase>,
@@ -53,8 +54,8 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(quic: quinn_proto::Connection, port: Arc<Port>) -> Arc<Self> {
         Arc::new(Self {
-            state: Mutex::new(State::new(quic)),
-            send_order: Mutex::new(()),
+            state: Lock::new(State::new(quic)),
+            send_order: TicketLock::default(),
             port,
             phase: watch::Sender::new(Phase::Handshake),
             peer: OnceLock::new(),
@@ -218,14 +219,10 @@ impl Connection {
 
     /// Sends datagrams on a path that carries datagrams of `limit` bytes. Returns how many were accepted.
     pub(in crate::overlay) fn send(&self, datagrams: &[Bytes], limit: usize) -> io::Result<usize> {
-        let turn = self.0.send_order.lock();
+        let _turn = self.0.send_order.lock();
         let mut state = self.0.state.lock();
         let accepted = BATCH.with_borrow_mut(|batch| state.encrypt(datagrams, limit, batch));
-        let sent = self.0.finish(state);
-
-        // A light flow must not wait for more than one batch of a heavy one.
-        MutexGuard::unlock_fair(turn);
-        sent.map(|()| accepted)
+        self.0.finish(state).map(|()| accepted)
     }
 
     /// Returns the largest datagram according to quinn's own path MTU discovery, or 0 if the peer accepts none.
