@@ -153,7 +153,12 @@ impl Engine {
     /// Sends the greeting on an accepted tunnel and starts using it.
     fn welcome(self: &Arc<Self>, slot: &Arc<Slot>, theirs: Greeting, tunnel: &Arc<Tunnel>) {
         let own = self.greeting(slot, tunnel);
-        tunnel.send_greeting(own);
+
+        // This node now sends on the new tunnel, and the peer drops its QUIC datagrams until a greeting arrives. One lost
+        // packet must not interrupt traffic at a key rotation. Release 0.2.0 would count the copy as a rejected packet.
+        let copies = if own.agree(theirs).uses_quic && theirs.is_extended { 2 } else { 1 };
+        tunnel.send_greeting(own, copies);
+
         tunnel.agree(own, theirs, self.packets_per_key);
         self.adopt(slot, Origin { dialed_by: slot.id, instance: theirs.instance }, tunnel);
     }
@@ -296,7 +301,7 @@ impl Engine {
         let expected_mtu = self.path_mtus.expected(connection.path().to, use_min_mtu);
         let tunnel = Arc::new(Tunnel::new(connection, expected_mtu));
         let own = self.greeting(slot, &tunnel);
-        tunnel.send_greeting(own);
+        tunnel.send_greeting(own, 1);
 
         let greeted =
             tunnel.receive_greeting().await.inspect_err(|reason| self.record_greeting_error(tunnel.address(), reason));

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 
+use super::greeting::GREETING;
 use super::gro::Piece;
 use super::segment::Segments;
 
@@ -27,9 +28,11 @@ pub(super) fn encode(segments: &Segments<'_>, datagrams: &mut Vec<Bytes>) {
     datagrams.extend((0..=last).map(|index| packets.split_to(segments.length(index))));
 }
 
-/// Appends a datagram's packet to `buffer`, and returns its position. Returns `None` for a liveness probe.
+/// Appends a datagram's packet to `buffer`, and returns its position. Returns `None` for a liveness probe or a
+/// repeated greeting.
 pub(super) fn decode(datagram: &[u8], buffer: &mut Vec<u8>) -> Option<Piece> {
-    let is_partial = datagram.first()? & PARTIAL != 0;
+    let first = datagram.first().filter(|first| **first != GREETING)?;
+    let is_partial = first & PARTIAL != 0;
     let at = buffer.len();
 
     buffer.extend_from_slice(datagram);

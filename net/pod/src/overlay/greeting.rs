@@ -15,7 +15,7 @@
 use net_cluster::cipher::Cipher;
 
 /// The first byte of a greeting.
-const GREETING: u8 = 0;
+pub(super) const GREETING: u8 = 0;
 
 /// The only layout so far. Later releases must also support it.
 const LAYOUT: u8 = 1;

@@ -184,9 +184,11 @@ impl Tunnel {
         self.connection.inspect(|quic| quic.stats().frame_rx.acks)
     }
 
-    pub(super) fn send_greeting(&self, own: Greeting) {
+    pub(super) fn send_greeting(&self, own: Greeting, copies: usize) {
+        let greetings = vec![own.to_bytes(self.expected_mtu).into(); copies];
+
         // A send failure shows up as the peer's timeout.
-        let _ = self.connection.send(&[own.to_bytes(self.expected_mtu).into()], self.expected_mtu);
+        let _ = self.connection.send(&greetings, self.expected_mtu);
     }
 
     /// Waits for the peer's greeting and drops any earlier datagrams.

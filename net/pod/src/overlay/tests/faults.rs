@@ -26,6 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 enum LinkQuality {
     Good,
     Faulty,
+    /// Of consecutive large QUIC packets from the node, the first is lost.
+    LosesGreeting,
 }
 
 /// A relay in front of a node's port that acts like a NAT router.
@@ -59,7 +61,7 @@ fn forward(
             // A port was closed in the meantime.
             Err(_) => continue,
         };
-        if quality == LinkQuality::Good {
+        if quality != LinkQuality::Faulty {
             next(&buffer[..length]);
             continue;
         }
@@ -100,7 +102,14 @@ impl Relay {
         let (behind, end) = (back.clone(), ended.clone());
         let outward = move || {
             let receive = |buffer: &mut [u8]| behind.load_full().recv(buffer);
+            let mut large_in_a_row = 0;
             forward(&end, quality, receive, |datagram| {
+                let has_short_header = datagram[0] & 0xc0 == 0x40;
+                large_in_a_row = if has_short_header && datagram.len() > 1000 { large_in_a_row + 1 } else { 0 };
+                if quality == LinkQuality::LosesGreeting && large_in_a_row == 1 {
+                    return;
+                }
+
                 if let Some(client) = **client.load() {
                     let _ = front.send_to(datagram, client);
                 }
@@ -169,6 +178,16 @@ fn check_lossy_path(mode: TransportMode, flood_datagrams: u64) {
     }
     assert_eq!(count(&b.overlay().counters().unsealed), 0);
     assert!(paths.iter().all(|paths| paths.borrow().values().all(|state| *state == PathState::Alive)));
+}
+
+#[test]
+fn quic_tolerates_a_lost_or_repeated_greeting() {
+    for quality in [LinkQuality::LosesGreeting, LinkQuality::Good] {
+        let ([a, b], _relay) = behind_relay(TransportMode::Quic, quality);
+
+        assert_eq!(b.pod.datagram(None, &a.pod, a.addresses()[0], 100), Some(b.addresses()[0]));
+        assert_eq!(count(&a.overlay().counters().refused), 0);
+    }
 }
 
 #[test]
