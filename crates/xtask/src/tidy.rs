@@ -34,6 +34,7 @@ const PURE: &[&str] = &[
     "ingress-routes",
     "monitoring-state-metrics",
     "volume-plan",
+    "import-plan",
 ];
 
 /// One rule.

@@ -33,6 +33,8 @@ mod reclaim;
 mod tests;
 mod volumes;
 
+pub use local::unsupported as unsupported_by_local;
+
 /// The PersistentVolume controller.
 pub const CONTROLLER: Controller = Controller {
     name: COMPONENT,

@@ -53,7 +53,7 @@ pub(super) fn node_of(volume: &PersistentVolume) -> Option<&str> {
 }
 
 /// Returns why a directory cannot satisfy the claim, if it cannot.
-fn unsupported(claim: &PersistentVolumeClaim) -> Option<&'static str> {
+pub fn unsupported(claim: &PersistentVolumeClaim) -> Option<&'static str> {
     if claim.spec().volume_mode() == "Block" {
         return Some("block volumes are not supported: volumeMode must be Filesystem");
     }

@@ -1,0 +1,60 @@
+//! Plans the move of another cluster's applications into Mesh (ADR 150). Does no I/O.
+//!
+//! [`plan`] selects the objects that move, rewrites them, compares them with the target, and orders the requests.
+//! [`review`] predicts what will not work, and also serves `mesh check --manifests`.
+
+mod conflicts;
+mod draft;
+mod inventory;
+mod model;
+mod nodes;
+mod object;
+mod pools;
+mod portable;
+mod review;
+mod selection;
+mod services;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod volumes;
+mod workloads;
+
+use api_json::Value;
+use draft::Draft;
+use inventory::Inventory;
+pub use model::{Action, Finding, Options, Owner, Plan, Resource, Severity, Stage, Step, VolumeCopy};
+pub use object::ObjectId;
+pub use portable::portable;
+pub use review::{review, unknown_kind};
+pub use selection::reads_kind;
+
+/// Plans an import.
+///
+/// `source` and `target` are the objects of all namespaces whose kind [`reads_kind`] accepts, with `apiVersion` and
+/// `kind`. The source's workloads must be as they were before an import stopped them.
+#[must_use]
+pub fn plan(source: &[Value], target: &[Value], options: &Options) -> Plan {
+    let source_inventory = Inventory::new(source);
+    let target_inventory = Inventory::new(target);
+    let mut draft = Draft::new(&source_inventory, &target_inventory, options);
+
+    selection::select(&mut draft);
+    volumes::convert_classes(&mut draft);
+    conflicts::resolve(&mut draft);
+
+    let nodes = nodes::assign(&mut draft);
+    nodes::rewrite(&mut draft, &nodes);
+    let stops = workloads::stops(&mut draft);
+    let volumes = volumes::plan(&mut draft, &nodes, &stops);
+    services::keep_addresses(&mut draft);
+    pools::convert(&mut draft);
+
+    let moves = steps::creation_order(&draft);
+    let active = moves.iter().map(|id| &draft.moves[id]).filter(|moved| !workloads::is_record(moved.original));
+    let rewritten: Vec<Value> = active.map(|moved| moved.object.clone()).collect();
+    draft.findings.extend(review(&rewritten, target));
+
+    let steps = steps::build(&mut draft, &moves);
+    Plan { moves, findings: draft.findings.into_sorted(), nodes, volumes, stops, steps }
+}

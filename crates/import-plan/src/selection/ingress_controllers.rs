@@ -1,0 +1,103 @@
+//! Decides whether the built-in ingress can replace the source's controller. If not, the controller moves.
+
+use api::meta;
+use api_json::Value;
+use api_views::IngressClass;
+use ingress_routes::classes::ADOPTED;
+use ingress_routes::gateway;
+use ingress_routes::ingress::MIDDLEWARE_GROUPS;
+
+use crate::inventory::Inventory;
+use crate::object::{group, images, template};
+
+/// Parts of the arguments with which a controller does more than its Ingresses say, such as authenticate every request.
+const GLOBAL_ARGUMENTS: &[&str] = &[
+    "--certificatesresolvers",
+    "--configfile",
+    "--default-ssl-certificate",
+    "--experimental.plugins",
+    "--providers.file",
+    "-services-configmap",
+    ".http.middlewares",
+    ".http.redirections",
+];
+
+/// The settings in ingress-nginx's ConfigMap that can protect every Ingress.
+const GLOBAL_SETTINGS: &[&str] = &[
+    "block-cidrs",
+    "denylist-source-range",
+    "enable-modsecurity",
+    "global-auth-url",
+    "http-snippet",
+    "location-snippet",
+    "server-snippet",
+    "whitelist-source-range",
+];
+
+/// An installation of Traefik or ingress-nginx.
+pub(super) struct IngressController<'a> {
+    pub(super) class: &'a Value,
+    pub(super) workloads: Vec<&'a Value>,
+}
+
+/// Returns the controller that Mesh replaces, if there is one.
+pub(super) fn replaceable<'a>(source: &Inventory<'a>) -> Option<IngressController<'a>> {
+    let mut classes = source.list("IngressClass");
+    classes.retain(|class| ADOPTED.iter().any(|(name, _)| IngressClass::of(class).spec().controller().contains(name)));
+
+    // With several controllers, one is usually internal. Mesh would serve both at the same addresses.
+    let [class] = classes[..] else { return None };
+    let name = meta::name(class);
+    if !ADOPTED.contains(&(name, IngressClass::of(class).spec().controller())) {
+        return None;
+    }
+
+    let workloads = if name == "traefik" { traefik(source) } else { with_image(source, "ingress-nginx/controller") };
+    if workloads.len() > 1 || workloads.iter().any(|workload| has_global_settings(source, workload)) {
+        return None;
+    }
+    if name == "traefik" && source.iter().any(|(_, object)| needs_traefik(object)) {
+        return None;
+    }
+
+    Some(IngressController { class, workloads })
+}
+
+/// Returns the workloads that Traefik's chart installed.
+pub(super) fn traefik<'a>(source: &Inventory<'a>) -> Vec<&'a Value> {
+    let mut workloads = with_image(source, "traefik");
+    workloads.retain(|workload| meta::label(workload, "app.kubernetes.io/name") == Some("traefik"));
+    workloads
+}
+
+/// Returns whether only the real Traefik honours an object.
+pub(super) fn needs_traefik(object: &Value) -> bool {
+    let kind = meta::kind(object);
+    if group(object) == gateway::GROUP {
+        return kind == "Gateway" && object["spec"]["gatewayClassName"] == "traefik";
+    }
+
+    MIDDLEWARE_GROUPS.contains(&group(object)) && (kind.starts_with("IngressRoute") || kind == "TLSStore")
+}
+
+fn with_image<'a>(source: &Inventory<'a>, ending: &str) -> Vec<&'a Value> {
+    let mut workloads = source.workloads.clone();
+    workloads.retain(|workload| images(workload).any(|image| image.ends_with(ending)));
+    workloads
+}
+
+fn has_global_settings(source: &Inventory<'_>, workload: &Value) -> bool {
+    let containers = template(workload).into_iter().flat_map(|template| template.spec().containers());
+    let mut arguments = containers.flat_map(|container| container.args()).filter_map(Value::as_str);
+
+    arguments.any(|argument| {
+        let argument = argument.to_lowercase();
+        let Some(reference) = argument.strip_prefix("--configmap=") else {
+            return GLOBAL_ARGUMENTS.iter().any(|part| argument.contains(part));
+        };
+
+        let name = reference.rsplit('/').next().unwrap_or_default();
+        let settings = source.named("ConfigMap", meta::namespace(workload), name);
+        settings.is_some_and(|settings| GLOBAL_SETTINGS.iter().any(|key| !settings["data"][*key].is_null()))
+    })
+}
