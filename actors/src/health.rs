@@ -13,6 +13,7 @@ mod list;
 pub(crate) mod monitor;
 mod paths;
 pub mod readiness;
+mod registries;
 mod release_0_2;
 mod summary;
 #[cfg(test)]

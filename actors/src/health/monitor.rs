@@ -16,7 +16,7 @@ pub(crate) use super::host::KubeletHandles;
 use super::list::MemberHealth;
 use super::paths::PathChecker;
 use super::summary::{self, OverlayState};
-use super::{HealthList, PERIOD, dataplane, host, readiness};
+use super::{HealthList, PERIOD, dataplane, host, readiness, registries};
 use crate::handles::problems::{Problem, Problems};
 use crate::handles::{LocalApi, Members, PodPaths, Store};
 
@@ -108,6 +108,7 @@ impl Monitor {
             health.problems.set("disks", space);
         }
         suspected.extend(port.into_iter().chain(hung).chain(host).chain(dataplane.problems));
+        suspected.extend(registries::check(&node.config));
 
         // The data plane has already waited for these to last.
         health.problems.set("traffic", dataplane.traffic);

@@ -56,6 +56,8 @@ use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
+use crate::image::registry::Identity;
+use crate::image::registry::sources::RegistrySources;
 use crate::keyed_mutex::KeyedMutex;
 use crate::linux::cgroup::Cgroups;
 use crate::linux::host::Host;
@@ -96,8 +98,8 @@ pub struct ContainerdConfig {
     pub namespace: String,
     /// The snapshotter: `overlayfs`, or `native` where that does not work.
     pub snapshotter: String,
-    /// Directories with `HOST/hosts.toml` files, which configure registry mirrors.
-    pub registries: Vec<PathBuf>,
+    /// The files that configure registries and their mirrors.
+    pub registries: RegistrySources,
     /// containerd's configuration file, which defines the runtime handlers for RuntimeClasses.
     pub config: PathBuf,
     /// The directory for state that a reboot clears, such as `/run/mesh/containers`.
@@ -333,11 +335,16 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn pull(&self, reference: &str, credentials: Option<&Credentials>) -> Result<Image, PullError> {
-        self.pull_image(reference, credentials, None).await
+        self.pull_image(reference, credentials.map_or(Identity::Node, Identity::Given), None).await
+    }
+
+    fn has_node_credentials(&self, reference: &str) -> bool {
+        let parsed = crate::image::reference::parse(reference);
+        parsed.is_ok_and(|reference| self.shared.config.registries.has_credentials(&reference))
     }
 
     async fn pull_shared(&self, reference: &str, fetcher: &dyn LayerFetcher) -> Result<Image, PullError> {
-        self.pull_image(reference, None, Some(fetcher)).await
+        self.pull_image(reference, Identity::Anonymous, Some(fetcher)).await
     }
 
     async fn blob(&self, reference: &str, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {

@@ -28,3 +28,8 @@ pub fn registry_response(bytes: &[u8]) {
     _ = crate::image::go_json::from_slice::<Manifest>(bytes);
     _ = Configuration::parse(bytes);
 }
+
+/// Parses `bytes` as k3s's `registries.yaml`.
+pub fn registries_file(bytes: &[u8]) {
+    _ = crate::image::registry::k3s::RegistriesFile::parse(bytes, "registries.yaml".as_ref());
+}

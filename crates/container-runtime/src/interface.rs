@@ -89,6 +89,11 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
     /// The [`PullError`] shows whether a retry or other credentials can help.
     async fn pull(&self, reference: &str, credentials: Option<&Credentials>) -> Result<Image, PullError>;
 
+    /// Returns whether a [`ContainerRuntime::pull`] without credentials would use those of the node.
+    fn has_node_credentials(&self, _reference: &str) -> bool {
+        false
+    }
+
     /// Reads the manifest, configuration or a layer of a local image by digest. Returns `None` if the image has no such
     /// blob.
     async fn blob(&self, reference: &str, digest: &str) -> Result<Option<BlobStream>, RuntimeError>;

@@ -33,6 +33,7 @@ pub use helper::helper_main;
 pub use image::archive::{ArchiveError, ArchiveImages, PlatformImage, read_archive};
 pub use image::pull::{Credentials, PullError, PullSecrets, SecretsError};
 pub use image::pushed;
+pub use image::registry::sources::RegistrySources;
 pub use image::spec::architecture;
 pub use interface::{BlobSource, BlobStream, ContainerRuntime, Events, LayerFetcher, MissingLayer};
 pub use linux::freezer;

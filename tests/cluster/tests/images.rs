@@ -2,6 +2,7 @@
 //! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/pull-image-private-registry/>.
 
 mod distribution;
+mod k3s_registries;
 mod power_cut;
 
 use std::fs;

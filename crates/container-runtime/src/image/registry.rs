@@ -1,6 +1,6 @@
 //! A registry client that fetches manifests and blobs. Pushing is not supported.
 //!
-//! Mirrors are tried before the registry itself, as configured in [`hosts`]. If one fails, the next is tried.
+//! Mirrors are tried before the registry itself, as configured in [`sources`]. If one fails, the next is tried.
 //!
 //! See <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>.
 
@@ -8,14 +8,15 @@ pub(crate) mod challenge;
 mod download;
 mod error;
 mod hosts;
+pub(crate) mod k3s;
 mod repository;
+pub(crate) mod sources;
 #[cfg(test)]
 mod tests;
 mod tls;
 mod token;
 mod transport;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use oci_spec::distribution::Reference;
 use self::repository::{Repository, Resource};
 use crate::image::go_json;
 use crate::image::spec::{Descriptor, Index, Manifest, has_digest, sha256};
-use crate::{BlobStream, Credentials, PullError};
+use crate::{BlobStream, Credentials, PullError, RegistrySources};
 
 /// Maximum size of a manifest, configuration or token, the same limit as in registries.
 const JSON_BYTES_MAX: usize = 4 << 20;
@@ -46,6 +47,16 @@ pub(crate) struct ResolvedImage {
     pub(crate) config_bytes: Bytes,
 }
 
+/// The credentials that a pull presents.
+#[derive(Clone, Copy)]
+pub(crate) enum Identity<'a> {
+    Anonymous,
+    /// Each host gets the credentials that the node has for it, if any.
+    Node,
+    /// The registry and its mirrors all get these credentials, as in containerd.
+    Given(&'a Credentials),
+}
+
 /// A client for one pull.
 pub(crate) struct Registry {
     repository: Arc<Repository>,
@@ -56,12 +67,12 @@ impl Registry {
     /// Creates a client for an image's repository. It sends no request yet.
     pub(crate) fn of(
         reference: &Reference,
-        credentials: Option<&Credentials>,
-        dirs: &[PathBuf],
+        identity: Identity<'_>,
+        sources: &RegistrySources,
     ) -> Result<Self, PullError> {
         let full_ref = reference.whole();
 
-        match Repository::new(reference, credentials, dirs) {
+        match Repository::new(reference, identity, sources) {
             Ok(repository) => Ok(Self { repository: Arc::new(repository), full_ref }),
             Err(error) => Err(PullError::Unreachable { reference: full_ref, reason: error.to_string() }),
         }

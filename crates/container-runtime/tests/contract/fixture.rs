@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use container_runtime::{ContainerRuntime, Containerd, ContainerdConfig};
+use container_runtime::{ContainerRuntime, Containerd, ContainerdConfig, RegistrySources};
 
 /// The startup timeout. containerd starts in 35 ms on an idle machine.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -76,7 +76,7 @@ impl Host {
             // runc keeps its state outside the test directory, by namespace.
             namespace: format!("mesh-test-{}", std::process::id()),
             snapshotter: "overlayfs".into(),
-            registries: vec![self.dir.path().join("certs.d")],
+            registries: RegistrySources { dirs: vec![self.dir.path().join("certs.d")], files: Vec::new() },
             config: self.dir.path().join("config.toml"),
             state: self.dir.path().join("pods"),
             helper: env!("CARGO_BIN_EXE_container-helper").into(),

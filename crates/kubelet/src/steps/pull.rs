@@ -6,8 +6,8 @@ use std::sync::Arc;
 use api::kinds::secret::SECRET;
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api_views::{Pod, Secret, ServiceAccount};
-use container_runtime::PullError;
 use container_runtime::pushed::is_pushed;
+use container_runtime::{Credentials, PullError};
 use kubelet_core::observed::{Image, Observed};
 use tracing::warn;
 
@@ -131,14 +131,15 @@ impl StepExecutor<'_> {
     }
 
     async fn pull_as(&self, reference: &str, login: Option<Login>) -> Result<Image, PullError> {
-        let credentials = login.as_ref().map(|login| &login.credentials);
-        if credentials.is_some() {
+        let credentials = login.as_ref().map(|login| login.credentials.clone());
+        let login = login.or_else(|| self.node_login(reference));
+        if login.is_some() {
             self.record(reference, PullRecords::record_start).await?;
         }
 
-        let pulled = match (credentials, &self.kubelet.peer_images) {
+        let pulled = match (&login, &self.kubelet.peer_images) {
             (None, Some(peers)) => self.kubelet.runtime.pull_shared(reference, peers.layers()).await,
-            _ => self.kubelet.runtime.pull(reference, credentials).await,
+            _ => self.kubelet.runtime.pull(reference, credentials.as_ref()).await,
         };
 
         let pulled = pulled.map(Image::from);
@@ -150,6 +151,13 @@ impl StepExecutor<'_> {
         }
 
         pulled
+    }
+
+    /// Returns a login that stands for the credentials in the node's `registries.yaml`, which only the runtime reads.
+    /// It keeps the image from other nodes.
+    fn node_login(&self, reference: &str) -> Option<Login> {
+        let login = Login { credentials: Credentials::default(), owner: Owner::Node };
+        self.kubelet.runtime.has_node_credentials(reference).then_some(login)
     }
 
     async fn record_pull(&self, reference: &str, image: &Image, login: Option<Login>) -> Result<(), PullError> {

@@ -17,6 +17,17 @@ pub(super) const REGISTRY: Target = Target {
     },
 };
 
+pub(super) const REGISTRIES_FILE: Target = Target {
+    name: "registries.yaml",
+    run: container_runtime::fuzz::registries_file,
+    seeds: || {
+        texts(&[
+            "mirrors:\n  '*':\n    endpoint: ['http://[::1]:5000/v2/a', localhost:1]\n    rewrite: {'^a/(.*)': b/$1}\n",
+            "configs:\n  https://a.test/v2: &a\n    auth: {auth: dTpw}\n    tls: {key_file: k, x: 1}\n  b.test: *a\n",
+        ])
+    },
+};
+
 /// A malformed entry of `NO_PROXY` must not affect the next one.
 pub(super) const PROXY: Target = Target {
     name: "proxy variables",

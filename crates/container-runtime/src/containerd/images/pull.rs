@@ -7,9 +7,9 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::store::{ImageMetadata, Lease};
 use crate::containerd::Containerd;
-use crate::image::registry::Registry;
+use crate::image::registry::{Identity, Registry};
 use crate::image::spec::Descriptor;
-use crate::{BlobStream, Credentials, Image, LayerFetcher, MissingLayer, PullError, labels};
+use crate::{BlobStream, Image, LayerFetcher, MissingLayer, PullError, labels};
 
 /// Maximum layers of one image fetched concurrently, as in containerd.
 pub(crate) const LAYERS_MAX: usize = 3;
@@ -18,7 +18,7 @@ impl Containerd {
     pub(crate) async fn pull_image(
         &self,
         reference: &str,
-        credentials: Option<&Credentials>,
+        identity: Identity<'_>,
         fetcher: Option<&dyn LayerFetcher>,
     ) -> Result<Image, PullError> {
         let parsed = crate::image::reference::parse(reference);
@@ -28,7 +28,7 @@ impl Containerd {
         let of_runtime = PullError::runtime(&full_ref);
 
         let _permit = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;
-        let registry = Registry::of(&parsed, credentials, &self.shared.config.registries)?;
+        let registry = Registry::of(&parsed, identity, &self.shared.config.registries)?;
         let name = parsed.digest().or(parsed.tag()).unwrap_or("latest");
 
         // Usually the tag is unchanged. Then nothing is fetched, and nothing counts toward rate limits.

@@ -11,6 +11,8 @@ use http_client::Origin;
 use jiff::SignedDuration;
 use toml_edit::{DocumentMut, Item, TableLike, TomlError};
 
+use crate::Credentials;
+
 /// Docker Hub's name and its actual host.
 const DOCKER_NAME: &str = "docker.io";
 const DOCKER_HOST: &str = "registry-1.docker.io";
@@ -32,6 +34,9 @@ pub(super) struct RegistryHost {
     pub(super) trust: TlsSettings,
     pub(super) headers: Vec<(HeaderName, HeaderValue)>,
     pub(super) dial_timeout: Option<Duration>,
+    /// The repository's name on this host, if a rewrite changes it.
+    pub(super) repository: Option<String>,
+    pub(super) credentials: Option<Credentials>,
 }
 
 /// The TLS settings for a host.
@@ -68,18 +73,21 @@ enum HostsError {
     HeaderValue(HeaderName),
 }
 
-/// Returns the hosts to try for a registry, in order. The registry itself is last.
-pub(super) fn of(dirs: &[PathBuf], registry: &str) -> io::Result<Vec<RegistryHost>> {
+/// Returns the directory that configures a registry.
+pub(super) fn directory(dirs: &[PathBuf], registry: &str) -> Option<PathBuf> {
     let names = names(registry);
     let mut candidates = dirs.iter().flat_map(|dir| names.iter().map(move |name| dir.join(name)));
-    let Some(dir) = candidates.find(|dir| dir.is_dir()) else { return Ok(vec![default_host(registry)]) };
+    candidates.find(|dir| dir.is_dir())
+}
 
+/// Returns the hosts to try for a registry, in order. The registry itself is last.
+pub(super) fn read_directory(dir: &Path, registry: &str) -> io::Result<Vec<RegistryHost>> {
     let file = dir.join("hosts.toml");
     match fs::read_to_string(&file) {
-        Ok(text) => read(&text, &dir, registry)
+        Ok(text) => read(&text, dir, registry)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", file.display()))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Ok(vec![RegistryHost { trust: docker(&dir)?, ..default_host(registry) }])
+            Ok(vec![RegistryHost { trust: docker(dir)?, ..default_host(registry) }])
         }
         Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", file.display()))),
     }
@@ -98,21 +106,31 @@ fn names(registry: &str) -> Vec<String> {
     names
 }
 
-fn default_host(registry: &str) -> RegistryHost {
-    let host = if registry == DOCKER_NAME { DOCKER_HOST } else { registry };
+/// Returns the host that serves a registry.
+pub(super) fn actual_host(registry: &str) -> &str {
+    if registry == DOCKER_NAME { DOCKER_HOST } else { registry }
+}
+
+/// Returns the host and port of a URL.
+pub(super) fn authority(url: &str) -> &str {
+    url.split('/').nth(2).unwrap_or_default()
+}
+
+pub(super) fn default_host(registry: &str) -> RegistryHost {
+    let host = actual_host(registry);
     // As in other runtimes, a loopback registry uses plain HTTP.
     let scheme = if is_loopback(host) { "http" } else { "https" };
     RegistryHost { base: format!("{scheme}://{host}/v2"), resolves: true, pulls: true, ..RegistryHost::default() }
 }
 
-fn is_loopback(host: &str) -> bool {
+pub(super) fn is_loopback(host: &str) -> bool {
     let origin = format!("http://{host}").parse().ok().and_then(|url| Origin::of(&url).ok());
     origin.is_some_and(|origin| origin.is_loopback())
 }
 
 /// Returns whether a base URL names a host other than the registry.
-fn is_other_host(base: &str, registry: &str) -> bool {
-    let host = base.split('/').nth(2).unwrap_or_default();
+pub(super) fn is_other_host(base: &str, registry: &str) -> bool {
+    let host = authority(base);
     let is_docker_hub = registry == DOCKER_NAME && host == DOCKER_HOST;
     host != registry && !is_docker_hub
 }
@@ -163,6 +181,8 @@ fn host(address: &str, table: &dyn TableLike, dir: &Path) -> Result<RegistryHost
             skip_verify: flag("skip_verify"),
         },
         headers: headers(table)?,
+        repository: None,
+        credentials: None,
     })
 }
 
@@ -249,7 +269,8 @@ mod tests {
             fs::create_dir_all(path.parent().expect("a directory")).expect("creates the directory");
             fs::write(path, text).expect("writes");
         }
-        let found = of(&[dir.path().to_owned()], registry);
+        let sources = crate::RegistrySources { dirs: vec![dir.path().to_owned()], files: Vec::new() };
+        let found = sources.hosts(&format!("{registry}/app").parse().expect("a reference"));
         let bases = match &found {
             Ok(hosts) => hosts.iter().map(|host| host.base.clone()).collect(),
             Err(error) => vec![error.to_string().rsplit('/').next().unwrap_or_default().to_owned()],

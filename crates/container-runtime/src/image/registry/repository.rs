@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::path::PathBuf;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -10,15 +9,15 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header, r
 use http_client::{Body, Origin, basic_auth};
 use oci_spec::distribution::Reference;
 use parking_lot::Mutex;
-use tracing::debug;
+use tracing::{debug, info};
 
 use super::challenge::{self, Challenge};
 use super::error::FetchError;
-use super::hosts::{self, RegistryHost};
+use super::hosts::RegistryHost;
 use super::token::TokenRequest;
 use super::transport::{ATTEMPTS_MAX, HOPS_MAX, Transport, follow};
-use super::{JSON_BYTES_MAX, JSON_TIMEOUT};
-use crate::Credentials;
+use super::{Identity, JSON_BYTES_MAX, JSON_TIMEOUT};
+use crate::RegistrySources;
 
 /// The accepted manifest and index media types.
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
@@ -66,7 +65,6 @@ impl<'a> Resource<'a> {
 
 pub(super) struct Repository {
     reference: Reference,
-    credentials: Option<Credentials>,
     /// Mirrors come first.
     hosts: Vec<Host>,
 }
@@ -79,15 +77,25 @@ struct Host {
 }
 
 impl Repository {
-    pub(super) fn new(reference: &Reference, credentials: Option<&Credentials>, dirs: &[PathBuf]) -> io::Result<Self> {
-        let mut configured = hosts::of(dirs, reference.registry())?.into_iter().peekable();
+    pub(super) fn new(reference: &Reference, identity: Identity<'_>, sources: &RegistrySources) -> io::Result<Self> {
+        let mut configured = sources.hosts(reference)?.into_iter().peekable();
         let mut hosts = Vec::new();
-        while let Some(settings) = configured.next() {
+        while let Some(mut settings) = configured.next() {
+            settings.credentials = match identity {
+                Identity::Anonymous => None,
+                Identity::Node => settings.credentials,
+                Identity::Given(credentials) => Some(credentials.clone()),
+            };
+
             let transport = Transport::new(&settings, configured.peek().is_none())?;
             hosts.push(Host { settings, transport, authorizations: Mutex::default() });
         }
 
-        Ok(Self { reference: reference.clone(), credentials: credentials.cloned(), hosts })
+        Ok(Self { reference: reference.clone(), hosts })
+    }
+
+    fn name_on<'a>(&'a self, host: &'a Host) -> &'a str {
+        host.settings.repository.as_deref().unwrap_or(self.reference.repository())
     }
 
     /// Returns the first successful response. If all hosts fail, returns the last error, which is normally the
@@ -102,12 +110,18 @@ impl Repository {
             }
 
             let query = if *is_mirror { format!("?ns={}", self.reference.registry()) } else { String::new() };
-            let url = format!("{base}/{}/{}{query}", self.reference.repository(), resource.path());
+            let url = format!("{base}/{}/{}{query}", self.name_on(host), resource.path());
             match self.request_url(host, &url, resource).await {
                 Ok(response) => return Ok(response),
                 Err(error) => last_error = error,
             }
-            debug!(error = %last_error, host = base, "a registry host failed");
+
+            // The pod's Event has only the last host's error. Layers would repeat the error of their manifest.
+            if *is_mirror && matches!(resource, Resource::Manifest(_)) {
+                info!(error = %last_error, image = %self.reference, "a registry mirror failed");
+            } else {
+                debug!(error = %last_error, host = base, "a registry host failed");
+            }
         }
 
         Err(last_error)
@@ -174,12 +188,12 @@ impl Repository {
 
     /// Responds to a challenge. A server other than the host can get only an anonymous token.
     async fn authorize(&self, host: &Host, server: &Origin, headers: &HeaderMap) -> Result<HeaderValue, FetchError> {
-        let credentials = if host.transport.is_own(server) { self.credentials.as_ref() } else { None };
+        let credentials = if host.transport.is_own(server) { host.settings.credentials.as_ref() } else { None };
 
         match (challenge::choose(headers), credentials) {
             (Some(Challenge::Bearer(mut challenge)), _) => {
                 // Some registries leave the scope to the client.
-                let scope = format!("repository:{}:pull", self.reference.repository());
+                let scope = format!("repository:{}:pull", self.name_on(host));
                 if challenge.scopes.is_empty() || host.transport.is_own(server) && !challenge.scopes.contains(&scope) {
                     challenge.scopes.push(scope);
                 }
@@ -188,7 +202,7 @@ impl Repository {
                 request.fetch(credentials).await
             }
             (Some(Challenge::Basic), Some(credentials)) => Ok(basic_auth(&credentials.username, &credentials.password)),
-            (Some(Challenge::Basic), None) if self.credentials.is_some() => {
+            (Some(Challenge::Basic), None) if host.settings.credentials.is_some() => {
                 Err(FetchError::Challenge("the registry redirects to another host, which does not get its credentials"))
             }
             (Some(Challenge::Basic), None) => Err(FetchError::Challenge("no basic auth credentials")),

@@ -103,7 +103,7 @@ fn with_tokens(request: &str) -> String {
 async fn pull(server: &Server) -> Result<(), PullError> {
     let reference = crate::image::reference::parse(&format!("{}/app:1", server.address)).unwrap();
     let credentials = Credentials { username: "u".into(), password: "secret".into(), identity_token: None };
-    let registry = Registry::of(&reference, Some(&credentials), &[])?;
+    let registry = Registry::of(&reference, Identity::Given(&credentials), &RegistrySources::default())?;
 
     let image = registry.resolve("1").await?;
     let chunks: Vec<_> = registry.layer(&image.manifest.layers[0]).await?.try_collect().await.unwrap();
@@ -243,4 +243,30 @@ async fn errors_name_the_cause() {
         let error = pull(&server).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[tokio::test]
+async fn credentials_and_rewrites_of_a_mirror_do_not_reach_the_registry() {
+    let upstream = serve(|request, _| with_tokens(request)).await;
+    let mirror = serve_with(self_signed(), |_, _| response(401, "WWW-Authenticate: Basic", "")).await;
+
+    let config = json!({ "auth": { "username": "u", "password": "secret" }, "tls": { "insecure_skip_verify": true } });
+    let settings = json!({
+        "mirrors": { "*": { "endpoint": [format!("https://{}", mirror.address)], "rewrite": { "^": "cache/" } } },
+        "configs": { &mirror.address: config },
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, settings.to_string()).unwrap();
+
+    let sources = RegistrySources { dirs: Vec::new(), files: vec![file.path().to_owned()] };
+    let reference = crate::image::reference::parse(&format!("{}/app:1", upstream.address)).unwrap();
+    for identity in [Identity::Anonymous, Identity::Given(&Credentials::default())] {
+        Registry::of(&reference, identity, &sources).unwrap().resolve("1").await.unwrap();
+        assert_saw_no_credentials(&mirror);
+    }
+
+    Registry::of(&reference, Identity::Node, &sources).unwrap().resolve("1").await.unwrap();
+    let requests = mirror.requests.lock().concat();
+    assert!(requests.contains(BASIC) && requests.contains("/v2/cache/app/manifests/1?ns="), "{requests}");
+    assert_saw_no_credentials(&upstream);
 }

@@ -32,7 +32,7 @@ pub(super) async fn run(config: &Config) -> Result<HostReport> {
         socket: config.containerd.socket.clone(),
         namespace: NAMESPACE.to_owned(),
         snapshotter: config.containerd.snapshotter.clone(),
-        registries: Vec::new(),
+        registries: Default::default(),
         config: config.containerd.config.clone(),
         state: state.clone().into(),
         helper: std::env::current_exe()?,

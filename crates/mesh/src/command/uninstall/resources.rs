@@ -134,7 +134,7 @@ impl NodeResources {
             socket: socket.clone(),
             namespace: self.host_paths.namespace.clone(),
             snapshotter: self.host_paths.snapshotter.clone(),
-            registries: Vec::new(),
+            registries: Default::default(),
             config: PathBuf::new(),
             state: self.host_paths.state_dir.join(CONTAINERS),
             helper: std::env::current_exe()?,
