@@ -1,18 +1,19 @@
 //! Runs this node's API server while the node is a voter. `ApiPort` accepts its client connections.
 
 pub(crate) mod listener;
+pub mod names;
+pub(crate) mod tls_sans;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use ::api::address::nth;
 use apiserver::ApiServer;
 use apiserver::http::handshake::Remote;
 use auth::certificate::Revoked;
 use futures::future::BoxFuture;
-use membership::{Member, Role, member, trust};
+use membership::{Role, member, trust};
 use net_cluster::ca::San;
 use net_cluster::pipe::{AcceptStream, PipeStream};
 use net_cluster::{Endpoint, KeyFingerprint, NodeId};
@@ -160,8 +161,7 @@ impl Api {
         let Handles { node, store, members, backends, api_sender, .. } = &self.handles;
         let now = clock::system();
         let settings = settings(view, node);
-        let mut names = names(view, &members.in_view(view));
-        names.insert(settings.advertised_host().to_owned());
+        let names = names::with_members(view, &node.config, members.in_view(view).iter().map(Arc::as_ref));
 
         let revoked = Revoked { users: trust::revoked_users(view), certificates: trust::revoked_certificates(view) };
         let authorities = secrets.dated_authorities().map(|(_, ca)| ca.certificate().to_vec()).into();
@@ -235,25 +235,6 @@ fn settings(view: &View, node: &LocalNode) -> apiserver::Config {
         settings.advertise_address = address.unwrap_or_default();
     }
     settings
-}
-
-/// Returns the names and addresses of all members, because a connection to any of them may be relayed to this voter.
-fn names(view: &View, members: &[Arc<Member>]) -> BTreeSet<String> {
-    let domain = member::cluster(view).map(|cluster| cluster.domain).unwrap_or_default();
-    let fixed = ["localhost", "127.0.0.1", "::1", "kubernetes", "kubernetes.default", "kubernetes.default.svc"];
-    let mut names: BTreeSet<String> = fixed.map(str::to_owned).into();
-    names.insert(format!("kubernetes.default.svc.{domain}"));
-
-    // The `kubernetes` Service has the first address of each range.
-    let services = member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
-    names.extend(services.iter().map(|range| nth(range.network(), 1).to_string()));
-
-    for Member { name, addresses, api_addresses, reachability, .. } in members.iter().map(Arc::as_ref) {
-        names.insert(name.clone());
-        let all = addresses.iter().chain(api_addresses).chain(&reachability.public);
-        names.extend(all.map(|address| address.ip().to_string()));
-    }
-    names
 }
 
 fn san(name: &str) -> San {

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
+use container_runtime::RegistrySources;
+use controllers::api_address::settings::{Host, TLS_SANS_MAX};
 use ipnet::IpNet;
 use membership::VoterPreference;
 use membership::voters::Placement;
@@ -39,6 +41,8 @@ pub struct Config {
     pub listen: SocketAddr,
     /// API endpoint, TCP.
     pub api_listen: SocketAddr,
+    /// DNS names and IP addresses that this node adds to the API certificate of all voters.
+    pub tls_sans: Vec<String>,
     /// Addresses at which other nodes reach this node, one per IP family. Defaults to the source address of the default
     /// route.
     pub advertise: Vec<IpAddr>,
@@ -121,6 +125,7 @@ impl Default for Config {
             log_dir: None,
             listen: (Ipv4Addr::UNSPECIFIED, 7443).into(),
             api_listen: (Ipv4Addr::UNSPECIFIED, 6443).into(),
+            tls_sans: Vec::new(),
             advertise: Vec::new(),
             voter: None,
             zone: String::new(),
@@ -185,6 +190,8 @@ pub struct Containerd {
     pub snapshotter: String,
     /// Directories of `HOST/hosts.toml` files in containerd's format, which configure mirrors, CAs and plain HTTP.
     pub registries: Vec<PathBuf>,
+    /// Files in the format of k3s's `registries.yaml`. The first that exists is used.
+    pub registries_files: Vec<PathBuf>,
     /// containerd's configuration file, which defines the runtimes that RuntimeClasses refer to.
     pub config: PathBuf,
     /// Directory of image credential providers, with a CredentialProviderConfig in `config.yaml` and the executables in
@@ -199,9 +206,16 @@ impl Default for Containerd {
             namespace: "mesh".into(),
             snapshotter: "overlayfs".into(),
             registries: ["/etc/containerd/certs.d", "/etc/docker/certs.d"].map(PathBuf::from).to_vec(),
+            registries_files: vec!["/etc/mesh/registries.yaml".into(), "/etc/rancher/k3s/registries.yaml".into()],
             config: PathBuf::from("/etc/containerd/config.toml"),
             credential_providers: PathBuf::from("/etc/mesh/credential-providers"),
         }
+    }
+}
+
+impl Containerd {
+    pub(crate) fn registry_sources(&self) -> RegistrySources {
+        RegistrySources { dirs: self.registries.clone(), files: self.registries_files.clone() }
     }
 }
 
@@ -232,6 +246,7 @@ impl Config {
         self.check_node()?;
         self.check_voting()?;
         self.check_cloud_provider()?;
+        self.check_tls_sans()?;
         self.check_network()
     }
 
@@ -275,6 +290,20 @@ impl Config {
 
         let remedy = "use external, or leave it unset: there are no built-in cloud providers";
         Err(ConfigError { field: "cloudProvider", value: format!("{:?}", self.cloud_provider), remedy })
+    }
+
+    fn check_tls_sans(&self) -> Result<(), ConfigError> {
+        if let Some(name) = self.tls_sans.iter().find(|name| name.parse::<Host>().is_err()) {
+            let remedy = "give --tls-san a DNS name or an IP address, without a scheme, port or wildcard";
+            return Err(ConfigError { field: "tlsSans", value: format!("{name:?}"), remedy });
+        }
+
+        if self.tls_sans.len() > TLS_SANS_MAX {
+            let value = format!("a list of more than {TLS_SANS_MAX} names");
+            let remedy = "omit the names and addresses of members, which the certificate always has";
+            return Err(ConfigError { field: "tlsSans", value, remedy });
+        }
+        Ok(())
     }
 
     fn check_network(&self) -> Result<(), ConfigError> {
@@ -400,6 +429,8 @@ mod tests {
         check(|config| config.voter_dead_seconds = 0, Some("voterFailureTimeout"));
         check(|config| config.voter = Some(VoterPreference::Barred), Some("voter"));
         check(|config| config.cloud_provider = "aws".into(), Some("cloudProvider"));
+        check(|config| config.tls_sans = vec!["a.test:6443".into()], Some("tlsSans"));
+        check(|config| config.tls_sans = vec!["a.test".into(); TLS_SANS_MAX + 1], Some("tlsSans"));
         check(|config| config.node_prefix = 8, Some("nodePrefix"));
         check(|config| config.pod_ranges = vec!["10.0.0.0/25".parse().unwrap()], Some("podRanges"));
         check(|config| config.listen.set_port(0), Some("listen"));

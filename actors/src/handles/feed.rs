@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use api::address::nth;
 use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::service::SERVICE;
 use api::kinds::service_cidr::{self, SERVICE_CIDR};
 use apiserver::object;
+use controllers::api_address;
 use controllers::load_balancer::settings::{self, Settings};
 use ipnet::IpNet;
 use kubelet_core::config;
@@ -17,6 +19,8 @@ use membership::trust::{self, Authorities, Rotation};
 use membership::{Member, NodeId, features, former, keys, member, ranges};
 use serde::{Deserialize, Serialize};
 use store::{Event, Revision, Scope};
+
+use super::api_address::assigned_ip;
 
 /// Seconds before a new key starts to sign tokens, so that every API server has loaded it first.
 pub(crate) const SETTLED_SECONDS: i64 = 10;
@@ -222,9 +226,16 @@ pub(crate) fn dns_addresses(cluster: &Cluster) -> Vec<IpAddr> {
 }
 
 /// Returns the watch scopes from which a [`Feed`] is built.
-pub fn feed_scopes() -> [Scope; 4] {
+pub fn feed_scopes() -> [Scope; 6] {
     let config = |name| object::key(&CONFIG_MAP, SYSTEM_NAMESPACE, name);
-    let all = ["mesh/".into(), config(config::NAME), config(settings::NAME), object::prefix(&SERVICE_CIDR, "")];
+    let all = [
+        "mesh/".into(),
+        config(config::NAME),
+        config(settings::NAME),
+        config(api_address::NAME),
+        object::key(&SERVICE, api_address::NAMESPACE, api_address::NAME),
+        object::prefix(&SERVICE_CIDR, ""),
+    ];
     all.map(|prefix| Scope { prefix, index: None })
 }
 
@@ -260,7 +271,10 @@ fn more_service_ranges(view: &store::View, cluster: &Cluster) -> Vec<IpNet> {
 fn pools(view: &store::View) -> Vec<(IpAddr, IpAddr)> {
     let record = view.get(&object::key(&CONFIG_MAP, SYSTEM_NAMESPACE, settings::NAME));
     let settings = record.map(|record| Settings::read(Some(&object::decode(record))));
-    settings.iter().flat_map(Settings::all_ranges).map(|range| (range.first, range.last)).collect()
+    let ranges = settings.iter().flat_map(Settings::all_ranges).map(|range| (range.first, range.last));
+
+    // The setting alone is not enough: if it named a node by mistake, the node would reject connections to its ports.
+    ranges.chain(assigned_ip(view).map(|ip| (ip, ip))).collect()
 }
 
 /// Truncates an oversized configuration to one character over the limit, so that the node can report the error.

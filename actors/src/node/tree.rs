@@ -21,6 +21,7 @@ use supervisor::{ActorSystem, Mailbox};
 use super::wake::WakeUps;
 use super::wiring::{Wiring, wire};
 use crate::api::listener::{Acceptor, Readiness, Sharer};
+use crate::api::tls_sans;
 use crate::controllers::{self, Queues, acme, autoscaler, csr_signer, event_ttl, feed};
 use crate::dataplane::address_survey::AddressSurveyor;
 use crate::dataplane::{self, Feeder, feeder};
@@ -333,6 +334,11 @@ fn start_api(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps, keys: &K
     );
     wake.add(branch.reconciler(api::rules(), handles, api::Api::new));
 
+    if !wiring.node.config.tls_sans.is_empty() {
+        let handles = wire!(wiring, tls_sans::Handles { node, store, api, members, endpoint, problems });
+        wake.add(branch.reconciler(tls_sans::RULES, handles, tls_sans::Publisher::new));
+    }
+
     let handles = (wiring.node.clone(), wiring.api.clone());
     wake.add(branch.reconciler(manifests::rules(), handles, |(node, api)| manifests::Manifests::new(node, api)));
 }
@@ -365,7 +371,7 @@ fn start_volumes(
     }
 
     let pods = kubelet.map(|kubelet| volumes::node::KubeletHandles::of(kubelet));
-    let task_runner = wire!(wiring, TaskRunner { node, store, members, endpoint, cluster_key, volumes, kubelet: pods });
+    let task_runner = wire!(wiring, TaskRunner { node, store, endpoint, cluster_key, volumes, kubelet: pods });
     let task_dispatcher = wire!(
         wiring,
         leader::Dispatcher {

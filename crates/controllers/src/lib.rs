@@ -39,8 +39,8 @@ pub use node::{device_taint_eviction, node_lifecycle, pod_gc, resource_claim, ta
 pub use plan::{Action, Event, Patch, Plan, Preconditions, Propagation, Target};
 pub use routing::{gateway, ingress, route_problems};
 pub use service::{
-    cluster_services, endpoint_slice, endpoint_slice_mirroring, endpoints, load_balancer, metrics_services,
-    service_cidr,
+    api_address, cluster_services, endpoint_slice, endpoint_slice_mirroring, endpoints, load_balancer,
+    metrics_services, service_cidr,
 };
 pub use storage::{attach_detach, ephemeral_volume, persistent_volume, storage_protection};
 pub use view::{Cluster, Object, View};
@@ -90,6 +90,7 @@ pub const CONTROLLERS: &[Controller] = &[
     attach_detach::CONTROLLER,
     cluster_role_aggregation::CONTROLLER,
     cluster_services::CONTROLLER,
+    api_address::CONTROLLER,
     cron_job::CONTROLLER,
     custom_resource_definition::CONTROLLER,
     endpoint_slice::CONTROLLER,

@@ -1,5 +1,6 @@
 //! Controllers for Services: endpoints, load balancer addresses and the built-in Services.
 
+pub mod api_address;
 pub mod cluster_services;
 pub mod endpoint_slice;
 pub mod endpoint_slice_mirroring;

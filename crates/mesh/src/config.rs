@@ -97,6 +97,7 @@ fn flags(args: &NodeArgs) -> Result<Value> {
         "name": args.name,
         "listen": args.listen,
         "apiListen": args.api_listen,
+        "tlsSans": if args.tls_san.is_empty() { Value::Null } else { json!(args.tls_san) },
         "podsListen": args.pods_listen,
         "stateDir": args.state_dir,
         "pods": args.no_pods.then_some(false),

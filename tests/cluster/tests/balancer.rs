@@ -4,6 +4,8 @@
 //!
 //! The client is the test host. It is on the nodes' bridge and subnet but is not a member.
 
+mod api_address;
+
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::Path;

@@ -4,9 +4,12 @@
 use std::net::IpAddr;
 
 use api::kinds::certificate_signing_request::Request;
+use controllers::api_address::settings::Host;
 use ipnet::IpNet;
 use membership::{Member, VoterPreference, member};
 use store::View;
+
+use crate::handles::api_address;
 
 /// The names of one member. Clients may reach the API server by any of them.
 struct Names {
@@ -39,12 +42,14 @@ pub(super) enum Impersonation {
 pub(super) fn check(view: &View, requester: &str, request: &Request) -> Result<(), Impersonation> {
     let members: Vec<Names> = member::members(view).into_iter().map(Names::from).collect();
     let service_ranges = member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
-    check_names(&members, &service_ranges, requester, request)
+    let configured: Vec<Host> = api_address::settings(view).hosts().cloned().collect();
+    check_names(&members, &service_ranges, &configured, requester, request)
 }
 
 fn check_names(
     members: &[Names],
     service_ranges: &[IpNet],
+    configured: &[Host],
     requester: &str,
     request: &Request,
 ) -> Result<(), Impersonation> {
@@ -57,14 +62,16 @@ fn check_names(
     for host in &request.hosts {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         let names_subject = subject.is_some_and(|subject| subject.name == host);
-        if !names_subject && is_reserved_host(members, &host) {
+        let is_reserved = is_reserved_host(members, &host) || configured.contains(&Host::Dns(host.clone()));
+        if !names_subject && is_reserved {
             return Err(Impersonation::ReservedName(host));
         }
     }
 
     for ip in super::addresses(request).map(|address| address.to_canonical()) {
         let names_subject = subject.is_some_and(|subject| subject.addresses.contains(&ip));
-        if !names_subject && is_reserved_address(members, service_ranges, ip) {
+        let is_reserved = is_reserved_address(members, service_ranges, ip) || configured.contains(&Host::Ip(ip));
+        if !names_subject && is_reserved {
             return Err(Impersonation::ReservedName(ip.to_string()));
         }
     }
@@ -97,6 +104,7 @@ mod tests {
         };
         let members = [member("a", 1, false), member("b", 2, false), member("w", 3, true)];
         let ranges = ["10.43.0.0/16".parse().unwrap()];
+        let configured = ["api.example.com", "192.0.2.9"].map(|name| name.parse().unwrap());
         for (requester, subject, name, is_signed) in [
             ("a", "a", "a", true),
             ("a", "a", "192.0.2.1", true),
@@ -105,6 +113,8 @@ mod tests {
             ("w", "a", "a", false),
             ("a", "w", "w.example.com", false),
             ("a", "a", "b", false),
+            ("a", "a", "API.example.com", false),
+            ("x", "x", "192.0.2.9", false),
             ("x", "x", "192.0.2.2", false),
             ("x", "x", "10.43.0.1", false),
             ("x", "x", "127.0.0.1", false),
@@ -116,7 +126,7 @@ mod tests {
                 Ok(address) => request.addresses.push(address.octets().into()),
                 Err(_) => request.hosts.push(name.into()),
             }
-            let checked = check_names(&members, &ranges, &format!("system:node:{requester}"), &request);
+            let checked = check_names(&members, &ranges, &configured, &format!("system:node:{requester}"), &request);
             assert_eq!(checked.is_ok(), is_signed, "{requester} {subject} {name}: {checked:?}");
         }
     }

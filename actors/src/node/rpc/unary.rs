@@ -3,13 +3,14 @@
 use apiserver::AuditAction;
 use auth::User;
 use net_cluster::calls::{
-    ANNOUNCE, CERTIFY, CERTIFY_KUBELET, ECHO, GIVE_KEY, INDIRECT_PROBE, LEAVE, MEMBERS, MEMBERS_SINCE, ROTATION,
-    SET_ADDRESSES, SET_REACHABILITY, SETTINGS, SITE, TAKE_KEY, WHOSE,
+    ADD_TLS_SAN, ANNOUNCE, CERTIFY, CERTIFY_KUBELET, ECHO, GIVE_KEY, INDIRECT_PROBE, LEAVE, MEMBERS, MEMBERS_SINCE,
+    ROTATION, SET_ADDRESSES, SET_REACHABILITY, SETTINGS, SITE, TAKE_KEY, WHOSE,
 };
 use net_cluster::{Channel, Method, NodeId};
 use serde_json::{from_slice, to_vec};
 use supervisor::{Error, Mailbox};
 
+use crate::api::tls_sans;
 use crate::audit::Auditor;
 use crate::handles::feed::FeedUpdate;
 use crate::handles::{ClusterKey, LocalApi};
@@ -36,6 +37,8 @@ const UNARY_METHODS: &[(Method, Audit)] = &[
     (ANNOUNCE, Audit::Skip),
     (SET_ADDRESSES, Audit::Skip),
     (SETTINGS, Audit::Skip),
+    // The API server records the write to the ConfigMap.
+    (ADD_TLS_SAN, Audit::Skip),
     // The leader records the promotion that the key is for.
     (TAKE_KEY, Audit::Skip),
     (CERTIFY, Audit::Record { verb: "create", resource: "nodecertificates" }),
@@ -110,6 +113,7 @@ impl UnaryCalls {
             ROTATION => to_vec(&rotation::VoterStatus::local(&self.api, &self.cluster_key))?,
             CERTIFY => to_vec(&self.certificates.sign(caller, request).await?)?,
             CERTIFY_KUBELET => to_vec(&self.certificates.sign_kubelet(caller, request).await?)?,
+            ADD_TLS_SAN => to_vec(&Box::pin(tls_sans::record(store, &self.api, caller, from_slice(request)?)).await?)?,
             WHOSE => to_vec(&self.certificates.authenticate_locally(request).await?)?,
 
             INDIRECT_PROBE => to_vec(&failure_detector::responds(endpoint, from_slice(request)?).await)?,

@@ -43,10 +43,13 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
     ),
     ("clusterrole-aggregation-controller", &[on("escalate,get,list,patch,update,watch", RBAC, "clusterroles")]),
     (
-        // Mesh-specific: maintains default/kubernetes, kube-system/kube-dns and the metrics Services.
+        // Mesh-specific: maintains default/kubernetes, kube-system/kube-dns, kube-system/mesh-api and the metrics
+        // Services.
         "cluster-services-controller",
         &[
+            EVENTS,
             on("create,get,list,patch,watch", "", "services"),
+            named("delete", "", "services", "mesh-api"),
             on("create,get,list,update,watch", "", "endpoints"),
             on("create", "", "endpoints/restricted"),
             on("create,delete,get,list,update,watch", "discovery.k8s.io", "endpointslices"),

@@ -24,6 +24,7 @@ use jiff::Timestamp;
 
 use crate::endpoint_slice_mirroring::SKIP;
 use crate::resource_ext::ResourceExt;
+use crate::view::Member;
 use crate::{Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch};
 
 /// The controller for the built-in Services.
@@ -81,7 +82,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 }
 
 /// Returns the network address of the default ServiceCIDR.
-fn range(view: &dyn View) -> Option<IpAddr> {
+pub(super) fn range(view: &dyn View) -> Option<IpAddr> {
     let ranges = view.get(&SERVICE_CIDR, "", RANGE)?;
     let first = ServiceCIDR::of(&ranges).spec().cidrs().first()?.as_str()?;
     api::address::range(first).ok().map(|(address, _)| address)
@@ -111,7 +112,7 @@ fn dns(addresses: &[IpAddr]) -> Value {
 }
 
 fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
-    let by_port = addresses(view.cluster(), range.is_ipv4());
+    let by_port = addresses(&view.cluster().members, range.is_ipv4());
     let Some((port, addresses)) = by_port.into_iter().max_by_key(|(_, addresses)| addresses.len()) else {
         return Vec::new();
     };
@@ -137,13 +138,13 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
     });
 
     let mut actions: Vec<Action> = service(view, API, desired).into_iter().collect();
-    actions.extend(upsert(view, &ENDPOINT_SLICE, slice, &["endpoints", "ports"]));
-    actions.extend(upsert(view, &ENDPOINTS, endpoints, &["subsets"]));
+    actions.extend(upsert(view, &ENDPOINT_SLICE, API.0, slice, &["endpoints", "ports"]));
+    actions.extend(upsert(view, &ENDPOINTS, API.0, endpoints, &["subsets"]));
     actions
 }
 
 /// The hint keeps a pod's connection at its own site, whose members forward it to the nearest voter.
-fn api_endpoint(cluster: &Cluster, ip: &IpAddr) -> Value {
+pub(super) fn api_endpoint(cluster: &Cluster, ip: &IpAddr) -> Value {
     let mut endpoint = json!({ "addresses": [ip.to_string()], "conditions": { "ready": true } });
     if let Some(site) = cluster.api_sites.get(ip) {
         endpoint["hints"] = json!({ "forZones": [{ "name": site }] });
@@ -153,9 +154,9 @@ fn api_endpoint(cluster: &Cluster, ip: &IpAddr) -> Value {
 }
 
 /// Returns the API addresses of the reachable members by port, or those of all members if none is reachable.
-fn addresses(cluster: &Cluster, ipv4: bool) -> BTreeMap<u16, Vec<IpAddr>> {
-    let any_reachable = cluster.members.iter().any(|member| member.outage.is_none());
-    let members = cluster.members.iter().filter(|member| !any_reachable || member.outage.is_none());
+pub(super) fn addresses(members: &[Member], ipv4: bool) -> BTreeMap<u16, Vec<IpAddr>> {
+    let any_reachable = members.iter().any(|member| member.outage.is_none());
+    let members = members.iter().filter(|member| !any_reachable || member.outage.is_none());
 
     let mut by_port: BTreeMap<u16, Vec<IpAddr>> = BTreeMap::new();
     for address in members.flat_map(|member| &member.api_addresses).filter(|address| usable(address, ipv4)) {
@@ -191,9 +192,16 @@ fn service(view: &dyn View, (namespace, name): (&str, &str), desired: Value) -> 
     })
 }
 
-fn upsert(view: &dyn View, kind: &'static api::kinds::Kind, desired: Value, fields: &[&str]) -> Option<Action> {
-    let Some(existing) = view.get(kind, API.0, API.1) else {
-        return Some(Action::Create { kind, namespace: API.0.into(), object: desired });
+/// Creates an Endpoints or EndpointSlice, or restores its labels and these fields.
+pub(super) fn upsert(
+    view: &dyn View,
+    kind: &'static api::kinds::Kind,
+    namespace: &str,
+    desired: Value,
+    fields: &[&str],
+) -> Option<Action> {
+    let Some(existing) = view.get(kind, namespace, meta::name(&desired)) else {
+        return Some(Action::Create { kind, namespace: namespace.into(), object: desired });
     };
 
     // The address type is immutable, so the slice is deleted now and created by the next run.
@@ -214,7 +222,7 @@ fn upsert(view: &dyn View, kind: &'static api::kinds::Kind, desired: Value, fiel
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::{Member, Outage};
+    use crate::view::Outage;
     use crate::world::World;
 
     fn member(name: &str, address: &str, unreachable: bool) -> Member {

@@ -33,6 +33,7 @@ pub use ownership::CLASS;
 use request::{AddressRequest, ingress};
 use settings::Settings;
 
+use crate::api_address::{self, is_api_service};
 use crate::resource_ext::ResourceExt;
 use crate::{Action, Change, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch};
 
@@ -93,7 +94,7 @@ fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
 
 fn is_kept_private(service: &Service) -> bool {
     let is_on_nodes = matches!(service.spec().type_(), "LoadBalancer" | "NodePort");
-    is_on_nodes && exposure::is_private(service.as_value()) && !service.is_being_deleted()
+    is_on_nodes && !is_api_service(service) && exposure::is_private(service.as_value()) && !service.is_being_deleted()
 }
 
 /// The listeners of shared Gateways reserve their ports.
@@ -136,6 +137,9 @@ fn of_settings(change: &dyn Change, keys: &mut Vec<Key>) {
     if settings::is_settings(change.namespace(), change.name()) {
         keys.extend([addresses(), settings_key()]);
     }
+    if api_address::is_affected_by(change) {
+        keys.push(addresses());
+    }
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
@@ -173,7 +177,7 @@ fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Acti
 
     let nodes = Nodes::of(view);
     let is_handed_over = |service: &&Service| match settings.enabled {
-        Some(is_enabled) => !is_enabled,
+        Some(is_enabled) => !is_enabled && !is_api_service(service),
         None => nodes.cloud_managed && !ownership::has_explicit_class(service),
     };
     let (handed_over, ours): (Vec<&Service>, Vec<&Service>) = ours.into_iter().partition(is_handed_over);

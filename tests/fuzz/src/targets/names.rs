@@ -1,7 +1,8 @@
-//! DNS packets and image references.
+//! DNS packets, API addresses and image references.
 
 use std::sync::OnceLock;
 
+use controllers::api_address::settings::Address;
 use dns::Zone;
 
 use super::{text, texts};
@@ -34,6 +35,17 @@ pub(super) const PACKET: Target = Target {
         let cookie = [&head(1)[..], pod, &[0, 1, 0, 1], &option, &[7; 8]].concat();
         vec![plain, edns, ring, cookie]
     },
+};
+
+/// The API's stable address, which must be stable under normalization.
+pub(super) const API_ADDRESS: Target = Target {
+    name: "API address",
+    run: |bytes| {
+        if let Ok(address) = text(bytes).parse::<Address>() {
+            assert_eq!(address.to_string().parse(), Ok(address));
+        }
+    },
+    seeds: || texts(&["10.0.0.1:443", "[::ffff:10.0.0.1]:1", "fd00::1", "API.example.com."]),
 };
 
 /// Image references, which must be stable under normalization.

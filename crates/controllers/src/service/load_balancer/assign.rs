@@ -14,6 +14,7 @@ use super::nodes::{Nodes, with_endpoints};
 use super::request::{AddressRequest, Port, is_of};
 use super::settings::{NAME, Range, Settings};
 use crate::View;
+use crate::api_address::{is_api_service, virtual_address};
 use crate::resource_ext::ResourceExt;
 
 /// The result for one Service.
@@ -41,6 +42,8 @@ fn fail<T>(reason: &'static str, message: String) -> Result<T, AssignError> {
 /// The order in which Services choose their addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Precedence {
+    /// The Service of the API's stable address, which no other Service may keep.
+    Api,
     /// An administrator's Service that has a valid address.
     Assigned,
     /// An administrator's Service for port 80 or 443 that needs particular addresses. A tenant that was first, or took
@@ -53,6 +56,10 @@ enum Precedence {
 
 impl Precedence {
     fn of(request: &AddressRequest<'_>, pool: Option<&[Range]>) -> Self {
+        if is_api_service(request.service) {
+            return Self::Api;
+        }
+
         let is_valid = |ip: &IpAddr| {
             let is_requested = request.requested.is_empty() || request.requested.contains(ip);
             is_requested && pool.is_none_or(|pool| is_in_pool(*ip, pool))
@@ -91,8 +98,7 @@ pub(super) fn assign<'w, 'a>(
     }
 
     let mut order: Vec<usize> = (0..requests.len()).collect();
-    let pools: Vec<Option<Vec<Range>>> =
-        requests.iter().map(|request| settings.pool(request.service.namespace())).collect();
+    let pools: Vec<Option<Vec<Range>>> = requests.iter().map(|request| pool_of(view, settings, request)).collect();
     order.sort_by_cached_key(|index| {
         (Precedence::of(&requests[*index], pools[*index].as_deref()), requests[*index].rank())
     });
@@ -113,6 +119,18 @@ pub(super) fn assign<'w, 'a>(
         };
     }
     outcomes
+}
+
+/// Returns the ranges that a Service may use, or `None` for the nodes' addresses.
+///
+/// The API's address is a pool of its own, because defining a shared pool would move every Service off the nodes.
+fn pool_of(view: &dyn View, settings: &Settings, request: &AddressRequest<'_>) -> Option<Vec<Range>> {
+    if !is_api_service(request.service) {
+        return settings.pool(request.service.namespace());
+    }
+
+    let range = virtual_address(view).map(|address| Range { first: address.ip(), last: address.ip() });
+    Some(Vec::from_iter(range))
 }
 
 impl<'w, 'a> Allocator<'w, 'a> {

@@ -1,5 +1,6 @@
 //! Tests of address assignment on small clusters.
 
+mod api_service;
 mod tenants_and_sites;
 
 use api::kinds::config_map::CONFIG_MAP;

@@ -165,6 +165,7 @@ fn flags(args: &NodeArgs) -> Vec<String> {
     let given = with_value.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?]));
     let mut flags: Vec<String> = given.flatten().collect();
     flags.extend(args.advertise.iter().flat_map(|address| ["--advertise".to_owned(), address.to_string()]));
+    flags.extend(args.tls_san.iter().flat_map(|name| ["--tls-san".to_owned(), name.clone()]));
     flags.extend(args.metered.then(|| "--metered".to_owned()));
     flags.extend(args.no_pods.then(|| "--no-pods".to_owned()));
     flags
@@ -179,7 +180,8 @@ mod tests {
 
     #[test]
     fn passes_given_flags_to_unit() {
-        let line = "--config /etc/m.yaml --name n1 --listen 0.0.0.0:1 --zone a --advertise 10.0.0.1 --advertise fd00::1 --no-pods";
+        let line = "--config /etc/m.yaml --name n1 --listen 0.0.0.0:1 --zone a --advertise 10.0.0.1 --advertise fd00::1 \
+                    --tls-san a.test --no-pods";
         let Command::Up { node, .. } = Cli::parse_from(format!("mesh up {line}").split(' ')).command else { panic!() };
         assert_eq!(flags(&node).join(" "), line);
         assert_eq!(with_flags("# mine\nNODE_FLAGS=\nA=b\n", "--name n1"), "# mine\nA=b\nNODE_FLAGS=\"--name n1\"\n");
@@ -189,6 +191,6 @@ mod tests {
     fn every_node_flag_is_passed_to_unit() {
         let output = NodeArgs::augment_args(clap::Command::new("x"));
         // `--data-dir` is not passed, because the unit always uses the default.
-        assert_eq!(output.get_arguments().count(), 18, "add the new node flag to `flags` as well");
+        assert_eq!(output.get_arguments().count(), 19, "add the new node flag to `flags` as well");
     }
 }
