@@ -12,11 +12,15 @@ const MARGIN = 12;
 /** The default maximum column width, in characters. */
 const MAX_WIDTH = 44;
 
+/** Maximum number of rows in a grid that wraps. Their heights differ, so all of them are in the DOM. */
+const MAX_WRAPPED_ROWS = 500;
+
 /** How often ages are refreshed, in milliseconds. */
 const TICK = 5000;
 
 /**
  * Columns: `{ name, text(row), cell?(row), sort?(row), end?, least?, narrow? }`. `end` aligns right, `narrow: false` hides on phones.
+ * A last column with `wraps` is shown in full, below the other cells.
  * Each row needs an `id`. A row is rendered again when a different object has that `id`.
  */
 export class Grid {
@@ -49,6 +53,8 @@ export class Grid {
   /** Sets the columns and renders everything again. */
   set columns(columns) {
     this.all = columns;
+    this.wraps = columns.some((column) => column.wraps);
+    this.element.classList.toggle('wraps', this.wraps);
     this.redraw();
     this.heads();
   }
@@ -100,6 +106,13 @@ export class Grid {
     this.note.hidden = this.shown.length > 0;
     if (!this.shown.length)
       put(this.note, terms.length && rows.length ? `Nothing matches “${this.filter}”.` : note || this.empty || 'Nothing here.');
+
+    if (this.wraps && this.shown.length > MAX_WRAPPED_ROWS) {
+      this.note.hidden = false;
+      put(this.note, `Showing ${MAX_WRAPPED_ROWS} of ${this.shown.length}. Use the filter to find the others.`);
+      this.shown.length = MAX_WRAPPED_ROWS;
+    }
+
     this.widths();
     this.element.setAttribute('aria-rowcount', this.shown.length + 1);
     this.draw();
@@ -123,7 +136,7 @@ export class Grid {
       return column.width;
     });
     const narrow = window.matchMedia('(max-width: 700px)').matches;
-    const visible = (column) => !narrow || column.narrow !== false;
+    const visible = (column) => !column.wraps && (!narrow || column.narrow !== false);
     // At least one column takes the remaining space. By default it is the first.
     const first = this.all.find((column) => column.grows && visible(column)) || this.all[0];
     const tracks = this.all.flatMap((column, at) => {
@@ -137,9 +150,9 @@ export class Grid {
 
   paint() {
     const { scrollTop, clientHeight } = this.element;
-    const from = Math.max(0, Math.floor(scrollTop / ROW_HEIGHT) - MARGIN);
-    const to = Math.min(this.shown.length, Math.ceil((scrollTop + clientHeight) / ROW_HEIGHT) + MARGIN);
-    this.body.style.height = `${this.shown.length * ROW_HEIGHT}px`;
+    const from = this.wraps ? 0 : Math.max(0, Math.floor(scrollTop / ROW_HEIGHT) - MARGIN);
+    const to = this.wraps ? this.shown.length : Math.min(this.shown.length, Math.ceil((scrollTop + clientHeight) / ROW_HEIGHT) + MARGIN);
+    this.body.style.height = this.wraps ? '' : `${this.shown.length * ROW_HEIGHT}px`;
     const before = this.drawn;
     this.drawn = new Map();
     for (let at = from; at < to; at += 1) {
@@ -148,12 +161,13 @@ export class Grid {
       before.delete(row.id);
       if (was.source !== row) this.fill(was, row);
       if (was.at !== at) {
-        was.element.style.transform = `translateY(${at * ROW_HEIGHT}px)`;
+        if (!this.wraps) was.element.style.transform = `translateY(${at * ROW_HEIGHT}px)`;
         was.element.setAttribute('aria-rowindex', at + 2);
         was.at = at;
       }
       was.element.classList.toggle('here', at === this.at);
       if (at === this.at) this.active(was.element);
+      if (this.wraps && this.body.children[at] !== was.element) this.body.insertBefore(was.element, this.body.children[at] ?? null);
       if (!was.element.isConnected) this.body.append(was.element);
       this.drawn.set(row.id, was);
     }
@@ -213,10 +227,11 @@ export class Grid {
     this.at = to;
     const top = to * ROW_HEIGHT;
     const { scrollTop, clientHeight } = this.element;
-    if (top < scrollTop) this.element.scrollTop = top;
+    if (this.wraps) this.body.children[to]?.scrollIntoView({ block: 'nearest' });
+    else if (top < scrollTop) this.element.scrollTop = top;
     else if (top + 2 * ROW_HEIGHT > scrollTop + clientHeight) this.element.scrollTop = top + 2 * ROW_HEIGHT - clientHeight;
     this.draw();
   }
 }
 
-const classesOf = (column) => `.cell${column.end ? '.end' : ''}${column.narrow === false ? '.wide' : ''}`;
+const classesOf = (column) => `.cell${column.end ? '.end' : ''}${column.narrow === false ? '.wide' : ''}${column.wraps ? '.wraps' : ''}`;

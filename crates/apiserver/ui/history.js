@@ -6,6 +6,7 @@ import { Chart } from './chart.js';
 import { button, h, put } from './dom.js';
 import { amount, bytes, cores, seconds } from './format.js';
 import { permissions } from './kinds.js';
+import { QUERY_TIMEOUT } from './metrics.js';
 
 const RANGE_KEY = 'mesh.range';
 
@@ -17,9 +18,6 @@ const SAMPLE_INTERVAL = 30;
 
 /** Maximum number of points in a graph. */
 const MAX_POINTS = 240;
-
-/** Slightly more than the server's limit on a query, in milliseconds. */
-const QUERY_TIMEOUT = 65000;
 
 /** Returns the steps that cover a range and end now. */
 function gridOf(range) {

@@ -43,6 +43,9 @@ export function listError(error, kind, namespace) {
   return `You do not have permission to list ${kind.resource} ${where}.${namespace || !kind.namespaced ? '' : ' Choose a namespace above.'}`;
 }
 
+/** Changes to the columns of events, so that messages are never cut. */
+const EVENT_COLUMNS = { Reason: { narrow: false }, Object: { grows: true }, Message: { wraps: true, narrow: true } };
+
 /** Computes the Table columns for an event that exists only in the nodes' history. */
 const CELLS = {
   'Last Seen': (event) => ago(lastSeen(event)),
@@ -82,6 +85,7 @@ export function kindPage({ frame, signal, namespace }, kind) {
     if (live.columns !== definitions && live.columns.length) {
       definitions = live.columns;
       grid.columns = columns(definitions, kind.namespaced && !scope);
+      if (events) grid.columns = grid.columns.map((column) => ({ ...column, ...EVENT_COLUMNS[column.name] }));
       if (!kind.group && kind.resource === 'persistentvolumes')
         grid.columns = [...grid.columns.filter(({ name }) => !HIDDEN_VOLUME_COLUMNS.includes(name)), ...VOLUME_COLUMNS];
     }

@@ -2,23 +2,36 @@
 
 import { buttons, listLink } from './actions.js';
 import { json, pathOf, query } from './api.js';
+import { claimSummary } from './claim.js';
+import { cronJobSummary } from './cron_job.js';
 import { button, chip, throttle, h, put, state, userText } from './dom.js';
 import { editor } from './edit.js';
 import { events } from './events.js';
 import { usageGraphs } from './history.js';
+import { ingressSummary } from './ingress.js';
 import { byObject, href, permissions, findKind } from './kinds.js';
 import { follow, TABLE } from './live.js';
 import { logs } from './logs.js';
+import { networkPolicySummary } from './network_policy.js';
 import { nodeState } from './overview.js';
 import { details } from './parts.js';
 import { containers, followUsage } from './pod.js';
 import { revisions } from './revisions.js';
 import { concealed, isSensitive } from './secrets.js';
+import { perVersion } from './sections.js';
 import { terminal } from './terminal.js';
 import { ago, level } from './format.js';
 
 /** Annotations of this length or more are collapsed. */
 const LONG_ANNOTATION = 240;
+
+/** Summaries that replace the generic fields and columns, by group and resource. */
+const SUMMARIES = {
+  '/persistentvolumeclaims': claimSummary,
+  'batch/cronjobs': cronJobSummary,
+  'networking.k8s.io/ingresses': ingressSummary,
+  'networking.k8s.io/networkpolicies': networkPolicySummary,
+};
 
 /** Each entry is `[name, label, applies to, render]`. The first is the default tab. */
 const TABS = [
@@ -135,8 +148,12 @@ function summary(it) {
   draw();
   if (kind.kind === 'Pod') followUsage(it.object, (found) => ((uses = found), draw()), signal);
   const charts = !kind.group && ['Pod', 'Node'].includes(kind.kind) && usageGraphs(it);
-  cellsOf(it, parts.cells);
-  return h('div.summary', parts.own, charts, details(it), parts.cells, parts.metadataSection, h('h2', 'Latest events'), events(it, 8));
+
+  const render = SUMMARIES[`${kind.group}/${kind.resource}`];
+  const content = render ? perVersion(it, render) : details(it);
+  if (!render) cellsOf(it, parts.cells);
+
+  return h('div.summary', parts.own, charts, content, parts.cells, parts.metadataSection, h('h2', 'Latest events'), events(it, 8));
 }
 
 /** Renders an annotation. Long ones are usually machine-generated, so they are collapsed. */

@@ -3,7 +3,7 @@
 import { json, pathOf, poll } from './api.js';
 import { h, put, state, userText } from './dom.js';
 import { lastSeen } from './events.js';
-import { href, permissions, findKind } from './kinds.js';
+import { byObject, href, permissions, findKind } from './kinds.js';
 import { Live } from './live.js';
 import { mesh, sample, usage } from './metrics.js';
 import { ago, amount, bytes, compare, condition, cores, count, level, list } from './format.js';
@@ -240,17 +240,14 @@ function drawEvents(section, live) {
     subjects.size < subjects.add(`${involvedObject.uid || involvedObject.name} ${reason}`).size;
   const latest = newest.filter(isNew).slice(0, MAX_LISTED);
   const items = latest.map((event) => {
-    const { kind, namespace, name } = event.involvedObject || {};
-    const about = findKind(
-      event.involvedObject?.apiVersion?.includes('/') ? event.involvedObject.apiVersion.split('/')[0] : 'core',
-      `${kind?.toLowerCase()}s`,
-    );
+    const { apiVersion, kind, namespace, name } = event.involvedObject || {};
+    const about = byObject(apiVersion || 'v1', kind);
     return h(
       'li',
       about ? h('a', { href: href(about, namespace, name) }, name) : h('span', name),
       h('span.reason', event.reason),
-      h('span.message', { title: event.message }, userText(event.message)),
       h('span.number.end', ago(lastSeen(event))),
+      h('span.message', userText(event.message)),
     );
   });
   put(

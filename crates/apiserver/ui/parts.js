@@ -25,13 +25,13 @@ function podsOf({ kind, object, name }) {
   const { selector } = object.spec || {};
   const own =
     selector?.matchLabels || selector?.matchExpressions ? selector : kind.kind === 'Service' && selector ? { matchLabels: selector } : null;
-  return own && kind.kind !== 'NetworkPolicy' && selectorText(own) ? { labelSelector: selectorText(own) } : null;
+  return own && selectorText(own) ? { labelSelector: selectorText(own) } : null;
 }
 
 /** Renders the kind-specific section, or returns `null` if the kind has none. */
 export function details(it) {
   const select = podsOf(it);
-  if (select) return pods(it, select);
+  if (select) return podList(it, select);
   if (it.kind.kind === 'ConfigMap' || it.kind.kind === 'Secret') return data(it);
   return it.kind.kind === 'Pod' || it.kind.resource === 'events' ? null : content(it);
 }
@@ -54,10 +54,11 @@ function content(it) {
   return section;
 }
 
-function pods({ kind, namespace, object, signal }, select) {
+/** Renders a live table of the pods that match `select`. */
+export function podList({ namespace, object, signal }, select) {
   const section = h('section', h('h2', 'Pods'), h('p.quiet', 'Loading…'));
   const own = findKind('core', 'pods');
-  const node = kind.kind === 'Node';
+  const node = object.kind === 'Node';
   const draw = (live) => {
     if (live.phase === 'denied') return put(section, h('h2', 'Pods'), h('p.quiet', 'You do not have permission to list pods.'));
     const all = [...live.items.values()].sort((a, b) => compare(a.object.metadata.name, b.object.metadata.name));

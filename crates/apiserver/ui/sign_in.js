@@ -9,7 +9,7 @@ import { parse } from './yaml.js';
 const MAX_FILE_SIZE = 1 << 20;
 
 const COMMANDS = [
-  ['mesh ui', 'Run on any voter to get an administrator sign-in link.'],
+  ['mesh ui', 'Run as root on a node to get an administrator sign-in link.'],
   ['kubectl create token NAME -n NAMESPACE', 'Creates a ServiceAccount token that is valid for an hour.'],
 ];
 
@@ -31,7 +31,7 @@ export function tokenOf(text) {
   if (user['client-certificate-data'] || user['client-certificate']) {
     throw new Error(
       'This kubeconfig uses a client certificate, which a web page cannot load. Create a token instead: ' +
-        '“kubectl create token NAME -n NAMESPACE” for a ServiceAccount, or “mesh ui” on a voter.',
+        '“kubectl create token NAME -n NAMESPACE” for a ServiceAccount, or “mesh ui”.',
     );
   }
   if (user.exec) throw new Error(`This kubeconfig gets its token from “${user.exec.command}”. Run that command and paste the token.`);

@@ -1,12 +1,12 @@
-//! Runs `ui/steps.py` against the dashboard in a real browser, with a pod that attempts HTML injection.
+//! Runs the scripts in `ui/` against the dashboard in a real browser, with objects that attempt HTML injection.
 
 use std::path::Path;
 use std::time::Duration;
 
 use cluster::{BUSYBOX, Program, Sandbox};
 
-/// The timeout for all steps on a busy machine. An idle one needs ten seconds.
-const LIMIT: Duration = Duration::from_secs(180);
+/// The timeout for all steps on a busy machine. Some wait a minute for a measurement.
+const LIMIT: Duration = Duration::from_secs(300);
 
 /// A pod with HTML in an annotation and in each colored log line.
 const POD: &str = r#"
@@ -44,11 +44,45 @@ fn dashboard_works_in_browser() {
     let server = address.split("/ui/").next().unwrap_or_default();
     let head = Program::new(Path::new("curl"), "-sSkI --http2").arg(format!("{server}/ui/")).run().unwrap();
     head.prints(&["HTTP/2 200", "content-length: "]).unwrap();
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ui/steps.py");
+
+    run_script(&sandbox, "steps.py", &[&address, "talker"]);
+}
+
+#[test]
+fn summaries_show_routes_backups_rules_and_runs() {
+    // The second node stores the backup.
+    let sandbox = Sandbox::start("ui-kinds", 2).unwrap();
+    let client = sandbox.newest("node-1");
+    let kubectl = |arguments: &str, input: &str| client.prints(arguments, input, &[]).unwrap();
+
+    let issued = rcgen::generate_simple_self_signed(["*.shop.test".to_owned()]).unwrap();
+    let secret = serde_json::json!({
+        "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "shop" }, "type": "kubernetes.io/tls",
+        "stringData": { "tls.crt": issued.cert.pem(), "tls.key": issued.signing_key.serialize_pem() },
+    });
+    kubectl("create -f -", &secret.to_string());
+    kubectl("create -f -", &include_str!("ui/shop.yaml").replace("IMAGE", BUSYBOX));
+    kubectl("create job good --from=cronjob/report", "");
+    kubectl("create job bad --from=cronjob/report", "");
+
+    kubectl("wait --for=condition=Ready pod/web --timeout=60s", "");
+    kubectl("annotate pvc data local.mesh.dev/backup=peer", "");
+    sandbox.on("node-1", "volume backup default/data").limit(LIMIT).run().unwrap().prints(&["saved backup"]).unwrap();
+
+    let address = sandbox.on("node-1", "ui").run().unwrap().prints(&["/ui/#token="]).unwrap();
+    run_script(&sandbox, "summaries.py", &[&address, &kubectl("create token default", ""), &issued.cert.pem()]);
+}
+
+fn run_script(sandbox: &Sandbox, name: &str, arguments: &[&str]) {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ui").join(name);
+
     // A browser drops its connections whenever a network interface appears or disappears, which other tests cause. That
     // does not happen in the node's namespace.
     let network = format!("--net=/run/netns/{} python3", sandbox.namespace("node-1"));
-    let program = Program::new(Path::new("nsenter"), &network).arg(script).arg(address.trim()).arg("talker");
-    let ended = program.env("PYTHONDONTWRITEBYTECODE", "1").limit(LIMIT).run();
-    println!("{}", ended.unwrap().prints(&["all done"]).unwrap());
+    let mut program = Program::new(Path::new("nsenter"), &network).arg(script);
+    for argument in arguments {
+        program = program.arg(argument.trim());
+    }
+
+    program.env("PYTHONDONTWRITEBYTECODE", "1").limit(LIMIT).run().unwrap().prints(&["all done"]).unwrap();
 }
