@@ -9,6 +9,7 @@ mod guest;
 mod host_services;
 mod hosts;
 mod image;
+mod installer;
 mod iscsi;
 mod lifecycle;
 mod node;
@@ -99,6 +100,7 @@ const TOOLS: &[RequiredTool] = &[
     RequiredTool { program: "debootstrap", package: "debootstrap", reason: "installs Debian" },
     RequiredTool { program: "mkfs.ext4", package: "e2fsprogs", reason: "creates its filesystem" },
     RequiredTool { program: "busybox", package: "busybox-static", reason: "is the content of a test image" },
+    RequiredTool { program: "pebble", package: "pebble", reason: "is the ACME server for the installer's test" },
 ];
 
 /// Runs the selected scenarios.
@@ -164,6 +166,14 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         report(name, started, scenario(&guest));
     }
 
+    if scenarios.contains(&installer::NAME) {
+        println!("booting a fresh machine for {}", installer::NAME);
+        let guest = Guest::create(&dir, "")?;
+
+        let started = Instant::now();
+        report(installer::NAME, started, installer::run(&guest, &root, &package));
+    }
+
     ensure!(failed.is_empty(), "{} of {} scenarios failed: {}", failed.len(), scenarios.len(), failed.join(", "));
     println!("{} scenarios passed", scenarios.len());
     Ok(())
@@ -173,6 +183,7 @@ fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static str>> {
     let mut names: Vec<&str> = SCENARIOS.iter().map(|(name, _)| *name).collect();
     names.extend(HOST_SCENARIOS.iter().map(|scenario| scenario.name));
     names.extend(CLUSTER_SCENARIOS.iter().map(|(name, _)| *name));
+    names.push(installer::NAME);
 
     for filter in filters {
         let is_known = names.iter().any(|name| name.contains(filter));

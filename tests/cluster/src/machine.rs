@@ -25,8 +25,8 @@ const BOOT_LIMIT: Duration = Duration::from_secs(60);
 /// The timeout for an installation, which downloads dependencies.
 const INSTALL_LIMIT: Duration = Duration::from_secs(240);
 
-/// The machine's /24 network. The host has the first address and the machine the second.
-const NETWORK: &str = "10.91.7";
+/// The prefix of the machines' /24 networks. In each, the host has the first address and the machine the second.
+const NETWORK: &str = "10.91";
 
 /// A running machine. It is removed on drop.
 #[derive(Debug)]
@@ -37,17 +37,18 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Boots a machine with a name unique to the test. The base system is built once and cached in `target`.
+    /// Boots a machine with a name and a subnet unique to the test. The base system is built once and cached in
+    /// `target`.
     ///
     /// # Errors
     /// Fails if a required tool is missing or systemd does not start.
-    pub fn boot(name: &str) -> Result<Self> {
+    pub fn boot(name: &str, subnet: u8) -> Result<Self> {
         let (base, root) = (base()?, tempfile::Builder::new().prefix("mesh-").tempdir()?);
         let name = format!("m-{name}");
         clear(&name);
         let log = std::fs::File::create(root.path().join("boot.log"))?;
         let mut boot = Command::new("sh");
-        boot.args(["-c", BOOT, "boot", &name]).arg(base).arg(root.path()).arg(NETWORK);
+        boot.args(["-c", BOOT, "boot", &name]).arg(base).arg(root.path()).arg(format!("{NETWORK}.{subnet}"));
         let boot = boot.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
         let machine = Self { name, root, boot };
         eventually("systemd is up", BOOT_LIMIT, || {

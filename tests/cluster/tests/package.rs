@@ -1,6 +1,8 @@
 //! Tests the Debian package on a fresh machine: install, upgrade while pods serve traffic, remove and purge. Leftovers
 //! are searched for with ordinary system tools.
 
+mod installer;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -53,7 +55,7 @@ fn is_removed(machine: &Machine) -> Result<()> {
 
 #[test]
 fn deb_installs_upgrades_and_purges_cleanly() {
-    let machine = Machine::boot("package").unwrap();
+    let machine = Machine::boot("package", 7).unwrap();
     let (first, second) = (machine.root().join("first"), machine.root().join("second"));
     [&first, &second].into_iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
     let other = machine.root().join("other");
