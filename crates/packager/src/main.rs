@@ -73,7 +73,7 @@ fn main() -> Result<()> {
         made.extend([
             (rpm::name(&release), rpm::package(&release, &contents)?),
             (format!("{name}-{}-linux.tar.gz", release.processor), tarball::package(&release, &contents)?),
-            (format!("{name}.cdx.json"), sbom::of(&options.root, &release)?),
+            (format!("{name}-{}.cdx.json", release.processor), sbom::of(&options.root, &release)?),
         ]);
     }
     fs::create_dir_all(&options.output).with_context(|| format!("cannot create {}", options.output.display()))?;

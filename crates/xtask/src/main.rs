@@ -12,6 +12,7 @@ mod host;
 mod package;
 mod prerequisites;
 mod previous_release;
+mod release;
 mod soak;
 mod system;
 mod test;
@@ -51,6 +52,8 @@ enum Xtask {
     },
     /// Build Debian and RPM packages and a tarball of `mesh`, with a software bill of materials and checksums
     Package(package::Options),
+    /// Run the release checks, and write the packages, installer, checksums and notes to target/dist
+    Release(release::Options),
     /// Benchmark requests, scheduling, memory, startup, pods, failover and network traffic against reference values
     Bench(bench::Options),
     /// Inject faults into five local nodes for hours while clients write, read and watch, then check what the clients
@@ -98,6 +101,7 @@ fn run(command: Xtask) -> Result<()> {
         Xtask::UpgradeTest => test::upgrade(),
         Xtask::Demo { down } => demo::run(down),
         Xtask::Package(options) => package::run(options),
+        Xtask::Release(options) => release::run(&options),
         Xtask::Bench(options) => bench::run(&options),
         Xtask::Soak(options) => soak::run(&options),
         Xtask::VmTest(options) => vm::run(&options),

@@ -51,8 +51,15 @@ const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         name: "Helm",
         advice: "put `helm` on the PATH",
-        tests: "binary(nodes) & test(/^helm::/)",
+        tests: "binary(nodes) & test(/^(helm|import)::/)",
         is_met: || system::find("helm").is_some(),
+    },
+    Prerequisite {
+        name: "upstream Kubernetes",
+        advice: "put conda-forge's `kubernetes-server` 1.34 and `etcd` on the PATH, and install Debian's \
+                 `containernetworking-plugins`",
+        tests: "binary(nodes) & test(/^import::/)",
+        is_met: has_upstream_kubernetes,
     },
     Prerequisite {
         name: "SeaweedFS",
@@ -61,6 +68,11 @@ const PREREQUISITES: &[Prerequisite] = &[
         is_met: || system::find("weed").is_some(),
     },
 ];
+
+fn has_upstream_kubernetes() -> bool {
+    let programs = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"];
+    programs.into_iter().all(|program| system::find(program).is_some()) && Path::new("/usr/lib/cni/ptp").exists()
+}
 
 /// Returns the prerequisites that this machine lacks.
 pub(crate) fn missing() -> impl Iterator<Item = &'static Prerequisite> {

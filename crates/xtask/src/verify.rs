@@ -24,6 +24,7 @@ const CHECKS: &[Step] = &[
     Step { name: "codegen", run: || codegen::run(&Workspace::load(Features::All)?, true) },
     Step { name: "format", run: || run(&mut cargo(&["fmt", "--all", "--check"])) },
     Step { name: "shell", run: shellcheck },
+    Step { name: "workflows", run: actionlint },
     Step { name: "javascript", run: javascript },
     Step { name: "clippy", run: || run(cargo(CLIPPY).args(["--", "-D", "warnings"])) },
     Step { name: "licences and advisories", run: deny },
@@ -45,8 +46,12 @@ const CLIPPY: &[&str] = &["clippy", "--workspace", "--all-targets", "--locked", 
 const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
 /// The shell scripts that are linted.
-const SCRIPTS: &[&str] =
-    &["crates/xtask/src/vm/install.sh", "crates/xtask/src/vm/configure.sh", "packaging/docker/node.sh"];
+const SCRIPTS: &[&str] = &[
+    "crates/xtask/src/vm/install.sh",
+    "crates/xtask/src/vm/configure.sh",
+    "packaging/docker/node.sh",
+    "packaging/install.sh",
+];
 
 /// The dashboard's modules. Those that contain [`CHECKED`] are linted and type-checked.
 const DASHBOARD: &str = "crates/apiserver/ui";
@@ -99,6 +104,19 @@ fn shellcheck() -> Result<()> {
         return prerequisites::skip("the shell check needs shellcheck");
     }
     run(Command::new("shellcheck").args(SCRIPTS).current_dir(Workspace::load(Features::Default)?.root))
+}
+
+fn actionlint() -> Result<()> {
+    if find("actionlint").is_none() {
+        return prerequisites::skip("the workflow check needs actionlint");
+    }
+
+    // Name the files, because actionlint finds them only in a Git checkout.
+    let mut command = Command::new("actionlint");
+    for entry in std::fs::read_dir(crate::workspace::root()?.join(".github/workflows"))? {
+        command.arg(entry?.path());
+    }
+    run(&mut command)
 }
 
 fn javascript() -> Result<()> {

@@ -1,0 +1,115 @@
+//! `cargo xtask release`: runs the release checks, and writes the files of a release to `target/dist`.
+//!
+//! It publishes nothing. That directory appears only after every step has succeeded.
+
+mod artifacts;
+mod text;
+
+use std::env;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use text::Stage;
+
+use crate::build::cargo;
+use crate::{package, prerequisites, system, workspace};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Flags of `cargo xtask release`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Skip the tests, and allow uncommitted changes and an unfinished changelog. The notes then say so
+    #[arg(long)]
+    draft: bool,
+    /// The HTTPS URL under which the files will be served. Without it, install.sh needs --from
+    #[arg(long)]
+    url: Option<String>,
+    /// Fail unless this Git tag is `v` and the workspace's version
+    #[arg(long)]
+    tag: Option<String>,
+    /// Package this binary instead of building one
+    #[arg(long, conflicts_with = "packages")]
+    binary: Option<PathBuf>,
+    /// Use the output of `cargo xtask package` in these directories, one for each architecture
+    #[arg(long, value_name = "DIR", num_args = 1..)]
+    packages: Vec<PathBuf>,
+}
+
+/// Makes the release.
+///
+/// # Errors
+/// Fails if the checkout is not ready for a release, or if a build or a check fails.
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let root = workspace::root()?;
+    let stage = if options.draft { Stage::Draft } else { Stage::Final };
+
+    // Report these mistakes before the checks, which take hours.
+    if let Some(tag) = &options.tag {
+        ensure!(*tag == format!("v{VERSION}"), "the tag is {tag}, but the version in Cargo.toml needs v{VERSION}");
+    }
+    let notes = text::notes(&fs::read_to_string(root.join("CHANGELOG.md"))?, VERSION, stage)?;
+    let installer = text::installer(options.url.as_deref())?;
+    if stage == Stage::Final {
+        ensure_checks_can_run(&root)?;
+    }
+
+    let output = root.join("target/dist");
+    let staging = root.join("target/dist.partial");
+    for dir in [&output, &staging].into_iter().filter(|dir| dir.exists()) {
+        fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+    }
+    fs::create_dir_all(&staging)?;
+
+    if options.packages.is_empty() {
+        system::run(package::packager(&root, options.binary.as_deref(), None)?.arg("--output").arg(&staging))?;
+    }
+    for dir in &options.packages {
+        artifacts::collect(dir, VERSION, &staging).with_context(|| format!("cannot use {}", dir.display()))?;
+    }
+    artifacts::check_glibc(&staging)?;
+
+    if stage == Stage::Final {
+        run_checks(&staging.join(format!("mesh_{VERSION}_amd64.deb")))?;
+    }
+
+    fs::write(staging.join("NOTES.md"), notes)?;
+    fs::write(staging.join("install.sh"), installer)?;
+    fs::set_permissions(staging.join("install.sh"), fs::Permissions::from_mode(0o755))?;
+    artifacts::write_checksums(&staging)?;
+
+    fs::rename(&staging, &output)?;
+    println!("Wrote Mesh {VERSION} to {}. Nothing was published.", output.display());
+    Ok(())
+}
+
+fn ensure_checks_can_run(root: &Path) -> Result<()> {
+    ensure!(system::is_root(), "the release checks need root: {}", prerequisites::ROOT_ADVICE);
+    ensure!(env::consts::ARCH == "x86_64", "the release checks need an x86-64 host; --draft skips them");
+
+    let changes = system::output(Command::new("git").args(["status", "--porcelain"]).current_dir(root))?;
+    ensure!(changes.is_empty(), "commit these changes, or pass --draft:\n{changes}");
+    Ok(())
+}
+
+fn run_checks(package: &Path) -> Result<()> {
+    ensure!(package.is_file(), "the release checks need the x86-64 packages; add their directory to --packages");
+
+    // Without this database, `verify` leaves out the advisories.
+    system::run(&mut cargo(&["deny", "fetch", "db"]))?;
+
+    system::run(&mut strict_xtask(&["verify", "--all"]))?;
+    // This includes `upgrade-test`.
+    system::run(&mut strict_xtask(&["test", "--all"]))?;
+    system::run(strict_xtask(&["vm-test", "--package"]).arg(package))
+}
+
+/// Returns an xtask command that fails if a prerequisite is missing, instead of skipping a check.
+fn strict_xtask(arguments: &[&str]) -> Command {
+    let mut command = cargo(&["xtask"]);
+    command.args(arguments).env("CI", "true");
+    command
+}
