@@ -16,11 +16,13 @@ pub mod store;
 #[cfg(test)]
 mod testing;
 pub mod transfer;
+pub mod verify;
 pub mod volume_dir;
 mod writer;
 
 pub use instant::{Pause, Source};
 pub use scan::disk_usage;
+pub use space::available_bytes;
 pub use store::Store;
 
 /// Prefixes an error's message with what was being done.

@@ -36,8 +36,13 @@ pub(crate) type Visit<'a> = dyn FnMut(&Entry, &File, u64) -> io::Result<()> + 'a
 /// A write through `mmap` updates timestamps only if its page is clean, so this first writes back all dirty pages.
 /// `work` is a directory on the volume's file system.
 pub(crate) fn settle(work: &Path) -> io::Result<Time> {
+    settle_tree(&File::open(work)?, work)
+}
+
+/// Like [`settle`], for a tree that may be read-only. `work` may be on another file system of this machine.
+pub(crate) fn settle_tree(root: &File, work: &Path) -> io::Result<Time> {
     let now = file_system_time(work)?;
-    rustix::fs::syncfs(File::open(work)?)?;
+    rustix::fs::syncfs(root)?;
     Ok(Time { seconds: now.seconds - SETTLE_SECONDS, ..now })
 }
 

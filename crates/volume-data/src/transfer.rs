@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::entry::{Entry, FileId, Kind, Time, read_frame, write_frame};
 use crate::job::Job;
 use crate::manifest::{self, ManifestWriter};
-use crate::scan::{open_file, scan, settle};
+use crate::scan::{open_file, scan, settle_tree};
 use crate::writer::{OpenFile, TreeWriter, is_zero};
 
 const VERSION: u8 = 1;
@@ -72,7 +72,7 @@ enum Reply {
 pub struct Pass<'a> {
     /// The tree to send.
     pub root: &'a Path,
-    /// Where the manifest is kept between passes, on the same file system.
+    /// Where the manifest is kept between passes.
     pub manifest: &'a Path,
     /// Whether the writers have stopped. A change during the last pass is an error.
     pub is_last: bool,
@@ -90,7 +90,8 @@ pub fn send(pass: Pass<'_>, from: impl Read, to: impl Write, job: &Job) -> io::R
     crate::volume_dir::remove(pass.manifest)?;
 
     let work = pass.manifest.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    let settled = if pass.is_last { Time::NEVER } else { settle(work)? };
+    let root = File::open(pass.root)?;
+    let settled = if pass.is_last { Time::NEVER } else { settle_tree(&root, work)? };
     let (file, temporary) = tempfile::NamedTempFile::new_in(work)?.into_parts();
 
     let mut sender = Sender {
@@ -103,7 +104,7 @@ pub fn send(pass: Pass<'_>, from: impl Read, to: impl Write, job: &Job) -> io::R
         is_last: pass.is_last,
         sent: 0,
     };
-    sender.send_tree(&File::open(pass.root)?, settled)?;
+    sender.send_tree(&root, settled)?;
     sender.next.finish()?;
 
     // The last pass does not know which files are recent, so its manifest cannot be trusted later.

@@ -115,6 +115,13 @@ impl TreeWriter {
         };
 
         let (dir, name) = self.locate(path)?;
+
+        // Linking again would change the file's stamp, and make a comparison read the file again.
+        let inode = |dir, name| rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW).map(|stat| stat.st_ino);
+        if inode(dir, name) == Ok(inode(&to_dir, to_name)?) {
+            return Ok(());
+        }
+
         volume_dir::remove(&proc_path(dir).join(name))?;
         Ok(rustix::fs::linkat(&to_dir, to_name, dir, name, AtFlags::empty())?)
     }
