@@ -1,0 +1,89 @@
+//! Sends the plan's requests to Mesh.
+
+use std::time::Duration;
+
+use api::meta;
+use api_json::{Value, json};
+use http::{Method, StatusCode};
+use import_plan::{Action, Owner, Plan, Resource, Stage, Step};
+
+use crate::cluster::{Cluster, collection, collection_in, items, path, wait};
+use crate::error::{Error, unless};
+
+/// How long a definition may take to be served, or a webhook's pod to become ready.
+const AWAIT_LIMIT: Duration = Duration::from_secs(300);
+
+pub(crate) async fn execute(target: &Cluster, step: &Step) -> Result<(), Error> {
+    let mut result = send(target, step).await;
+
+    // Controllers are running by then, and may have removed an old revision or a finished Job.
+    if step.stage == Stage::Finish || matches!(step.action, Action::SetOwners(_)) {
+        result = unless(StatusCode::NOT_FOUND, result).map(drop);
+    }
+
+    result.map_err(|cause| Error::Step { object: step.resource.to_string(), cause: cause.into() })
+}
+
+async fn send(target: &Cluster, step: &Step) -> Result<(), Error> {
+    let resource = &step.resource;
+    match &step.action {
+        Action::Create(object) => target.create(resource, object).await,
+        Action::Patch(patch) => target.patch(resource, patch).await.map(drop),
+        Action::PatchStatus(patch) => {
+            target.send(Method::PATCH, &format!("{}/status", path(resource)), patch).await.map(drop)
+        }
+        Action::SetOwners(owners) => set_owners(target, resource, owners).await,
+        Action::AwaitEstablished => wait(AWAIT_LIMIT, async || definition_obstacle(target, resource).await).await,
+        Action::AwaitEndpoints => wait(AWAIT_LIMIT, async || service_obstacle(target, resource).await).await,
+    }
+}
+
+/// The garbage collector deletes an object whose owners are missing, so only existing owners are set.
+async fn set_owners(target: &Cluster, resource: &Resource, owners: &[Owner]) -> Result<(), Error> {
+    let mut references = Vec::new();
+    for owner in owners {
+        if let Some(object) = target.find(&owner.resource).await?.filter(|object| !meta::is_being_deleted(object)) {
+            let mut reference = owner.reference.clone();
+            reference["uid"] = meta::uid(&object).into();
+            references.push(reference);
+        }
+    }
+
+    target.patch(resource, &json!({ "metadata": { "ownerReferences": references } })).await.map(drop)
+}
+
+async fn definition_obstacle(target: &Cluster, definition: &Resource) -> Result<Option<String>, Error> {
+    let definition = target.get(&path(definition)).await?;
+    let is_established = |condition: &Value| condition["type"] == "Established" && condition["status"] == "True";
+    let is_established = items(&definition["status"]["conditions"]).iter().any(is_established);
+    Ok((!is_established).then(|| "it is not established".to_owned()))
+}
+
+async fn service_obstacle(target: &Cluster, service: &Resource) -> Result<Option<String>, Error> {
+    let slices = collection_in(&service.id.namespace, "discovery.k8s.io/v1", "endpointslices");
+    let slices = target.list(&slices, &format!("kubernetes.io/service-name={}", service.id.name)).await?;
+
+    let mut endpoints = slices.iter().flat_map(|slice| items(&slice["endpoints"]));
+    let is_ready = endpoints.any(|endpoint| endpoint["conditions"]["ready"] != false);
+    Ok((!is_ready).then(|| "it has no ready endpoint".to_owned()))
+}
+
+/// Returns the objects that Mesh would reject during the downtime, by creating them as a dry run.
+pub(crate) async fn rejections(target: &Cluster, plan: &Plan) -> Result<Vec<String>, Error> {
+    let target = target.without_retries();
+    let mut rejections = Vec::new();
+
+    for step in plan.stage(Stage::Start) {
+        let Action::Create(object) = &step.action else { continue };
+        let url = format!("{}?dryRun=All", collection(&step.resource));
+        let Err(error) = target.send(Method::POST, &url, object).await else { continue };
+
+        // Other failures can depend on the earlier steps, which a dry run has not carried out.
+        let is_invalid = matches!(error.code(), Some(StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY));
+        if is_invalid && target.find(&step.resource).await?.is_none() {
+            rejections.push(format!("{}: {error}", step.resource));
+        }
+    }
+
+    Ok(rejections)
+}
