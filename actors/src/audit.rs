@@ -11,6 +11,9 @@ use crate::handles::{ClusterKey, LocalApi, LocalNode};
 /// The value of `/proc/PID/loginuid` for a process outside a login session.
 const NO_LOGIN: u32 = u32::MAX;
 
+/// Precedes the account in the name of a user who runs a command on a member.
+pub const LOCAL_USER_PREFIX: &str = "mesh:local:";
+
 /// The handle for recording actions in the audit log.
 #[derive(Clone, Debug)]
 pub struct Auditor {
@@ -53,7 +56,7 @@ pub fn local_user(uid: u32, pid: Option<i32>) -> User {
     let entry = nix::unistd::User::from_uid(Uid::from_raw(account)).ok().flatten();
     let name = entry.map_or_else(|| account.to_string(), |entry| entry.name);
 
-    User { name: format!("mesh:local:{name}"), uid: uid.to_string(), ..User::default() }
+    User { name: format!("{LOCAL_USER_PREFIX}{name}"), uid: uid.to_string(), ..User::default() }
 }
 
 fn login_uid(pid: i32) -> Option<u32> {

@@ -82,6 +82,7 @@ pub struct Node {
     pub leaving: AtomicBool,
 
     origin: Origin,
+    admin_service: rpc::AdminService,
     tree: Arc<ActorSystem>,
     kubelet: Option<::kubelet::Running>,
     port: Arc<ApiPort>,
@@ -123,7 +124,7 @@ impl Node {
 
         let started = tree::start(&tree, &wiring);
         let evacuator = Evacuator::new(wiring.inventory(), wiring.endpoint.clone(), wiring.cluster_key.clone());
-        rpc::serve(&wiring, &started, &evacuator);
+        let admin_service = rpc::serve(&wiring, &started, &evacuator);
 
         Self {
             auditor: wiring.auditor(),
@@ -148,12 +149,18 @@ impl Node {
             duplicate: Reader::of(&wiring.duplicate_sender),
             leaving: AtomicBool::new(false),
             origin,
+            admin_service,
             tree,
             kubelet: started.kubelet,
             port: wiring.port,
             store_lifecycle: wiring.store_lifecycle,
             api_sender: wiring.api_sender,
         }
+    }
+
+    /// Sets the handler of the commands that other members forward. Only the first call has an effect.
+    pub fn set_admin_service(&self, service: Arc<dyn net_cluster::Serve>) {
+        let _ = self.admin_service.set(service);
     }
 
     /// Returns an API client with this node's identity.

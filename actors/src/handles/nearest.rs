@@ -36,7 +36,7 @@ impl Distance {
 
 impl Members {
     /// Returns the other voters, with the nearest reachable one first.
-    pub(crate) fn nearest_voters(&self, endpoint: &Endpoint) -> Vec<NodeId> {
+    pub fn nearest_voters(&self, endpoint: &Endpoint) -> Vec<NodeId> {
         let feed = self.feed.get();
         let site = |id| Some(feed.as_ref()?.member(id)?.site());
         let paths = endpoint.router().paths();

@@ -129,7 +129,7 @@ fn of_store(store: &Store, counts: &Counts) -> Vec<Problem> {
     }
 
     if counts.differing.load(Ordering::Relaxed) > 0 {
-        let fix = "run `mesh check` on a voter, which names the one to repair";
+        let fix = "run `mesh check --kubeconfig FILE`, which names the voter to repair";
         problems.push(Problem::fail("state", "the voters' copies of the state differ", fix));
     }
 

@@ -108,7 +108,7 @@ pub(super) fn by_priority(problems: Vec<Problem>) -> Vec<Problem> {
 
 pub(super) fn omitted(count: usize, node: &str) -> Problem {
     let fix = match node {
-        CLUSTER => "fix the listed ones first; `mesh check` on a voter names more routes and backups",
+        CLUSTER => "fix the listed ones first; `mesh check --kubeconfig FILE` names more routes and backups",
         _ => "fix the listed ones first",
     };
     Problem::warn("problems", format!("{count} more problems do not fit into the list"), fix).about(OMITTED).on(node)

@@ -39,7 +39,7 @@ pub enum RemoveError {
         known: String,
     },
     /// The member is this node.
-    #[error("{0} is this node: use `mesh leave`")]
+    #[error("{0} is this node: use `mesh leave` there, or send the command to another node")]
     Itself(String),
     /// The member is reachable.
     #[error(

@@ -25,7 +25,7 @@ const MARK: &str = "+mesh.";
 #[derive(Debug, thiserror::Error)]
 pub enum UpgradeError {
     /// Only voters serve the API.
-    #[error("this node's API server is not running: run this on a voter, see `mesh status`")]
+    #[error("the API server is starting or stopping: try again in a moment")]
     NotServing,
     /// The API server rejected a request.
     #[error("the API request failed")]

@@ -3,14 +3,14 @@
 
 mod unary;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use container_runtime::ContainerRuntime;
 use futures::future::BoxFuture;
 use kubelet::pull_records::PullRecords;
 use net_cluster::calls::{
-    API_UNREACHABLE, FIND_IMAGE, GOSSIP, HINTS, IMAGE_PART, PATHS, POD_REFERENCES, RECORDS, REMOVE_VOLUME, ROUTES,
-    UNREACHABLE_MEMBERS,
+    ADMIN, API_UNREACHABLE, FIND_IMAGE, GOSSIP, HINTS, IMAGE_PART, PATHS, POD_REFERENCES, RECORDS, REMOVE_VOLUME,
+    ROUTES, UNREACHABLE_MEMBERS,
 };
 use net_cluster::gossip::Link;
 use net_cluster::hints::legacy_exchange;
@@ -35,8 +35,11 @@ use crate::monitoring::{history, network_map};
 use crate::proxy::routes::RouteServer;
 use crate::volumes::{self, Evacuator, TaskRunner};
 
+/// The handler of forwarded commands. It needs the whole node, so it is set after the node has started.
+pub(super) type AdminService = Arc<OnceLock<Arc<dyn Serve>>>;
+
 /// Starts serving joins, Raft, calls and relayed API connections.
-pub(super) fn serve(wiring: &Wiring, started: &Started, evacuator: &Evacuator) {
+pub(super) fn serve(wiring: &Wiring, started: &Started, evacuator: &Evacuator) -> AdminService {
     let admission = wire!(
         wiring,
         Admission {
@@ -49,11 +52,15 @@ pub(super) fn serve(wiring: &Wiring, started: &Started, evacuator: &Evacuator) {
         }
     );
     let pipe_acceptor = wire!(wiring, PipeAcceptor { api, members });
+    let router = Router::new(wiring, started, evacuator);
+    let admin_service = router.admin_service.clone();
 
     wiring.endpoint.admit(Arc::new(admission));
     wiring.endpoint.serve(Protocol::Raft, wiring.store.raft.raft_service());
-    wiring.endpoint.serve(Protocol::Rpc, Arc::new(Router::new(wiring, started, evacuator)));
+    wiring.endpoint.serve(Protocol::Rpc, Arc::new(router));
     wiring.endpoint.serve(Protocol::Pipe, PipeServer::new(Arc::new(pipe_acceptor)));
+
+    admin_service
 }
 
 /// Serves [`Protocol::Rpc`], and passes unknown methods to Raft.
@@ -74,6 +81,7 @@ struct Router {
     task_runner: TaskRunner,
     evacuator: Evacuator,
     unary: UnaryCalls,
+    admin_service: AdminService,
     api_server: api_client::Server,
     raft_service: Arc<dyn Serve>,
 }
@@ -119,6 +127,7 @@ impl Router {
                 task_runner: started.task_runner.clone(),
                 evacuator: evacuator.clone(),
                 unary: unary_calls,
+                admin_service: AdminService::default(),
                 api_server: api_client::Server::new(Arc::new(move || api.client()), Arc::new(name_of)),
                 raft_service: wiring.store.raft.rpc_service()
             }
@@ -130,6 +139,12 @@ impl Serve for Router {
     fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
         if api_client::Server::serves(method) {
             return self.api_server.serve(caller, method, channel);
+        }
+
+        if method == ADMIN
+            && let Some(service) = self.admin_service.get()
+        {
+            return service.clone().serve(caller, method, channel);
         }
 
         // The caller table admits only members to this protocol.

@@ -10,7 +10,7 @@ use membership::{Role, member};
 use net_cluster::seal::SealKey;
 use store::Snapshot;
 
-use crate::handles::{ClusterKey, LocalNode, Members, Store, unix_now};
+use crate::handles::{ClusterKey, LocalNode, Store, unix_now};
 use crate::pki::secrets::Secrets;
 
 pub mod archive;
@@ -21,12 +21,10 @@ pub use archive::Header;
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The node does not hold the state or the cluster key.
-    #[error("node {node} is not a voter and does not hold the cluster's secrets: run this on {voters}")]
+    #[error("node {node} is no longer a voter: try again")]
     NotVoter {
         /// Name of this node.
         node: String,
-        /// Names of the voters.
-        voters: String,
     },
     /// The latest state could not be confirmed or read.
     #[error("cannot take a backup ({0}): run `mesh status` to check that a majority of the voters is up")]
@@ -57,16 +55,10 @@ impl Backup {
     ///
     /// # Errors
     /// See [`BackupError`].
-    pub async fn take(
-        node: &LocalNode,
-        store: &Store,
-        members: &Members,
-        cluster_key: &ClusterKey,
-    ) -> Result<Self, BackupError> {
+    pub async fn take(node: &LocalNode, store: &Store, cluster_key: &ClusterKey) -> Result<Self, BackupError> {
         // Check the role first: the leader would reject a non-voter's request anyway.
         let Some(held_key) = voter_key(store, cluster_key).await? else {
-            let voters: Vec<_> = members.peers.load().voters().map(|peer| peer.name.clone()).collect();
-            return Err(BackupError::NotVoter { node: node.name.clone(), voters: voters.join(" or ") });
+            return Err(BackupError::NotVoter { node: node.name.clone() });
         };
 
         let state = store.raft.backup_snapshot().await?;

@@ -32,7 +32,7 @@ use super::s3::Bridge;
 use super::span;
 use super::wire::{self, Grant, PartRef, TaskRequest};
 use crate::handles::local_volumes::LocalVolumes;
-use crate::handles::{ClusterKey, LocalNode, Members, Store};
+use crate::handles::{ClusterKey, LocalNode, Store};
 
 /// Returns this node's data directory.
 pub(super) fn disk(node: &LocalNode) -> Disk {
@@ -57,7 +57,6 @@ pub(crate) struct TaskRunner {
 
     // These are only for backups of the cluster's state.
     pub(crate) store: Store,
-    pub(crate) members: Members,
     pub(crate) cluster_key: ClusterKey,
 }
 

@@ -23,8 +23,8 @@ const ATTEMPTS: usize = 10;
 /// Why an operator's request cannot be served.
 #[derive(Debug, thiserror::Error)]
 enum RequestError {
-    #[error("node {node} is not a voter: run this on {}", voters.join(" or "))]
-    NotAVoter { node: String, voters: Vec<String> },
+    #[error("node {node} is no longer a voter: try again")]
+    NotAVoter { node: String },
     #[error("there are no local volumes on node {0:?}")]
     NoVolumes(String),
     #[error("namespace {namespace:?} has no claim {name:?} with a local volume; see `mesh volume list`")]
@@ -131,8 +131,7 @@ fn is_voter(view: &View, id: NodeId) -> bool {
 
 async fn load(reader: &InventoryReader) -> Result<Inventory<'_>, Error> {
     if !is_voter(&reader.store.view().await?, reader.node.id()) {
-        let voters = reader.members.peers.load().voters().map(|peer| peer.name.clone()).collect();
-        return Err(RequestError::NotAVoter { node: reader.node.name.clone(), voters }.into());
+        return Err(RequestError::NotAVoter { node: reader.node.name.clone() }.into());
     }
 
     Inventory::load(reader, reader.store.raft.read(Freshness::Linearizable).await?)

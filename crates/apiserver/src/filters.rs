@@ -26,6 +26,8 @@ use crate::status::ApiError;
 
 /// A request that has passed all filters.
 pub(crate) struct Accepted {
+    /// The authenticated user.
+    pub(crate) caller: Arc<User>,
     /// The user after impersonation.
     pub(crate) user: Arc<User>,
     /// Must be held until the handler returns.
@@ -91,7 +93,7 @@ pub(crate) async fn run(
         false => timeout::parse(&head.query, shared.config.request_timeout()).map_err(Rejection::Denied)?,
     };
     let seats = flow_control::acquire(shared, &user, head, route, timeout).await.map_err(Rejection::Throttled)?;
-    Ok(Accepted { user, seats, timeout })
+    Ok(Accepted { caller, user, seats, timeout })
 }
 
 /// Resolves the request's target. For an unknown kind and an authenticated user, retries with the latest CRDs.

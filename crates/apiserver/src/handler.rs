@@ -20,6 +20,7 @@ use crate::filters::{self, Accepted, Rejection};
 use crate::http::accept::{Encoding, Format};
 use crate::http::body::{self, ReplyBody};
 use crate::http::connection::{Handler, Peer};
+use crate::node_client::admin::AdminCall;
 use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::audit_trail::AuditTrail;
 use crate::request::conversions::Conversions;
@@ -34,7 +35,7 @@ use crate::router::{Destination, Route};
 use crate::state::ServerState;
 use crate::status::ApiError;
 use crate::streams::{self, StreamRequest};
-use crate::{audit, dashboard, discovery, images, monitoring, resource_metrics};
+use crate::{admin, audit, dashboard, discovery, images, monitoring, resource_metrics};
 
 mod large_writes;
 mod span;
@@ -131,7 +132,7 @@ async fn dispatch(
 ) -> Result<Response<ReplyBody>, ApiError> {
     // Taken before authentication, so that a revocation in between still ends the request.
     let lifetime = shared.request_lifetime(session.certificate());
-    let Accepted { user, seats, timeout } = match filters::run(shared, session, head, route, audit).await {
+    let Accepted { caller, user, seats, timeout } = match filters::run(shared, session, head, route, audit).await {
         Ok(accepted) => accepted,
         Err(Rejection::Throttled(error)) => return Err(error),
         Err(Rejection::Denied(error)) => {
@@ -154,6 +155,17 @@ async fn dispatch(
             let deadline = seats.queued_at + timeout;
             let serving = Box::pin(monitoring::handle(shared, user, head, (body, upgrade), lifetime));
             tokio::time::timeout_at(deadline, serving).await.map_err(|_| ApiError::timeout())?
+        }
+        Destination::Admin(operation) => {
+            let body = body::read(body, shared.config.body_timeout()).await?;
+            let call = AdminCall {
+                operation: *operation,
+                user: User::clone(&caller),
+                impersonated: (user != caller).then(|| User::clone(&user)),
+                address: session.client,
+                body,
+            };
+            Box::pin(admin::handle(shared, call, lifetime)).await
         }
         Destination::Images { operation, info } => {
             Box::pin(images::handle(shared, (&user, lifetime), head, (operation, info), body)).await

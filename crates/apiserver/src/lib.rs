@@ -3,6 +3,7 @@
 //! A request is parsed, authenticated, routed and authorized, then handled according to its verb and rendered in the
 //! negotiated format. A write is prepared against a snapshot and committed with preconditions on everything it read.
 
+mod admin;
 pub mod admission;
 pub mod aggregation;
 mod audit;

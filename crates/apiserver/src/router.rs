@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use auth::attributes::RequestInfo;
 use auth::{Attributes, User};
-use http::header;
+use http::{Method, header};
 
 use crate::flow_control::FlowSchema;
 use crate::http::accept::{self, Format};
 use crate::monitoring::routes::{self, Endpoint};
+use crate::node_client::admin;
 use crate::request::attributes::attributes;
 use crate::request::head::Head;
 use crate::request::route::{self, Target, Verb};
@@ -34,6 +35,8 @@ pub(crate) enum Destination {
     Monitoring(Endpoint),
     /// A request about pushed images.
     Images { operation: images::Operation, info: RequestInfo },
+    /// A cluster command.
+    Admin(admin::Operation),
     /// Discovery, OpenAPI, health checks, and every unknown path.
     NonResource,
 }
@@ -46,6 +49,7 @@ impl Destination {
             Self::Aggregated { info, .. } | Self::ResourceMetrics { info, .. } | Self::Images { info, .. } => {
                 info.attributes(user)
             }
+            Self::Admin(operation) => operation.attributes(user),
             Self::Monitoring(_) => Attributes::path(user, "get", &head.path),
             Self::NonResource => Attributes::path(user, &head.verb, &head.path),
         }
@@ -57,7 +61,7 @@ impl Destination {
             Self::Resource { target, verb, .. } => *verb == Some(Verb::Watch) || streams::is_stream(target),
             Self::Aggregated { .. } => true,
             Self::Images { operation, .. } => operation.is_transfer(),
-            Self::ResourceMetrics { .. } | Self::Monitoring(_) | Self::NonResource => false,
+            Self::ResourceMetrics { .. } | Self::Monitoring(_) | Self::Admin(_) | Self::NonResource => false,
         }
     }
 }
@@ -88,6 +92,10 @@ impl Route {
             Destination::Monitoring(endpoint)
         } else if let Some((operation, info)) = images::Operation::of(head) {
             Destination::Images { operation, info }
+        } else if head.method == Method::POST
+            && let Some(operation) = admin::Operation::of_path(&head.segments)
+        {
+            Destination::Admin(operation)
         } else {
             Destination::NonResource
         };

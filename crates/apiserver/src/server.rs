@@ -24,6 +24,7 @@ use crate::http::connection::Timeouts;
 use crate::http::handshake::Remote;
 use crate::http::listener::{Acceptor, BoxStream};
 use crate::http::tls::{TlsError, server_config};
+use crate::node_client::admin::AdminBackend;
 use crate::node_client::images::ImageBackend;
 use crate::node_client::kubelet::Kubelets;
 use crate::node_client::monitoring::MonitoringBackend;
@@ -206,6 +207,11 @@ impl ApiServer {
     /// Sets the backend for pushed images. Only the first call has an effect.
     pub fn set_image_backend(&self, backend: Arc<dyn ImageBackend>) {
         let _ = self.shared.images.backend.set(backend);
+    }
+
+    /// Sets the backend for cluster commands. Only the first call has an effect.
+    pub fn set_admin_backend(&self, backend: Arc<dyn AdminBackend>) {
+        let _ = self.shared.admin_backend.set(backend);
     }
 
     /// Sets the checks of objects that Mesh's own components read. Only the first call has an effect.

@@ -40,6 +40,7 @@ use crate::credentials::client_certificates::{ClientTrust, RequestLifetime};
 use crate::credentials::secrets::FrontProxy;
 use crate::credentials::tokens::Tokens;
 use crate::flow_control::FlowControl;
+use crate::node_client::admin::AdminBackend;
 use crate::response::cache::Cache;
 use crate::service_allocation::Pools;
 
@@ -90,6 +91,8 @@ pub struct ServerState {
     pub monitoring: MonitoringState,
     /// The state of the image endpoints.
     pub(crate) images: ImagesState,
+    /// Set by the node.
+    pub(crate) admin_backend: std::sync::OnceLock<Arc<dyn AdminBackend>>,
     /// The checks behind `/livez`, `/readyz` and `/healthz`.
     pub health: Health,
     /// API priority and fairness.
@@ -162,6 +165,7 @@ impl ServerState {
             streams: Streams::default(),
             monitoring: MonitoringState::default(),
             images: ImagesState::default(),
+            admin_backend: std::sync::OnceLock::new(),
             health: Health::default(),
             flow: FlowControl::new(config.max_reads_in_flight, config.max_writes_in_flight),
             policies: policies::Registry::default(),

@@ -92,7 +92,7 @@ pub enum AdmissionError {
     #[error("node {0} was removed")]
     Removed(NodeId),
     /// All pod ranges are allocated.
-    #[error("no pod range is left in {0}: add one with `mesh pod-range add` on a voter")]
+    #[error("no pod range is left in {0}: add one with `mesh pod-range add`")]
     NoPodRange(String),
     /// This voter has not applied the cluster's bootstrap yet.
     #[error("the cluster has not been created yet")]

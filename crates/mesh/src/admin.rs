@@ -1,34 +1,53 @@
-//! The admin socket, through which CLI commands talk to the node running on this machine.
+//! The requests that CLI commands send to a node.
 //!
-//! Each connection carries one JSON [`Request`] and one JSON response. Only the socket's owner can connect.
+//! They arrive through the admin socket, through the API, or from another member (ADR 147). Each exchange carries one
+//! JSON [`Request`] and one JSON response. Both cross releases, so variants and fields are only added.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+mod access;
 pub(crate) mod actor_tree;
 mod addresses;
+mod api_backend;
 pub(crate) mod api_probe;
 mod audit;
 mod backup;
 pub(crate) mod backup_key;
+mod caller;
 pub(crate) mod client;
 pub(crate) mod credentials;
+mod dispatch;
+mod forward;
 pub(crate) mod images;
+mod leave;
 mod paths;
 pub(crate) mod ping;
 mod pod_ranges;
 mod raft;
+pub(crate) mod remote;
 mod secrets;
 pub(crate) mod server;
 pub(crate) mod status;
+pub(crate) mod target;
 mod tokens;
 mod volumes;
 
 /// File name of the admin socket in the data directory.
 pub(crate) const SOCKET: &str = "mesh.sock";
 
-/// A request from a CLI command to the local node.
+/// Maximum request size in bytes.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+
+/// How long a client may take to send its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum number of concurrent requests from one class of remote callers.
+const COMMANDS_MAX: usize = 32;
+
+/// A request from a CLI command to a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Request {
@@ -119,6 +138,8 @@ pub(crate) enum Request {
     ListVolumes,
     /// Adopts such data.
     AdoptData(actors::volumes::requests::adoption::Adoption),
+    /// Like [`Request::AdoptData`], from another machine.
+    AdoptReportedData(volumes::ReportedAdoption),
     /// Lets the repositories of earlier incarnations expire.
     AdoptBackups,
     /// Returns the recovery key.
@@ -189,6 +210,10 @@ pub(crate) enum Request {
     Problems,
     /// Returns the actors of both processes.
     Actors,
+    /// Returns a [`NodeInfo`].
+    NodeInfo,
+    /// Returns the names and addresses in the API's certificate.
+    CertificateNames,
     /// Transfers Raft leadership.
     MoveLeader {
         /// The new leader's name or ID. Defaults to the most up-to-date voter.
@@ -212,6 +237,26 @@ pub(crate) enum Request {
         /// How long the token is valid.
         ttl_seconds: i64,
     },
+}
+
+impl Request {
+    /// Returns the form in which this request is sent to another machine.
+    fn without_paths(self) -> Self {
+        match self {
+            Self::AdoptData(adoption) => Self::AdoptReportedData(adoption.into()),
+            request => request,
+        }
+    }
+}
+
+/// The response to [`Request::NodeInfo`].
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct NodeInfo {
+    /// The Kubernetes version, followed by the Mesh release.
+    pub(crate) version: String,
+    /// The URL of the API on this node.
+    pub(crate) api_url: String,
 }
 
 /// The response to [`Request::Down`].

@@ -2,16 +2,19 @@
 
 pub(crate) mod dev;
 pub(crate) mod image;
+pub(crate) mod import;
 #[cfg(test)]
 mod json_support;
 #[cfg(test)]
 mod manual;
+pub(crate) mod target;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+use self::target::{KubeconfigArgs, TargetArgs};
 use crate::text::Output;
 
 /// A quick start, printed at the end of `mesh --help`.
@@ -87,28 +90,28 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with = "wait")]
         actors: bool,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
     /// Print a kubeconfig for the cluster administrator or for another user
     Kubeconfig {
-        /// API server URL to write into the kubeconfig [default: this node's]
+        /// API server URL to write into the kubeconfig [default: the cluster's stable address, or else a node's]
         #[arg(long, value_name = "https://HOST:PORT")]
         server: Option<String>,
         #[command(flatten)]
         holder: IdentityArgs,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
     /// Print a URL that signs you in to the dashboard as an administrator
     Ui {
-        /// API server URL to use in the link [default: this node's]
+        /// API server URL to use in the link [default: the kubeconfig's, or the cluster's stable address, or else a node's]
         #[arg(long, value_name = "https://HOST:PORT")]
         server: Option<String>,
         /// How long the link is valid, such as 30m, 24h or 7d. The minimum is 10m
         #[arg(long, default_value = "8h", value_parser = crate::text::seconds)]
         ttl: i64,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
     /// Search and follow container logs across all nodes, including those of deleted pods
     Logs(crate::command::logs::LogsArgs),
@@ -127,7 +130,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "FILE", group = "which")]
         file: Option<PathBuf>,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
     /// Rotate the cluster's CAs and keys while it runs, in two steps: `begin`, then `finish`
     #[command(subcommand)]
@@ -152,17 +155,19 @@ pub(crate) enum Command {
         #[arg(short, long, default_value = "1s", value_parser = crate::chaos::flags::period)]
         interval: std::time::Duration,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
     /// Trace a pod's connection through network policies, Services and tunnels. Exits with 1 if it would be dropped
     Inspect(crate::command::inspect::InspectArgs),
     /// Run health checks and suggest fixes. Exits with 1 if a check fails
     Check {
         /// Run the preflight checks for a new node instead: kernel, cgroups, containerd, ports, disk and clock
-        #[arg(long)]
+        #[arg(long, conflicts_with = "KubeconfigArgs")]
         pre: bool,
-        /// Check a file or directory of manifests instead, and report what will behave differently on Mesh. Needs no cluster
-        #[arg(long, value_name = "PATH", conflicts_with = "pre")]
+        #[command(flatten)]
+        api: KubeconfigArgs,
+        /// Check a file or directory of manifests instead (- for standard input), and report what will behave differently on Mesh. Needs no cluster
+        #[arg(long, value_name = "PATH", conflicts_with_all = ["pre", "KubeconfigArgs"])]
         manifests: Option<PathBuf>,
         /// Output format
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
@@ -210,7 +215,7 @@ pub(crate) enum Command {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
     /// Recover from permanent quorum loss by making this node the only voter. Stop mesh on this node first
     Recover {
@@ -227,9 +232,9 @@ pub(crate) enum Command {
     /// `mesh backup`
     Snapshot {
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
-    /// Back up the running cluster's state to a file. Run it on a voter. The file contains Secrets and keys unencrypted
+    /// Back up the running cluster's state to a file. The file contains Secrets and keys unencrypted
     #[command(args_conflicts_with_subcommands = true)]
     Backup {
         #[command(subcommand)]
@@ -241,7 +246,7 @@ pub(crate) enum Command {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        at: DataDirArgs,
+        at: TargetArgs,
     },
     /// Restore a backup, with this machine as the only member. Its volumes stay in place. Run `mesh up` afterwards
     Restore {
@@ -256,7 +261,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// List, back up, move and restore local volumes. Run it on a voter
+    /// Move the applications of a running k3s or kubeadm cluster here, with their data
+    Import(import::ImportArgs),
+    /// List, back up, move and restore local volumes
     #[command(subcommand)]
     Volume(crate::command::volume::VolumeCommand),
     /// Move this node's volumes, drain it, and permanently remove it from the cluster
@@ -269,10 +276,18 @@ pub(crate) enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Upgrade the cluster one node at a time, stopping if a node does not come back. Run it on a voter
+    /// Upgrade the cluster one node at a time, stopping if a node does not come back
     Upgrade(crate::command::upgrade::UpgradeArgs),
     /// Leave the cluster and delete this node's pods, images, network and data from the machine. Asks for confirmation
     Uninstall(crate::command::uninstall::UninstallArgs),
+    /// Print the release of this binary and of the cluster
+    Version {
+        /// Print only the release of this binary
+        #[arg(long)]
+        client: bool,
+        #[command(flatten)]
+        client_args: ClusterArgs,
+    },
     /// Print a shell completion script, for example `source <(mesh completion bash)`
     Completion {
         /// The shell to generate the script for
@@ -294,7 +309,7 @@ pub(crate) enum LeaderCommand {
         /// Name or ID of the new leader, as shown by `mesh status` [default: the most up-to-date voter]
         node: Option<String>,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
 }
 
@@ -304,12 +319,12 @@ pub(crate) enum RotateCommand {
     /// them
     Begin {
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
     /// Show what still depends on the old CAs
     Status {
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
     /// Remove the old CAs and keys. Fails if they are known to be in use
     Finish {
@@ -317,7 +332,7 @@ pub(crate) enum RotateCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
 }
 
@@ -338,11 +353,11 @@ pub(crate) struct IdentityArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
     /// After a restore or recovery, let the earlier backups expire. The cluster that took them must be gone
-    Adopt(ClientArgs),
+    Adopt(ClusterArgs),
     /// List the scheduled backups of the cluster's state
-    List(ClientArgs),
+    List(ClusterArgs),
     /// Take a scheduled backup now, and wait for it
-    Now(ClientArgs),
+    Now(ClusterArgs),
     /// Print, replace or import the recovery key, which decrypts scheduled backups. Keep it outside the cluster
     Key(crate::command::backup::key::KeyArgs),
     /// Check that a backup is intact and that this release can restore it, and print a summary
@@ -390,6 +405,16 @@ pub(crate) struct ClientArgs {
     pub(crate) at: DataDirArgs,
 }
 
+/// Selects the cluster and the output format.
+#[derive(Debug, Args)]
+pub(crate) struct ClusterArgs {
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    pub(crate) output: Output,
+    #[command(flatten)]
+    pub(crate) at: TargetArgs,
+}
+
 /// The local node's data and state directories.
 #[derive(Debug, Args)]
 pub(crate) struct DirArgs {
@@ -425,6 +450,9 @@ pub(crate) struct NodeArgs {
     /// TCP address for the Kubernetes API [default: 0.0.0.0:6443]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) api_listen: Option<SocketAddr>,
+    /// Add a DNS name or IP address to the API certificate of the whole cluster. Repeat it, or use commas, for several
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub(crate) tls_san: Vec<String>,
     /// UDP address for pod traffic between nodes [default: 0.0.0.0:7444]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) pods_listen: Option<SocketAddr>,

@@ -12,6 +12,7 @@ mod dev;
 mod down;
 pub(crate) mod events;
 pub(crate) mod image;
+mod import;
 pub(crate) mod inspect;
 mod join_token;
 mod kubeconfig;
@@ -34,6 +35,7 @@ pub(crate) mod uninstall;
 mod up;
 pub(crate) mod upgrade;
 mod verify;
+mod version;
 pub(crate) mod volume;
 
 use std::sync::Arc;
@@ -62,6 +64,7 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Events(args) => cli_runtime()?.block_on(events::run(args)),
         Command::Audit(args) => cli_runtime()?.block_on(audit::run(args)),
         Command::Image(image) => cli_runtime()?.block_on(image::run(image)),
+        Command::Import(args) => cli_runtime()?.block_on(import::run(args)),
         Command::Dev(dev) => cli_runtime()?.block_on(dev::run(dev)),
         Command::Ping { node, count, interval, client_args } => {
             cli_runtime()?.block_on(ping::run(&node, count, interval, &client_args))
@@ -69,7 +72,7 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Inspect(asked) => cli_runtime()?.block_on(inspect::run(asked)),
         Command::Test(args) => test::run(&args),
         Command::Check { manifests: Some(path), output, .. } => check_manifests::run(&path, output),
-        Command::Check { pre, output, node, .. } => cli_runtime()?.block_on(check::run(pre, output, &node)),
+        Command::Check { pre, api, output, node, .. } => cli_runtime()?.block_on(check::run(pre, api, output, &node)),
         Command::Chaos(chaos) => cli_runtime()?.block_on(chaos::run(chaos)),
         Command::Down { output, here } => cli_runtime()?.block_on(down::run(output, here)),
         Command::Dataplane { takes_api: true, .. } => Ok(()),
@@ -109,6 +112,7 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         }
         Command::Upgrade(args) => cli_runtime()?.block_on(upgrade::run(args)),
         Command::Uninstall(args) => cli_runtime()?.block_on(uninstall::run(args)),
+        Command::Version { client, client_args } => cli_runtime()?.block_on(version::run(client, &client_args)),
         Command::Completion { shell } => completion::complete(shell),
         Command::Manual { dir } => completion::manual(&dir),
     }

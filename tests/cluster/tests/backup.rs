@@ -117,8 +117,8 @@ fn file_is_protected(sandbox: &Sandbox, file: &Path) -> Result<()> {
     std::fs::write(&again, "old")?;
     let output = backup(sandbox, VOTER, &again, "--force");
     ensure!(output.code == Some(0) && output.stderr.contains("Protect it like a root password"), "{output}");
-    let elsewhere = backup(sandbox, OTHER, &sandbox.root().join("none"), "");
-    elsewhere.fails_with(&["node-2 is not a voter", "run this on node-1"]).map(drop)
+    let elsewhere = backup(sandbox, OTHER, &sandbox.root().join("forwarded"), "");
+    elsewhere.prints(&[]).map(drop)
 }
 
 fn backup(sandbox: &Sandbox, node: &str, file: &Path, more: &str) -> cluster::ProgramOutput {

@@ -33,7 +33,7 @@ const LINES: &[(&str, &[&str])] = &[
     ("join", &["ADDRESS:PORT", "--token"]),
     ("join 127.0.0.1:1 --token nonsense --data-dir DIR/a", &["mesh1.", "mesh token create"]),
     ("join no.such.host.invalid:7443 --token TOKEN --data-dir DIR/a", &["no.such.host.invalid:7443"]),
-    ("status --data-dir DIR/a", &["mesh is not running", "mesh up", "--data-dir"]),
+    ("status --data-dir DIR/a", &["mesh is not running", "!mesh up", "--data-dir"]),
     ("token create --ttl soon", &["soon", "30m"]),
     ("token create --ttl 0s", &["0s", "30m"]),
     ("kubeconfig --server http://x --data-dir DIR/a", &["http://x", "https://HOST:PORT"]),

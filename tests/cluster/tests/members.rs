@@ -43,8 +43,8 @@ fn cluster_grows_to_three_voters_and_survives_restart() {
         cluster::eventually("a standby", GOSSIP_LIMIT, || check(&cluster, &["n1"], &["n2"]))
     });
     step("the standby serves the API", || api_responds(&cluster, 1));
-    step("the standby refers users to the voter, and makes no unauthorized requests to it", || {
-        cluster.nodes[1].command("token list").run()?.fails_with(&["n2 is not a voter", "run this on n1"])?;
+    step("the standby forwards commands to the voter, and makes no unauthorized requests to it", || {
+        cluster.nodes[1].command("token list").run()?.prints(&["voters"])?;
         let log = cluster.nodes[0].log();
         ensure!(!log.contains("call rejected"), "{log}");
         Ok(())

@@ -42,7 +42,7 @@ fn worker(cluster: &mut Cluster) -> Result<()> {
     cluster.settle()?;
     ensure!(role(&cluster.nodes[0], "worker")? == "worker", "the node has another role");
     ensure!(!node.dir.join("cluster.key").exists(), "the worker has the cluster key");
-    node.command("token list").run()?.fails_with(&["worker is not a voter", "n1"])?;
+    node.command("token list").run()?.fails_with(&["joined with a worker token"])?;
     let replacing = Node::new(&cluster.root().join("elsewhere"), "n1")?;
     replacing.program(Launch::Join(&line), "--replace").run()?.fails_with(&["n1", "--worker"])?;
     node.stop()?;

@@ -15,7 +15,7 @@ const MAX_GENERATIONS: usize = 1000;
 /// The reason that a key is not available, or an order was rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum KeyError {
-    #[error("only a voter has the recovery key; `mesh status` lists the voters")]
+    #[error("this node's role is changing, and it lacks the recovery key: try again in a moment")]
     NotVoter,
     #[error("the recovery key has no generation {requested}; the current one is {current}")]
     NoSuchGeneration { requested: u32, current: u32 },

@@ -100,8 +100,8 @@ impl Host for Worker {
     fn back_up_state(&self, label: &Label) -> io::Result<()> {
         let repository = self.open_or_create(0, Chunking::ByContent)?;
 
-        let TaskRunner { node, store, members, cluster_key, .. } = &self.runner;
-        let taking = async { Backup::take(node, store, members, cluster_key).await.map_err(io::Error::other) };
+        let TaskRunner { node, store, cluster_key, .. } = &self.runner;
+        let taking = async { Backup::take(node, store, cluster_key).await.map_err(io::Error::other) };
         let state = self.bridge.block_on(taking)?;
         let size = state.chunks().map(|chunk| Ok(chunk?.len() as u64)).sum::<io::Result<u64>>()?;
 

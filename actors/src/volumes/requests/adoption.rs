@@ -51,6 +51,14 @@ pub async fn adopt(
     Ok(status::of_all(&load(reader).await?, &names))
 }
 
+/// Returns the paths of the volume data and repositories that a node reports.
+///
+/// # Errors
+/// Fails if the node is unknown or does not respond.
+pub async fn reported_paths(surveys: &SurveyClient, node: &str) -> Result<Vec<String>, Error> {
+    Ok(surveys.of_node(node).await?.items.into_iter().map(|item| item.path).collect())
+}
+
 /// Lets this cluster expire the repositories that it has inherited, and returns their number.
 ///
 /// # Errors

@@ -107,7 +107,7 @@ pub(crate) fn problems_by_volume(
     view: View,
     trusts_clocks: bool,
 ) -> Result<Vec<Problem>, Error> {
-    const FIX: &str = "see `mesh volume list` and `mesh backup list` on a voter";
+    const FIX: &str = "see `mesh volume list` and `mesh backup list`";
 
     let mut inventory = Inventory::load(reader, view)?;
     if !trusts_clocks {

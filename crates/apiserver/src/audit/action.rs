@@ -29,6 +29,7 @@ pub struct AuditAction {
     namespace: String,
     name: String,
     user: User,
+    impersonated: Option<User>,
     address: Option<IpAddr>,
     status: StatusCode,
     annotations: BTreeMap<String, String>,
@@ -43,6 +44,7 @@ impl AuditAction {
             namespace: String::new(),
             name: name.to_string(),
             user: User::default(),
+            impersonated: None,
             address: None,
             status: StatusCode::OK,
             annotations: BTreeMap::new(),
@@ -57,6 +59,11 @@ impl AuditAction {
     /// Sets the authenticated user.
     pub fn by(self, user: User) -> Self {
         Self { user, ..self }
+    }
+
+    /// Sets the user that the authenticated user acts as.
+    pub fn impersonating(self, impersonated: Option<User>) -> Self {
+        Self { impersonated, ..self }
     }
 
     /// Sets the address of the client's connection.
@@ -117,6 +124,7 @@ impl AuditAction {
 
         let mut event = Event::new(Level::Metadata, &Attributes { version: "v1", ..attributes }, &origin);
         event.response_status = Some(ResponseStatus::Code(self.status.as_u16()));
+        event.impersonated_user = self.impersonated.as_ref().map(User::to_value);
         event.annotations = self.annotations;
 
         let mut encoded = Vec::new();

@@ -1,5 +1,7 @@
 //! Checks that the user is allowed to make the request.
 
+use api::status::Status;
+use auth::Attributes;
 use auth::user::ANONYMOUS;
 
 use crate::authorizer;
@@ -23,6 +25,10 @@ pub(super) async fn check(
             return Box::pin(permissions::require_any(shared, user, &endpoint.permissions())).await;
         }
         Destination::Resource { target, verb, .. } => verb.is_some_and(|verb| target.serves(verb)),
+        Destination::Admin(operation) if operation.needs_administrator => {
+            Box::pin(require_administrator(shared, user, trail)).await?;
+            true
+        }
         _ => true,
     };
     // A 405 would tell an anonymous caller which resources exist.
@@ -38,4 +44,19 @@ pub(super) async fn check(
         }
     }
     if is_served { Ok(()) } else { Err(ApiError::method_not_allowed()) }
+}
+
+/// Requires every verb on every resource. A narrower grant must not let a user issue credentials that exceed it.
+async fn require_administrator(shared: &ServerState, user: &User, trail: &AuditTrail) -> Result<(), ApiError> {
+    let result = authorizer::authorize(shared, &Attributes::resource(user, "*", "*", "*", "", "")).await;
+    if result.is_allowed() {
+        return Ok(());
+    }
+
+    trail.set_decision(&result);
+    let message = format!(
+        "this command is forbidden: User {:?} is not a cluster administrator (the ClusterRole cluster-admin)",
+        user.name
+    );
+    Err(Status::failure(403, "Forbidden", message, None).into())
 }

@@ -104,7 +104,11 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             usize::try_from(length).ok().filter(|length| *length <= MESSAGE_BYTES_MAX).ok_or_else(too_large)?;
         let mut payload = BytesMut::zeroed(length);
         self.from.read_exact(&mut payload).await?;
-        payload.iter_mut().zip(mask.iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
+
+        // `mesh import` sends gigabytes with a zero mask, which changes nothing.
+        if mask != [0; 4] {
+            payload.iter_mut().zip(mask.iter().cycle()).for_each(|(byte, mask)| *byte ^= mask);
+        }
         Ok(payload.freeze())
     }
 }

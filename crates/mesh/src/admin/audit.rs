@@ -57,6 +57,8 @@ pub(super) fn describe(request: &Request, response: &Value, here: &str) -> Optio
         Request::AdoptBackups => AuditAction::new("adopt", "backups", ""),
         Request::AdoptData(adoption) => volumes("adopt", adoption.into.as_ref().unwrap_or(&Selector::All))
             .with("from", format_args!("{}:{}", adoption.node, adoption.path)),
+        Request::AdoptReportedData(adoption) => volumes("adopt", adoption.into.as_ref().unwrap_or(&Selector::All))
+            .with("from", format_args!("{}:{}", adoption.node, adoption.path_digest)),
 
         Request::RecoveryKey => AuditAction::new("get", "recoverykeys", ""),
         Request::BackupKey(KeyRequest::Get(generation)) => AuditAction::new("get", "recoverykeys", generation),
@@ -68,7 +70,9 @@ pub(super) fn describe(request: &Request, response: &Value, here: &str) -> Optio
         Request::AddPodRange { range, .. } => AuditAction::new("create", "podranges", range),
 
         Request::BackupKey(KeyRequest::List)
+        | Request::CertificateNames
         | Request::Check
+        | Request::NodeInfo
         | Request::Inspect { .. }
         | Request::ListImages
         | Request::ListTokens

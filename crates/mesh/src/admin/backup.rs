@@ -1,12 +1,15 @@
 //! The server side of `mesh backup`. Streams the archive in frames and ends with an empty frame.
 //! See `actors::store::backup`.
 
+use std::time::Duration;
+
 use actors::Node;
 use actors::store::backup::Backup;
 use anyhow::{Result, anyhow};
 use api_json::Value;
 use net_cluster::Channel;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tracing::info;
 
 use crate::command::backup::BackupInfo;
@@ -18,9 +21,12 @@ const BUFFERED_CHUNKS: usize = 2;
 /// Maximum frame size in bytes. A chunk may span several frames.
 const FRAME_BYTES: usize = 1 << 20;
 
+/// How long a client may take to accept one frame. A stalled client holds a thread and an old copy of the state.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// Takes a backup, and returns it with the response that precedes its archive.
 pub(super) async fn take(node: &Node) -> Result<(Value, Backup)> {
-    let backup = Backup::take(&node.local, &node.store, &node.members, &node.cluster_key).await?;
+    let backup = Backup::take(&node.local, &node.store, &node.cluster_key).await?;
     let header = backup.header();
     let info = BackupInfo { cluster: header.cluster.clone(), revision: header.revision };
 
@@ -42,7 +48,7 @@ pub(super) async fn send(backup: Backup, channel: &mut Channel) -> Result<()> {
     });
     while let Some(piece) = pieces.recv().await {
         for frame in piece?.chunks(FRAME_BYTES) {
-            channel.send(frame).await?;
+            timeout(FRAME_TIMEOUT, channel.send(frame)).await??;
         }
     }
     encoder.await.map_err(|error| anyhow!(error))?;

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
+use actors::data_dir::MEMBERSHIP;
 use anyhow::{Context, Result, anyhow, bail};
 use net_cluster::Channel;
 use serde::de::DeserializeOwned;
@@ -13,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{AdminResponse, Request, SOCKET};
 
 /// How long to wait for a response. Sized for the slowest request, which is leaving the cluster.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often to poll for the socket of a node that is still starting. There is no event to wait for.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -81,6 +82,11 @@ async fn connect(data_dir: &Path) -> Result<UnixStream> {
     let path = data_dir.join(SOCKET);
     match UnixStream::connect(&path).await {
         Ok(stream) => Ok(stream),
+        // Without a member, `mesh up` would create a new cluster.
+        Err(error) if is_absent(&error) && !data_dir.join(MEMBERSHIP).exists() => bail!(
+            "mesh is not running, and {} holds no member of a cluster: set --data-dir to the node's data directory",
+            data_dir.display()
+        ),
         Err(error) if is_absent(&error) => bail!(
             "mesh is not running (cannot connect to {}): start it with `mesh up`, or set --data-dir to its \
              data directory",
@@ -109,6 +115,11 @@ async fn send_request<T: DeserializeOwned>(
         channel.receive().await?.ok_or_else(|| anyhow!("mesh exited before it responded"))
     };
     let response = timeout(limit, call).await.map_err(|_| anyhow!("mesh did not respond within {limit:?}"))??;
-    let response: AdminResponse = serde_json::from_slice(&response)?;
-    Ok((api_json::from_value(response.map_err(|message| anyhow!(message))?)?, channel))
+    Ok((decode(&response)?, channel))
+}
+
+/// Decodes the frame that holds an [`AdminResponse`].
+pub(super) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T> {
+    let response: AdminResponse = serde_json::from_slice(frame)?;
+    Ok(api_json::from_value(response.map_err(|message| anyhow!(message))?)?)
 }

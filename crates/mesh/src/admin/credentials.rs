@@ -1,13 +1,15 @@
 //! The server side of `mesh kubeconfig`, `mesh ui`, `mesh revoke` and `mesh rotate`. These need the cluster's secrets,
-//! so they work only on voters.
+//! so a voter serves them.
 
 use std::time::Duration;
 
 use actors::Node;
+use actors::api::names;
 use actors::pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser};
 use actors::pki::{dashboard_token, revocation, rotation};
 use anyhow::{Result, anyhow, ensure};
 use api_json::{Value, json};
+use membership::Member;
 
 use super::addresses::AddressView;
 use super::ping;
@@ -30,37 +32,65 @@ pub(super) fn holder(user: Option<String>, groups: Vec<String>, ttl_seconds: Opt
     })
 }
 
-/// Issues a kubeconfig for this identity.
-pub(crate) async fn kubeconfig(node: &Node, server: Option<String>, holder: KubeconfigUser) -> Result<Value> {
+/// Issues a kubeconfig for this identity. Its addresses work from `forwarder`, or else from this node.
+pub(crate) async fn kubeconfig(
+    node: &Node,
+    forwarder: Option<&Member>,
+    server: Option<String>,
+    holder: KubeconfigUser,
+) -> Result<Value> {
     let secrets = voter_secrets(node).await?;
-    let (server, others) = match server {
-        Some(server) => (server, Vec::new()),
-        None => (local_api_url(node), others(node)),
-    };
     let view = node.store.view().await.map_err(|error| anyhow!(error))?;
+
+    let (server, others) = match (server, names::stable_url(&view)) {
+        (Some(server), _) => (server, Vec::new()),
+        (None, None) => (api_url(node, forwarder), others(node, forwarder)),
+        (None, Some(stable)) => {
+            let name = forwarder.map_or(&node.local.name, |member| &member.name);
+            let mut nodes = vec![(name.clone(), api_url(node, forwarder))];
+            nodes.extend(others(node, forwarder));
+            (stable, nodes)
+        }
+    };
+
     let now = revocation::valid_from(&view, &holder.user, clock::system());
     Ok(json!(secrets.kubeconfig(&server, &others, &holder, now)?))
 }
 
 /// Returns the names and API URLs of other members, the most useful first.
-fn others(node: &Node) -> Vec<(String, String)> {
+fn others(node: &Node, forwarder: Option<&Member>) -> Vec<(String, String)> {
+    let own = forwarder.map_or(node.local.id(), |member| member.id);
     let members = ping::members(node);
-    let servers = AddressView::of(node.local.id(), &members).map(|view| view.api_servers()).unwrap_or_default();
+    let servers = AddressView::of(own, &members).map(|view| view.api_servers()).unwrap_or_default();
     let server = |(name, address): (&str, _)| (name.to_owned(), format!("https://{address}"));
     servers.into_iter().take(OTHER_SERVERS_MAX).map(server).collect()
 }
 
-/// Returns this node's API URL.
-fn local_api_url(node: &Node) -> String {
-    let address = node.local.config.api_addresses().first().map(ToString::to_string).unwrap_or_default();
+/// Returns the API URL of `forwarder`, or else of this node.
+pub(super) fn api_url(node: &Node, forwarder: Option<&Member>) -> String {
+    let addresses = forwarder.map_or_else(|| node.local.config.api_addresses(), |member| member.api_addresses.clone());
+    let address = addresses.first().map(ToString::to_string).unwrap_or_default();
     format!("https://{address}")
 }
 
+/// Returns the names and addresses for which the API's certificate is valid.
+pub(super) async fn certificate_names(node: &Node) -> Result<Value> {
+    let view = node.store.newest_view().await.map_err(|error| anyhow!(error))?;
+    Ok(api_json::to_value(names::certificate_names(&view, &node.local.config))?)
+}
+
 /// Returns the dashboard URL. The token is in the fragment, which browsers do not send to the server.
-pub(super) async fn dashboard(node: &Node, server: Option<String>, ttl_seconds: i64) -> Result<Value> {
+pub(super) async fn dashboard(
+    node: &Node,
+    forwarder: Option<&Member>,
+    server: Option<String>,
+    ttl_seconds: i64,
+) -> Result<Value> {
     voter_secrets(node).await?;
     let token = dashboard_token::token(&node.api, ttl_seconds).await?;
-    let server = server.unwrap_or_else(|| local_api_url(node));
+
+    let view = node.store.view().await.map_err(|error| anyhow!(error))?;
+    let server = server.or_else(|| names::stable_url(&view)).unwrap_or_else(|| api_url(node, forwarder));
     Ok(json!(format!("{}/ui/#token={token}", server.trim_end_matches('/'))))
 }
 

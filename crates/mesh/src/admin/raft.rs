@@ -53,10 +53,7 @@ pub(crate) async fn move_leader(node: &Node, member: Option<&str>) -> Result<Lea
 pub(crate) async fn snapshot(node: &Node) -> Result<SnapshotInfo> {
     let status = node.store.raft.status();
     if !status.voters.contains(&node.local.id()) && !status.learners.contains(&node.local.id()) {
-        bail!(
-            "node {} is a worker and stores no cluster state: run this command on a voter or standby",
-            node.local.name
-        );
+        bail!("node {} is a worker and stores no cluster state, so it has no log to compact", node.local.name);
     }
     Ok(SnapshotInfo { node: node.local.name.clone(), entry: node.store.raft.snapshot_now().await? })
 }

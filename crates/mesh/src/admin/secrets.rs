@@ -24,11 +24,6 @@ pub(super) async fn voter_secrets(node: &Node) -> Result<Secrets> {
     if let (true, Some(key)) = (is_voter, key) {
         return Ok(Secrets::open(&view, &key)?);
     }
-    let peers = node.members.peers.load();
-    let voters: Vec<_> = peers.iter().filter(|peer| peer.role == Role::Voter).map(|peer| peer.name.clone()).collect();
-    bail!(
-        "node {} is not a voter and does not hold the cluster's secrets: run this on {}",
-        node.local.name,
-        voters.join(" or ")
-    )
+
+    bail!("the role of node {} is changing, and it lacks the cluster's secrets: try again", node.local.name)
 }

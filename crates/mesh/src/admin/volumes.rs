@@ -5,10 +5,32 @@ use actors::membership::drain::Options;
 use actors::pki::recovery_key;
 use actors::volumes::requests::adoption::{self, Adoption};
 use actors::volumes::requests::{self, Selector, evacuation};
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use api_json::Value;
+use container_runtime::pushed::Digest;
+use serde::{Deserialize, Serialize};
 use volume_plan::Action;
 use volume_tasks::erase::Disposal;
+
+/// An [`Adoption`] that can only select one of the paths that the node itself reports.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReportedAdoption {
+    pub(super) node: String,
+    pub(super) path_digest: String,
+    pub(super) into: Option<Selector>,
+    force: bool,
+}
+
+impl From<Adoption> for ReportedAdoption {
+    fn from(Adoption { node, path, into, force }: Adoption) -> Self {
+        Self { node, path_digest: digest(&path), into, force }
+    }
+}
+
+fn digest(path: &str) -> String {
+    Digest::of(path.as_bytes()).to_string()
+}
 
 pub(super) async fn list(node: &Node) -> Result<Value> {
     Ok(api_json::to_value(requests::list(&node.inventory, &node.surveys).await.map_err(|error| anyhow!(error))?)?)
@@ -18,6 +40,17 @@ pub(super) async fn adopt_data(node: &Node, request: &Adoption) -> Result<Value>
     Ok(api_json::to_value(
         adoption::adopt(&node.inventory, &node.surveys, request).await.map_err(|error| anyhow!(error))?,
     )?)
+}
+
+pub(super) async fn adopt_reported_data(node: &Node, request: ReportedAdoption) -> Result<Value> {
+    let ReportedAdoption { node: holder, path_digest, into, force } = request;
+
+    let paths = adoption::reported_paths(&node.surveys, &holder).await.map_err(|error| anyhow!(error))?;
+    let path = paths.into_iter().find(|path| digest(path) == path_digest);
+    let path =
+        path.with_context(|| format!("node {holder} has no unclaimed data at that path; see `mesh volume list`"))?;
+
+    adopt_data(node, &Adoption { node: holder, path, into, force }).await
 }
 
 pub(super) async fn adopt_backups(node: &Node) -> Result<Value> {

@@ -16,7 +16,7 @@ pub(super) fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
     if lines.is_empty() {
         return status.backups.as_ref()?.last_state_backup.and_then(|_| ok(describe(status)?));
     }
-    warn(printable(&lines.join("\n")), "see `mesh volume list` and `mesh backup list` on a voter")
+    warn(printable(&lines.join("\n")), "see `mesh volume list` and `mesh backup list`")
 }
 
 /// Summarizes the backups in one line. Returns `None` while there are neither backups nor volumes.

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::ClientArgs;
-use crate::command::logs::ReaderArgs;
+use super::{ClientArgs, ClusterArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImageCommand {
@@ -46,7 +45,7 @@ pub(crate) struct PushArgs {
     #[arg(short, long)]
     pub(crate) namespace: Option<String>,
     #[command(flatten)]
-    pub(crate) reader: ReaderArgs,
+    pub(crate) reader: ClusterArgs,
 }
 
 /// Selects this node's images or the pushed images.
@@ -60,5 +59,5 @@ pub(crate) struct ScopeArgs {
     #[arg(short, long)]
     pub(crate) namespace: Option<String>,
     #[command(flatten)]
-    pub(crate) reader: ReaderArgs,
+    pub(crate) reader: ClusterArgs,
 }

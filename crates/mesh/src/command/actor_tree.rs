@@ -4,9 +4,10 @@ use anyhow::Result;
 use serde::Serialize;
 use supervisor::{ActorKind, Observation};
 
+use crate::admin::Request;
 use crate::admin::actor_tree::ActorTree;
-use crate::admin::{Request, client};
-use crate::cli::ClientArgs;
+use crate::admin::target::Target;
+use crate::cli::ClusterArgs;
 use crate::text::{printable, table};
 
 /// The output of `-o json`.
@@ -33,8 +34,8 @@ struct ActorOutput<'a> {
     last_error: Option<&'a str>,
 }
 
-pub(crate) async fn run(client_args: &ClientArgs) -> Result<()> {
-    let tree: ActorTree = client::call(&client_args.at.data_dir, &Request::Actors).await?;
+pub(crate) async fn run(client_args: &ClusterArgs) -> Result<()> {
+    let tree: ActorTree = Target::select(&client_args.at).await?.call(&Request::Actors).await?;
 
     let output = TreeOutput::of(&tree);
     client_args.output.print(&output, output.render())

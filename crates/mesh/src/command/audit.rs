@@ -7,7 +7,8 @@ use clap::Args;
 use go_compat::url::escape;
 
 use super::events::parse_line;
-use super::logs::{ReaderArgs, lines, server};
+use super::logs::{lines, server};
+use crate::cli::ClusterArgs;
 use crate::text::{Output, printable, table};
 
 const HEADER: [&str; 7] = ["TIME", "USER", "SOURCE", "VERB", "NAMESPACE", "OBJECT", "CODE"];
@@ -52,7 +53,7 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "EVENTS")]
     tail: Option<u32>,
     #[command(flatten)]
-    reader: ReaderArgs,
+    reader: ClusterArgs,
 }
 
 /// Prints the matching events, oldest first.
@@ -61,7 +62,7 @@ pub(crate) async fn run(args: AuditArgs) -> Result<()> {
     let mut events = Vec::new();
     lines(&server, &path(&args), |lines: &[&[u8]]| events.extend(lines.iter().filter_map(|line| parse_line(line))))
         .await?;
-    match args.reader.client_args.output {
+    match args.reader.output {
         Output::Json => events.iter().for_each(|event| println!("{}", printable(&event.to_string()))),
         Output::Table if events.is_empty() => eprintln!("No audit events found."),
         Output::Table => println!("{}", table(&HEADER, events.iter().map(row))),

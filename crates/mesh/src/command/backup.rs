@@ -1,5 +1,4 @@
-//! `mesh backup`: writes the running cluster's state to a file. See `actors::store::backup` for the format and for
-//! why it needs a voter.
+//! `mesh backup`: writes the running cluster's state to a file. See `actors::store::backup` for the format.
 
 pub(crate) mod key;
 
@@ -7,19 +6,25 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use indicatif::{HumanBytes, ProgressBar};
 use net_cluster::Channel;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::image::spinner;
-use crate::admin::{Request, client};
-use crate::cli::DataDirArgs;
+use crate::admin::Request;
+use crate::admin::target::Target;
+use crate::cli::target::TargetArgs;
 
 /// The file name suffix of an incomplete backup.
 const UNFINISHED: &str = "part";
+
+/// How long one frame may take to arrive. A remote node can vanish without closing the connection.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Describes a backup. The node sends it before the archive.
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,8 +36,8 @@ pub(crate) struct BackupInfo {
     pub(crate) revision: u64,
 }
 
-/// Takes a backup through the local node, which must be a voter.
-pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &DataDirArgs) -> Result<()> {
+/// Takes a backup.
+pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &TargetArgs) -> Result<()> {
     let to_stdout = output.as_deref() == Some(Path::new("-"));
     ensure!(
         !to_stdout || !io::stdout().is_terminal(),
@@ -41,7 +46,7 @@ pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &DataDirArgs) 
     if let Some(path) = output.as_deref().filter(|_| !to_stdout && !force) {
         ensure!(!path.exists(), "{} exists: choose another name, or overwrite it with --force", path.display());
     }
-    let (info, mut channel) = client::stream::<BackupInfo>(&at.data_dir, &Request::Backup).await?;
+    let (info, mut channel) = Target::select(at).await?.stream::<BackupInfo>(&Request::Backup).await?;
     if to_stdout {
         let length = copy(&mut channel, &mut io::stdout().lock()).await?;
         print_summary(&info, "standard output", length);
@@ -74,7 +79,9 @@ async fn copy(channel: &mut Channel, to: &mut impl Write) -> Result<u64> {
     let progress: ProgressBar = spinner("writing the backup".into());
     let mut length = 0;
     loop {
-        match channel.receive().await?.context("the node closed the connection before the backup was complete")? {
+        let frame =
+            timeout(FRAME_TIMEOUT, channel.receive()).await.context("the node stopped sending the backup")??;
+        match frame.context("the node closed the connection before the backup was complete")? {
             piece if piece.is_empty() => break,
             piece => {
                 to.write_all(&piece)?;

@@ -1,5 +1,6 @@
 //! `mesh check [--pre]`: prints one line per check, and fails if any check fails.
 
+use std::path::Path;
 use std::time::Duration;
 
 use actors::data_dir::MEMBERSHIP;
@@ -7,14 +8,16 @@ use actors::handles::problems::Problem;
 use anyhow::{Result, bail};
 use serde::Serialize;
 
+use crate::admin::target::Target;
 use crate::admin::{Request, client};
 use crate::check::diagnostics::Diagnostics;
 use crate::check::problems::{self, ProblemOutput};
 use crate::check::{Finding, State, pre, running};
 use crate::cli::NodeArgs;
+use crate::cli::target::{KubeconfigArgs, TargetArgs};
 use crate::config;
 use crate::legacy::json::{self as fields, with_both_names};
-use crate::text::{Output, colours, painted, table};
+use crate::text::{Output, colours, painted, printable, table};
 
 /// How long the node may take to collect diagnostics. Probes of unreachable members take several seconds to time out,
 /// and so does a firewall.
@@ -33,24 +36,29 @@ struct FindingOutput<'a> {
     problems: Option<Vec<ProblemOutput<'a>>>,
 }
 
-/// Checks the running node, or runs the preflight checks if there is no node yet.
-pub(crate) async fn run(preflight: bool, output: Output, node: &NodeArgs) -> Result<()> {
+/// Checks the local node or a kubeconfig's cluster. Runs the preflight checks if there is neither.
+pub(crate) async fn run(preflight: bool, api: KubeconfigArgs, output: Output, node: &NodeArgs) -> Result<()> {
     let mut config = config::load(node)?;
     actors::boot::ip_family::adapt(&mut config, &[]);
 
-    // A stopped member does not get the preflight checks: the user should see that it is not running.
-    let has_no_node = !config.data_dir.join(MEMBERSHIP).exists() && !client::running(&config.data_dir).await?;
+    let target = if preflight { None } else { find_target(api, node, &config.data_dir).await? };
     let mut listed = Vec::new();
-    let findings = if preflight || has_no_node {
-        if !preflight {
-            eprintln!("There is no node on this machine yet. Running the preflight checks (--pre).");
+    let findings = match target {
+        Some(target) => {
+            let diagnostics: Diagnostics = target.call_with_timeout(&Request::Check, RESPONSE_TIMEOUT).await?;
+            if matches!(target, Target::Remote(_)) {
+                eprintln!("These checks ran on node {}.", printable(&diagnostics.status.name));
+            }
+
+            listed = diagnostics.problems.clone().unwrap_or_default();
+            running(&diagnostics)
         }
-        pre::run(&config).await
-    } else {
-        let diagnostics: Diagnostics =
-            client::call_with_timeout(&config.data_dir, &Request::Check, RESPONSE_TIMEOUT).await?;
-        listed = diagnostics.problems.clone().unwrap_or_default();
-        running(&diagnostics)
+        None => {
+            if !preflight {
+                eprintln!("There is no node on this machine yet. Running the preflight checks (--pre).");
+            }
+            pre::run(&config).await
+        }
     };
 
     let with_list = |finding| FindingOutput {
@@ -66,6 +74,25 @@ pub(crate) async fn run(preflight: bool, output: Output, node: &NodeArgs) -> Res
         bail!("{} of {} checks failed: {}", failed.len(), findings.len(), failed.join(", "));
     }
     Ok(())
+}
+
+/// Returns the node to check, or `None` if this machine gets the preflight checks.
+async fn find_target(api: KubeconfigArgs, node: &NodeArgs, data_dir: &Path) -> Result<Option<Target>> {
+    let mut args = TargetArgs { api, data_dir: None };
+    if node.config.is_some() || node.data_dir.is_some() || data_dir != args.data_dir() {
+        args.data_dir = Some(data_dir.to_owned());
+    }
+
+    match Target::find(&args).await {
+        // A stopped member does not get the preflight checks: the user should see that it is not running.
+        Ok(Some(Target::Local(dir))) if !dir.join(MEMBERSHIP).exists() && !client::running(&dir).await? => Ok(None),
+        // A machine that is about to become a node often has the kubeconfig of an earlier cluster.
+        Err(error) if !args.api.is_given() => {
+            eprintln!("warning: {}", printable(&format!("{error:#}")));
+            Ok(None)
+        }
+        found => found,
+    }
 }
 
 /// Renders a table with one row per check, followed by its further lines and its suggested fix.

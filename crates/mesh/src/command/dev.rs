@@ -113,7 +113,7 @@ async fn join_line(sandbox: &Sandbox, first: Node<'_>) -> Result<String> {
     ready(first).await?;
     let request = Request::CreateToken { ttl_seconds: READY_TIMEOUT.as_secs().try_into()?, once: false };
     let mut last = anyhow!("{} has no members", sandbox.name);
-    // Only a voter can create a token, and the first node may not be one.
+    // The first node may not reach a voter yet.
     for node in sandbox.nodes().filter(Node::is_member) {
         match client::call(&node.data_dir(), &request).await {
             Ok(line) => return Ok(line),

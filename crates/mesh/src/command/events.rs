@@ -6,7 +6,8 @@ use clap::Args;
 use go_compat::url::escape;
 use jiff::Timestamp;
 
-use super::logs::{ReaderArgs, lines, server};
+use super::logs::{lines, server};
+use crate::cli::ClusterArgs;
 use crate::text::{Output, age, printable, table};
 
 const HEADER: [&str; 6] = ["NAMESPACE", "LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE"];
@@ -43,7 +44,7 @@ pub(crate) struct EventsArgs {
     #[arg(short, long)]
     pub(crate) follow: bool,
     #[command(flatten)]
-    pub(crate) reader: ReaderArgs,
+    pub(crate) reader: ClusterArgs,
 }
 
 /// Prints the events. With `--follow`, prints each as it arrives.
@@ -53,7 +54,7 @@ pub(crate) async fn run(args: EventsArgs) -> Result<()> {
     let (mut buffered, mut has_header): (Vec<Value>, bool) = (Vec::new(), false);
     let take = |lines: &[&[u8]]| {
         let events: Vec<Value> = lines.iter().filter_map(|line| parse_line(line)).collect();
-        match args.reader.client_args.output {
+        match args.reader.output {
             Output::Json => events.iter().for_each(|event| println!("{}", printable(&event.to_string()))),
             // The widths of future rows are unknown, so use fixed columns.
             Output::Table if args.follow => {
@@ -65,7 +66,7 @@ pub(crate) async fn run(args: EventsArgs) -> Result<()> {
         }
     };
     lines(&server, &path, take).await?;
-    if args.reader.client_args.output == Output::Table && !args.follow {
+    if args.reader.output == Output::Table && !args.follow {
         match buffered.is_empty() {
             true => eprintln!("No events found."),
             false => print(&buffered, args.all_namespaces),

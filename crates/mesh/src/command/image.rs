@@ -12,7 +12,7 @@ use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use crate::admin::images::Image;
 use crate::admin::{Request, client};
 use crate::cli::image::ImageCommand;
-use crate::cli::{ClientArgs, DataDirArgs};
+use crate::cli::{ClientArgs, ClusterArgs, DataDirArgs};
 use crate::text::table;
 
 /// Timeout for importing one archive. Allows 20 GiB at 20 MiB/s.
@@ -37,18 +37,18 @@ pub(crate) async fn run(command: ImageCommand) -> Result<()> {
         }
         ImageCommand::List { scope } if scope.cluster => cluster::list(&scope).await,
         ImageCommand::List { scope } => {
-            let ClientArgs { output, at } = scope.reader.client_args;
-            let images: Vec<Image> = client::call(&at.data_dir, &Request::ListImages).await?;
+            let ClusterArgs { output, at } = scope.reader;
+            let images: Vec<Image> = client::call(at.data_dir(), &Request::ListImages).await?;
             output.print(&images, render(&images))
         }
         ImageCommand::Remove { references, scope } => {
-            let ClientArgs { output, at } = &scope.reader.client_args;
+            let ClusterArgs { output, at } = &scope.reader;
             let mut removed = Vec::new();
             if scope.cluster {
                 removed = cluster::remove(&references, &scope).await?;
             } else {
                 for reference in references {
-                    removed.push(client::call(&at.data_dir, &Request::RemoveImage { reference }).await?);
+                    removed.push(client::call(at.data_dir(), &Request::RemoveImage { reference }).await?);
                 }
             }
             let lines: Vec<_> = removed.iter().map(|name| format!("image {name} removed")).collect();

@@ -7,8 +7,9 @@ use actors::dataplane::inspect::ConnectionTrace;
 use anyhow::{Result, bail};
 use clap::Args;
 
-use crate::admin::{Request, client};
-use crate::cli::ClientArgs;
+use crate::admin::Request;
+use crate::admin::target::Target;
+use crate::cli::ClusterArgs;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::table;
 
@@ -28,14 +29,14 @@ pub(crate) struct InspectArgs {
     #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp", "sctp"])]
     pub(crate) protocol: String,
     #[command(flatten)]
-    pub(crate) client_args: ClientArgs,
+    pub(crate) client_args: ClusterArgs,
 }
 
-/// Traces the connection on the local node and prints the result.
+/// Traces the connection and prints the result.
 pub(crate) async fn run(args: InspectArgs) -> Result<()> {
-    let InspectArgs { pod, to, protocol, client_args: ClientArgs { output, at } } = args;
+    let InspectArgs { pod, to, protocol, client_args: ClusterArgs { output, at } } = args;
     let request = Request::Inspect { from: pod, to, protocol };
-    let found: ConnectionTrace = client::call_with_timeout(&at.data_dir, &request, RESPONSE_TIMEOUT).await?;
+    let found: ConnectionTrace = Target::select(&at).await?.call_with_timeout(&request, RESPONSE_TIMEOUT).await?;
     output.print(&with_both_names(&found, fields::INSPECT)?, render(&found))?;
     if !found.reached {
         bail!("{} cannot reach {}", found.from, found.to);

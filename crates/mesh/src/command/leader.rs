@@ -3,7 +3,8 @@
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{Request, client};
+use crate::admin::Request;
+use crate::admin::target::Target;
 use crate::cli::LeaderCommand;
 use crate::legacy::json::{self as fields, with_both_names};
 
@@ -16,10 +17,10 @@ pub(crate) struct LeaderTransfer {
     pub(crate) former: String,
 }
 
-/// Requests the transfer through the local node.
+/// Requests the transfer.
 pub(crate) async fn run(command: LeaderCommand) -> Result<()> {
     let LeaderCommand::Move { node, client_args } = command;
-    let transfer: LeaderTransfer = client::call(&client_args.at.data_dir, &Request::MoveLeader { node }).await?;
+    let transfer: LeaderTransfer = Target::select(&client_args.at).await?.call(&Request::MoveLeader { node }).await?;
     let message = match transfer.leader == transfer.former {
         true => format!("node {} is already the leader", transfer.leader),
         false => format!("node {} is now the leader (previously {})", transfer.leader, transfer.former),

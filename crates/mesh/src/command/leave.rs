@@ -14,6 +14,7 @@ use api_json::json;
 use tokio::time::{Instant, sleep};
 use volume_plan::evacuation::Evacuation;
 
+use crate::admin::target::Target;
 use crate::admin::{Request, client};
 use crate::cli::{ClientArgs, DrainArgs};
 use crate::text::printable;
@@ -52,7 +53,7 @@ pub(super) async fn leave(args: &DrainArgs, deletes_volumes: bool, data_dir: &Pa
         if !deletes_volumes {
             evacuate(args, data_dir).await.context("this node has not left the cluster")?;
         }
-        drain(args, data_dir, None).await?;
+        drain(args, &Target::Local(data_dir.to_owned()), None).await?;
     }
 
     // The node may have received new backups during the drain.
@@ -106,7 +107,7 @@ async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
 }
 
 /// Drains this node, or the member `node`.
-pub(super) async fn drain(args: &DrainArgs, data_dir: &Path, node: Option<&str>) -> Result<()> {
+pub(super) async fn drain(args: &DrainArgs, target: &Target, node: Option<&str>) -> Result<()> {
     let options = Options { force: args.force, delete_emptydir_data: args.delete_emptydir_data };
     let deadline = match args.timeout {
         Some(seconds) => Some(Instant::now() + Duration::from_secs(seconds.try_into()?)),
@@ -118,7 +119,7 @@ pub(super) async fn drain(args: &DrainArgs, data_dir: &Path, node: Option<&str>)
     };
     let mut progress = Progress::default();
     loop {
-        let response = client::call_with_timeout(data_dir, &request, PASS_TIMEOUT).await;
+        let response = target.call_with_timeout(&request, PASS_TIMEOUT).await;
         let pass: Pass = response.context("this node has not left the cluster, and its pods are still running")?;
         progress.update(&pass).iter().for_each(|line| eprintln!("{line}"));
         if pass.left.is_empty() {

@@ -1,16 +1,15 @@
 //! `mesh logs`: searches container logs on all nodes, including those of deleted pods.
 
-use std::path::PathBuf;
-
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use api_json::Value;
 use clap::Args;
 use go_compat::url::escape;
 use http_body_util::BodyExt;
+use kubeconfig_client::Server;
 
-use crate::admin::{Request, client};
-use crate::cli::ClientArgs;
-use crate::kubeconfig::{self, Server};
+use crate::admin::remote::explain;
+use crate::admin::target::Target;
+use crate::cli::ClusterArgs;
 use crate::text::{Output, colours, painted, printable};
 
 /// The lifetime of the certificate that this command requests from the local node when there is no kubeconfig.
@@ -59,27 +58,14 @@ pub(crate) struct LogsArgs {
     #[arg(long)]
     pub(crate) timestamps: bool,
     #[command(flatten)]
-    pub(crate) reader: ReaderArgs,
-}
-
-/// Selects the API server and the credentials.
-#[derive(Debug, Args)]
-pub(crate) struct ReaderArgs {
-    /// Path of the kubeconfig [default: as for kubectl, or else credentials from the local node]
-    #[arg(long, value_name = "FILE")]
-    pub(crate) kubeconfig: Option<PathBuf>,
-    /// The kubeconfig context to use [default: the current context]
-    #[arg(long)]
-    pub(crate) context: Option<String>,
-    #[command(flatten)]
-    pub(crate) client_args: ClientArgs,
+    pub(crate) reader: ClusterArgs,
 }
 
 /// Prints log lines as they arrive.
 pub(crate) async fn run(args: LogsArgs) -> Result<()> {
     let server = server(&args.reader).await?;
     let style = Style {
-        json: args.reader.client_args.output == Output::Json,
+        json: args.reader.output == Output::Json,
         namespaces: args.all_namespaces,
         timestamps: args.timestamps,
         colours: colours(),
@@ -91,7 +77,7 @@ pub(crate) async fn run(args: LogsArgs) -> Result<()> {
 
 /// Streams the response and passes each batch of complete lines to `take`.
 pub(super) async fn lines(server: &Server, path: &str, mut take: impl FnMut(&[&[u8]])) -> Result<()> {
-    let mut body = server.get(path).await?.into_body();
+    let mut body = server.get(path).await.map_err(explain)?.into_body();
     let mut buffer = Vec::new();
 
     while !crate::out::is_broken()
@@ -107,18 +93,15 @@ pub(super) async fn lines(server: &Server, path: &str, mut take: impl FnMut(&[&[
 }
 
 /// Finds the API server from a kubeconfig, as kubectl does. Without one, requests credentials from the local node.
-pub(super) async fn server(args: &ReaderArgs) -> Result<Server> {
-    let files = args.kubeconfig.clone().map_or_else(kubeconfig::files, |file| vec![file]);
+pub(super) async fn server(args: &ClusterArgs) -> Result<Server> {
+    let api = &args.at.api;
+    let files = api.files();
     if !files.is_empty() {
-        return Server::of(&kubeconfig::read(&files)?, args.context.as_deref());
+        return Ok(Server::of(&kubeconfig_client::read(&files)?, api.context.as_deref())?);
     }
-    let ttl_seconds = Some(CERTIFICATE_SECONDS);
-    let request = Request::KubeconfigFor { server: None, user: None, groups: Vec::new(), ttl_seconds };
-    let text: Result<String> = client::call(&args.client_args.at.data_dir, &request).await;
-    let text = text.map_err(|error| {
-        anyhow!("no kubeconfig found (KUBECONFIG, ~/.kube/config), and the local node cannot issue one: {error:#}")
-    })?;
-    Server::of(&kubeconfig::parse(&text)?, None).map(Server::without_proxy)
+
+    let issued = Target::select(&args.at).await?.api_server(CERTIFICATE_SECONDS).await;
+    issued.context("no kubeconfig found (KUBECONFIG, ~/.kube/config), and the local node cannot issue one")
 }
 
 fn path(args: &LogsArgs, namespace: &str) -> String {

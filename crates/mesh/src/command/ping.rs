@@ -9,10 +9,11 @@ use net_cluster::router::Path;
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 
+use crate::admin::Request;
 use crate::admin::ping::{PingPath, PingResult, RoundTrip};
-use crate::admin::{Request, client};
+use crate::admin::target::Target;
 use crate::chaos::random::interruption;
-use crate::cli::ClientArgs;
+use crate::cli::ClusterArgs;
 use crate::text::Output;
 
 /// How long to wait for a reply before counting it as lost.
@@ -71,7 +72,9 @@ pub(super) fn path_name(path: &PathSummary) -> String {
 }
 
 /// Pings for `count` rounds or until interrupted. Fails if an endpoint never replied.
-pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, client_args: &ClientArgs) -> Result<()> {
+pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, client_args: &ClusterArgs) -> Result<()> {
+    let target = Target::select(&client_args.at).await?;
+
     let (mut control, mut pods) = (Tally::default(), Tally::default());
     let is_table = client_args.output == Output::Table;
     let rounds = async {
@@ -81,7 +84,7 @@ pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, clie
             round += 1;
             let limit_millis = u64::try_from(REPLY_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
             let request = Request::Ping { node: node.to_owned(), limit_millis };
-            let result: PingResult = client::call(&client_args.at.data_dir, &request).await?;
+            let result: PingResult = target.call(&request).await?;
             if round == 1 && is_table {
                 println!("{}", head(&result));
             }

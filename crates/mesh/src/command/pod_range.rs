@@ -5,8 +5,9 @@ use api_json::{Value, json};
 use clap::Subcommand;
 use serde::Deserialize;
 
-use crate::admin::{Request, client};
-use crate::cli::ClientArgs;
+use crate::admin::Request;
+use crate::admin::target::Target;
+use crate::cli::ClusterArgs;
 use crate::text::table;
 
 #[derive(Debug, Subcommand)]
@@ -20,12 +21,12 @@ pub(crate) enum PodRangeCommand {
         #[arg(long)]
         node_prefix: Option<u8>,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
-    /// List the pod ranges and how many nodes use each. Run it on a voter
+    /// List the pod ranges and how many nodes use each
     List {
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
 }
 
@@ -41,8 +42,8 @@ struct PodRangeUsage {
 /// Runs a `mesh pod-range` subcommand.
 pub(crate) async fn run(command: PodRangeCommand) -> Result<()> {
     match command {
-        PodRangeCommand::Add { range, node_prefix, client_args: ClientArgs { output, at } } => {
-            let () = client::call(&at.data_dir, &Request::AddPodRange { range, node_prefix }).await?;
+        PodRangeCommand::Add { range, node_prefix, client_args: ClusterArgs { output, at } } => {
+            let () = Target::select(&at).await?.call(&Request::AddPodRange { range, node_prefix }).await?;
             let range = range.trunc();
             let message = format!(
                 "{range} added. New nodes use it once the other ranges of its IP family are full. If it is \
@@ -51,8 +52,8 @@ pub(crate) async fn run(command: PodRangeCommand) -> Result<()> {
             );
             output.print(&json!({ "range": range, "nodePrefix": node_prefix }), message)
         }
-        PodRangeCommand::List { client_args: ClientArgs { output, at } } => {
-            let ranges: Value = client::call(&at.data_dir, &Request::PodRanges).await?;
+        PodRangeCommand::List { client_args: ClusterArgs { output, at } } => {
+            let ranges: Value = Target::select(&at).await?.call(&Request::PodRanges).await?;
             output.print(&ranges, render(&ranges)?)
         }
     }

@@ -3,8 +3,9 @@
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{Request, client};
-use crate::cli::ClientArgs;
+use crate::admin::Request;
+use crate::admin::target::Target;
+use crate::cli::ClusterArgs;
 
 /// The member that was removed.
 #[derive(Debug, Serialize, Deserialize)]
@@ -13,9 +14,9 @@ struct RemovedMember {
     id: String,
 }
 
-/// Requests the removal through the local node.
-pub(crate) async fn run(node: String, force: bool, client_args: &ClientArgs) -> Result<()> {
-    let removed: RemovedMember = client::call(&client_args.at.data_dir, &Request::Remove { node, force }).await?;
+/// Requests the removal.
+pub(crate) async fn run(node: String, force: bool, client_args: &ClusterArgs) -> Result<()> {
+    let removed: RemovedMember = Target::select(&client_args.at).await?.call(&Request::Remove { node, force }).await?;
     let message = format!(
         "node {} ({}) is removed and can never use its ID and key again; its Node object is deleted now, and \
          its pods within a minute\nto add the machine again and keep its volumes, delete member.json in its \

@@ -9,23 +9,26 @@ use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use crate::admin::{Request, client};
-use crate::cli::ClientArgs;
+use crate::admin::Request;
+use crate::admin::target::Target;
+use crate::cli::ClusterArgs;
 
 /// Maximum number of bytes read from the file. A kubeconfig has a few thousand per user.
 const FILE_LIMIT: u64 = 1 << 20;
 
 /// Revokes a user's certificates, or those in a file.
-pub(crate) async fn run(user: Option<String>, file: Option<&Path>, client_args: &ClientArgs) -> Result<()> {
+pub(crate) async fn run(user: Option<String>, file: Option<&Path>, client_args: &ClusterArgs) -> Result<()> {
+    let target = Target::select(&client_args.at).await?;
+
     if let Some(user) = user {
-        let () = client::call(&client_args.at.data_dir, &Request::RevokeUser { user: user.clone() }).await?;
+        let () = target.call(&Request::RevokeUser { user: user.clone() }).await?;
         let message = format!("all certificates issued to {user} so far are revoked");
         return client_args.output.print(&json!({ "users": [user], "all": true }), message);
     }
     let Some(file) = file else { return Ok(()) };
     let mut users = Vec::new();
     for certificate in read(file).with_context(|| file.display().to_string())? {
-        let user: String = client::call(&client_args.at.data_dir, &Request::RevokeCertificate { certificate }).await?;
+        let user: String = target.call(&Request::RevokeCertificate { certificate }).await?;
         users.push(user);
     }
     let message: Vec<_> = users.iter().map(|user| format!("a certificate of {user} is revoked")).collect();

@@ -3,15 +3,16 @@
 use anyhow::Result;
 use api_json::json;
 
-use crate::admin::{Request, client};
-use crate::cli::{ClientArgs, RotateCommand};
+use crate::admin::Request;
+use crate::admin::target::Target;
+use crate::cli::{ClusterArgs, RotateCommand};
 use crate::legacy::json::{self as fields, with_both_names};
 
 /// Runs one step of a CA rotation.
 pub(crate) async fn run(command: RotateCommand) -> Result<()> {
     match command {
-        RotateCommand::Begin { client_args: ClientArgs { output, at } } => {
-            let () = client::call(&at.data_dir, &Request::BeginRotation).await?;
+        RotateCommand::Begin { client_args: ClusterArgs { output, at } } => {
+            let () = Target::select(&at).await?.call(&Request::BeginRotation).await?;
             output.print(
                 &with_both_names(&json!({ "begun": true }), fields::ROTATE)?,
                 "New CAs are now trusted alongside the old ones. Next steps:\n- Replace existing kubeconfigs \
@@ -20,8 +21,8 @@ pub(crate) async fn run(command: RotateCommand) -> Result<()> {
                  needs the old CAs, then `mesh rotate finish` to remove them.",
             )
         }
-        RotateCommand::Status { client_args: ClientArgs { output, at } } => {
-            let blockers: Option<Vec<String>> = client::call(&at.data_dir, &Request::Rotation).await?;
+        RotateCommand::Status { client_args: ClusterArgs { output, at } } => {
+            let blockers: Option<Vec<String>> = Target::select(&at).await?.call(&Request::Rotation).await?;
             let message = match blockers.as_deref() {
                 None => "no rotation is in progress".to_owned(),
                 Some([]) => "nothing is known to need the old CAs: run `mesh rotate finish` to remove them".to_owned(),
@@ -29,8 +30,8 @@ pub(crate) async fn run(command: RotateCommand) -> Result<()> {
             };
             output.print(&blockers, message)
         }
-        RotateCommand::Finish { force, client_args: ClientArgs { output, at } } => {
-            let () = client::call(&at.data_dir, &Request::FinishRotation { force }).await?;
+        RotateCommand::Finish { force, client_args: ClusterArgs { output, at } } => {
+            let () = Target::select(&at).await?.call(&Request::FinishRotation { force }).await?;
             let message = "the old CAs are removed; join tokens created before the rotation are no longer valid";
             output.print(&json!({ "finished": true }), message)
         }

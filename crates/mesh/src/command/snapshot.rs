@@ -5,8 +5,9 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{Request, client};
-use crate::cli::ClientArgs;
+use crate::admin::Request;
+use crate::admin::target::Target;
+use crate::cli::ClusterArgs;
 use crate::legacy::json::{self as fields, with_both_names};
 
 /// Allows for 8 GB at 20 MB/s, with a margin.
@@ -21,10 +22,10 @@ pub(crate) struct SnapshotInfo {
     pub(crate) entry: u64,
 }
 
-/// Requests a snapshot from the local node.
-pub(crate) async fn run(client_args: &ClientArgs) -> Result<()> {
+/// Requests a snapshot.
+pub(crate) async fn run(client_args: &ClusterArgs) -> Result<()> {
     let snapshot: SnapshotInfo =
-        client::call_with_timeout(&client_args.at.data_dir, &Request::Snapshot, TIMEOUT).await?;
+        Target::select(&client_args.at).await?.call_with_timeout(&Request::Snapshot, TIMEOUT).await?;
     client_args.output.print(
         &with_both_names(&snapshot, fields::SNAPSHOT)?,
         format_args!("node {} has a snapshot up to entry {}", snapshot.node, snapshot.entry),

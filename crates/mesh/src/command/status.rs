@@ -9,18 +9,23 @@ use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, bail};
 use membership::Role;
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
 
 use super::ping::{millis, path_name};
 use crate::admin::api_probe::ApiProbes;
 use crate::admin::status::{DataplaneStatus, MemberStatus, Status};
+use crate::admin::target::Target;
 use crate::admin::{Request, client};
 use crate::check::problems::{self, ProblemOutput};
-use crate::cli::ClientArgs;
+use crate::cli::ClusterArgs;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::{printable, table};
 
 /// Maximum number of indirect paths that are explained below the table.
 const REASONS_MAX: usize = 10;
+
+/// How often `--wait` queries a remote node.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The output of `-o json`.
 #[derive(Serialize)]
@@ -32,31 +37,33 @@ struct StatusOutput<'a> {
 }
 
 /// Prints the status. With `wait`, first waits for the node to become ready.
-pub(crate) async fn run(wait: Option<u64>, client_args: &ClientArgs) -> Result<()> {
+pub(crate) async fn run(wait: Option<u64>, client_args: &ClusterArgs) -> Result<()> {
     let at = &client_args.at;
-    let request = Request::Status { wait_seconds: wait };
-    let mut status: Status = match wait {
-        Some(seconds) => {
-            if !client::running(&at.data_dir).await? {
-                eprintln!("mesh is not running at {}; waiting up to {seconds} s for it", at.data_dir.display());
-            }
-            client::call_when_running(&at.data_dir, &request, Duration::from_secs(seconds)).await?
-        }
-        None => client::call(&at.data_dir, &request).await?,
+
+    // A node that is still starting has left no trace yet, and another cluster's readiness must not pass for its own.
+    let target = match wait {
+        Some(_) if !at.api.is_given() => Target::Local(at.data_dir().to_owned()),
+        _ => Target::select(at).await?,
     };
+
+    let mut status = match (wait, &target) {
+        (None, _) => target.call(&Request::Status { wait_seconds: None }).await?,
+        (Some(seconds), Target::Local(data_dir)) => wait_for_local_node(data_dir, seconds).await?,
+        (Some(seconds), Target::Remote(_)) => poll_until_ready(&target, Duration::from_secs(seconds)).await?,
+    };
+
     // Health checks run `--wait` every few seconds on every node, so it must not cost a request to each member.
     let only_here = wait.is_some();
     let is_ready = status.why_not_ready.is_none();
-    let api =
-        async { if is_ready { client::call(&at.data_dir, &Request::ProbeApi { only_here }).await.ok() } else { None } };
-    let paths = async { if only_here { Ok(()) } else { measure_paths(&at.data_dir, &mut status).await } };
+    let api = async { if is_ready { target.call(&Request::ProbeApi { only_here }).await.ok() } else { None } };
+    let paths = async { if only_here { Ok(()) } else { measure_paths(&target, &mut status).await } };
     let (api, measured) = tokio::join!(api, paths);
     if let Err(error) = measured {
         eprintln!("failed to measure the paths: {error:#}");
     }
 
     // The list comes last, because it includes the failed probes.
-    let listed: Result<Vec<Problem>> = client::call(&at.data_dir, &Request::Problems).await;
+    let listed: Result<Vec<Problem>> = target.call(&Request::Problems).await;
     let listed = listed.unwrap_or_else(|_| vec![problems::unknown(&status.name)]);
 
     let output = StatusOutput { status: &status, api: api.as_ref(), problems: ProblemOutput::of_all(&listed) };
@@ -69,10 +76,32 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClientArgs) -> Result<(
     }
 }
 
+async fn wait_for_local_node(data_dir: &Path, seconds: u64) -> Result<Status> {
+    if !client::running(data_dir).await? {
+        eprintln!("mesh is not running at {}; waiting up to {seconds} s for it", data_dir.display());
+    }
+
+    let request = Request::Status { wait_seconds: Some(seconds) };
+    client::call_when_running(data_dir, &request, Duration::from_secs(seconds)).await
+}
+
+/// Returns the first status that is ready, or the last outcome.
+async fn poll_until_ready(target: &Target, limit: Duration) -> Result<Status> {
+    let started = Instant::now();
+    loop {
+        let outcome: Result<Status> = target.call(&Request::Status { wait_seconds: None }).await;
+        if outcome.as_ref().is_ok_and(|status| status.why_not_ready.is_none()) || started.elapsed() >= limit {
+            return outcome;
+        }
+
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Replaces the paths that the node already knew with measured ones. Does nothing on a plain network.
-async fn measure_paths(data_dir: &Path, status: &mut Status) -> Result<()> {
+async fn measure_paths(target: &Target, status: &mut Status) -> Result<()> {
     if status.spans_sites() {
-        let mut measured: BTreeMap<String, PathSummary> = client::call(data_dir, &Request::ProbePaths).await?;
+        let mut measured: BTreeMap<String, PathSummary> = target.call(&Request::ProbePaths).await?;
         for member in &mut status.members {
             member.path = measured.remove(&member.name).or(member.path.take());
         }

@@ -84,7 +84,7 @@ async fn serve(system: &ActorSystem, disabled: Vec<&'static str>, command: &[OsS
 
 /// Runs the command, or prints the kubeconfig and never returns.
 async fn hand_over(cluster: &Throwaway, command: &[OsString]) -> Result<i32> {
-    let kubeconfig = credentials::kubeconfig(&cluster.node, None, KubeconfigUser::administrator()).await?;
+    let kubeconfig = credentials::kubeconfig(&cluster.node, None, None, KubeconfigUser::administrator()).await?;
     let kubeconfig = kubeconfig.as_str().unwrap_or_default();
     let [program, arguments @ ..] = command else {
         std::io::stdout().write_all(kubeconfig.as_bytes()).and_then(|()| std::io::stdout().flush())?;

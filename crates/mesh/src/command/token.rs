@@ -5,8 +5,9 @@ use api_json::{Value, json};
 use clap::Subcommand;
 use membership::token::TokenRecord;
 
-use crate::admin::{Request, client};
-use crate::cli::ClientArgs;
+use crate::admin::Request;
+use crate::admin::target::Target;
+use crate::cli::ClusterArgs;
 use crate::text::{age, table};
 
 #[derive(Debug, Subcommand)]
@@ -23,39 +24,39 @@ pub(crate) enum TokenCommand {
         #[arg(long)]
         worker: bool,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
     /// List join tokens. Their secrets are not stored and cannot be shown
     List {
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
     /// Revoke a join token
     Revoke {
         /// Token ID, as shown by `mesh token list`
         id: String,
         #[command(flatten)]
-        client_args: ClientArgs,
+        client_args: ClusterArgs,
     },
 }
 
 /// Runs a `mesh token` subcommand.
 pub(crate) async fn run(command: TokenCommand) -> Result<()> {
     match command {
-        TokenCommand::Create { ttl, once, worker, client_args: ClientArgs { output, at } } => {
+        TokenCommand::Create { ttl, once, worker, client_args: ClusterArgs { output, at } } => {
             let request = match worker {
                 true => Request::CreateWorkerToken { ttl_seconds: ttl, once },
                 false => Request::CreateToken { ttl_seconds: ttl, once },
             };
-            let line: String = client::call(&at.data_dir, &request).await?;
+            let line: String = Target::select(&at).await?.call(&request).await?;
             output.print(&join_command_json(&line), &line)
         }
-        TokenCommand::List { client_args: ClientArgs { output, at } } => {
-            let tokens: Vec<TokenRecord> = client::call(&at.data_dir, &Request::ListTokens).await?;
+        TokenCommand::List { client_args: ClusterArgs { output, at } } => {
+            let tokens: Vec<TokenRecord> = Target::select(&at).await?.call(&Request::ListTokens).await?;
             output.print(&tokens, render(&tokens))
         }
-        TokenCommand::Revoke { id, client_args: ClientArgs { output, at } } => {
-            let () = client::call(&at.data_dir, &Request::RevokeToken { id: id.clone() }).await?;
+        TokenCommand::Revoke { id, client_args: ClusterArgs { output, at } } => {
+            let () = Target::select(&at).await?.call(&Request::RevokeToken { id: id.clone() }).await?;
             output.print(&json!({ "id": id, "revoked": true }), format_args!("token {id} revoked"))
         }
     }

@@ -4,15 +4,24 @@ use anyhow::Result;
 use api_json::json;
 
 use super::kubeconfig::check_server;
-use crate::admin::{Request, client};
-use crate::cli::ClientArgs;
+use crate::admin::Request;
+use crate::admin::target::Target;
+use crate::cli::ClusterArgs;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::age;
 
 /// Prints only the URL to standard output. The explanation goes to standard error.
-pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, client_args: &ClientArgs) -> Result<()> {
+pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, client_args: &ClusterArgs) -> Result<()> {
     check_server(server.as_deref())?;
-    let address: String = client::call(&client_args.at.data_dir, &Request::Ui { server, ttl_seconds }).await?;
+    let target = Target::select(&client_args.at).await?;
+
+    // The browser runs on this machine, where the kubeconfig's address is known to work.
+    let server = match &target {
+        Target::Remote(remote) => server.or_else(|| Some(remote.server.url())),
+        Target::Local(_) => server,
+    };
+
+    let address: String = target.call(&Request::Ui { server, ttl_seconds }).await?;
     client_args
         .output
         .print(&with_both_names(&json!({ "address": address, "ttlSeconds": ttl_seconds }), fields::UI)?, &address)?;

@@ -16,10 +16,11 @@ use membership::Role;
 use tokio::time::{Instant, sleep};
 
 use super::leave;
+use crate::admin::Request;
 use crate::admin::ping::PingResult;
 use crate::admin::status::Status;
-use crate::admin::{Request, client};
-use crate::cli::{ClientArgs, DrainArgs};
+use crate::admin::target::Target;
+use crate::cli::{ClusterArgs, DrainArgs};
 
 /// How often to poll a restarting node.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -64,7 +65,7 @@ pub(crate) struct UpgradeArgs {
     #[command(flatten)]
     pub(crate) draining: DrainArgs,
     #[command(flatten)]
-    pub(crate) client_args: ClientArgs,
+    pub(crate) client_args: ClusterArgs,
 }
 
 impl UpgradeArgs {
@@ -79,16 +80,24 @@ impl UpgradeArgs {
 pub(crate) async fn run(args: UpgradeArgs) -> Result<()> {
     // Reject conflicting flags before any node is changed.
     args.node_timeout()?;
-    let target = release(args.binary.as_deref())?;
-    let here: Status = client::call(&args.client_args.at.data_dir, &Request::Status { wait_seconds: None }).await?;
-    let plan = plan(&members(&args).await?, &args.nodes, &target)?;
+    let new_release = release(args.binary.as_deref())?;
+
+    // The install command runs on the cluster's machines, whatever the requests do.
+    let target = Target::select(&args.client_args.at).await?;
+    target.require_chosen()?;
+
+    let here = match &target {
+        Target::Local(_) => Some(serving_node(&target).await?),
+        Target::Remote(_) => None,
+    };
+    let plan = plan(&members(&target).await?, &args.nodes, &new_release)?;
     if plan.is_empty() {
-        let message = format!("all nodes run {target}; to reinstall it, name the nodes: mesh upgrade NODE...");
-        return args.client_args.output.print(&json!({ "release": target, "nodes": [] }), message);
+        let message = format!("all nodes run {new_release}; to reinstall it, name the nodes: mesh upgrade NODE...");
+        return args.client_args.output.print(&json!({ "release": new_release, "nodes": [] }), message);
     }
-    eprintln!("upgrading to {target}, one node at a time: {}", plan.join(", "));
+    eprintln!("upgrading to {new_release}, one node at a time: {}", plan.join(", "));
     for (at, node) in plan.iter().enumerate() {
-        if let Err(error) = upgrade(&args, node, &here.name, &target).await {
+        if let Err(error) = upgrade(&args, &target, node, here.as_deref(), &new_release).await {
             let left = plan[at..].join(" ");
             let error = error.context(format!("node {node} was not upgraded, and later nodes were not changed"));
             return Err(error.context(format!(
@@ -96,8 +105,8 @@ pub(crate) async fn run(args: UpgradeArgs) -> Result<()> {
             )));
         }
     }
-    let message = format!("{} nodes run {target}", plan.len());
-    args.client_args.output.print(&json!({ "release": target, "nodes": plan }), message)
+    let message = format!("{} nodes run {new_release}", plan.len());
+    args.client_args.output.print(&json!({ "release": new_release, "nodes": plan }), message)
 }
 
 /// Returns the version to install: that of `binary`, or this binary's own with `--run`.
@@ -110,18 +119,24 @@ fn release(binary: Option<&Path>) -> Result<String> {
     Ok(release.to_owned())
 }
 
-async fn members(args: &UpgradeArgs) -> Result<Vec<MemberState>> {
-    let response = client::call(&args.client_args.at.data_dir, &Request::Members).await;
-    response.context("the local node must already run this release: upgrade it first (see docs/operate/upgrade.md)")
+/// Returns the name of the node that receives the requests. Behind a stable address, it can change.
+async fn serving_node(target: &Target) -> Result<String> {
+    let status: Status = target.call(&Request::Status { wait_seconds: None }).await?;
+    Ok(status.name)
+}
+
+async fn members(target: &Target) -> Result<Vec<MemberState>> {
+    let response = target.call(&Request::Members).await;
+    response.context("cannot list the members (see docs/operate/upgrade.md)")
 }
 
 /// Returns the nodes to upgrade, in order. The leader is last, so that leadership moves only once, to an upgraded node.
-fn plan(members: &[MemberState], named: &[String], target: &str) -> Result<Vec<String>> {
+fn plan(members: &[MemberState], named: &[String], new_release: &str) -> Result<Vec<String>> {
     if let Some(unknown) = named.iter().find(|name| members.iter().all(|member| member.name != **name)) {
         bail!("member {unknown:?} not found: run `mesh status` to list the members");
     }
     let old = |member: &&MemberState| match named.is_empty() {
-        true => member.release.as_deref() != Some(target),
+        true => member.release.as_deref() != Some(new_release),
         false => named.contains(&member.name),
     };
     let mut pending: Vec<&MemberState> = members.iter().filter(old).collect();
@@ -129,9 +144,9 @@ fn plan(members: &[MemberState], named: &[String], target: &str) -> Result<Vec<S
     Ok(pending.into_iter().map(|member| member.name.clone()).collect())
 }
 
-async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, target: &str) -> Result<()> {
+async fn upgrade(args: &UpgradeArgs, target: &Target, name: &str, here: Option<&str>, new_release: &str) -> Result<()> {
     let began = Instant::now();
-    let members = members(args).await?;
+    let members = members(target).await?;
     let node = members.iter().find(|member| member.name == name).context("it is no longer a member")?;
     let voters = members.iter().filter(|member| member.role == Role::Voter);
     let (all, others) = (voters.clone().count(), voters.filter(|one| one.is_reachable && one.name != name).count());
@@ -144,27 +159,25 @@ async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, target: &str) -> Re
     }
     if node.is_leader && others > 0 {
         eprintln!("{name}: transferring leadership");
-        let _: api_json::Value =
-            client::call(&args.client_args.at.data_dir, &Request::MoveLeader { node: None }).await?;
+        let _: api_json::Value = target.call(&Request::MoveLeader { node: None }).await?;
     }
     if args.drain {
         eprintln!("{name}: draining");
-        leave::drain(&args.draining, &args.client_args.at.data_dir, Some(name)).await?;
+        leave::drain(&args.draining, target, Some(name)).await?;
     }
     install(args, node, here)?;
     eprintln!("{name}: installed, waiting for it to start");
-    wait_until_back(args, name, here, target).await?;
+    wait_until_back(args, target, name, new_release).await?;
     if args.drain {
-        let _: api_json::Value =
-            client::call(&args.client_args.at.data_dir, &Request::Uncordon { node: name.to_owned() }).await?;
+        let _: api_json::Value = target.call(&Request::Uncordon { node: name.to_owned() }).await?;
     }
-    eprintln!("{name}: back with {target} after {} s", began.elapsed().as_secs());
+    eprintln!("{name}: back with {new_release} after {} s", began.elapsed().as_secs());
     Ok(())
 }
 
 /// Runs the operator's install command, or copies the binary, over SSH if the node is remote.
-fn install(args: &UpgradeArgs, node: &MemberState, here: &str) -> Result<()> {
-    let mut command = match (&args.run, node.name == here) {
+fn install(args: &UpgradeArgs, node: &MemberState, here: Option<&str>) -> Result<()> {
+    let mut command = match (&args.run, here == Some(&node.name)) {
         (Some(line), _) => shell(line),
         (None, true) => shell(INSTALL),
         (None, false) => {
@@ -191,15 +204,15 @@ fn shell(line: &str) -> Command {
 }
 
 /// Waits until a node is reachable, ready and on the new version.
-async fn wait_until_back(args: &UpgradeArgs, name: &str, here: &str, target: &str) -> Result<()> {
+async fn wait_until_back(args: &UpgradeArgs, target: &Target, name: &str, new_release: &str) -> Result<()> {
     let limit = args.node_timeout()?;
     let deadline = Instant::now() + limit;
     loop {
         // The old process has exited, so any response comes from the new one. The restarting node may be the local one.
-        let why = match ping_node(args, name, here).await {
-            Ok(()) => match members(args).await {
+        let why = match ping_node(target, name).await {
+            Ok(()) => match members(target).await {
                 Ok(members) => match members.iter().find(|member| member.name == name) {
-                    Some(now) => pending_reason(now, target),
+                    Some(now) => pending_reason(now, new_release),
                     None => Some("it is no longer a member".to_owned()),
                 },
                 Err(error) => Some(format!("{error:#}")),
@@ -215,26 +228,25 @@ async fn wait_until_back(args: &UpgradeArgs, name: &str, here: &str, target: &st
 }
 
 /// Pings the node's control endpoint, and its pod endpoint if it has one.
-async fn ping_node(args: &UpgradeArgs, name: &str, here: &str) -> Result<()> {
-    if name == here {
-        return client::call(&args.client_args.at.data_dir, &Request::Status { wait_seconds: None })
-            .await
-            .map(|_: Status| ());
+async fn ping_node(target: &Target, name: &str) -> Result<()> {
+    if serving_node(target).await? == name {
+        return Ok(());
     }
+
     let ping = Request::Ping { node: name.to_owned(), limit_millis: PING_MILLIS };
-    let pinged: PingResult = client::call(&args.client_args.at.data_dir, &ping).await?;
+    let pinged: PingResult = target.call(&ping).await?;
     let outcome = pinged.control.and(pinged.pods.unwrap_or(Ok(0)));
     outcome.map(|_| ()).map_err(|why| anyhow!(why))
 }
 
 /// Returns why a node does not yet count as upgraded.
-fn pending_reason(now: &MemberState, target: &str) -> Option<String> {
+fn pending_reason(now: &MemberState, new_release: &str) -> Option<String> {
     let release = now.release.as_deref();
     match now {
         _ if !now.is_reachable => Some("it is unreachable".into()),
         _ if now.ready == Some(false) => Some("it is not ready".into()),
-        _ if release.is_some_and(|release| release != target) => {
-            Some(format!("it runs {}, not {target}", release.unwrap_or_default()))
+        _ if release.is_some_and(|release| release != new_release) => {
+            Some(format!("it runs {}, not {new_release}", release.unwrap_or_default()))
         }
         _ => None,
     }

@@ -12,8 +12,9 @@ use api_json::json;
 use clap::{Args, Subcommand};
 use volume_plan::{Action, RestoreOptions};
 
-use crate::admin::{Request, client};
-use crate::cli::ClientArgs;
+use crate::admin::Request;
+use crate::admin::target::Target;
+use crate::cli::ClusterArgs;
 use crate::text::printable;
 
 /// Names a volume.
@@ -25,14 +26,14 @@ pub(crate) struct VolumeArgs {
     #[arg(short, long, default_value = "default")]
     namespace: String,
     #[command(flatten)]
-    client_args: ClientArgs,
+    client_args: ClusterArgs,
 }
 
 /// The subcommands of `mesh volume`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
     /// List the local volumes with their size, last backup and problems, and data that belongs to no volume
-    List(ClientArgs),
+    List(ClusterArgs),
     /// Back up a volume now, together with the other volumes of its pods, and wait for it
     Backup(VolumeArgs),
     /// List a volume's backups and repositories
@@ -76,7 +77,7 @@ pub(crate) struct AdoptArgs {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    client_args: ClientArgs,
+    client_args: ClusterArgs,
 }
 
 /// The flags of `mesh volume restore`.
@@ -107,7 +108,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    client_args: ClientArgs,
+    client_args: ClusterArgs,
 }
 
 fn claim(namespace: &str, name: &str) -> Selector {
@@ -146,18 +147,19 @@ pub(crate) async fn run(command: VolumeCommand) -> Result<()> {
 }
 
 /// `mesh backup list`.
-pub(crate) async fn list_state_backups(args: &ClientArgs) -> Result<()> {
+pub(crate) async fn list_state_backups(args: &ClusterArgs) -> Result<()> {
     list_backups(args, Selector::Cluster).await
 }
 
 /// `mesh backup now`.
-pub(crate) async fn back_up_state(args: &ClientArgs) -> Result<()> {
+pub(crate) async fn back_up_state(args: &ClusterArgs) -> Result<()> {
     act(args, Selector::Cluster, Action::BackUp).await
 }
 
 /// `mesh backup adopt`.
-pub(crate) async fn adopt_backups(args: &ClientArgs) -> Result<()> {
-    let count: usize = client::call(&args.at.data_dir, &Request::AdoptBackups).await?;
+pub(crate) async fn adopt_backups(args: &ClusterArgs) -> Result<()> {
+    let target = Target::select(&args.at).await?;
+    let count: usize = target.call(&Request::AdoptBackups).await?;
 
     let message = match count {
         0 => "this cluster already owns all of its backups".to_owned(),
@@ -166,12 +168,13 @@ pub(crate) async fn adopt_backups(args: &ClientArgs) -> Result<()> {
     args.output.print(&json!({ "repositories": count }), message)
 }
 
-async fn list(args: &ClientArgs) -> Result<()> {
-    let listing = match client::call::<Listing>(&args.at.data_dir, &Request::ListVolumes).await {
+async fn list(args: &ClusterArgs) -> Result<()> {
+    let target = Target::select(&args.at).await?;
+    let listing = match target.call::<Listing>(&Request::ListVolumes).await {
         Ok(listing) => listing,
         // The node may still be running release 0.2.0.
         Err(error) => Listing {
-            volumes: call(args, Selector::All, Action::List).await?,
+            volumes: call(&target, Selector::All, Action::List).await?,
             warnings: vec![format!("the nodes' disks were not checked: {error:#}")],
         },
     };
@@ -193,7 +196,8 @@ async fn adopt(args: AdoptArgs) -> Result<()> {
     };
 
     let client_args = &args.client_args;
-    let volumes: Vec<VolumeStatus> = client::call(&client_args.at.data_dir, &Request::AdoptData(adoption)).await?;
+    let target = Target::select(&client_args.at).await?;
+    let volumes: Vec<VolumeStatus> = target.call(&Request::AdoptData(adoption)).await?;
     if path.starts_with("backups/") {
         let name = volumes.first().map_or("", |volume| &volume.name);
         return client_args
@@ -201,20 +205,22 @@ async fn adopt(args: AdoptArgs) -> Result<()> {
             .print(&volumes, printable(&format!("adopted the repository; see `mesh volume backups {name}`")));
     }
 
-    progress::wait(client_args, &volumes, &Action::Restore(RestoreOptions::default())).await
+    progress::wait(&target, client_args.output, &volumes, &Action::Restore(RestoreOptions::default())).await
 }
 
-async fn call(args: &ClientArgs, selector: Selector, action: Action) -> Result<Vec<VolumeStatus>> {
-    client::call(&args.at.data_dir, &Request::Volumes(selector, action)).await
+async fn call(target: &Target, selector: Selector, action: Action) -> Result<Vec<VolumeStatus>> {
+    target.call(&Request::Volumes(selector, action)).await
 }
 
-async fn list_backups(args: &ClientArgs, selector: Selector) -> Result<()> {
-    let Some(volume) = call(args, selector, Action::List).await?.pop() else { bail!("the volume no longer exists") };
+async fn list_backups(args: &ClusterArgs, selector: Selector) -> Result<()> {
+    let target = Target::select(&args.at).await?;
+    let Some(volume) = call(&target, selector, Action::List).await?.pop() else { bail!("the volume no longer exists") };
     args.output.print(&volume, render::backups(&volume))
 }
 
 /// Requests an action, and waits until it has ended for every volume.
-async fn act(args: &ClientArgs, selector: Selector, action: Action) -> Result<()> {
-    let requested = call(args, selector, action.clone()).await?;
-    progress::wait(args, &requested, &action).await
+async fn act(args: &ClusterArgs, selector: Selector, action: Action) -> Result<()> {
+    let target = Target::select(&args.at).await?;
+    let requested = call(&target, selector, action.clone()).await?;
+    progress::wait(&target, args.output, &requested, &action).await
 }

@@ -57,6 +57,7 @@ calls! {
     Rpc 0x020 API_CALL: "an API request, made as the caller's node" => "the API response";
     Rpc 0x021 API_WATCH: "a collection to watch" => "watch events, until either side closes the stream";
     Rpc 0x024 SETTINGS: "the caller's current settings" => "empty, once committed";
+    Rpc 0x028 ADD_TLS_SAN: "a name for the API server's certificate" => "whether it was recorded, or why not";
     Rpc 0x02c ECHO: "nothing" => "the callee's current time, immediately";
     Rpc 0x02d CERTIFY: "a certificate from the current CA for the caller's key" => "the certificate";
     Rpc 0x02e CERTIFY_KUBELET: "a serving certificate for the caller's kubelet API that API clients trust" => "the certificate";
@@ -75,6 +76,9 @@ calls! {
     Rpc 0x03f SITE: "nothing" => "how the callee is connected according to its record, or null if it has moved since";
     Rpc 0x040 ROUTES: "nothing" => "the state that ingress proxies need, then updates until either side closes the stream";
     Rpc 0x050 POD_REFERENCES: "nothing" => "what the callee takes each address in the caller's pod ranges for";
+
+    // From a member to a voter, which accepts it only if the member may become a voter itself.
+    Rpc 0x060 ADMIN: "the local account that ran a command, then its request" => "whether the caller may send one, then the response";
 
     // Between voters.
     Rpc 0x100 PROPOSE: "a command, sent to the leader" => "its outcome";

@@ -61,7 +61,9 @@ fn volumes_of_a_pod_stay_together_and_survive_leaving_nodes() {
         for copy in site.volumes()?.iter().filter(|volume| volume["unclaimed"].is_object()) {
             let adopt = format!("volume adopt {}", copy["name"].as_str().context("no name")?);
             site.mesh(&adopt).run()?.fails_with(&["--force"])?;
-            site.mesh(&format!("{adopt} --force")).run()?.prints(&["Adopted"])?;
+
+            let remote = site.mesh(&format!("{adopt} --force --kubeconfig")).arg(site.sandbox.kubeconfig("node-1"));
+            remote.run()?.prints(&["Adopted"])?;
         }
         is_consistent(&site, "late")
     });

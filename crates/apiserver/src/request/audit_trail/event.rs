@@ -60,7 +60,7 @@ pub(crate) struct Event {
     start: Json,
     /// Which of the [`IDENTIFIERS`] are in `start`, or `None` if there is no `objectRef`.
     identified: Option<[bool; 3]>,
-    pub(super) impersonated_user: Option<Value>,
+    pub(crate) impersonated_user: Option<Value>,
     pub(crate) response_status: Option<ResponseStatus>,
     pub(super) request_object: Option<Value>,
     pub(super) response_object: Option<Value>,

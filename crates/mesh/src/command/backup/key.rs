@@ -10,9 +10,10 @@ use clap::Args;
 use serde::de::DeserializeOwned;
 use volume_data::key::{ParseKeyError, RecoveryKey};
 
+use crate::admin::Request;
 use crate::admin::backup_key::KeyRequest;
-use crate::admin::{Request, client};
-use crate::cli::DataDirArgs;
+use crate::admin::target::Target;
+use crate::cli::target::TargetArgs;
 
 /// How much of a file is searched for keys, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -30,14 +31,14 @@ pub(crate) struct KeyArgs {
     #[arg(long, value_name = "NUMBER")]
     generation: Option<u32>,
     #[command(flatten)]
-    at: DataDirArgs,
+    at: TargetArgs,
 }
 
-/// Runs the command through the local node, which must be a voter.
+/// Runs the command.
 pub(crate) async fn run(args: &KeyArgs) -> Result<()> {
-    let at = &args.at;
+    let target = &Target::select(&args.at).await?;
     if args.new {
-        let generation: u32 = call(at, KeyRequest::New).await?;
+        let generation: u32 = call(target, KeyRequest::New).await?;
         eprintln!(
             "Created the recovery key of generation {generation}. Run `mesh backup now`, and keep the previous key: \
              `mesh restore` needs the key that a backup was made with."
@@ -45,24 +46,24 @@ pub(crate) async fn run(args: &KeyArgs) -> Result<()> {
     }
 
     match (&args.import, args.generation) {
-        (Some(path), _) => import(at, path).await.with_context(|| format!("cannot import {}", path.display()))?,
-        (None, Some(generation)) => print_key(&call::<String>(at, KeyRequest::Get(generation)).await?),
-        (None, None) => print_key(&client::call::<String>(&at.data_dir, &Request::RecoveryKey).await?),
+        (Some(path), _) => import(target, path).await.with_context(|| format!("cannot import {}", path.display()))?,
+        (None, Some(generation)) => print_key(&call::<String>(target, KeyRequest::Get(generation)).await?),
+        (None, None) => print_key(&target.call::<String>(&Request::RecoveryKey).await?),
     }
 
     // A node that still runs release 0.2.0 has no generations, and rejects the request.
-    if let Ok(generations) = call(at, KeyRequest::List).await {
+    if let Ok(generations) = call(target, KeyRequest::List).await {
         print_generations(&generations);
     }
     Ok(())
 }
 
-async fn call<T: DeserializeOwned>(at: &DataDirArgs, request: KeyRequest) -> Result<T> {
-    client::call(&at.data_dir, &Request::BackupKey(request)).await
+async fn call<T: DeserializeOwned>(target: &Target, request: KeyRequest) -> Result<T> {
+    target.call(&Request::BackupKey(request)).await
 }
 
 /// Imports every key in a file. A rejected key fails the command, but does not stop the others.
-async fn import(at: &DataDirArgs, path: &Path) -> Result<()> {
+async fn import(target: &Target, path: &Path) -> Result<()> {
     let source: Box<dyn Read> =
         if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
     let mut content = Vec::new();
@@ -73,7 +74,7 @@ async fn import(at: &DataDirArgs, path: &Path) -> Result<()> {
 
     let mut result = Ok(());
     for key in keys {
-        match call::<u32>(at, KeyRequest::Import(key.expose())).await {
+        match call::<u32>(target, KeyRequest::Import(key.expose())).await {
             Ok(generation) => eprintln!("Imported the recovery key of generation {generation}."),
             Err(error) => result = Err(error),
         }

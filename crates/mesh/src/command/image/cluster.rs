@@ -18,13 +18,13 @@ use http::Method;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::Frame;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use kubeconfig_client::Server;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{SHORT_DIGEST, spinner};
 use crate::cli::image::{PushArgs, ScopeArgs};
 use crate::command::logs::server;
-use crate::kubeconfig::Server;
 use crate::text::table;
 
 /// The chunk size of an upload.
@@ -85,7 +85,7 @@ pub(super) async fn push(args: PushArgs) -> Result<()> {
     let Summary { images, uploaded_layers, existing_layers, .. } = &summary;
     let (total, bytes) = (uploaded_layers + existing_layers, HumanBytes(summary.uploaded_bytes));
     let text = format!("{}\n\nuploaded {uploaded_layers} of {total} layers ({bytes})", render(images).trim_end());
-    args.reader.client_args.output.print(&summary, text)
+    args.reader.output.print(&summary, text)
 }
 
 /// Lists the pushed images of a namespace.
@@ -93,7 +93,7 @@ pub(super) async fn list(scope: &ScopeArgs) -> Result<()> {
     let server = server(&scope.reader).await?;
     let path = path(scope.namespace.as_deref().unwrap_or(&server.namespace), "");
     let ImageList { items } = decode(server.get(&path).await?).await?;
-    scope.reader.client_args.output.print(&items, render(&items))
+    scope.reader.output.print(&items, render(&items))
 }
 
 /// Removes pushed images and returns their full names.

@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 use volume_plan::{Action, Target, describe};
 
 use super::render::ID_DIGITS;
-use crate::cli::ClientArgs;
-use crate::text::printable;
+use crate::admin;
+use crate::text::{Output, printable};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -34,7 +34,12 @@ impl Ending {
 }
 
 /// `requested` is the state of the volumes right after the request.
-pub(super) async fn wait(args: &ClientArgs, requested: &[VolumeStatus], action: &Action) -> Result<()> {
+pub(super) async fn wait(
+    cluster: &admin::target::Target,
+    output: Output,
+    requested: &[VolumeStatus],
+    action: &Action,
+) -> Result<()> {
     let names: Vec<String> = requested.iter().map(|volume| volume.name.clone()).collect();
     let mut current = requested.to_vec();
     let mut shown = BTreeMap::new();
@@ -53,7 +58,7 @@ pub(super) async fn wait(args: &ClientArgs, requested: &[VolumeStatus], action: 
         }
 
         sleep(POLL_INTERVAL).await;
-        match super::call(args, Selector::Names(names.clone()), Action::List).await {
+        match super::call(cluster, Selector::Names(names.clone()), Action::List).await {
             Ok(volumes) => {
                 current = volumes;
                 last_response = Instant::now();
@@ -73,7 +78,7 @@ pub(super) async fn wait(args: &ClientArgs, requested: &[VolumeStatus], action: 
     }
 
     if !done.is_empty() {
-        args.output.print(&current, done.join("\n"))?;
+        output.print(&current, done.join("\n"))?;
     }
     if matches!(action, Action::BackUp) && failed.is_empty() {
         for volume in &current {

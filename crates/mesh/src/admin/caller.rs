@@ -1,0 +1,31 @@
+//! The sender of an admin request.
+
+use std::net::IpAddr;
+
+use apiserver::AuditAction;
+use auth::User;
+use membership::Member;
+
+/// The user of a request, and how the request arrived.
+#[derive(Debug, Default)]
+pub(super) struct Caller {
+    pub(super) user: User,
+    /// The user that an API client acts as.
+    pub(super) impersonated: Option<User>,
+    /// The address of an API client.
+    pub(super) address: Option<IpAddr>,
+    /// The member that forwarded the request from its own socket.
+    pub(super) forwarder: Option<Member>,
+}
+
+impl Caller {
+    /// Attributes an action to this caller.
+    pub(super) fn attribute(&self, action: AuditAction) -> AuditAction {
+        let action = action.by(self.user.clone()).impersonating(self.impersonated.clone()).with_address(self.address);
+
+        match &self.forwarder {
+            Some(member) => action.with("forwarded-by", &member.name),
+            None => action,
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The server side of `mesh leave`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actors::Node;
+use actors::membership::removal;
+use anyhow::{Result, anyhow, bail};
+use api_json::{Value, json};
+use membership::Role;
+use net_cluster::{Dial, Protocol};
+use tokio::time::timeout;
+
+use super::volumes;
+
+/// How long to wait for the removal notice after a leave request fails.
+const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long to wait for one voter to remove this node.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// Returns the other members. Fails if this node is the only one.
+pub(super) fn others(node: &Node) -> Result<Vec<Arc<net_cluster::Peer>>> {
+    let peers = node.members.peers.load();
+    let others: Vec<_> = peers.iter().filter(|peer| peer.id != node.local.id()).cloned().collect();
+    if others.is_empty() {
+        bail!(
+            "node {} is the only member and cannot leave: add another node first, or stop this one with `mesh down`. \
+             `mesh uninstall` deletes the cluster together with its volumes, backups and recovery key",
+            node.local.name
+        );
+    }
+    Ok(others)
+}
+
+pub(super) async fn leave(node: &Node, deletes_volumes: bool) -> Result<Value> {
+    let others = others(node)?;
+    volumes::prepare_leave(node, deletes_volumes).await?;
+    node.leaving.store(true, Ordering::Relaxed);
+    let mut last = anyhow!("no other voter is known");
+    // A non-voter cannot commit the removal. The last voter therefore commits its own, after handing its vote to
+    // another member.
+    let is_last = node.store.raft.status().voters.iter().eq([&node.local.id()]);
+    for voter in others.iter().filter(|peer| peer.role == Role::Voter || is_last || others.len() == 1) {
+        if is_last {
+            node.endpoint.trust_successor(voter.id);
+        }
+        // The confirmation comes either from the voter's response or from any member that now rejects this node.
+        let mut dismissed = node.endpoint.removed_by();
+        let gone = async {
+            let outcome = tokio::select! {
+                outcome = async {
+                    if is_last {
+                        // Returns once this node is cut off from the cluster, which by then has another voter to handle
+                        // the request.
+                        let _ = removal::forget(&node.store, node.local.id()).await;
+                    }
+                    request_leave(node, voter.id).await
+                } => outcome,
+                Ok(_) = dismissed.wait_for(Option::is_some) => return Ok(()),
+            };
+            match outcome {
+                // The removal closes this node's connections, which can abort the response. The removal notice then
+                // follows immediately.
+                Err(_) if timeout(REMOVAL_NOTICE_TIMEOUT, dismissed.wait_for(Option::is_some)).await.is_ok() => Ok(()),
+                outcome => outcome,
+            }
+        };
+        match timeout(LEAVE_TIMEOUT, gone).await {
+            Ok(Ok(())) => return Ok(json!(node.local.name)),
+            Ok(Err(error)) => last = error,
+            Err(_) => last = anyhow!("{} did not respond", voter.name),
+        }
+    }
+    node.leaving.store(false, Ordering::Relaxed);
+    Err(last.context("failed to leave the cluster"))
+}
+
+async fn request_leave(node: &Node, voter: net_cluster::NodeId) -> Result<()> {
+    let mut channel = node.endpoint.open(voter, Protocol::Rpc, net_cluster::calls::LEAVE).await?;
+    channel.send(b"").await?;
+    channel.finish().await?;
+    match channel.receive().await? {
+        Some(_) => Ok(()),
+        None => bail!(
+            "{voter} recorded the request, but the set of voters cannot change now; this node will be removed as \
+         soon as it can"
+        ),
+    }
+}
