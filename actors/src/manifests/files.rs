@@ -90,36 +90,70 @@ pub fn list(path: &Path) -> io::Result<Vec<PathBuf>> {
 /// # Errors
 /// Fails if the file cannot be read, or if any of its documents is not an object with a kind and a name.
 pub fn read(path: &Path) -> Result<Vec<Value>, ReadError> {
+    parse(&read_text(fs::File::open(path)?)?)
+}
+
+/// Reads and decodes a file or a stream.
+///
+/// # Errors
+/// Fails if the input is too large or is not text.
+pub fn read_text(input: impl Read) -> Result<String, ReadError> {
     let mut bytes = Vec::new();
-    fs::File::open(path)?.take(FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    input.take(FILE_BYTES + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES {
         return Err(ReadError::TooLarge);
     }
 
-    parse(&api::encoding::decode(&bytes).map_err(ReadError::Encoding)?)
+    Ok(api::encoding::decode(&bytes).map_err(ReadError::Encoding)?.to_string())
 }
 
 fn parse(text: &str) -> Result<Vec<Value>, ReadError> {
-    let mut objects = Vec::new();
-    for Document { first_line, text } in split_documents(text) {
-        let (value, _) = api::yaml::parse(text.as_bytes(), None)
-            .map_err(|message| ReadError::Syntax { line: first_line, message })?;
+    parse_items(text)?.into_iter().map(Item::into_object).collect()
+}
 
-        for mut object in flatten_list(value).into_iter().filter(|object| !object.is_null()) {
-            let api_version = meta::api_version(&object);
-            let kind = meta::kind(&object);
-            if api_version.is_empty() || kind.is_empty() || meta::name(&object).is_empty() {
-                return Err(ReadError::Unidentified(first_line));
-            }
+/// A document, or an element of a list. It need not be a Kubernetes object.
+#[derive(Debug)]
+pub struct Item {
+    /// The first line of its document.
+    pub line: usize,
+    /// Its content.
+    pub value: Value,
+}
 
-            let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-            if let Some(ty) = type_info::of_kind(group, version, kind) {
-                normalize_fields(&mut object, ty);
-            }
-            objects.push(object);
+impl Item {
+    /// Returns the object to apply.
+    ///
+    /// # Errors
+    /// Fails if the item lacks a kind or a name.
+    pub fn into_object(mut self) -> Result<Value, ReadError> {
+        let api_version = meta::api_version(&self.value);
+        let kind = meta::kind(&self.value);
+        if api_version.is_empty() || kind.is_empty() || meta::name(&self.value).is_empty() {
+            return Err(ReadError::Unidentified(self.line));
         }
+
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        if let Some(ty) = type_info::of_kind(group, version, kind) {
+            normalize_fields(&mut self.value, ty);
+        }
+        Ok(self.value)
     }
-    Ok(objects)
+}
+
+/// Returns the items of all documents that are not empty.
+///
+/// # Errors
+/// Fails if a document is not valid YAML.
+pub fn parse_items(text: &str) -> Result<Vec<Item>, ReadError> {
+    let mut items = Vec::new();
+    for Document { first_line: line, text } in split_documents(text) {
+        let (value, _) =
+            api::yaml::parse(text.as_bytes(), None).map_err(|message| ReadError::Syntax { line, message })?;
+
+        let values = flatten_list(value).into_iter().filter(|value| !value.is_null());
+        items.extend(values.map(|value| Item { line, value }));
+    }
+    Ok(items)
 }
 
 fn split_documents(text: &str) -> Vec<Document> {

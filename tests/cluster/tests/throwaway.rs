@@ -117,3 +117,40 @@ fn check_reports_what_will_behave_differently() {
     }
     assert_eq!(output.status.code(), Some(1));
 }
+
+#[test]
+fn check_renders_kustomize_and_skips_other_files() {
+    let dir = tempfile::tempdir().unwrap();
+    for (path, text) in [
+        ("base/kustomization.yaml", "resources: [pod.yaml]"),
+        ("base/pod.yaml", "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: a}]}}"),
+        ("prod/kustomization.yaml", "{resources: [../base], patches: [{path: image.yaml}]}"),
+        (
+            "prod/image.yaml",
+            "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: a, image: a}]}}",
+        ),
+        ("remote/kustomization.yaml", "resources: ['https://example.invalid/a.yaml']"),
+        ("chart/Chart.yaml", "{apiVersion: v2, name: chart}"),
+        ("chart/templates/pod.yaml", "{apiVersion: v1, kind: Pod}"),
+        ("values.yaml", "replicas: 2"),
+    ] {
+        let path = dir.path().join(path);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+
+    let output = Program::new(mesh(), "check --manifests").arg(dir.path()).run().unwrap();
+    output
+        .prints(&["Checked 1 object. Differences: 2.", "remote resources", "helm template", "manifests: 1."])
+        .unwrap();
+}
+
+#[test]
+fn check_reads_standard_input() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, EXPORT).unwrap();
+
+    let mut command = std::process::Command::new(mesh());
+    let output = command.args(["check", "--manifests", "-"]).stdin(file.reopen().unwrap()).output().unwrap();
+    assert!(output.stdout.starts_with(b"Checked 3 objects. Differences: 0."), "{output:?}");
+}
