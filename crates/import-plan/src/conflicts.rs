@@ -8,6 +8,7 @@ use crate::draft::{Arrival, Draft, Move, PENDING};
 use crate::model::Severity;
 use crate::object::{SYSTEM_NAMESPACE, built_in_id, built_in_kind, is_history, remove, template};
 use crate::portable::is_token;
+use crate::selection::Release;
 
 /// Sets how each object arrives, and drops those that need not or cannot be written.
 pub(crate) fn resolve(draft: &mut Draft<'_>) {
@@ -74,6 +75,11 @@ fn arrival<'a>(draft: &mut Draft<'a>, moved: &Move<'a>) -> Option<Arrival<'a>> {
         return None;
     }
 
+    // An upgrade in the target rewrites the previous record without its annotations, and prunes older ones.
+    if Release::is_record(moved.original) && has_release_started(draft, moved.original) {
+        return None;
+    }
+
     let is_default_account = kind == "ServiceAccount" && id.name == "default";
     let Some(existing) = existing else {
         return Some(if is_default_account { Arrival::Merged } else { Arrival::New });
@@ -90,6 +96,16 @@ fn arrival<'a>(draft: &mut Draft<'a>, moved: &Move<'a>) -> Option<Arrival<'a>> {
         draft.findings.warn(moved.original, "the target keeps its own definition, which drops fields that it lacks");
     }
     None
+}
+
+fn has_release_started(draft: &Draft<'_>, record: &Value) -> bool {
+    let Some(release) = Release::of(record) else { return false };
+
+    // A release's roles, bindings and cluster-scoped objects can arrive earlier, with another namespace.
+    let mut neighbours = draft.source.iter().filter(|(id, _)| id.namespace == meta::namespace(record));
+    neighbours.any(|(id, object)| {
+        !id.kind.starts_with("Role") && Release::of(object) == Some(release) && draft.has_started(object)
+    })
 }
 
 /// Decides about an object that both clusters create by themselves. It may gain fields, but none may change.

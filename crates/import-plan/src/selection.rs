@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::meta;
 use api_json::Value;
+pub(crate) use parts::Release;
 pub use system::reads_kind;
 
 use crate::draft::{Arrival, Draft, Move};

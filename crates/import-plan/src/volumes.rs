@@ -1,6 +1,6 @@
 //! Decides what becomes of each volume: a file share is mounted again, and anything else is copied into a local volume.
 
-use api::kinds::persistent_volume::{PROTECTION, PROVISIONED_BY, REMOVE_DATA};
+use api::kinds::persistent_volume::{PROTECTION, PROVISIONED_BY, REMOVE_DATA, fit};
 use api::kinds::persistent_volume_claim as claims;
 use api::kinds::pod::is_terminal;
 use api::kinds::storage_class::{self, DEFAULT_ANNOTATION, LOCAL, LOCAL_NODE};
@@ -128,6 +128,11 @@ fn rebind<'a>(draft: &mut Draft<'a>, claim: &Value) -> Option<&'a PersistentVolu
         "spec": { "claimRef": { "uid": null, "resourceVersion": null } },
     });
     draft.patch(volume, unbound);
+
+    // Admission would give a claim without a class the default one, which is not that of its volume.
+    if fit::class(claim).is_none() {
+        draft.patch(claim, json!({ "spec": { "storageClassName": "" } }));
+    }
     Some(PersistentVolume::of(volume))
 }
 

@@ -12,15 +12,20 @@ use crate::object::{ObjectId, built_in_id, called_services, is_custom, selects, 
 
 /// A Helm release.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Release<'a> {
+pub(crate) struct Release<'a> {
     pub(super) namespace: &'a str,
     name: &'a str,
 }
 
 impl<'a> Release<'a> {
+    /// Returns whether an object is the Secret in which Helm stores a revision.
+    pub(crate) fn is_record(object: &Value) -> bool {
+        object["type"] == "helm.sh/release.v1"
+    }
+
     /// Returns the release that installed an object, or that the object records.
-    pub(super) fn of(object: &'a Value) -> Option<Self> {
-        if object["type"] == "helm.sh/release.v1" {
+    pub(crate) fn of(object: &'a Value) -> Option<Self> {
+        if Self::is_record(object) {
             return Some(Self { namespace: meta::namespace(object), name: meta::label(object, "name")? });
         }
 

@@ -132,3 +132,14 @@ fn an_object_that_the_source_deleted_meanwhile_blocks() {
 
     assert_finding(&clusters.plan().findings, Severity::Blocker, "deleted in the source");
 }
+
+#[test]
+fn a_release_that_was_upgraded_in_the_target_is_no_conflict() {
+    let record = object("Secret/a/web.v1", "type: helm.sh/release.v1, metadata: {labels: {name: web}}");
+    let installed = "metadata: {annotations: {meta.helm.sh/release-name: web, meta.helm.sh/release-namespace: a}}";
+    let mut clusters = Clusters::new([record.clone(), object("ConfigMap/a/web", installed)]);
+    clusters.run(Stage::Finish);
+
+    clusters.target.push(with(record, "data: {release: superseded}"));
+    assert_eq!(clusters.run(Stage::Finish).steps, []);
+}

@@ -47,6 +47,7 @@ fn a_share_is_retained_instead_of_copied() {
 
     assert_eq!(clusters.run(Stage::Finish).volumes, []);
     assert_eq!(clusters.get("PersistentVolume/v")["spec"]["persistentVolumeReclaimPolicy"], "Retain");
+    assert_eq!(clusters.get(CLAIM)["spec"]["storageClassName"], "");
 }
 
 #[test]
