@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::Result;
 use cluster::{BUSYBOX, Program, Sandbox};
 
 /// The timeout for all steps on a busy machine. Some wait a minute for a measurement.
@@ -45,7 +46,7 @@ fn dashboard_works_in_browser() {
     let head = Program::new(Path::new("curl"), "-sSkI --http2").arg(format!("{server}/ui/")).run().unwrap();
     head.prints(&["HTTP/2 200", "content-length: "]).unwrap();
 
-    run_script(&sandbox, "steps.py", &[&address, "talker"]);
+    run_script(&sandbox, "steps.py", &[&address, "talker"]).unwrap();
 }
 
 #[test]
@@ -70,10 +71,11 @@ fn summaries_show_routes_backups_rules_and_runs() {
     sandbox.on("node-1", "volume backup default/data").limit(LIMIT).run().unwrap().prints(&["saved backup"]).unwrap();
 
     let address = sandbox.on("node-1", "ui").run().unwrap().prints(&["/ui/#token="]).unwrap();
-    run_script(&sandbox, "summaries.py", &[&address, &kubectl("create token default", ""), &issued.cert.pem()]);
+    run_script(&sandbox, "summaries.py", &[&address, &kubectl("create token default", ""), &issued.cert.pem()])
+        .unwrap();
 }
 
-fn run_script(sandbox: &Sandbox, name: &str, arguments: &[&str]) {
+fn run_script(sandbox: &Sandbox, name: &str, arguments: &[&str]) -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ui").join(name);
 
     // A browser drops its connections whenever a network interface appears or disappears, which other tests cause. That
@@ -84,5 +86,5 @@ fn run_script(sandbox: &Sandbox, name: &str, arguments: &[&str]) {
         program = program.arg(argument.trim());
     }
 
-    program.env("PYTHONDONTWRITEBYTECODE", "1").limit(LIMIT).run().unwrap().prints(&["all done"]).unwrap();
+    program.env("PYTHONDONTWRITEBYTECODE", "1").limit(LIMIT).run()?.prints(&["all done"]).map(drop)
 }
