@@ -25,7 +25,7 @@ fn keys_are_replaced_lost_and_imported() {
 
         ensure!(keys[0] != keys[1]);
         voter.command("backup key --generation 2").run()?.fails_with(&["the current one is 1"])?;
-        has_keys(&cluster.nodes[STANDBY], &keys)?;
+        ensure!(key(&cluster.nodes[STANDBY], "")? == keys[1]);
         has_keys(voter, &keys)
     });
 
