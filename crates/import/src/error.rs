@@ -19,7 +19,7 @@ pub enum Error {
     SameCluster,
     #[error("the import cannot start, and nothing was changed:\n  {}", .0.join("\n  "))]
     Blocked(Vec<String>),
-    #[error("the source keeps running, because these would fail in Mesh; fix them or pass --skip:\n  {}", .0.join("\n  "))]
+    #[error("the source keeps running, as these would fail in Mesh; fix them or pass --skip:\n  {}", .0.join("\n  "))]
     WouldFail(Vec<String>),
     #[error("the plan changed during the copy ({0}), so the source keeps running: run the command again")]
     PlanChanged(String),

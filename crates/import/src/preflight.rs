@@ -113,7 +113,8 @@ impl Survey {
             let available = mounts::free_space(session, &self.target, node).await?;
             if needed > available {
                 problems.push(format!(
-                    "{node} needs {} of disk space and has {} above its reserve: free some, or pass --node SOURCE=TARGET",
+                    "{node} needs {} of disk space and has {} above its reserve: free some, or pass \
+                     --node SOURCE=TARGET",
                     HumanBytes(needed),
                     HumanBytes(available),
                 ));

@@ -55,7 +55,10 @@ mod tests {
 
     #[test]
     fn follows_a_replica_set_to_its_deployment() {
-        let owned = |uid: &str, owner: &str| json!({ "metadata": { "uid": uid, "ownerReferences": [{ "uid": owner, "controller": true }] } });
+        let owned = |uid: &str, owner: &str| {
+            let reference = json!({ "uid": owner, "controller": true });
+            json!({ "metadata": { "uid": uid, "ownerReferences": [reference] } })
+        };
         let sets = [owned("web-1", "web"), owned("skipped-1", "skipped")];
         let owners = Owners::new(["web", "db"].into_iter(), sets.iter());
 

@@ -11,6 +11,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("mesh backup key", "prints one line, which is saved to a file"),
     ("mesh chaos forward", "internal: started by `mesh chaos delay` and `bandwidth`"),
     ("mesh completion", "prints a shell script"),
+    ("mesh import", "an interactive procedure that reports its progress"),
     ("mesh test", "prints a kubeconfig, or runs a command"),
     ("mesh manual", "writes files"),
     ("mesh dataplane", "a long-running process that only logs"),

@@ -13,8 +13,8 @@ use crate::transfer::{self, Pass};
 struct Pair(tempfile::TempDir);
 
 impl Pair {
-    fn new() -> Self {
-        let pair = Self(tempfile::tempdir().unwrap());
+    fn new(parent: &Path) -> Self {
+        let pair = Self(tempfile::tempdir_in(parent).unwrap());
         for name in ["source", "copy", "source-work", "copy-work"] {
             fs::create_dir(pair.path(name)).unwrap();
         }
@@ -61,7 +61,7 @@ fn finds_each_kind_of_difference_and_the_next_pass_repairs_only_that_as_root() {
         ("zzz", |path| fs::write(path, "")),
     ];
 
-    let pair = Pair::new();
+    let pair = Pair::new(&std::env::temp_dir());
     awkward_tree(&pair.path("source"));
     pair.transfer();
     wait_until_settled(pair.0.path());
@@ -82,7 +82,8 @@ fn finds_each_kind_of_difference_and_the_next_pass_repairs_only_that_as_root() {
 
 #[test]
 fn a_damaged_or_truncated_stream_never_confirms_a_copy() {
-    let pair = Pair::new();
+    // Each comparison syncs its file system, which is slow on a busy disk.
+    let pair = Pair::new(Path::new("/dev/shm"));
     fs::write(pair.path("source/file"), "content").unwrap();
     pair.transfer();
     let digests = pair.digests();
