@@ -62,8 +62,8 @@ fn volumes_of_a_pod_stay_together_and_survive_leaving_nodes() {
             let adopt = format!("volume adopt {}", copy["name"].as_str().context("no name")?);
             site.mesh(&adopt).run()?.fails_with(&["--force"])?;
 
-            let remote = site.mesh(&format!("{adopt} --force --kubeconfig")).arg(site.sandbox.kubeconfig("node-1"));
-            remote.run()?.prints(&["Adopted"])?;
+            let kubeconfig = site.sandbox.kubeconfig("node-1");
+            site.mesh(&format!("{adopt} --force")).arg("--kubeconfig").arg(kubeconfig).run()?.prints(&["Adopted"])?;
         }
         is_consistent(&site, "late")
     });
