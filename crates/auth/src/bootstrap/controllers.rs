@@ -13,6 +13,18 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
         &[on("create,update", "", "secrets"), EVENTS],
     ),
     (
+        // Mesh-specific: maintains the Service kube-system/mesh-api and its EndpointSlice.
+        "api-address-controller",
+        &[
+            // Without `patch` on all Services, admission would limit its addresses as it does a tenant's.
+            on("create,get,patch", "", "services"),
+            named("delete", "", "services", "mesh-api"),
+            on("create", "discovery.k8s.io", "endpointslices,endpointslices/restricted"),
+            named("get,update", "discovery.k8s.io", "endpointslices", "mesh-api"),
+            EVENTS,
+        ],
+    ),
+    (
         // Upstream runs this inside the API server.
         "api-registration-controller",
         &[
@@ -43,13 +55,10 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
     ),
     ("clusterrole-aggregation-controller", &[on("escalate,get,list,patch,update,watch", RBAC, "clusterroles")]),
     (
-        // Mesh-specific: maintains default/kubernetes, kube-system/kube-dns, kube-system/mesh-api and the metrics
-        // Services.
+        // Mesh-specific: maintains default/kubernetes, kube-system/kube-dns and the metrics Services.
         "cluster-services-controller",
         &[
-            EVENTS,
             on("create,get,list,patch,watch", "", "services"),
-            named("delete", "", "services", "mesh-api"),
             on("create,get,list,update,watch", "", "endpoints"),
             on("create", "", "endpoints/restricted"),
             on("create,delete,get,list,update,watch", "discovery.k8s.io", "endpointslices"),

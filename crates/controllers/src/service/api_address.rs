@@ -22,7 +22,7 @@ use crate::{Action, Change, Cluster, Controller, Event, Key, Kinds, Patch, Plan,
 /// The controller for the API's stable address.
 pub const CONTROLLER: Controller = Controller {
     name: "api-address",
-    account: "cluster-services-controller",
+    account: "api-address-controller",
     watches: &[
         Watch { kinds: Kinds::One(&CONFIG_MAP), keys: of_settings },
         Watch { kinds: Kinds::One(&SERVICE), keys: of_object },
