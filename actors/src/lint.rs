@@ -15,6 +15,8 @@ use api::meta;
 use api_json::Value;
 use api_views::{ConfigMap, Ingress, IngressClass, PersistentVolumeClaim, Secret, StorageClass};
 use apiserver::object;
+use controllers::api_address;
+use controllers::api_address::settings::ApiSettings;
 use ingress_routes::ingress;
 use ingress_routes::settings::Settings;
 use store::View;
@@ -69,6 +71,14 @@ fn lint_config_map(new: &ConfigMap, old: Option<&ConfigMap>, errors: &mut Errors
         match dns::Custom::parse(&CustomDns::of(new).corefiles) {
             Ok((_, warnings)) => return warnings,
             Err((key, why)) => reject(&key, why),
+        }
+    }
+
+    // An invalid address would withdraw the one that the user needs to correct the mistake.
+    if key == object::key(&CONFIG_MAP, api_address::NAMESPACE, api_address::NAME) {
+        let stored = old.map(ApiSettings::read).unwrap_or_default().errors;
+        for message in ApiSettings::read(new).errors.into_iter().filter(|message| !stored.contains(message)) {
+            errors.push(api::field::Kind::Invalid, &Path::new("data"), None, message);
         }
     }
 

@@ -25,9 +25,10 @@ fn kubeconfig_survives_the_node_that_holds_the_address() {
     let address = format!("{}.240", node_ip.rsplit_once('.').unwrap().0);
     let holder = || holder(&sandbox, address.parse()?);
 
-    step("an invalid address and a node's own address are reported", || {
-        direct.prints("create -n kube-system configmap mesh-api --from-literal=address=a/b", "", &["created"])?;
-        becomes(&direct, "get -n kube-system events", &["InvalidSetting", "\"a/b\" is not a DNS name"])?;
+    step("an invalid address is rejected, and a node's own is reported", || {
+        let create = "create -n kube-system configmap mesh-api";
+        direct.fails_with(&format!("{create} --from-literal=address=a/b"), "", &["is not a DNS name"])?;
+        direct.prints(create, "", &["created"])?;
 
         set_address(&direct, &node_ip)?;
         becomes(&direct, "get -n kube-system events", &["is a node's own address"])
