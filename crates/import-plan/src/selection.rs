@@ -57,7 +57,7 @@ fn check_options(draft: &mut Draft<'_>) {
     let known: BTreeSet<String> = draft.source.iter().map(|(id, _)| id.to_string()).collect();
     for unknown in draft.options.skip.difference(&known) {
         let (kind, name) = unknown.split_once('/').unwrap_or((unknown, ""));
-        let message = "does not exist in the source; --skip takes Kind/namespace/name or Kind/name";
+        let message = "matches no object in the source; --skip takes the full kind, as in Deployment/shop/web";
         draft.findings.add(Severity::Blocker, built_in_id(kind, "", name), message);
     }
 }

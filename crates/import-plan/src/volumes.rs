@@ -41,7 +41,9 @@ pub(crate) fn convert_classes(draft: &mut Draft<'_>) {
 
         if has_default && storage_class::is_default(class) {
             draft.patch(class, json!({ "metadata": { "annotations": { DEFAULT_ANNOTATION: null } } }));
-            if !is_replaced {
+
+            let namesake = draft.target.get(&ObjectId::of(class));
+            if !is_replaced && !namesake.is_some_and(storage_class::is_default) {
                 draft.findings.warn(class, "is no longer the default class, because the target has one");
             }
         }

@@ -18,6 +18,9 @@ pub enum Error {
     /// No context, cluster or user has the name.
     #[error("the kubeconfig has no {0} {1:?}")]
     Missing(&'static str, String),
+    /// Neither the caller nor the file chose a context.
+    #[error("the file has no current-context: check that it is a kubeconfig, or name a context")]
+    NoContext,
     /// The user's entry has this field.
     #[error("the kubeconfig uses {0:?}, which mesh does not support")]
     Unsupported(&'static str),

@@ -43,7 +43,12 @@ pub struct Server {
 impl Server {
     /// Returns the server of the given context, or of the current one. It runs the user's credential plugin.
     pub fn of(config: &Value, context: Option<&str>) -> Result<Self, Error> {
-        let context = find(config, "context", context.or(config["current-context"].as_str()).unwrap_or_default())?;
+        let name = context.or(config["current-context"].as_str()).unwrap_or_default();
+        if name.is_empty() {
+            return Err(Error::NoContext);
+        }
+
+        let context = find(config, "context", name)?;
         let cluster = find(config, "cluster", context["cluster"].as_str().unwrap_or_default())?.clone();
         let user = match non_empty(&context["user"]) {
             Some(name) => find(config, "user", name)?.clone(),
