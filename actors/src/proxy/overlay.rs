@@ -167,7 +167,7 @@ impl Tunnels {
             Ok(overlay)
         };
         let overlay = tokio::task::spawn_blocking(start).await??;
-        info!(listen = %node.listen, ?mode, "the pod overlay is listening");
+        info!(listen = %node.listen, mode = %mode.name(), "the pod overlay is listening");
         *self.state.router.lock() = overlay.router();
 
         let mut tasks = JoinSet::new();

@@ -94,6 +94,17 @@ pub enum TransportMode {
     Quic,
 }
 
+impl TransportMode {
+    /// Returns the name that users know.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Joined => "gso",
+            Self::Single => "single",
+            Self::Quic => "quic",
+        }
+    }
+}
+
 /// Another node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverlayPeer {

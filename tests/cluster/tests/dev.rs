@@ -98,6 +98,25 @@ fn supervised(sandbox: &Sandbox, node: &str) -> Result<()> {
     Ok(())
 }
 
+fn overlay_modes(sandbox: &Sandbox, node: &str) -> Result<()> {
+    let logs = |text: &str| {
+        eventually(text, DETECT_LIMIT, || {
+            let log = std::fs::read_to_string(sandbox.node_dir(node).join("data/dataplane.log"))?;
+            ensure!(log.contains(text), "{log}");
+            Ok(())
+        })
+    };
+    logs("mode=quic")?;
+
+    let mistyped = sandbox.on(node, "up").env("MESH_OVERLAY_MODE", "gos");
+    mistyped.run()?.fails_with(&["MESH_OVERLAY_MODE=\"gos\"", "quic, gso or single"])?;
+
+    sandbox.dev(&format!("kill {node}"))?;
+    let start = Program::new(mesh(), &format!("dev start {node} --name {}", sandbox.name));
+    start.env("MESH_OVERLAY_MODE", "gso").run()?.prints(&["is ready"])?;
+    logs("mode=gso")
+}
+
 #[test]
 fn sandbox_survives_node_failures_and_cleans_up() {
     let sandbox = Sandbox::start("dev", 2).unwrap();
@@ -127,6 +146,7 @@ fn sandbox_survives_node_failures_and_cleans_up() {
         sandbox.dev("up --nodes 3")?;
         row("get node node-3 -o jsonpath={.status.addresses}", &["InternalIP"]).run(&sandbox.newest("node-1"), "")
     });
+    step("the overlay uses QUIC unless a node chooses a valid other mode", || overlay_modes(&sandbox, "node-3"));
     step("a supervised data plane is adopted, and its supervisor restarts it", || supervised(&sandbox, "node-1"));
     step("down leaves nothing behind, even of a dead node", || {
         sandbox.dev("kill node-2")?;

@@ -36,6 +36,24 @@ pub(crate) enum OverlayMode {
 }
 
 impl OverlayMode {
+    /// The variable through which `mesh up` and `mesh join` pass the mode to the data plane.
+    pub(crate) const VARIABLE: &str = "MESH_OVERLAY_MODE";
+
+    /// Returns the mode that a data plane would read from this process's environment.
+    pub(crate) fn from_environment() -> Result<Option<Self>> {
+        Self::choose(Self::from_variable(Self::VARIABLE)?, Self::from_variable("MESH_PODS_PACKETS")?)
+    }
+
+    fn from_variable(name: &str) -> Result<Option<Self>> {
+        let Some(value) = std::env::var_os(name) else { return Ok(None) };
+        let value = value.to_string_lossy();
+
+        match <Self as clap::ValueEnum>::from_str(&value, false) {
+            Ok(mode) => Ok(Some(mode)),
+            Err(_) => anyhow::bail!("{name}={value:?}: set it to quic, gso or single, or unset it"),
+        }
+    }
+
     /// Returns the mode given under either name of the flag, if any.
     pub(crate) fn choose(current: Option<Self>, legacy: Option<Self>) -> Result<Option<Self>> {
         let (current, legacy) =

@@ -19,6 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 use welcome::Welcome;
 
+use super::dataplane::OverlayMode;
 use super::join_token;
 use crate::admin::server::ShutdownReason;
 use crate::admin::status::Status;
@@ -37,6 +38,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// `mesh up`.
 pub(crate) fn up((service, output): (bool, Output), args: &NodeArgs) -> Result<()> {
     let config = config::load(args)?;
+    check_overlay_mode(&config, service)?;
+
     if service {
         return service::run(&StartMode::Up, output, args);
     }
@@ -53,10 +56,25 @@ pub(crate) fn join(
     args: &NodeArgs,
 ) -> Result<()> {
     let config = config::load(args)?;
+    check_overlay_mode(&config, service)?;
+
     let token = join_token::take(token, file)?;
     let addresses = resolve::join_addresses(addresses, &config.data_dir)?;
     let start_mode = StartMode::Join { addresses, token, replace };
     if service { service::run(&start_mode, output, args) } else { serve(config, start_mode, output) }
+}
+
+/// Fails if the data plane would exit because of its mode. The node would otherwise start without a pod network.
+fn check_overlay_mode(config: &Config, is_service: bool) -> Result<()> {
+    if !config.pods {
+        return Ok(());
+    }
+
+    let mode = OverlayMode::from_environment()?;
+    if mode.is_some() && is_service {
+        eprintln!("warning: the service does not inherit {}: set it in /etc/default/mesh", OverlayMode::VARIABLE);
+    }
+    Ok(())
 }
 
 /// Fails with a suggested fix if the data directory is not writable.

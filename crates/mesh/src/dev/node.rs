@@ -336,7 +336,11 @@ impl Node<'_> {
         command.arg("nsenter").arg(format!("--net={}", namespace_path(&self.namespace()).display()));
         command.args(["unshare", "--uts", "sh", "-c", r#"echo "$0" > /proc/sys/kernel/hostname && exec "$@""#]);
         command.arg(self.name()).arg(program);
-        for (variable, _) in std::env::vars().filter(|(name, _)| name.starts_with("MESH_") && name != "MESH_LOG") {
+
+        // Settings come from `--config`, except for these two, which only the environment has.
+        let inherited = ["MESH_LOG", "MESH_OVERLAY_MODE"];
+        let names = std::env::vars().map(|(name, _)| name);
+        for variable in names.filter(|name| name.starts_with("MESH_") && !inherited.contains(&name.as_str())) {
             command.env_remove(variable);
         }
         command

@@ -141,7 +141,7 @@ impl Cluster {
     }
 }
 
-/// Runs a node's data plane as its systemd unit would, because `mesh dev` does not pass on `MESH_OVERLAY_MODE`.
+/// Runs a node's data plane as its systemd unit would, because `mesh dev` of 0.2.0 drops `MESH_OVERLAY_MODE`.
 fn replace_dataplane(lab: &Lab, sandbox: &Sandbox, node: usize, mode: &str) -> Result<Daemon> {
     // With this marker, the control process waits for a data plane instead of starting one.
     fs::write(sandbox.state_dir(node).join("dataplane.supervised"), "")?;
