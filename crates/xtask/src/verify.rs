@@ -24,6 +24,7 @@ const CHECKS: &[Step] = &[
     Step { name: "codegen", run: || codegen::run(&Workspace::load(Features::All)?, true) },
     Step { name: "format", run: || run(&mut cargo(&["fmt", "--all", "--check"])) },
     Step { name: "shell", run: shellcheck },
+    Step { name: "python", run: ruff },
     Step { name: "workflows", run: actionlint },
     Step { name: "javascript", run: javascript },
     Step { name: "clippy", run: || run(cargo(CLIPPY).args(["--", "-D", "warnings"])) },
@@ -49,9 +50,18 @@ const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 const SCRIPTS: &[&str] = &[
     "crates/xtask/src/vm/install.sh",
     "crates/xtask/src/vm/configure.sh",
+    "crates/xtask/src/vm/extend.sh",
+    "crates/xtask/src/vm/iscsi.sh",
+    "crates/xtask/src/vm/selinux.sh",
     "packaging/docker/node.sh",
     "packaging/install.sh",
+    "tests/cluster/tests/import/upstream.sh",
+    "tests/compare-ingress/data/node.sh",
+    "tests/compare-kubelet/data/node.sh",
 ];
+
+/// The Python files that are linted. They are tests, so they get no type check.
+const PYTHON_FILES: &[&str] = &["tests/cluster/tests/package/installer.py", "tests/cluster/tests/ui/summaries.py"];
 
 /// The dashboard's modules. Those that contain [`CHECKED`] are linted and type-checked.
 const DASHBOARD: &str = "crates/apiserver/ui";
@@ -104,6 +114,14 @@ fn shellcheck() -> Result<()> {
         return prerequisites::skip("the shell check needs shellcheck");
     }
     run(Command::new("shellcheck").args(SCRIPTS).current_dir(Workspace::load(Features::Default)?.root))
+}
+
+fn ruff() -> Result<()> {
+    if find("ruff").is_none() {
+        return prerequisites::skip("the Python check needs ruff");
+    }
+
+    run(Command::new("ruff").args(["check", "--no-cache"]).args(PYTHON_FILES).current_dir(crate::workspace::root()?))
 }
 
 fn actionlint() -> Result<()> {

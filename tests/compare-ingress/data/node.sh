@@ -45,6 +45,7 @@ containerd --config /run/containerd.toml >"$logs/containerd.log" 2>&1 &
 await test -S /run/containerd/containerd.sock
 
 "$MESH_BIN" up --config "$data/mesh.yaml" --name compare-ingress >"$logs/mesh.log" 2>&1 &
+# shellcheck disable=SC2016 # The inner shell expands the variable.
 await sh -c '"$MESH_BIN" kubeconfig >/run/kubeconfig 2>/dev/null'
 
 # Not `exec`: this shell reaps the orphans of the namespace.

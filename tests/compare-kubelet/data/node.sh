@@ -73,6 +73,7 @@ if [ "$side" = reference ]; then
 else
     "$MESH_BIN" up --config "$data/mesh.yaml" --name compare >"$logs/mesh.log" 2>&1 &
 fi
+# shellcheck disable=SC2016 # The inner shell expands the variable.
 await sh -c '"$MESH_BIN" kubeconfig >/run/kubeconfig 2>/dev/null'
 
 if [ "$side" = reference ]; then

@@ -16,7 +16,7 @@ chroot root apt-get install -y --no-install-recommends selinux-policy-default po
 rm -rf next
 mkdir -p next/lists/partial
 keyring=$PWD/root/usr/share/keyrings/debian-archive-keyring.gpg
-cd next
+cd next || exit
 echo "deb [signed-by=$keyring] http://deb.debian.org/debian forky main" > sources.list
 next_apt() {
     apt-get -o Dir::Etc::SourceList="$PWD/sources.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$PWD/lists" \
