@@ -124,6 +124,8 @@ pub(crate) async fn run_sync(shared: Arc<ServerState>) {
     loop {
         let started = Instant::now();
         tokio::select! {
+            // A shutdown also ends the watches, which is no reason for a warning.
+            biased;
             () = shared.closing.cancelled() => return,
             outcome = sync_until_error(&shared) => if let Err(error) = outcome {
                 // Warn only once per series of consecutive failures.
