@@ -17,6 +17,18 @@ pub use review::{Verdict, evaluate_pod, namespace};
 use serde::{Deserialize, Serialize};
 pub use settings::{Defaults, Exemptions, Settings};
 
+use crate::user::{MASTERS, User};
+
+/// The user that `mesh import` impersonates to create the pods that fill volumes. They must run as root.
+pub const IMPORT_USER: &str = "system:mesh:import";
+
+/// Returns whether a user is exempt regardless of the settings.
+#[must_use]
+pub fn is_always_exempt(user: &User) -> bool {
+    // The name alone proves nothing, because a CSR can ask for any name. This group can relabel every namespace anyway.
+    user.name == IMPORT_USER && user.is_in(MASTERS)
+}
+
 /// A pod security level, least restrictive first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use api::meta;
 use api_json::Value;
+use auth::pod_security::IMPORT_USER;
+use auth::user::MASTERS;
 use bytes::Bytes;
 use go_compat::url::escape;
 use http::{Method, Request, StatusCode, header};
@@ -47,6 +49,8 @@ pub(crate) struct Cluster {
     /// The UID of `kube-system`, which identifies a cluster under any address.
     pub(crate) uid: String,
     retry_limit: Duration,
+    /// Additional headers for every request.
+    headers: &'static [(&'static str, &'static str)],
 }
 
 impl Cluster {
@@ -61,7 +65,7 @@ impl Cluster {
 
     async fn connect(name: &'static str, server: Server) -> Result<Self, Error> {
         let server = server.with_timeout(REQUEST_TIMEOUT);
-        let mut cluster = Self { name, server, uid: String::new(), retry_limit: RETRY_LIMIT };
+        let mut cluster = Self { name, server, uid: String::new(), retry_limit: RETRY_LIMIT, headers: &[] };
 
         let namespace = cluster.without_retries().get(&path(&core("Namespace", "", SYSTEM_NAMESPACE))).await?;
         cluster.uid = meta::uid(&namespace).to_owned();
@@ -70,6 +74,11 @@ impl Cluster {
 
     pub(crate) fn without_retries(&self) -> Self {
         Self { retry_limit: Duration::ZERO, ..self.clone() }
+    }
+
+    /// Returns a client whose pods Mesh admits at any Pod Security level. The audit log still names the real user.
+    pub(crate) fn exempt_from_pod_security(&self) -> Self {
+        Self { headers: &[("impersonate-user", IMPORT_USER), ("impersonate-group", MASTERS)], ..self.clone() }
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Value, Error> {
@@ -141,7 +150,12 @@ impl Cluster {
             _ => "application/json",
         };
 
-        let request = Request::builder()
+        let mut builder = Request::builder();
+        for (name, value) in self.headers {
+            builder = builder.header(*name, *value);
+        }
+
+        let request = builder
             .method(method)
             .uri(path)
             .header(header::ACCEPT, "application/json")

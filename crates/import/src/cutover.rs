@@ -6,7 +6,7 @@ use import_plan::{Stage, Step};
 use tokio::time::Instant;
 
 use crate::console::confirm;
-use crate::copy::{self, Copier, mounts};
+use crate::copy::{self, Copier};
 use crate::journal::{Entry, Journal, Part, Phase};
 use crate::prepare::Prepared;
 use crate::session::{Goal, Session};
@@ -95,7 +95,6 @@ impl Cutover<'_> {
             Some(copier) => copier,
             None => {
                 pods::delete_all_and_wait(&session.target).await?;
-                mounts::restore_pod_security(&session.target).await?;
                 Copier::open(session, journal, copy::open_source(session, volumes).await?).await?
             }
         };

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use api::meta;
 use api_json::{Value, json};
-use import_plan::{Plan, Resource};
+use import_plan::Resource;
 
 use crate::cluster::{items, path, text, wait};
-use crate::inventory::Inventory;
+use crate::preflight::Survey;
 use crate::session::Session;
-use crate::workloads::ownership::Owners;
 use crate::{Error, pods};
 
 /// How long one namespace's images may take on one node.
@@ -27,9 +26,9 @@ struct Pull<'a> {
 }
 
 /// Pulls the images of the running pods that move, and returns the failures.
-pub(crate) async fn pull(session: &Session, plan: &Plan, source: &Inventory) -> Result<Vec<String>, Error> {
+pub(crate) async fn pull(session: &Session, survey: &Survey) -> Result<Vec<String>, Error> {
     let mut failures = Vec::new();
-    for ((namespace, node), pull) in pulls(plan, source) {
+    for ((namespace, node), pull) in pulls(survey) {
         session.say(format!("Pulling the images of {namespace} on {node}"));
 
         match pods::create(&session.target, &session.run_id, namespace, spec(node, &pull)).await {
@@ -44,14 +43,10 @@ pub(crate) async fn pull(session: &Session, plan: &Plan, source: &Inventory) -> 
 }
 
 /// Groups the images by namespace and target node.
-fn pulls<'a>(plan: &'a Plan, source: &'a Inventory) -> BTreeMap<(&'a str, &'a str), Pull<'a>> {
-    let moved = plan.stops.iter().filter(|workload| plan.moves.contains(&workload.id));
-    let uids = moved.filter_map(|workload| source.get(&workload.id)).map(meta::uid);
-    let owners = Owners::new(uids, source.of_kind("apps", "ReplicaSet"));
-
+fn pulls(survey: &Survey) -> BTreeMap<(&str, &str), Pull<'_>> {
     let mut pulls: BTreeMap<_, Pull<'_>> = BTreeMap::new();
-    for pod in source.of_kind("", "Pod").filter(|pod| pod["status"]["phase"] == "Running" && owners.control(pod)) {
-        let Some(node) = plan.nodes.get(text(&pod["spec"]["nodeName"])) else { continue };
+    for pod in survey.running_pods() {
+        let Some(node) = survey.plan.nodes.get(text(&pod["spec"]["nodeName"])) else { continue };
         let pull = pulls.entry((meta::namespace(pod), node.as_str())).or_default();
         pull.images.extend(pods::containers(pod).map(|container| text(&container["image"])));
         pull.secrets.extend(items(&pod["spec"]["imagePullSecrets"]).iter().map(|secret| text(&secret["name"])));

@@ -11,6 +11,7 @@ mod error;
 mod images;
 mod inventory;
 mod journal;
+mod pod_security;
 mod pods;
 mod preflight;
 mod prepare;

@@ -18,6 +18,7 @@ use crate::inventory::Inventory;
 use crate::journal::{Journal, OutdatedCopy, Part};
 use crate::session::Session;
 use crate::workloads::Record;
+use crate::workloads::ownership::Owners;
 
 /// A plan, and the objects from which it was made.
 pub(crate) struct Survey {
@@ -40,6 +41,16 @@ impl Survey {
     pub(crate) fn blockers(&self) -> impl Iterator<Item = String> {
         let blockers = self.plan.findings.iter().filter(|finding| finding.severity == Severity::Blocker);
         blockers.map(|finding| format!("{}: {}", finding.object, finding.message))
+    }
+
+    /// Returns the source's running pods whose workloads move.
+    pub(crate) fn running_pods(&self) -> Vec<&Value> {
+        let moved = self.plan.stops.iter().filter(|workload| self.plan.moves.contains(&workload.id));
+        let uids = moved.filter_map(|workload| self.source.get(&workload.id)).map(meta::uid);
+        let owners = Owners::new(uids, self.source.of_kind("apps", "ReplicaSet"));
+
+        let pods = self.source.of_kind("", "Pod");
+        pods.filter(|pod| pod["status"]["phase"] == "Running" && owners.control(pod)).collect()
     }
 
     /// Checks everything that needs no temporary pod.

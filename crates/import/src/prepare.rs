@@ -5,11 +5,11 @@
 use import_plan::{Plan, Resource, Stage};
 
 use crate::console::confirm;
-use crate::copy::{self, Copier, mounts};
+use crate::copy::{self, Copier};
 use crate::journal::Journal;
 use crate::preflight::Survey;
 use crate::session::{Goal, Session};
-use crate::{Error, images, pods, report, steps};
+use crate::{Error, images, pod_security, pods, report, steps};
 
 /// An import whose cutover the user has confirmed.
 pub(crate) struct Prepared<'a> {
@@ -42,7 +42,6 @@ pub(crate) async fn run<'a>(session: &'a Session, journal: &mut Journal<'_>) -> 
     journal.take_over().await?;
     pods::delete(&session.source, &abandoned_pods).await?;
     pods::delete_all_and_wait(&session.target).await?;
-    mounts::restore_pod_security(&session.target).await?;
 
     create_objects(session, &survey.plan).await?;
     rehearse(session, &survey).await?;
@@ -75,7 +74,8 @@ async fn create_objects(session: &Session, plan: &Plan) -> Result<(), Error> {
 /// Finds the objects and images that would fail during the downtime.
 async fn rehearse(session: &Session, survey: &Survey) -> Result<(), Error> {
     let mut failures = steps::rejections(&session.target, &survey.plan).await?;
-    failures.extend(images::pull(session, &survey.plan, &survey.source).await?);
+    failures.extend(pod_security::rejections(&session.target, survey).await);
+    failures.extend(images::pull(session, survey).await?);
 
     if failures.is_empty() { Ok(()) } else { Err(Error::WouldFail(failures)) }
 }

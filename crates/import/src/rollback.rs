@@ -7,7 +7,6 @@ use import_plan::{ObjectId, Resource};
 
 use crate::cluster::{Cluster, core};
 use crate::console::confirm;
-use crate::copy::mounts;
 use crate::journal::{Entry, Journal, OutdatedCopy, Part, Phase};
 use crate::session::new_run_id;
 use crate::workloads::hold::Hold;
@@ -56,7 +55,6 @@ pub(crate) async fn run(
     pods::delete(source, &pods::list(source).await?).await?;
     if let Some(target) = target {
         pods::delete(target, &pods::list(target).await?).await?;
-        mounts::restore_pod_security(target).await?;
     }
 
     for record in &records {

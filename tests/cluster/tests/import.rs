@@ -59,6 +59,7 @@ fn moves_a_helm_release_with_postgres_from_upstream() {
         clusters.run("new delete namespace shop && new delete pv --all")
     });
     step("the manual's walk-through works", || follow_manual(clusters));
+    step("a pod that the hardened profile rejects keeps running in the source", || checks_pod_security(clusters));
 }
 
 fn install(clusters: &mut Clusters) -> Result<String> {
@@ -93,6 +94,24 @@ fn reports_problems(clusters: &mut Clusters) -> Result<()> {
     clusters.fails_with(IMPORT, &["nothing was changed", "ConfigMap/shop/web"])?;
     clusters.prints("new get pv,secrets -o name; old get secrets -n kube-system -o name", "")?;
     clusters.run("new delete namespace shop").map(drop)
+}
+
+fn checks_pod_security(clusters: &mut Clusters) -> Result<()> {
+    clusters.run("new create secret generic mesh-hardening -n kube-system --from-literal profile=cis")?;
+    clusters.run("old create namespace legacy")?;
+    clusters
+        .run("old -n legacy create deploy root --image busybox:1.37 -- sh -c 'trap exit TERM; sleep 9999 & wait'")?;
+    clusters.run("old -n legacy rollout status deploy/root")?;
+
+    let import = IMPORT.replace("shop", "legacy");
+    clusters.fails_with(&import, &["the source keeps running", "violates PodSecurity \"restricted:latest\""])?;
+    clusters.prints("old -n legacy get deploy root -o jsonpath={.status.readyReplicas}", "1")?;
+
+    for cluster in ["old", "new"] {
+        clusters.run(&format!("{cluster} label namespace legacy pod-security.kubernetes.io/enforce=baseline"))?;
+    }
+    clusters.run(&import)?;
+    clusters.run("new -n legacy rollout status deploy/root").map(drop)
 }
 
 fn kill_at(clusters: &Clusters, line: &str) -> Result<()> {

@@ -1,6 +1,8 @@
 //! Pod security admission as seen by clients.
 
 use api_json::{Value, json};
+use auth::pod_security::{IMPORT_USER, Level};
+use auth::user::MASTERS;
 
 use crate::cluster::Cluster;
 use crate::wire::{Connection, Protocol, TestResponse, check, http_request};
@@ -78,5 +80,33 @@ async fn cluster_default_applies_to_unlabeled_namespaces() {
         namespace(&mut admin, name, labels).await;
         let pod = json!({ "metadata": { "name": "p" }, "spec": spec("c") });
         check(&mut admin, http_request(&format!("POST /api/v1/namespaces/{name}/pods")).json(&pod), code, "").await;
+    }
+}
+
+#[tokio::test]
+async fn import_is_exempt_only_as_an_administrator() {
+    let cluster = Cluster::with(|config| config.pod_security.defaults.enforce = Level::Restricted).await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    namespace(&mut admin, "shop", json!({})).await;
+
+    let binding = json!({
+        "metadata": { "name": "developers" },
+        "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin" },
+        "subjects": [{ "apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "developers" }],
+    });
+    let bind = http_request("POST /apis/rbac.authorization.k8s.io/v1/namespaces/shop/rolebindings").json(&binding);
+    check(&mut admin, bind, 201, "").await;
+
+    let cases = [
+        (IMPORT_USER, "developers", 403, "violates PodSecurity"),
+        ("ann", MASTERS, 403, "violates PodSecurity"),
+        (IMPORT_USER, MASTERS, 201, ""),
+    ];
+    for (user, group, code, message) in cases {
+        let create = http_request("POST /api/v1/namespaces/shop/pods")
+            .json(&json!({ "metadata": { "name": "p" }, "spec": spec("c") }))
+            .with("impersonate-user", user)
+            .with("impersonate-group", group);
+        check(&mut admin, create, code, message).await;
     }
 }

@@ -68,7 +68,10 @@ impl AgentPod {
     ) -> Result<Self, Error> {
         let cluster = if side == Side::Source { &session.source } else { &session.target };
         let spec = spec(side, placement, volumes, &session.settings.helper_image);
-        let resource = pods::create(cluster, &session.run_id, &placement.namespace, spec).await?;
+
+        // Only root can set the owners of files, and the level `restricted` does not allow root.
+        let creator = if side == Side::Source { cluster.clone() } else { cluster.exempt_from_pod_security() };
+        let resource = pods::create(&creator, &session.run_id, &placement.namespace, spec).await?;
 
         let node = placement.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
         let description = format!("the temporary pod{node} in {}", cluster.name);

@@ -10,14 +10,9 @@ use import_plan::VolumeCopy;
 use super::agent::Task;
 use super::agent_pod::{AgentPod, Mount, Placement, Side};
 use crate::Error;
-use crate::cluster::{Cluster, RUN_LABEL, SYSTEM_NAMESPACE, core, path};
+use crate::cluster::{RUN_LABEL, SYSTEM_NAMESPACE};
 use crate::inventory::Inventory;
 use crate::session::Session;
-
-const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
-
-/// Marks a namespace whose level must return to `restricted`.
-const RELAXED_LABEL: &str = "mesh.dev/import-relaxed";
 
 /// More than any disk has, so that a project quota does not hide the free space.
 const PROBE_SIZE: &str = "1Pi";
@@ -33,11 +28,7 @@ pub(super) async fn mount_all(session: &Session, side: Side, volumes: &[VolumeCo
     let mut pods = Vec::new();
     for (placement, sources) in &groups {
         let sources: Vec<Value> = sources.values().cloned().collect();
-        let create = AgentPod::create(session, side, placement, &sources);
-        pods.push(match side {
-            Side::Source => create.await?,
-            Side::Target => with_root_allowed(&session.target, &placement.namespace, create).await?,
-        });
+        pods.push(AgentPod::create(session, side, placement, &sources).await?);
     }
 
     let mut mounts = BTreeMap::new();
@@ -65,35 +56,6 @@ fn locate(side: Side, volume: &VolumeCopy) -> (Placement, Value) {
 /// Returns the namespace of the pod that reads a volume.
 pub(crate) fn reader_namespace(volume: &VolumeCopy) -> String {
     locate(Side::Source, volume).0.namespace
-}
-
-/// Lowers a `restricted` namespace to `baseline` while one pod is created, because only root can set files' owners.
-async fn with_root_allowed<T>(
-    target: &Cluster,
-    namespace: &str,
-    create: impl Future<Output = Result<T, Error>>,
-) -> Result<T, Error> {
-    let namespace = core("Namespace", "", namespace);
-    if meta::label(&target.get(&path(&namespace)).await?, POD_SECURITY) != Some("restricted") {
-        return create.await;
-    }
-
-    let labels = json!({ POD_SECURITY: "baseline", RELAXED_LABEL: "" });
-    target.patch(&namespace, &json!({ "metadata": { "labels": labels } })).await?;
-
-    let result = create.await;
-    restore_pod_security(target).await?;
-    result
-}
-
-/// Restores the level of every namespace that this run or an interrupted one has lowered.
-pub(crate) async fn restore_pod_security(target: &Cluster) -> Result<(), Error> {
-    let patch = json!({ "metadata": { "labels": { POD_SECURITY: "restricted", RELAXED_LABEL: null } } });
-    for namespace in target.list("/api/v1/namespaces", RELAXED_LABEL).await? {
-        target.patch(&core("Namespace", "", meta::name(&namespace)), &patch).await?;
-    }
-
-    Ok(())
 }
 
 /// Returns the bytes that a Mesh node can take.

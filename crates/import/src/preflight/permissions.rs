@@ -63,6 +63,10 @@ impl Permissions {
         for volume in &plan.volumes {
             needed.add_agent_pod(&volume.namespace);
             needed.add_agent_pod(SYSTEM_NAMESPACE);
+
+            for kind in ["User", "Group"] {
+                needed.add(&["impersonate"], &core(kind, "", ""), "");
+            }
         }
 
         needed

@@ -133,7 +133,7 @@ const OURS: &[(&str, &[&str])] = &[
         ],
     ),
     ("kubeconfig-client", &["api", "clock", "http-client", "tls-compat"]),
-    ("import", &["api", "import-plan", "kubeconfig-client", "volume-data"]),
+    ("import", &["api", "auth", "import-plan", "kubeconfig-client", "volume-data"]),
     ("actors", &["*"]),
     ("mesh", &["*"]),
     ("testkit", &[]),

@@ -72,6 +72,7 @@ pub(crate) fn check(
     let namespace = meta::namespace(new);
     let policy = namespace_policy(view, &settings, namespace);
     let is_exempt = settings.exemptions.has(namespace, &request.user.name)
+        || auth::pod_security::is_always_exempt(&request.user)
         || settings.exemptions.has_class(pod.spec().runtime_class_name());
     let is_minor_update = is_pod && old.is_some_and(|old| !is_significant_update(pod, Pod::of(old)));
     if policy.is_privileged() || is_exempt || is_minor_update {
