@@ -21,10 +21,12 @@ mod volumes;
 mod workloads;
 
 use api_json::Value;
+pub use controllers::load_balancer::settings::NAME as LOAD_BALANCER_SETTINGS;
 use draft::Draft;
 use inventory::Inventory;
 pub use model::{Action, Finding, Options, Owner, Plan, Resource, Severity, Stage, Step, VolumeCopy};
 pub use object::ObjectId;
+pub use pools::release_addresses;
 pub use portable::portable;
 pub use review::{review, unknown_kind};
 pub use selection::reads_kind;
@@ -49,6 +51,7 @@ pub fn plan(source: &[Value], target: &[Value], options: &Options) -> Plan {
     let volumes = volumes::plan(&mut draft, &nodes, &stops);
     services::keep_addresses(&mut draft);
     pools::convert(&mut draft);
+    pools::report_ingress_addresses(&mut draft);
 
     let moves = steps::creation_order(&draft);
     let active = moves.iter().map(|id| &draft.moves[id]).filter(|moved| !workloads::is_record(moved.original));

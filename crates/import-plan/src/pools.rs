@@ -1,5 +1,7 @@
 //! Converts MetalLB's pools into Mesh's, and keeps each LoadBalancer Service at its address.
 
+mod ranges;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -8,7 +10,6 @@ use api::meta;
 use api_json::{Value, json};
 use api_views::{Node, Service};
 use controllers::load_balancer::settings::{NAME, Range, Settings};
-use ipnet::{IpAdd, IpSub};
 
 use crate::draft::{Arrival, Draft, Move};
 use crate::inventory::Inventory;
@@ -40,12 +41,51 @@ pub(crate) fn convert(draft: &mut Draft<'_>) {
         for address in keep_address(draft, service) {
             let mut ranges = ["", namespace].into_iter().filter_map(|key| pools.get(key)).flatten();
             if !ranges.any(|range| range.contains(address)) {
-                pools.entry(namespace).or_default().push(Range { first: address, last: address });
+                pools.entry(namespace).or_default().push(ranges::single(address));
             }
         }
     }
 
     add_settings(draft, &pools);
+}
+
+/// Reports each address of the moving Ingresses that no Service of the target will have. Call it after [`convert`].
+pub(crate) fn report_ingress_addresses(draft: &mut Draft<'_>) {
+    let mut covered: BTreeSet<IpAddr> = draft.target.list("Service").into_iter().flat_map(assigned).collect();
+    covered.extend(draft.moves.values().flat_map(|moved| requested(&moved.object)));
+
+    for ingress in draft.moving("Ingress") {
+        let mut lost = assigned(ingress);
+        lost.retain(|address| covered.insert(*address));
+
+        for address in lost {
+            let message = format!(
+                "the Ingresses at {address} get a new address; after the import, point their DNS records at the one \
+                 that `kubectl get ingress` shows"
+            );
+            draft.findings.warn(ingress, message);
+        }
+    }
+}
+
+/// Returns the merge patch for the load balancer's ConfigMap that removes the addresses of some of the source's
+/// Services, or `None` if no pool has them.
+#[must_use]
+pub fn release_addresses(settings: &Value, services: &[Value]) -> Option<Value> {
+    let addresses: Vec<Range> = services.iter().flat_map(assigned).map(ranges::single).collect();
+
+    let mut changes = Value::Null;
+    for (key, pool) in settings["data"].as_object()? {
+        let current = ranges::parse(pool.as_str().unwrap_or_default());
+        let remaining = ranges::subtract(current.clone(), addresses.iter().copied());
+        if remaining != current {
+            let entries: Vec<String> = remaining.iter().map(ranges::format).collect();
+            changes[key.as_str()] = entries.join(", ").into();
+        }
+    }
+
+    let precondition = json!({ "resourceVersion": settings["metadata"]["resourceVersion"] });
+    (!changes.is_null()).then(|| json!({ "metadata": precondition, "data": changes }))
 }
 
 /// Returns the ranges from which MetalLB serves any Service, without the addresses that the source still announces.
@@ -66,10 +106,7 @@ fn automatic_pools<'a>(draft: &mut Draft<'a>) -> Pools<'a> {
             continue;
         }
 
-        let mut ranges = ranges_of(pool);
-        for &address in &announced {
-            ranges = ranges.into_iter().flat_map(|range| without(range, address)).collect();
-        }
+        let ranges = ranges::subtract(ranges_of(pool), announced.iter().copied().map(ranges::single));
 
         let mut namespaces: Vec<&str> = items(allocation, "/namespaces").iter().filter_map(Value::as_str).collect();
         if namespaces.is_empty() {
@@ -85,11 +122,11 @@ fn automatic_pools<'a>(draft: &mut Draft<'a>) -> Pools<'a> {
     pools
 }
 
-/// Parses an IPAddressPool with the parser of Mesh's own settings.
+/// Parses an IPAddressPool.
 fn ranges_of(pool: &Value) -> Vec<Range> {
     let entries = items(&pool["spec"], "/addresses").iter().filter_map(Value::as_str);
     let entries: Vec<String> = entries.map(|entry| entry.replace(' ', "")).collect();
-    Settings::read(Some(&json!({ "data": { "pools": entries.join(",") } }))).all_ranges().collect()
+    ranges::parse(&entries.join(","))
 }
 
 /// Returns the addresses of the Services whose pods keep running in the source.
@@ -98,20 +135,6 @@ fn still_announced(draft: &Draft<'_>) -> BTreeSet<IpAddr> {
         !draft.includes(meta::namespace(service)) || !draft.moves.contains_key(&ObjectId::of(service))
     };
     draft.source.list("Service").into_iter().filter(stays).flat_map(assigned).collect()
-}
-
-/// Splits a range around an address.
-fn without(range: Range, address: IpAddr) -> Vec<Range> {
-    if !range.contains(address) {
-        return vec![range];
-    }
-
-    let [before, after]: [IpAddr; 2] = match address {
-        IpAddr::V4(ip) => [ip.saturating_sub(1u32).into(), ip.saturating_add(1).into()],
-        IpAddr::V6(ip) => [ip.saturating_sub(1u128).into(), ip.saturating_add(1).into()],
-    };
-    let halves = [Range { last: before, ..range }, Range { first: after, ..range }];
-    halves.into_iter().filter(|half| half.first <= half.last).collect()
 }
 
 /// Makes a Service request its present addresses, if they can move. Returns them.
@@ -170,9 +193,10 @@ pub(crate) fn is_node_address(cluster: &Inventory<'_>, address: IpAddr) -> bool 
     entries.any(|entry| entry.address().parse() == Ok(address))
 }
 
-fn assigned(service: &Value) -> Vec<IpAddr> {
-    let points = Service::of(service).status().load_balancer().ingress();
-    points.iter().filter_map(|point| point.ip().parse().ok()).collect()
+/// Returns the external addresses of a Service or an Ingress.
+fn assigned(object: &Value) -> Vec<IpAddr> {
+    let points = items(object, "/status/loadBalancer/ingress");
+    points.iter().filter_map(|point| point["ip"].as_str()?.parse().ok()).collect()
 }
 
 /// Returns the external addresses that a Service requests.
@@ -197,11 +221,11 @@ fn add_settings(draft: &mut Draft<'_>, pools: &Pools<'_>) {
     });
     for (namespace, ranges) in pools {
         let known = settings.pool(namespace).unwrap_or_default();
-        let is_new = |range: &&Range| !known.iter().any(|old| old.contains(range.first) && old.contains(range.last));
+        let missing = ranges::subtract(ranges.clone(), known);
 
         let key = if namespace.is_empty() { "pools".to_owned() } else { format!("pools.{namespace}") };
         let mut entries = Vec::from_iter(data[key.as_str()].as_str().map(str::to_owned));
-        entries.extend(ranges.iter().filter(is_new).map(|range| format!("{}-{}", range.first, range.last)));
+        entries.extend(missing.iter().map(ranges::format));
         if !entries.is_empty() {
             merge(&mut object, json!({ "data": { (key.as_str()): entries.join(", ") } }));
         }

@@ -83,6 +83,14 @@ impl Error {
         }
     }
 
+    /// Returns the message with which an API server rejected a request.
+    pub(crate) fn rejection(&self) -> Option<String> {
+        match self {
+            Self::Api { cause, .. } if cause.code().is_some() => Some(cause.to_string()),
+            _ => None,
+        }
+    }
+
     pub(crate) fn target_not_stopped(self) -> Self {
         Self::TargetNotStopped(self.into())
     }

@@ -11,7 +11,7 @@ mod error;
 mod images;
 mod inventory;
 mod journal;
-mod pod_security;
+mod pod_admission;
 mod pods;
 mod preflight;
 mod prepare;

@@ -9,7 +9,7 @@ use crate::copy::{self, Copier};
 use crate::journal::Journal;
 use crate::preflight::Survey;
 use crate::session::{Goal, Session};
-use crate::{Error, images, pod_security, pods, report, steps};
+use crate::{Error, images, pod_admission, pods, report, steps};
 
 /// An import whose cutover the user has confirmed.
 pub(crate) struct Prepared<'a> {
@@ -74,8 +74,12 @@ async fn create_objects(session: &Session, plan: &Plan) -> Result<(), Error> {
 /// Finds the objects and images that would fail during the downtime.
 async fn rehearse(session: &Session, survey: &Survey) -> Result<(), Error> {
     let mut failures = steps::rejections(&session.target, &survey.plan).await?;
-    failures.extend(pod_security::rejections(&session.target, survey).await);
+    failures.extend(pod_admission::rejections(&session.target, survey).await);
     failures.extend(images::pull(session, survey).await?);
+
+    // One webhook can fail for many objects.
+    failures.sort();
+    failures.dedup();
 
     if failures.is_empty() { Ok(()) } else { Err(Error::WouldFail(failures)) }
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use import_plan::{ObjectId, Resource};
+use api::meta;
+use import_plan::{LOAD_BALANCER_SETTINGS, ObjectId, Resource};
 
-use crate::cluster::{Cluster, core};
+use crate::cluster::{Cluster, SYSTEM_NAMESPACE, core};
 use crate::console::confirm;
 use crate::journal::{Entry, Journal, OutdatedCopy, Part, Phase};
 use crate::session::new_run_id;
@@ -47,6 +48,7 @@ pub(crate) async fn run(
         if let Some(target) = target.filter(|_| entry.phase.has_started()) {
             console.print("Stopping the workloads in Mesh");
             stop_target(target, record, &journal, console).await.map_err(Error::target_not_stopped)?;
+            release_addresses(source, target, entry).await.map_err(Error::target_not_stopped)?;
         }
 
         start_source(Workloads { cluster: source, holds: &record.holds, console }, &mut journal, entry, record).await?;
@@ -107,6 +109,20 @@ async fn stop_target(
     holds.sort_by_key(|hold| hold.wave);
 
     Workloads { cluster: target, holds: &holds, console }.stop(&record.volumes, journal).await
+}
+
+/// Keeps Mesh from assigning the addresses that the source is about to announce again.
+async fn release_addresses(source: &Cluster, target: &Cluster, entry: &Entry) -> Result<(), Error> {
+    let resource = core("ConfigMap", SYSTEM_NAMESPACE, LOAD_BALANCER_SETTINGS);
+    let Some(settings) = target.find(&resource).await? else { return Ok(()) };
+
+    let mut services = source.list("/api/v1/services", "").await?;
+    services.retain(|service| entry.namespaces.is_empty() || entry.namespaces.contains(meta::namespace(service)));
+
+    match import_plan::release_addresses(&settings, &services) {
+        Some(patch) => target.patch(&resource, &patch).await.map(drop),
+        None => Ok(()),
+    }
 }
 
 /// Reverts the source's holds, and removes their entry from the journal.

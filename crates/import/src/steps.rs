@@ -78,6 +78,8 @@ pub(crate) async fn rejections(target: &Cluster, plan: &Plan) -> Result<Vec<Stri
         let url = format!("{}?dryRun=All", collection(&step.resource));
         let Err(error) = target.send(Method::POST, &url, object).await else { continue };
 
+        rejections.extend(broken_webhook(&error));
+
         // Other failures can depend on the earlier steps, which a dry run has not carried out.
         let is_invalid = matches!(error.code(), Some(StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY));
         if is_invalid && target.find(&step.resource).await?.is_none() {
@@ -86,4 +88,12 @@ pub(crate) async fn rejections(target: &Cluster, plan: &Plan) -> Result<Vec<Stri
     }
 
     Ok(rejections)
+}
+
+/// Explains a dry run that failed because a webhook does not answer.
+///
+/// The import has created no webhook by then. It would create the objects before it starts a server for this one.
+pub(crate) fn broken_webhook(error: &Error) -> Option<String> {
+    let message = error.rejection().filter(|message| message.contains("failed calling webhook"))?;
+    Some(format!("{message}; if a rollback left this webhook's configuration in Mesh, delete it there"))
 }

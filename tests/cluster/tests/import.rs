@@ -60,6 +60,7 @@ fn moves_a_helm_release_with_postgres_from_upstream() {
     });
     step("the manual's walk-through works", || follow_manual(clusters));
     step("a pod that the hardened profile rejects keeps running in the source", || checks_pod_security(clusters));
+    step("a webhook without a server keeps the source running", || checks_webhooks(clusters));
 }
 
 fn install(clusters: &mut Clusters) -> Result<String> {
@@ -110,6 +111,20 @@ fn checks_pod_security(clusters: &mut Clusters) -> Result<()> {
     for cluster in ["old", "new"] {
         clusters.run(&format!("{cluster} label namespace legacy pod-security.kubernetes.io/enforce=baseline"))?;
     }
+
+    Ok(())
+}
+
+fn checks_webhooks(clusters: &mut Clusters) -> Result<()> {
+    let import = IMPORT.replace("shop", "legacy");
+    clusters.run("old -n legacy create cronjob yearly --image busybox:1.37 --schedule @yearly")?;
+
+    for resource in ["pods", "cronjobs"] {
+        clusters.run(&format!("sed s/RESOURCE/{resource}/ fixtures/webhook.yaml | new apply -f -"))?;
+        clusters.fails_with(&import, &["the source keeps running", "if a rollback left this webhook"])?;
+    }
+
+    clusters.run("new delete -f fixtures/webhook.yaml")?;
     clusters.run(&import)?;
     clusters.run("new -n legacy rollout status deploy/root").map(drop)
 }

@@ -54,6 +54,7 @@ const COMPONENTS: &[Component] = &[
     Component {
         replacement: "the built-in load balancer",
         images: &["/klipper-lb", "/kube-vip", "metallb/", "/metallb-"],
+        namespaces: &["metallb-system"],
         groups: &["metallb.io"],
         ..BASE
     },

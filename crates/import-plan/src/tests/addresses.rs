@@ -52,7 +52,10 @@ fn a_pool_leaves_out_the_addresses_that_the_source_announces() {
     assert_eq!(clusters.get(SETTINGS)["data"]["pools"], "10.0.0.10-10.0.0.14, 10.0.0.16-10.0.0.19");
     assert_eq!(meta::annotation(clusters.get("Service/a/web"), "metallb.io/loadBalancerIPs"), Some("10.0.0.12"));
 
-    let plan = clusters.only("b").run(Stage::Finish);
+    let mut clusters = clusters.only("b");
+    let plan = clusters.run(Stage::Finish);
+    let pools = "10.0.0.10-10.0.0.14, 10.0.0.16-10.0.0.19, 10.0.0.15-10.0.0.15";
+    assert_eq!(clusters.get(SETTINGS)["data"]["pools"], pools);
     assert!(plan.findings.iter().all(|finding| finding.severity == Severity::Replaced), "{:?}", plan.findings);
 }
 
@@ -63,4 +66,32 @@ fn a_reserved_pool_serves_only_its_users() {
 
     clusters.run(Stage::Finish);
     assert_eq!(clusters.get(SETTINGS)["data"], json!({ "pools.a": "10.0.0.12-10.0.0.12" }));
+}
+
+#[test]
+fn a_rollback_takes_the_sources_addresses_out_of_the_pools() {
+    let settings = object(SETTINGS, "data: {enabled: 'true', pools: 10.0.0.8/30, pools.a: 'fd00::1'}");
+    let cases = [
+        ("10.0.0.8", json!({ "pools": "10.0.0.9-10.0.0.11" })),
+        ("10.0.0.10", json!({ "pools": "10.0.0.8-10.0.0.9, 10.0.0.11-10.0.0.11" })),
+        ("fd00::1", json!({ "pools.a": "" })),
+        ("10.0.0.12", Value::Null),
+    ];
+
+    for (address, expected) in cases {
+        let patch = crate::release_addresses(&settings, &[load_balancer("Service/a/web", address)]);
+        assert_eq!(patch.unwrap_or_default()["data"], expected, "{address}");
+    }
+}
+
+#[test]
+fn an_ingress_address_that_stays_behind_is_reported_once() {
+    for (controller, expected) in [("Service/a/proxy", 0), ("Service/b/proxy", 1)] {
+        let ingress = |id| object(id, "status: {loadBalancer: {ingress: [{ip: 10.0.0.12}]}}");
+        let objects = [pool(), load_balancer(controller, "10.0.0.12"), ingress("Ingress/a/x"), ingress("Ingress/a/y")];
+
+        let mut findings = Clusters::new(objects).only("a").plan().findings;
+        findings.retain(|finding| finding.message.contains("at 10.0.0.12 get a new address"));
+        assert_eq!(findings.len(), expected, "{controller}");
+    }
 }

@@ -23,6 +23,7 @@ fn applications_move_and_the_platform_stays() {
         (workload("Deployment/kube-system/traefik-auth", "traefik-forward-auth"), true),
         (workload("Deployment/kube-system/dns", "coredns/coredns"), false),
         (workload("DaemonSet/a/speaker", "quay.io/metallb/speaker:v0.14"), false),
+        (object("Secret/metallb-system/metallb-webhook-cert", ""), false),
         (object("Secret/kube-system/old.node-password.k3s", ""), false),
         (object("ServiceAccount/kube-system/job-controller", ""), false),
         (object("ClusterRoleBinding/kubeadm:cluster-admins", ""), false),

@@ -1,6 +1,6 @@
 //! Finds the workloads whose pods Mesh would reject, for example because it has the hardened profile.
 //!
-//! Pod Security admits such a workload and rejects only its pods, which would happen after the source has stopped.
+//! Mesh admits such a workload and rejects only its pods, which would happen after the source has stopped.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +8,9 @@ use api::meta;
 use api_json::{Value, json};
 use http::Method;
 
-use crate::Error;
 use crate::cluster::{Cluster, collection_in, text};
 use crate::preflight::Survey;
+use crate::steps::broken_webhook;
 
 /// Precedes the level and the violations in a rejection. The status code is the same as for a quota.
 const VIOLATION: &str = "violates PodSecurity";
@@ -29,10 +29,12 @@ pub(crate) async fn rejections(target: &Cluster, survey: &Survey) -> Vec<String>
 
         let namespace = meta::namespace(pod);
         let url = format!("{}?dryRun=All", collection_in(namespace, "v1", "pods"));
-        let Err(Error::Api { cause, .. }) = target.send(Method::POST, &url, &copy_of(pod)).await else { continue };
+        let Err(error) = target.send(Method::POST, &url, &copy_of(pod)).await else { continue };
+
+        rejections.extend(broken_webhook(&error));
 
         // Other failures can depend on objects that are created later.
-        if let Some((_, violations)) = cause.to_string().split_once(VIOLATION) {
+        if let Some((_, violations)) = error.rejection().unwrap_or_default().split_once(VIOLATION) {
             rejections.push(format!(
                 "Pod/{namespace}/{} {VIOLATION}{violations}; change its workload, or the namespace's label \
                  pod-security.kubernetes.io/enforce in both clusters",
