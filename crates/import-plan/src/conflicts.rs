@@ -6,7 +6,7 @@ use api_json::Value;
 
 use crate::draft::{Arrival, Draft, Move, PENDING};
 use crate::model::Severity;
-use crate::object::{SYSTEM_NAMESPACE, built_in_id, built_in_kind, is_history, remove, template};
+use crate::object::{SYSTEM_NAMESPACE, built_in_id, built_in_kind, is_custom, is_history, remove, template};
 use crate::portable::is_token;
 use crate::selection::Release;
 
@@ -57,8 +57,15 @@ fn arrival<'a>(draft: &mut Draft<'a>, moved: &Move<'a>) -> Option<Arrival<'a>> {
     let kind = built_in_kind(moved.original);
     let existing = draft.target.get(id);
 
-    if existing.is_some_and(meta::is_being_deleted) {
-        draft.findings.block(moved.original, "is being deleted in the target; wait until it is gone");
+    if let Some(existing) = existing.filter(|existing| meta::is_being_deleted(existing)) {
+        let mut message = "is being deleted in the target; wait until it is gone".to_owned();
+
+        // A rollback stops the operator that would remove it.
+        if let Some(finalizer) = meta::finalizers(existing).next().filter(|_| is_custom(existing)) {
+            message = format!("{message}, or remove its finalizer {finalizer} there if its operator has stopped");
+        }
+
+        draft.findings.block(moved.original, message);
         return None;
     }
 

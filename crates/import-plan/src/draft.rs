@@ -10,7 +10,7 @@ use crate::model::{Findings, Options, Resource};
 use crate::object::ObjectId;
 
 /// The annotation that identifies the cluster from which an object was imported.
-pub(crate) const IMPORTED_FROM: &str = "mesh.dev/imported-from";
+pub const IMPORTED_FROM: &str = "mesh.dev/imported-from";
 
 /// The annotation on an object whose import is unfinished. Its value is a digest of the object, or [`STARTED`].
 pub(crate) const PENDING: &str = "mesh.dev/import-pending";

@@ -108,7 +108,8 @@ pub(crate) fn selects(service: &Value, workload: &Value) -> bool {
 }
 
 /// Returns the Services that the API server calls because of an object.
-pub(crate) fn called_services(object: &Value) -> Vec<ObjectId> {
+#[must_use]
+pub fn called_services(object: &Value) -> Vec<ObjectId> {
     let references = match built_in_kind(object) {
         "APIService" => vec![&object["spec"]["service"]],
         "CustomResourceDefinition" => vec![&object["spec"]["conversion"]["webhook"]["clientConfig"]["service"]],

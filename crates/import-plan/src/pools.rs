@@ -101,7 +101,8 @@ fn automatic_pools<'a>(draft: &mut Draft<'a>) -> Pools<'a> {
         let allocation = &pool["spec"]["serviceAllocation"];
         let has_selectors = ["namespaceSelectors", "serviceSelectors"].iter().any(|key| !allocation[*key].is_null());
         if has_selectors || pool["spec"]["autoAssign"] == false {
-            let message = "only its addresses in use are carried over, because Mesh assigns pools by namespace";
+            let message =
+                "only its addresses in use are carried over, because Mesh's pools have no selectors or autoAssign";
             draft.findings.warn(pool, message);
             continue;
         }

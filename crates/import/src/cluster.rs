@@ -122,7 +122,7 @@ impl Cluster {
         self.send(Method::PATCH, &path(resource), patch).await
     }
 
-    /// Deletes an object if an import created it for its own use. No other code sends a DELETE request.
+    /// Deletes an object if an import created it for its own use. Nothing else is ever deleted in the source.
     pub(crate) async fn delete_own(&self, kind: &str, object: &Value) -> Result<(), Error> {
         if !is_own(object) {
             return Ok(());

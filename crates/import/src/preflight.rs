@@ -17,8 +17,8 @@ use crate::error::{Error, unless};
 use crate::inventory::Inventory;
 use crate::journal::{Journal, OutdatedCopy, Part};
 use crate::session::Session;
-use crate::workloads::Record;
 use crate::workloads::ownership::Owners;
+use crate::workloads::{Record, webhook_servers};
 
 /// A plan, and the objects from which it was made.
 pub(crate) struct Survey {
@@ -56,6 +56,7 @@ impl Survey {
     /// Checks everything that needs no temporary pod.
     pub(crate) async fn check(&self, session: &Session, journal: &mut Journal<'_>) -> Result<(), Error> {
         let mut problems: Vec<String> = self.blockers().collect();
+        problems.extend(webhook_servers::deadlocks(&self.record.holds, &self.source));
         problems.extend(self.outdated_copies(session, journal));
         problems.extend(self.already_moved(journal).await?);
         problems.extend(Permissions::in_source(&self.record).missing(&session.source).await?);

@@ -1,5 +1,7 @@
 //! Returns to the source: stops the imported workloads in Mesh, and then starts the source's again.
 
+mod extensions;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ use crate::cluster::{Cluster, SYSTEM_NAMESPACE, core};
 use crate::console::confirm;
 use crate::journal::{Entry, Journal, OutdatedCopy, Part, Phase};
 use crate::session::new_run_id;
-use crate::workloads::hold::Hold;
+use crate::workloads::hold::{Hold, Wave};
 use crate::workloads::ownership::Owners;
 use crate::workloads::{Record, Workloads};
 use crate::{Console, Error, pods};
@@ -47,6 +49,7 @@ pub(crate) async fn run(
     for (entry, record) in entries.iter().zip(&records) {
         if let Some(target) = target.filter(|_| entry.phase.has_started()) {
             console.print("Stopping the workloads in Mesh");
+            extensions::delete(source, target, record, console).await.map_err(Error::target_not_stopped)?;
             stop_target(target, record, &journal, console).await.map_err(Error::target_not_stopped)?;
             release_addresses(source, target, entry).await.map_err(Error::target_not_stopped)?;
         }
@@ -95,7 +98,14 @@ async fn stop_target(
 ) -> Result<(), Error> {
     let mut holds = Vec::new();
     for resource in &record.started {
-        holds.extend(target.find(resource).await?.map(|object| Hold::new(resource.clone(), &object)));
+        let Some(object) = target.find(resource).await? else { continue };
+        let mut hold = Hold::new(resource.clone(), &object);
+
+        // Some servers register their webhook again while they run.
+        if record.holds.iter().any(|original| original.resource == *resource && original.wave == Wave::WebhookServers) {
+            hold.wave = Wave::WebhookServers;
+        }
+        holds.push(hold);
     }
 
     // The CronJobs may have started Jobs that the source never had.

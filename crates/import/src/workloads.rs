@@ -2,6 +2,7 @@
 
 pub(crate) mod hold;
 pub(crate) mod ownership;
+pub(crate) mod webhook_servers;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -41,6 +42,7 @@ impl Record {
         for resource in &plan.stops {
             holds.extend(source.get(&resource.id).map(|workload| Hold::new(resource.clone(), workload)));
         }
+        webhook_servers::stop_last(&mut holds, source);
 
         let namespaces: BTreeSet<&str> = plan.moves.iter().map(|id| id.namespace.as_str()).collect();
         for volume in source.of_kind("", "PersistentVolume") {

@@ -60,7 +60,7 @@ fn moves_a_helm_release_with_postgres_from_upstream() {
     });
     step("the manual's walk-through works", || follow_manual(clusters));
     step("a pod that the hardened profile rejects keeps running in the source", || checks_pod_security(clusters));
-    step("a webhook without a server keeps the source running", || checks_webhooks(clusters));
+    step("a webhook without a server blocks the import, but not the rollback", || checks_webhooks(clusters));
 }
 
 fn install(clusters: &mut Clusters) -> Result<String> {
@@ -125,8 +125,17 @@ fn checks_webhooks(clusters: &mut Clusters) -> Result<()> {
     }
 
     clusters.run("new delete -f fixtures/webhook.yaml")?;
+
+    // The source's webhook checks a kind that the import does not write, so any ready pod can stand in for its server.
+    clusters.run("old -n legacy expose deploy root --name stopped --port 443")?;
+    clusters.run("sed s/RESOURCE/podtemplates/ fixtures/webhook.yaml | old apply -f -")?;
     clusters.run(&import)?;
-    clusters.run("new -n legacy rollout status deploy/root").map(drop)
+    clusters.run("new -n legacy rollout status deploy/root && new get -f fixtures/webhook.yaml")?;
+
+    clusters.run("sed 's/RESOURCE/deployments/; s/CREATE/UPDATE/' fixtures/webhook.yaml | new apply -f -")?;
+    clusters.run(&format!("{import} --rollback"))?;
+    clusters.prints("new get validatingwebhookconfigurations -o name", "")?;
+    clusters.run("old get -f fixtures/webhook.yaml").map(drop)
 }
 
 fn kill_at(clusters: &Clusters, line: &str) -> Result<()> {

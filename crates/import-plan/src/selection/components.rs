@@ -115,7 +115,7 @@ pub(super) fn replaced(draft: &mut Draft<'_>) -> BTreeSet<ObjectId> {
     }
 
     if let Some(controller) = ingress_controllers::replaceable(draft.source) {
-        let replacement = "the built-in ingress; point its hosts' DNS records at Mesh's nodes";
+        let replacement = "the built-in ingress; point a host's DNS record at Mesh once its Ingress has moved";
         left.extend(replace(draft, &controller.workloads, replacement));
         left.insert(ObjectId::of(controller.class));
     }

@@ -32,6 +32,8 @@ pub(crate) enum Wave {
     Independent,
     /// Workloads that a running operator would start again.
     Owned,
+    /// Workloads that serve a webhook which must approve the stop of the others.
+    WebhookServers,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
