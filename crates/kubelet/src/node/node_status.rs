@@ -1,7 +1,7 @@
 //! Registers this node and maintains its Node object and Lease. The status is written when it changes, and
 //! periodically. Labels, taints and annotations that users set are preserved.
 //!
-//! [`NodeStatusManager`] is a singleton [`Work`]. Heartbeats cause no status writes, because voters detect node
+//! `NodeStatusManager` is a singleton [`Work`]. Heartbeats cause no status writes, because voters detect node
 //! failures. The Lease is renewed only for external tools.
 //!
 //! See <https://kubernetes.io/docs/concepts/architecture/nodes/>.
@@ -57,7 +57,7 @@ const HOST_CHECKS_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of reported images. Upstream's `nodeStatusMaxImages`.
 const IMAGES_MAX: usize = 50;
 
-/// Returns the supervision rules for [`NodeStatusManager`].
+/// Returns the supervision rules for `NodeStatusManager`.
 pub fn rules() -> Rules<()> {
     Rules { name: "node", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
 }

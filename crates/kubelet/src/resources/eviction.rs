@@ -1,6 +1,6 @@
 //! The eviction manager. It evicts pods that exceed their ephemeral storage limits, and relieves node pressure.
 //!
-//! [`EvictionManager`] is a singleton [`Work`] that takes the measurements. The `eviction` module of `kubelet-core`
+//! `EvictionManager` is a singleton [`Work`] that takes the measurements. The `eviction` module of `kubelet-core`
 //! selects the pods.
 //!
 //! See <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#local-ephemeral-storage>.
@@ -53,7 +53,7 @@ const RUN_MAX: Duration = Duration::from_secs(30);
 /// Subdirectories of a pod's directory that are measured separately or are only mounts of others.
 const EXCLUDED_DIRS: &[&str] = &["volumes", "volume-subpaths"];
 
-/// Returns the supervision rules for [`EvictionManager`].
+/// Returns the supervision rules for `EvictionManager`.
 pub fn rules() -> Rules<()> {
     Rules { name: "evictor", deadline: Duration::from_secs(120), resync: Some((PERIOD, vec![()])) }
 }

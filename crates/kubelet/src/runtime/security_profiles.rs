@@ -1,4 +1,4 @@
-//! Loads `Localhost` seccomp profiles from the node ([`seccomp`]) and checks and loads AppArmor profiles.
+//! Loads `Localhost` seccomp profiles from the node (`seccomp`) and checks and loads AppArmor profiles.
 //!
 //! See <https://kubernetes.io/docs/tutorials/security/seccomp/> and
 //! <https://kubernetes.io/docs/tutorials/security/apparmor/>.
