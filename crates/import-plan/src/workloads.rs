@@ -52,7 +52,7 @@ pub(crate) fn is_finished_job(object: &Value) -> bool {
     built_in_kind(object) == "Job" && job::is_finished(object)
 }
 
-/// Returns whether an object only records the past, and starts no pods by itself.
+/// Returns whether an object is a revision or a finished Job. Neither starts pods by itself.
 pub(crate) fn is_record(object: &Value) -> bool {
     is_history(object) || is_finished_job(object)
 }

@@ -114,11 +114,20 @@ pub(super) fn replaced(draft: &mut Draft<'_>) -> BTreeSet<ObjectId> {
         }
     }
 
-    if let Some(controller) = ingress_controllers::replaceable(draft.source) {
-        let replacement = "the built-in ingress; point a host's DNS record at Mesh once its Ingress has moved";
-        left.extend(replace(draft, &controller.workloads, replacement));
-        left.insert(ObjectId::of(controller.class));
+    for class in ingress_controllers::classes(draft.source) {
+        match ingress_controllers::replaceable(draft.source, class) {
+            Ok(workloads) => {
+                let replacement = "the built-in ingress; point a host's DNS record at Mesh once its Ingress has moved";
+                left.extend(replace(draft, &workloads, replacement));
+                left.insert(ObjectId::of(class));
+            }
+            Err(obstacle) => {
+                let message = format!("the built-in ingress does not replace its controller, because {obstacle}");
+                draft.findings.warn(class, message);
+            }
+        }
     }
+
     left
 }
 

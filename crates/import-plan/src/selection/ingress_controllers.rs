@@ -8,7 +8,7 @@ use ingress_routes::gateway;
 use ingress_routes::ingress::MIDDLEWARE_GROUPS;
 
 use crate::inventory::Inventory;
-use crate::object::{group, images, template};
+use crate::object::{ObjectId, group, images, template};
 
 /// Parts of the arguments with which a controller does more than its Ingresses say, such as authenticate every request.
 const GLOBAL_ARGUMENTS: &[&str] = &[
@@ -34,33 +34,52 @@ const GLOBAL_SETTINGS: &[&str] = &[
     "whitelist-source-range",
 ];
 
-/// An installation of Traefik or ingress-nginx.
-pub(super) struct IngressController<'a> {
-    pub(super) class: &'a Value,
-    pub(super) workloads: Vec<&'a Value>,
+/// Why the built-in ingress cannot replace a controller.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Obstacle {
+    #[error("the source has several ingress controllers")]
+    SeveralControllers,
+    #[error("its class or controller has a custom name")]
+    CustomName,
+    #[error("its argument {0} can affect every Ingress")]
+    GlobalArgument(String),
+    #[error("only Traefik serves {0}")]
+    NeededBy(ObjectId),
 }
 
-/// Returns the controller that Mesh replaces, if there is one.
-pub(super) fn replaceable<'a>(source: &Inventory<'a>) -> Option<IngressController<'a>> {
+/// Returns the IngressClasses of Traefik and ingress-nginx.
+pub(super) fn classes<'a>(source: &Inventory<'a>) -> Vec<&'a Value> {
     let mut classes = source.list("IngressClass");
     classes.retain(|class| ADOPTED.iter().any(|(name, _)| IngressClass::of(class).spec().controller().contains(name)));
+    classes
+}
 
-    // With several controllers, one is usually internal. Mesh would serve both at the same addresses.
-    let [class] = classes[..] else { return None };
+/// Returns the workloads of a class's controller if Mesh can replace them.
+pub(super) fn replaceable<'a>(source: &Inventory<'a>, class: &Value) -> Result<Vec<&'a Value>, Obstacle> {
     let name = meta::name(class);
     if !ADOPTED.contains(&(name, IngressClass::of(class).spec().controller())) {
-        return None;
+        return Err(Obstacle::CustomName);
     }
 
+    // With several controllers, one is usually internal. Mesh would serve both at the same addresses.
     let workloads = if name == "traefik" { traefik(source) } else { with_image(source, "ingress-nginx/controller") };
-    if workloads.len() > 1 || workloads.iter().any(|workload| has_global_settings(source, workload)) {
-        return None;
-    }
-    if name == "traefik" && source.iter().any(|(_, object)| needs_traefik(object)) {
-        return None;
+    if workloads.len() > 1 || classes(source).len() > 1 {
+        return Err(Obstacle::SeveralControllers);
     }
 
-    Some(IngressController { class, workloads })
+    if let Some(argument) = workloads.iter().find_map(|workload| global_argument(source, workload)) {
+        // Its value can be a secret.
+        let flag = argument.split('=').next().unwrap_or_default();
+        return Err(Obstacle::GlobalArgument(flag.to_owned()));
+    }
+
+    if name == "traefik"
+        && let Some((id, _)) = source.iter().find(|(_, object)| needs_traefik(object))
+    {
+        return Err(Obstacle::NeededBy(id.clone()));
+    }
+
+    Ok(workloads)
 }
 
 /// Returns the workloads that Traefik's chart installed.
@@ -86,11 +105,12 @@ fn with_image<'a>(source: &Inventory<'a>, ending: &str) -> Vec<&'a Value> {
     workloads
 }
 
-fn has_global_settings(source: &Inventory<'_>, workload: &Value) -> bool {
+/// Returns an argument that is a global setting, or names a ConfigMap with one.
+fn global_argument<'a>(source: &Inventory<'_>, workload: &'a Value) -> Option<&'a str> {
     let containers = template(workload).into_iter().flat_map(|template| template.spec().containers());
     let mut arguments = containers.flat_map(|container| container.args()).filter_map(Value::as_str);
 
-    arguments.any(|argument| {
+    arguments.find(|argument| {
         let argument = argument.to_lowercase();
         let Some(reference) = argument.strip_prefix("--configmap=") else {
             return GLOBAL_ARGUMENTS.iter().any(|part| argument.contains(part));

@@ -42,15 +42,19 @@ fn traefik_moves_only_if_mesh_cannot_replace_it() {
     let mut protected = traefik().remove(0);
     protected["spec"]["template"]["spec"]["containers"][0]["args"] = json!(["--entryPoints.web.http.middlewares=sso"]);
 
-    for (extra, expected) in [
-        (object("Ingress/a/web", ""), false),
-        (object("IngressRoute/a/web", "apiVersion: traefik.io/v1"), true),
-        (object("IngressClass/nginx", "spec: {controller: k8s.io/ingress-nginx}"), true),
-        (protected, true),
+    for (extra, reason) in [
+        (object("Ingress/a/web", ""), None),
+        (object("IngressRoute/a/web", "apiVersion: traefik.io/v1"), Some("only Traefik serves IngressRoute/a/web")),
+        (object("IngressClass/nginx", "spec: {controller: k8s.io/ingress-nginx}"), Some("several ingress controllers")),
+        (protected, Some("argument --entryPoints.web.http.middlewares can")),
     ] {
         let plan = Clusters::new(traefik().into_iter().chain([extra.clone()])).plan();
         for id in ["Deployment/kube-system/traefik", "Service/kube-system/traefik", "IngressClass/traefik"] {
-            assert_eq!(moves(&plan, id), expected, "{id} with {extra}");
+            assert_eq!(moves(&plan, id), reason.is_some(), "{id} with {extra}");
+        }
+
+        if let Some(reason) = reason {
+            assert_finding(&plan.findings, Severity::Warning, reason);
         }
     }
 }
