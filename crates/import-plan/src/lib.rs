@@ -26,7 +26,7 @@ use draft::Draft;
 pub use draft::IMPORTED_FROM;
 use inventory::Inventory;
 pub use model::{Action, Finding, Options, Owner, Plan, Resource, Severity, Stage, Step, VolumeCopy};
-pub use object::{ObjectId, called_services};
+pub use object::{ObjectId, called_services, selects, template};
 pub use pools::release_addresses;
 pub use portable::portable;
 pub use review::{review, unknown_kind};

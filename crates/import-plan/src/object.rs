@@ -83,7 +83,9 @@ pub(crate) fn template_pointer(object: &Value) -> Option<&'static str> {
     pointers.into_iter().find(|at| object.pointer(at).is_some_and(|template| template["spec"]["containers"].is_array()))
 }
 
-pub(crate) fn template(object: &Value) -> Option<&PodTemplateSpec> {
+/// Returns a workload's pod template, or a pod itself.
+#[must_use]
+pub fn template(object: &Value) -> Option<&PodTemplateSpec> {
     object.pointer(template_pointer(object)?).map(PodTemplateSpec::of)
 }
 
@@ -97,7 +99,8 @@ pub(crate) fn images(object: &Value) -> impl Iterator<Item = &str> {
 }
 
 /// Returns whether a Service selects the pods of a workload.
-pub(crate) fn selects(service: &Value, workload: &Value) -> bool {
+#[must_use]
+pub fn selects(service: &Value, workload: &Value) -> bool {
     let selector = Service::of(service).spec().selector();
     if selector.is_empty() || meta::namespace(service) != meta::namespace(workload) {
         return false;

@@ -43,10 +43,25 @@ impl Survey {
         blockers.map(|finding| format!("{}: {}", finding.object, finding.message))
     }
 
+    /// Returns the source's workloads that stop there and start in Mesh.
+    fn moved_workloads(&self) -> impl Iterator<Item = &Value> {
+        let moved = self.plan.stops.iter().filter(|workload| self.plan.moves.contains(&workload.id));
+        moved.filter_map(|workload| self.source.get(&workload.id))
+    }
+
+    /// Returns the source's workloads that move and have no ready pod. That includes all CronJobs.
+    pub(crate) fn idle_workloads(&self) -> impl Iterator<Item = &Value> {
+        self.moved_workloads().filter(|workload| {
+            // The field's name depends on the kind.
+            let mut counts =
+                ["readyReplicas", "numberReady", "ready"].into_iter().map(|name| &workload["status"][name]);
+            counts.all(|count| count.as_i64().unwrap_or(0) == 0)
+        })
+    }
+
     /// Returns the source's running pods whose workloads move.
     pub(crate) fn running_pods(&self) -> Vec<&Value> {
-        let moved = self.plan.stops.iter().filter(|workload| self.plan.moves.contains(&workload.id));
-        let uids = moved.filter_map(|workload| self.source.get(&workload.id)).map(meta::uid);
+        let uids = self.moved_workloads().map(meta::uid);
         let owners = Owners::new(uids, self.source.of_kind("apps", "ReplicaSet"));
 
         let pods = self.source.of_kind("", "Pod");

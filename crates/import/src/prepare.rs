@@ -9,7 +9,7 @@ use crate::copy::{self, Copier};
 use crate::journal::Journal;
 use crate::preflight::Survey;
 use crate::session::{Goal, Session};
-use crate::{Error, images, pod_admission, pods, report, steps};
+use crate::{Error, dry_runs, images, pods, report, steps};
 
 /// An import whose cutover the user has confirmed.
 pub(crate) struct Prepared<'a> {
@@ -73,8 +73,12 @@ async fn create_objects(session: &Session, plan: &Plan) -> Result<(), Error> {
 
 /// Finds the objects and images that would fail during the downtime.
 async fn rehearse(session: &Session, survey: &Survey) -> Result<(), Error> {
-    let mut failures = steps::rejections(&session.target, &survey.plan).await?;
-    failures.extend(pod_admission::rejections(&session.target, survey).await);
+    for rejection in dry_runs::idle_workloads(&session.target, survey).await? {
+        session.say(format!("warning: {rejection}"));
+    }
+
+    let mut failures = dry_runs::steps(&session.target, &survey.plan).await?;
+    failures.extend(dry_runs::running_pods(&session.target, survey).await?);
     failures.extend(images::pull(session, survey).await?);
 
     // One webhook can fail for many objects.

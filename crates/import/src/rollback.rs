@@ -8,6 +8,7 @@ use std::sync::Arc;
 use api::meta;
 use import_plan::{LOAD_BALANCER_SETTINGS, ObjectId, Resource};
 
+use self::extensions::Extensions;
 use crate::cluster::{Cluster, SYSTEM_NAMESPACE, core};
 use crate::console::confirm;
 use crate::journal::{Entry, Journal, OutdatedCopy, Part, Phase};
@@ -16,6 +17,13 @@ use crate::workloads::hold::{Hold, Wave};
 use crate::workloads::ownership::Owners;
 use crate::workloads::{Record, Workloads};
 use crate::{Console, Error, pods};
+
+/// The plan for rolling back one import.
+struct Rollback<'a> {
+    entry: &'a Entry,
+    record: Record,
+    extensions: Extensions,
+}
 
 pub(crate) async fn run(
     source: &Cluster,
@@ -27,29 +35,41 @@ pub(crate) async fn run(
     let mut journal = Journal::read(source, &run_id).await?;
     let entries = select(&journal.state.entries, namespaces)?;
 
+    let mut rollbacks = Vec::new();
     for entry in &entries {
         target.map_or(Ok(()), |target| entry.require_target(target))?;
         console.print(&format!("Rolling back the import {}", entry.scope()));
+
+        let record: Record = journal.read_part(&entry.id, Part::Record).await?;
+        let extensions = match target.filter(|_| entry.phase.has_started()) {
+            Some(target) => Extensions::find(source, target, &record).await.map_err(Error::target_not_stopped)?,
+            None => Extensions::default(),
+        };
+        extensions.print(&**console);
+        rollbacks.push(Rollback { entry, record, extensions });
     }
+
     if entries.iter().any(|entry| entry.phase.has_started()) {
         console.print("Data that was written in Mesh stays there. The source continues with its data from the stop.");
+        if target.is_none() {
+            console.print("warning: whenever Mesh is up, it still runs these workloads and announces their addresses");
+        }
+
         let action = if target.is_some() { "Stop the workloads in Mesh" } else { "Leave Mesh as it is" };
         confirm(console, format!("{action}, and start the workloads in the source?")).await?;
     }
 
     journal.take_over().await?;
     let console = &**console;
-    let mut records: Vec<Record> = Vec::new();
     for entry in &entries {
         journal.set_phase(&entry.id, Phase::RollingBack { has_started: entry.phase.has_started() }).await?;
-        records.push(journal.read_part(&entry.id, Part::Record).await?);
     }
 
     // An operator usually moves before its workloads, so the oldest import is the first to stop and to start.
-    for (entry, record) in entries.iter().zip(&records) {
+    for Rollback { entry, record, extensions } in &rollbacks {
         if let Some(target) = target.filter(|_| entry.phase.has_started()) {
             console.print("Stopping the workloads in Mesh");
-            extensions::delete(source, target, record, console).await.map_err(Error::target_not_stopped)?;
+            extensions.delete(target).await.map_err(Error::target_not_stopped)?;
             stop_target(target, record, &journal, console).await.map_err(Error::target_not_stopped)?;
             release_addresses(source, target, entry).await.map_err(Error::target_not_stopped)?;
         }
@@ -62,7 +82,7 @@ pub(crate) async fn run(
         pods::delete(target, &pods::list(target).await?).await?;
     }
 
-    for record in &records {
+    for Rollback { record, .. } in &rollbacks {
         Workloads { cluster: source, holds: &record.holds, console }.wait_until_ready().await?;
     }
 

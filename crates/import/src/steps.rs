@@ -5,9 +5,9 @@ use std::time::Duration;
 use api::meta;
 use api_json::{Value, json};
 use http::{Method, StatusCode};
-use import_plan::{Action, Owner, Plan, Resource, Stage, Step};
+use import_plan::{Action, Owner, Resource, Stage, Step};
 
-use crate::cluster::{Cluster, collection, collection_in, items, path, wait};
+use crate::cluster::{Cluster, collection_in, items, path, wait};
 use crate::error::{Error, unless};
 
 /// How long a definition may take to be served, or a webhook's pod to become ready.
@@ -66,34 +66,4 @@ async fn service_obstacle(target: &Cluster, service: &Resource) -> Result<Option
     let mut endpoints = slices.iter().flat_map(|slice| items(&slice["endpoints"]));
     let is_ready = endpoints.any(|endpoint| endpoint["conditions"]["ready"] != false);
     Ok((!is_ready).then(|| "it has no ready endpoint".to_owned()))
-}
-
-/// Returns the objects that Mesh would reject during the downtime, by creating them as a dry run.
-pub(crate) async fn rejections(target: &Cluster, plan: &Plan) -> Result<Vec<String>, Error> {
-    let target = target.without_retries();
-    let mut rejections = Vec::new();
-
-    for step in plan.stage(Stage::Start) {
-        let Action::Create(object) = &step.action else { continue };
-        let url = format!("{}?dryRun=All", collection(&step.resource));
-        let Err(error) = target.send(Method::POST, &url, object).await else { continue };
-
-        rejections.extend(broken_webhook(&error));
-
-        // Other failures can depend on the earlier steps, which a dry run has not carried out.
-        let is_invalid = matches!(error.code(), Some(StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY));
-        if is_invalid && target.find(&step.resource).await?.is_none() {
-            rejections.push(format!("{}: {error}", step.resource));
-        }
-    }
-
-    Ok(rejections)
-}
-
-/// Explains a dry run that failed because a webhook does not answer.
-///
-/// The import has created no webhook by then. It would create the objects before it starts a server for this one.
-pub(crate) fn broken_webhook(error: &Error) -> Option<String> {
-    let message = error.rejection().filter(|message| message.contains("failed calling webhook"))?;
-    Some(format!("{message}; if a rollback left this webhook's configuration in Mesh, delete it there"))
 }

@@ -1,5 +1,6 @@
 //! Imports a Helm release with PostgreSQL under load from upstream's control plane and kubelet.
 
+mod admission;
 mod clusters;
 
 use std::collections::BTreeSet;
@@ -59,8 +60,12 @@ fn moves_a_helm_release_with_postgres_from_upstream() {
         clusters.run("new delete namespace shop && new delete pv --all")
     });
     step("the manual's walk-through works", || follow_manual(clusters));
-    step("a pod that the hardened profile rejects keeps running in the source", || checks_pod_security(clusters));
-    step("a webhook without a server blocks the import, but not the rollback", || checks_webhooks(clusters));
+    step("a pod that the hardened profile rejects keeps running in the source", || {
+        admission::checks_pod_security(clusters)
+    });
+    step("a webhook without a server blocks the import", || admission::checks_webhooks(clusters));
+    step("a webhook's server stops last", || admission::stops_webhook_server_last(clusters));
+    step("a rollback deletes only the extensions that it lists", || admission::rollback_deletes_extensions(clusters));
 }
 
 fn install(clusters: &mut Clusters) -> Result<String> {
@@ -95,47 +100,6 @@ fn reports_problems(clusters: &mut Clusters) -> Result<()> {
     clusters.fails_with(IMPORT, &["nothing was changed", "ConfigMap/shop/web"])?;
     clusters.prints("new get pv,secrets -o name; old get secrets -n kube-system -o name", "")?;
     clusters.run("new delete namespace shop").map(drop)
-}
-
-fn checks_pod_security(clusters: &mut Clusters) -> Result<()> {
-    clusters.run("new create secret generic mesh-hardening -n kube-system --from-literal profile=cis")?;
-    clusters.run("old create namespace legacy")?;
-    clusters
-        .run("old -n legacy create deploy root --image busybox:1.37 -- sh -c 'trap exit TERM; sleep 9999 & wait'")?;
-    clusters.run("old -n legacy rollout status deploy/root")?;
-
-    let import = IMPORT.replace("shop", "legacy");
-    clusters.fails_with(&import, &["the source keeps running", "violates PodSecurity \"restricted:latest\""])?;
-    clusters.prints("old -n legacy get deploy root -o jsonpath={.status.readyReplicas}", "1")?;
-
-    for cluster in ["old", "new"] {
-        clusters.run(&format!("{cluster} label namespace legacy pod-security.kubernetes.io/enforce=baseline"))?;
-    }
-
-    Ok(())
-}
-
-fn checks_webhooks(clusters: &mut Clusters) -> Result<()> {
-    let import = IMPORT.replace("shop", "legacy");
-    clusters.run("old -n legacy create cronjob yearly --image busybox:1.37 --schedule @yearly")?;
-
-    for resource in ["pods", "cronjobs"] {
-        clusters.run(&format!("sed s/RESOURCE/{resource}/ fixtures/webhook.yaml | new apply -f -"))?;
-        clusters.fails_with(&import, &["the source keeps running", "if a rollback left this webhook"])?;
-    }
-
-    clusters.run("new delete -f fixtures/webhook.yaml")?;
-
-    // The source's webhook checks a kind that the import does not write, so any ready pod can stand in for its server.
-    clusters.run("old -n legacy expose deploy root --name stopped --port 443")?;
-    clusters.run("sed s/RESOURCE/podtemplates/ fixtures/webhook.yaml | old apply -f -")?;
-    clusters.run(&import)?;
-    clusters.run("new -n legacy rollout status deploy/root && new get -f fixtures/webhook.yaml")?;
-
-    clusters.run("sed 's/RESOURCE/deployments/; s/CREATE/UPDATE/' fixtures/webhook.yaml | new apply -f -")?;
-    clusters.run(&format!("{import} --rollback"))?;
-    clusters.prints("new get validatingwebhookconfigurations -o name", "")?;
-    clusters.run("old get -f fixtures/webhook.yaml").map(drop)
 }
 
 fn kill_at(clusters: &Clusters, line: &str) -> Result<()> {

@@ -6,49 +6,119 @@
 use api::meta;
 use api_json::Value;
 use http::{Method, StatusCode};
-use import_plan::{IMPORTED_FROM, ObjectId, Resource, called_services};
+use import_plan::{IMPORTED_FROM, ObjectId, Resource, called_services, selects};
 
 use crate::Console;
-use crate::cluster::{Cluster, collection_in, path};
+use crate::cluster::{Cluster, collection_in, core, path};
 use crate::error::{Error, unless};
 use crate::workloads::Record;
 
-/// The API version, kind and plural of each.
-const KINDS: &[(&str, &str, &str)] = &[
-    ("admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration", "mutatingwebhookconfigurations"),
-    ("admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", "validatingwebhookconfigurations"),
-    ("apiregistration.k8s.io/v1", "APIService", "apiservices"),
+/// A kind of object that makes the API server call a Service.
+struct Kind {
+    api_version: &'static str,
+    name: &'static str,
+    plural: &'static str,
+}
+
+const KINDS: &[Kind] = &[
+    Kind {
+        api_version: "admissionregistration.k8s.io/v1",
+        name: "MutatingWebhookConfiguration",
+        plural: "mutatingwebhookconfigurations",
+    },
+    Kind {
+        api_version: "admissionregistration.k8s.io/v1",
+        name: "ValidatingWebhookConfiguration",
+        plural: "validatingwebhookconfigurations",
+    },
+    Kind { api_version: "apiregistration.k8s.io/v1", name: "APIService", plural: "apiservices" },
 ];
 
-pub(super) async fn delete(
-    source: &Cluster,
-    target: &Cluster,
-    record: &Record,
-    console: &dyn Console,
-) -> Result<(), Error> {
-    for &(api_version, kind, plural) in KINDS {
-        for mut object in target.list(&collection_in("", api_version, plural), "").await? {
-            // The items of a list lack these.
-            object["apiVersion"] = api_version.into();
-            object["kind"] = kind.into();
+/// Mesh's imported objects that lose their servers in the rollback of one import.
+#[derive(Default)]
+pub(super) struct Extensions {
+    to_delete: Vec<Resource>,
+    /// The source no longer has these, so Mesh's copy is the only one.
+    to_keep: Vec<Resource>,
+}
 
-            if meta::annotation(&object, IMPORTED_FROM) != Some(&source.uid) || !loses_its_servers(&object, record) {
-                continue;
+impl Extensions {
+    pub(super) async fn find(source: &Cluster, target: &Cluster, record: &Record) -> Result<Self, Error> {
+        let mut workloads = Vec::new();
+        for resource in &record.started {
+            workloads.extend(target.find(resource).await?);
+        }
+
+        let mut extensions = Self::default();
+        for kind in KINDS {
+            for object in kind.list(target).await? {
+                let is_imported = meta::annotation(&object, IMPORTED_FROM) == Some(&source.uid);
+                if !is_imported || !is_served_by(target, &object, &workloads).await? {
+                    continue;
+                }
+
+                let resource = kind.resource(&object);
+                if source.find(&resource).await?.is_some() {
+                    extensions.to_delete.push(resource);
+                } else {
+                    extensions.to_keep.push(resource);
+                }
             }
+        }
 
-            let resource =
-                Resource { id: ObjectId::of(&object), api_version: api_version.into(), plural: plural.into() };
-            console.print(&format!("Deleting {resource} in Mesh, because its server stops"));
-            unless(StatusCode::NOT_FOUND, target.send(Method::DELETE, &path(&resource), &Value::Null).await)?;
+        Ok(extensions)
+    }
+
+    pub(super) fn print(&self, console: &dyn Console) {
+        for resource in &self.to_delete {
+            console.print(&format!("{resource} will be deleted in Mesh, because its server stops."));
+        }
+
+        for resource in &self.to_keep {
+            console.print(&format!(
+                "warning: {resource} stays in Mesh, because the source no longer has it; requests that need its \
+                 server can fail until you save and delete it"
+            ));
         }
     }
 
-    Ok(())
+    pub(super) async fn delete(&self, target: &Cluster) -> Result<(), Error> {
+        for resource in &self.to_delete {
+            unless(StatusCode::NOT_FOUND, target.send(Method::DELETE, &path(resource), &Value::Null).await)?;
+        }
+
+        Ok(())
+    }
 }
 
-fn loses_its_servers(object: &Value, record: &Record) -> bool {
-    let stops = |service: &ObjectId| record.started.iter().any(|workload| workload.id.namespace == service.namespace);
+impl Kind {
+    async fn list(&self, cluster: &Cluster) -> Result<Vec<Value>, Error> {
+        let mut objects = cluster.list(&collection_in("", self.api_version, self.plural), "").await?;
+
+        // The items of a list lack these.
+        for object in &mut objects {
+            object["apiVersion"] = self.api_version.into();
+            object["kind"] = self.name.into();
+        }
+
+        Ok(objects)
+    }
+
+    fn resource(&self, object: &Value) -> Resource {
+        Resource { id: ObjectId::of(object), api_version: self.api_version.into(), plural: self.plural.into() }
+    }
+}
+
+/// Returns whether an object calls Services, and each of them selects one of the workloads.
+async fn is_served_by(cluster: &Cluster, object: &Value, workloads: &[Value]) -> Result<bool, Error> {
     let services = called_services(object);
 
-    !services.is_empty() && services.iter().all(stops)
+    for id in &services {
+        let Some(service) = cluster.find(&core("Service", &id.namespace, &id.name)).await? else { return Ok(false) };
+        if !workloads.iter().any(|workload| selects(&service, workload)) {
+            return Ok(false);
+        }
+    }
+
+    Ok(!services.is_empty())
 }

@@ -8,16 +8,23 @@ use super::hold::{Hold, Wave};
 use crate::cluster::{core, items, text};
 use crate::inventory::Inventory;
 
-/// The group, resource and operation of the requests with which the import and the controllers stop a workload.
-const STOP_REQUESTS: &[(&str, &str, &str)] = &[
-    ("", "pods", "DELETE"),
-    ("", "replicationcontrollers", "UPDATE"),
-    ("apps", "daemonsets", "UPDATE"),
-    ("apps", "deployments", "UPDATE"),
-    ("apps", "replicasets", "UPDATE"),
-    ("apps", "statefulsets", "UPDATE"),
-    ("batch", "cronjobs", "UPDATE"),
-    ("batch", "jobs", "UPDATE"),
+/// The attributes by which a webhook's rules match a request.
+struct Request {
+    group: &'static str,
+    resource: &'static str,
+    operation: &'static str,
+}
+
+/// The requests with which the import and the controllers stop a workload.
+const STOP_REQUESTS: &[Request] = &[
+    Request { group: "", resource: "pods", operation: "DELETE" },
+    Request { group: "", resource: "replicationcontrollers", operation: "UPDATE" },
+    Request { group: "apps", resource: "daemonsets", operation: "UPDATE" },
+    Request { group: "apps", resource: "deployments", operation: "UPDATE" },
+    Request { group: "apps", resource: "replicasets", operation: "UPDATE" },
+    Request { group: "apps", resource: "statefulsets", operation: "UPDATE" },
+    Request { group: "batch", resource: "cronjobs", operation: "UPDATE" },
+    Request { group: "batch", resource: "jobs", operation: "UPDATE" },
 ];
 
 /// One webhook of the source.
@@ -86,7 +93,7 @@ impl Webhook<'_> {
     /// Ignores selectors and match conditions, so it can only overestimate.
     fn is_needed_to_stop(&self) -> bool {
         let matches_a_request = |rule: &Value| {
-            STOP_REQUESTS.iter().any(|(group, resource, operation)| {
+            STOP_REQUESTS.iter().any(|Request { group, resource, operation }| {
                 covers(&rule["apiGroups"], group)
                     && covers(&rule["resources"], resource)
                     && covers(&rule["operations"], operation)
@@ -97,11 +104,7 @@ impl Webhook<'_> {
     }
 
     fn is_served_by(&self, workload: &Value) -> bool {
-        let Some(selector) = self.service["spec"]["selector"].as_object() else { return false };
-        let template = &workload["spec"]["template"];
-
-        meta::namespace(workload) == meta::namespace(self.service)
-            && selector.iter().all(|(key, value)| meta::label(template, key) == value.as_str())
+        import_plan::selects(self.service, workload)
     }
 
     /// A server that validates a custom API group is taken to be its operator. Custom groups contain a dot.
@@ -136,7 +139,7 @@ mod tests {
                 "apiVersion": "apps/v1",
                 "kind": "Deployment",
                 "metadata": metadata,
-                "spec": { "template": { "metadata": { "labels": labels } } },
+                "spec": { "template": { "metadata": { "labels": labels }, "spec": { "containers": [] } } },
             }),
             json!({
                 "apiVersion": "apps/v1",
