@@ -103,7 +103,7 @@ impl Kubelet {
 
         for result in &results {
             if let Outcome::Failed { message } = &result.outcome {
-                warn!(pod = worker.uid, message, "cannot clean up an orphaned pod yet");
+                warn!(pod = worker.uid, message, "an action failed for a pod that no longer exists");
             }
         }
         pod::plan_orphan(&observed, &history, &results, &in_flight, now)
