@@ -2,7 +2,7 @@
 //!
 //! A value that changes has one owner, which holds its `watch::Sender`. Other actors get a [`Reader`].
 
-pub(crate) mod api_address;
+pub mod api_address;
 pub(crate) mod cluster_hosts;
 pub mod counters;
 pub mod events;

@@ -10,13 +10,14 @@ use controllers::api_address::settings::ApiSettings;
 use controllers::api_address::{NAME, NAMESPACE};
 use store::View;
 
-pub(crate) fn settings(view: &View) -> ApiSettings {
+/// Parses the ConfigMap `kube-system/mesh-api`. Without it, the settings are empty.
+pub fn settings(view: &View) -> ApiSettings {
     let Some(record) = view.get(&object::key(&CONFIG_MAP, NAMESPACE, NAME)) else { return ApiSettings::default() };
     ApiSettings::read(ConfigMap::of(&object::decode(record)))
 }
 
 /// Returns the stable IP address once the load balancer has accepted it, which it never does with a node's own.
-pub(crate) fn assigned_ip(view: &View) -> Option<IpAddr> {
+pub fn assigned_ip(view: &View) -> Option<IpAddr> {
     let ip = settings(view).virtual_address()?.ip();
     let service = object::decode(view.get(&object::key(&SERVICE, NAMESPACE, NAME))?);
 

@@ -4,6 +4,7 @@
 //! ([`machine`]). Tables of pure functions then turn it into one [`Finding`] per check. Checks leave nothing behind.
 
 mod api;
+mod api_address;
 pub(crate) mod backups;
 mod consensus;
 pub(crate) mod diagnostics;
@@ -72,8 +73,15 @@ pub(crate) struct Check<F> {
 }
 
 /// The checks for a running node, in output order.
-const GROUPS: &[&[Check<Diagnostics>]] =
-    &[consensus::CHECKS, reachability::CHECKS, api::CHECKS, pods::CHECKS, resources::CHECKS, problems::CHECKS];
+const GROUPS: &[&[Check<Diagnostics>]] = &[
+    consensus::CHECKS,
+    reachability::CHECKS,
+    api::CHECKS,
+    api_address::CHECKS,
+    pods::CHECKS,
+    resources::CHECKS,
+    problems::CHECKS,
+];
 
 /// Runs all checks for a running node.
 pub(crate) fn running(diagnostics: &Diagnostics) -> Vec<Finding> {

@@ -60,6 +60,12 @@ pub(super) fn is_api_service(service: &Service) -> bool {
     service.namespace() == NAMESPACE && service.name() == NAME && service.label(LABEL).is_some()
 }
 
+/// Returns whether this controller is about to change the address of a Service, or to delete it.
+pub(super) fn is_outdated(view: &dyn View, service: &Service) -> bool {
+    is_api_service(service)
+        && service.spec().load_balancer_ip().parse().ok() != virtual_address(view).map(|address| address.ip())
+}
+
 /// Returns the configured address, if it is an IP address.
 pub(super) fn virtual_address(view: &dyn View) -> Option<SocketAddr> {
     ApiSettings::read(&view.config_maps().get(NAMESPACE, NAME)?).virtual_address()

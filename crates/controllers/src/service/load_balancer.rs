@@ -171,7 +171,10 @@ fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Acti
     }
 
     let is_ours = |service: &&Service| {
-        ownership::is_of_class(service) && ownership::owns_addresses(service) && !service.is_being_deleted()
+        ownership::is_of_class(service)
+            && ownership::owns_addresses(service)
+            && !service.is_being_deleted()
+            && !api_address::is_outdated(view, service)
     };
     let (ours, others): (Vec<&Service>, Vec<&Service>) = services.iter().partition(is_ours);
 

@@ -79,6 +79,11 @@ pub(crate) async fn probe_members(node: &Node, only_here: bool, limit: Duration)
     probe_selected(node, |name| !only_here || name == node.local.name, limit).await
 }
 
+/// Probes one `HOST:PORT`.
+pub(crate) async fn probe_address(node: &Node, address: &str) -> Result<()> {
+    get_readyz_in_time(&new_client(node).await, address).await.map(drop)
+}
+
 /// Repeats the probes that have failed until they succeed, so that their problems end without another command.
 pub(super) async fn repeat_failed(node: Arc<Node>) {
     loop {
@@ -98,7 +103,7 @@ pub(super) async fn repeat_failed(node: Arc<Node>) {
 async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: Duration) -> ApiProbes {
     let deadline = Instant::now() + limit;
     let live = node.live().borrow().clone();
-    let client = Client::new(api_trust(node).await.unwrap_or(Trust::Unverified), Route::Direct);
+    let client = new_client(node).await;
 
     let mut members = ping::members(node);
     members.sort_by_key(|member| (member.id != node.local.id(), member.role != Role::Voter));
@@ -152,6 +157,10 @@ fn has_private_api(member: &Member) -> bool {
     on_loopback(&member.api_addresses) && !on_loopback(&member.addresses)
 }
 
+async fn new_client(node: &Node) -> Client {
+    Client::new(api_trust(node).await.unwrap_or(Trust::Unverified), Route::Direct)
+}
+
 /// Returns the API's CA, which only voters hold. Other members probe without verification; the probe sends no
 /// credentials.
 async fn api_trust(node: &Node) -> Option<Trust> {
@@ -164,11 +173,15 @@ async fn api_trust(node: &Node) -> Option<Trust> {
 
 async fn probe(client: &Client, address: Option<SocketAddr>) -> Result<StatusCode> {
     let address = address.context("no API address is recorded")?;
-    let outcome = timeout(PROBE_TIMEOUT, get_readyz(client, address)).await;
-    outcome.unwrap_or_else(|_| Err(anyhow!("no response within {PROBE_TIMEOUT:?}"))).context(address)
+    get_readyz_in_time(client, &address.to_string()).await.context(address)
 }
 
-async fn get_readyz(client: &Client, address: SocketAddr) -> Result<StatusCode> {
+async fn get_readyz_in_time(client: &Client, address: &str) -> Result<StatusCode> {
+    let outcome = timeout(PROBE_TIMEOUT, get_readyz(client, address)).await;
+    outcome.unwrap_or_else(|_| Err(anyhow!("no response within {PROBE_TIMEOUT:?}")))
+}
+
+async fn get_readyz(client: &Client, address: &str) -> Result<StatusCode> {
     let request = Request::get(format!("https://{address}/readyz")).body(Empty::<Bytes>::new())?;
     let response = client.send_once(request).await?;
     let status = response.status();

@@ -113,11 +113,17 @@ fn unreachable_fix(status: &Status, unreachable: &[&str]) -> String {
 
 /// Measures lag from each member's applied index. On the leader, also uses the index that each member has persisted.
 fn replication(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    // A worker receives no log, so its index never advances.
+    let replicas = diagnostics.status.members.iter().filter(|member| member.role != Role::Worker);
+    let is_replica = |name: &str| replicas.clone().any(|member| member.name == name);
+
     let here = (diagnostics.status.applied, diagnostics.status.name.as_str());
     let applied = diagnostics.peers.iter().filter_map(|peer| Some((peer.applied?, peer.name.as_str()))).chain([here]);
+    let applied = applied.filter(|(_, name)| is_replica(name));
     let newest = applied.clone().map(|(entry, _)| entry).max()?;
-    let persisted = diagnostics.status.members.iter().filter_map(|member| Some((member.lag?, member.name.as_str())));
+    let persisted = replicas.clone().filter_map(|member| Some((member.lag?, member.name.as_str())));
     let (lag, name) = applied.map(|(entry, name)| (newest - entry, name)).chain(persisted).max()?;
+
     let message = match lag {
         0 => format!("all responding members are at entry {newest}"),
         _ => format!("largest replication lag: {lag} entries ({name})"),

@@ -21,6 +21,9 @@ pub(crate) struct Diagnostics {
     /// Reads through the members' API addresses; absent if the node runs an older release.
     #[serde(default)]
     pub(crate) api: Option<ApiProbes>,
+    /// `None` if the cluster has no stable address, or if the node cannot test it.
+    #[serde(default)]
+    pub(crate) api_address: Option<StableAddress>,
     /// The ping results of the other members.
     pub(crate) peers: Vec<PingResult>,
     /// Each certificate's name and expiry time, in Unix seconds.
@@ -62,4 +65,22 @@ pub(crate) struct ConsistencyCheck {
     pub(crate) same: usize,
     /// The names of the voters whose state differs.
     pub(crate) others: Vec<String>,
+}
+
+/// The API's stable address as one node sees it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StableAddress {
+    pub(crate) address: String,
+    pub(crate) state: AddressState,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum AddressState {
+    Responding,
+    /// The load balancer has not accepted it.
+    Unassigned,
+    OutsideSubnets,
+    /// The probe failed with this error.
+    Failing(String),
 }

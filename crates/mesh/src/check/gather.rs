@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::diagnostics::{ConsistencyCheck, Diagnostics};
 use super::firewall::Firewall;
 use super::machine::Machine;
-use super::{exposure, published, sync};
+use super::{api_address, exposure, published, sync};
 use crate::admin::ping::PingResult;
 use crate::admin::{api_probe, ping, status};
 use crate::telemetry::chain;
@@ -44,8 +44,9 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
     let pending = futures::stream::iter(pings(node, &members));
     let peers = pending.buffer_unordered(PING_CONCURRENCY).collect::<Vec<_>>();
     let api = api_probe::probe_members(node, false, API_PROBES_TIMEOUT);
-    let (api, quorum_read, mut peers, dns, containerd, syncs) =
-        tokio::join!(api, quorum_read(node, votes), peers, dns(node), containerd(node), syncs(node));
+    let api_address = api_address::gather(node, &members);
+    let (api, api_address, quorum_read, mut peers, dns, containerd, syncs) =
+        tokio::join!(api, api_address, quorum_read(node, votes), peers, dns(node), containerd(node), syncs(node));
     peers.sort_by(|a, b| a.name.cmp(&b.name));
     let machine = Machine::read(&node.local.config.data_dir);
     let certificates = certificates(node).await;
@@ -59,6 +60,7 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
         status,
         quorum_read,
         api: Some(api),
+        api_address,
         peers,
         certificates,
         now,

@@ -112,6 +112,24 @@ fn detects_each_defect() {
 }
 
 #[test]
+fn a_worker_has_no_replication_lag() {
+    let indexes = ["/status/applied", "/peers/0/applied", "/peers/1/applied"];
+
+    for (member, role, expected) in [(0, "worker", State::Ok), (2, "worker", State::Ok), (2, "standby", State::Fail)] {
+        let mut diagnostics = healthy();
+        for index in indexes {
+            *diagnostics.pointer_mut(index).unwrap() = json!(60_000);
+        }
+        *diagnostics.pointer_mut(indexes[member]).unwrap() = json!(0);
+        diagnostics["status"]["members"][member]["role"] = role.into();
+
+        let findings = running(&api_json::from_value(diagnostics).unwrap());
+        let finding = findings.iter().find(|finding| finding.name == "replication").unwrap();
+        assert_eq!(finding.result.state, expected, "member {member} is a {role}");
+    }
+}
+
+#[test]
 fn suggests_recovery_only_without_a_quorum() {
     for (unreachable, suggested, omitted) in [(1, "mesh remove", "mesh recover"), (2, "mesh recover", "mesh remove")] {
         let mut diagnostics = healthy();

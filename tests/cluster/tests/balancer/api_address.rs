@@ -34,6 +34,24 @@ fn kubeconfig_survives_the_node_that_holds_the_address() {
         becomes(&direct, "get -n kube-system events", &["is a node's own address"])
     });
 
+    step("`mesh check` tests the address", || {
+        for (address, expected) in [
+            (node_ip.as_str(), ":6443 is not assigned"),
+            ("198.51.100.240", "198.51.100.240:6443 is not a host address"),
+            ("localhost:1", "localhost:1 does not work"),
+            (&address, ".240:6443 responds"),
+        ] {
+            set_address(&direct, address)?;
+            eventually("the address is reported", READY_LIMIT, || {
+                let output = sandbox.on("node-1", "check").run()?;
+                ensure!(output.stdout.contains(expected), "{output}");
+                Ok(())
+            })?;
+        }
+
+        Ok(())
+    });
+
     step("a new kubeconfig uses the stable address", || {
         set_address(&direct, &address)?;
         let kubeconfig = eventually("the address is assigned", READY_LIMIT, || {

@@ -54,13 +54,20 @@ impl FromStr for Host {
         }
 
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-        let is_mistyped_ip = name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-        if is_mistyped_ip || !api::names::dns1123_subdomain(&name).is_empty() {
+        if is_mistyped_ip(&name) || !api::names::dns1123_subdomain(&name).is_empty() {
             return Err(HostError::Malformed);
         }
 
         Ok(Self::Dns(name))
     }
+}
+
+/// Returns whether a name consists of numbers, or of three numbers and one other label, as in `10.0.0.24o`.
+fn is_mistyped_ip(name: &str) -> bool {
+    let labels = name.split('.').count();
+    let numbers = name.split('.').filter(|label| label.bytes().all(|byte| byte.is_ascii_digit())).count();
+
+    numbers == labels || (numbers == 3 && labels == 4)
 }
 
 impl fmt::Display for Host {

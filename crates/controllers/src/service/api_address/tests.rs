@@ -37,6 +37,8 @@ fn parses_addresses() {
         ("fd00::1:443", Ok("[fd00::1:443]:6443")),
         ("[FD00::1]:443", Ok("[fd00::1]:443")),
         ("API.example.com.", Ok("api.example.com:6443")),
+        ("10.0.0.9.example.com", Ok("10.0.0.9.example.com:6443")),
+        ("10.0.0.24O", Err(HostError::Malformed)),
         ("10.0.0.300", Err(HostError::Malformed)),
         ("10.0.0.9/24", Err(HostError::Malformed)),
         ("*.example.com", Err(HostError::Malformed)),

@@ -35,3 +35,12 @@ fn gets_its_address_unless_a_node_has_it() {
         check(with_api_service(world, ip), &expected);
     }
 }
+
+#[test]
+fn previous_address_is_not_reported_as_outside_the_pool() {
+    let mut world = with_api_service(nodes(), "10.0.0.240");
+    settle(&mut world);
+
+    let settings = json!({ "data": { "address": "10.0.0.241" } });
+    check(world.with(&CONFIG_MAP, NAMESPACE, api_address::NAME, settings), &["mesh-api 10.0.0.240"]);
+}

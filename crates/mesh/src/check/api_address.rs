@@ -1,0 +1,101 @@
+//! The `api address` check: whether clients can use the stable address that new kubeconfigs name.
+
+use std::net::IpAddr;
+
+use actors::Node;
+use actors::handles::api_address;
+use ipnet::IpNet;
+use membership::{Member, Role};
+
+use super::diagnostics::{AddressState, Diagnostics, StableAddress};
+use super::{Check, CheckResult, fail, ok, warn};
+use crate::admin::api_probe;
+use crate::telemetry::chain;
+
+pub(super) const CHECKS: &[Check<Diagnostics>] = &[Check { name: "api address", evaluate }];
+
+/// Returns `None` if the cluster has no stable address, or if this node cannot test it.
+pub(super) async fn gather(node: &Node, members: &[Member]) -> Option<StableAddress> {
+    // A worker has no current copy of the store.
+    members.iter().find(|member| member.id == node.local.id() && member.role != Role::Worker)?;
+
+    let view = node.store.view().await.ok()?;
+    let settings = api_address::settings(&view);
+    let is_assigned = api_address::assigned_ip(&view).is_some();
+    drop(view);
+
+    let address = settings.address.as_ref()?.to_string();
+    let subnets = net_cluster::host::local_networks();
+
+    let state = match settings.virtual_address() {
+        Some(_) if !is_assigned => AddressState::Unassigned,
+        // A probe would succeed, because this node translates the address before it looks for a route.
+        Some(address) if !is_host_in(&subnets, address.ip()) => {
+            let is_neighbour = |member: &Member| member.addresses.iter().any(|own| is_host_in(&subnets, own.ip()));
+
+            // A member in another subnet may announce it.
+            if !members.iter().all(is_neighbour) {
+                return None;
+            }
+            AddressState::OutsideSubnets
+        }
+        _ => match api_probe::probe_address(node, &address).await {
+            Ok(()) => AddressState::Responding,
+            Err(error) => AddressState::Failing(chain(&error)),
+        },
+    };
+
+    Some(StableAddress { address, state })
+}
+
+/// Returns whether a host in one of the subnets can have this address.
+fn is_host_in(subnets: &[IpNet], ip: IpAddr) -> bool {
+    // The range leaves out IPv4's network and broadcast addresses.
+    subnets.iter().map(IpNet::hosts).any(|mut hosts| {
+        let Some(first) = hosts.next() else { return false };
+        let last = hosts.next_back().unwrap_or(first);
+        (first..=last).contains(&ip)
+    })
+}
+
+fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let StableAddress { address, state } = diagnostics.api_address.as_ref()?;
+
+    // The warnings can be wrong for a client that has other routes or another DNS server than this node.
+    match state {
+        AddressState::Responding => ok(format!("{address} responds to this node")),
+        AddressState::Unassigned => {
+            fail(format!("{address} is not assigned"), "run `kubectl get events -n kube-system` for the reason")
+        }
+        AddressState::OutsideSubnets => warn(
+            format!("{address} is not a host address in the nodes' subnet"),
+            "correct `address` in the ConfigMap kube-system/mesh-api, unless a router forwards it to the nodes",
+        ),
+        AddressState::Failing(error) => warn(
+            format!("{address} does not work from this node: {error}"),
+            "check `address` in the ConfigMap kube-system/mesh-api, and any DNS record or load balancer behind it",
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_host_addresses_are_in_a_subnet() {
+        let subnets = ["10.0.0.1/24", "192.0.2.7/32", "fd00::1/64"].map(|subnet| subnet.parse().unwrap());
+
+        for (ip, expected) in [
+            ("10.0.0.240", true),
+            ("10.0.0.0", false),
+            ("10.0.0.255", false),
+            ("10.0.1.240", false),
+            ("192.0.2.7", true),
+            ("fd00::240", true),
+            ("fd01::240", false),
+        ] {
+            assert_eq!(is_host_in(&subnets, ip.parse().unwrap()), expected, "{ip}");
+        }
+    }
+}
