@@ -129,6 +129,7 @@ fn check_renders_kustomize_and_skips_other_files() {
             "prod/image.yaml",
             "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: a, image: a}]}}",
         ),
+        ("typo/kustomization.yaml", "patches: [{path: missing.yaml}]"),
         ("remote/kustomization.yaml", "resources: ['https://example.invalid/a.yaml']"),
         ("chart/Chart.yaml", "{apiVersion: v2, name: chart}"),
         ("chart/templates/pod.yaml", "{apiVersion: v1, kind: Pod}"),
@@ -141,7 +142,13 @@ fn check_renders_kustomize_and_skips_other_files() {
 
     let output = Program::new(mesh(), "check --manifests").arg(dir.path()).run().unwrap();
     output
-        .prints(&["Checked 1 object. Differences: 2.", "remote resources", "helm template", "manifests: 1."])
+        .prints(&[
+            "Checked 1 object. Differences: 3.",
+            "remote resources",
+            "missing.yaml: no such file",
+            "helm template",
+            "manifests: 1.",
+        ])
         .unwrap();
 }
 

@@ -45,8 +45,12 @@ impl Target {
     /// Chooses the target from the flags, or else the local node, or else the kubeconfig that kubectl would use.
     pub(crate) async fn select(args: &TargetArgs) -> Result<Self> {
         let Some(target) = Self::find(args).await? else {
+            let searched = match std::env::var("KUBECONFIG") {
+                Ok(list) if !list.is_empty() => format!("KUBECONFIG is {list:?}"),
+                _ => "KUBECONFIG, ~/.kube/config".to_owned(),
+            };
             bail!(
-                "mesh is not running on this machine, and no kubeconfig was found (KUBECONFIG, ~/.kube/config): pass \
+                "mesh is not running on this machine, and no kubeconfig was found ({searched}): pass \
                  --kubeconfig FILE, or --data-dir DIR if a node runs outside {}",
                 args.data_dir().display()
             );

@@ -110,7 +110,8 @@ fn row(event: &Value) -> Vec<String> {
 
     // A user can forge the earlier addresses.
     let address = event["sourceIPs"].as_array().and_then(|addresses| addresses.last());
-    let source = address.unwrap_or(&event["annotations"]["mesh.dev/node"]);
+    let forwarder = event["annotations"].get("mesh.dev/forwarded-by");
+    let source = address.or(forwarder).unwrap_or(&event["annotations"]["mesh.dev/node"]);
 
     vec![
         cell(&format!("{:.19}Z", text(&event["stageTimestamp"])), NAME_WIDTH),
@@ -174,6 +175,15 @@ mod tests {
         for written in ["ingresses", "Ingress", "ing", "ingresses.networking.k8s.io"] {
             assert_eq!(resource_name(written), "ingresses");
         }
+    }
+
+    #[test]
+    fn source_is_the_node_on_which_a_command_was_run() {
+        let mut event = json!({ "annotations": { "mesh.dev/node": "voter" } });
+        assert_eq!(row(&event)[2], "voter");
+
+        event["annotations"]["mesh.dev/forwarded-by"] = "standby".into();
+        assert_eq!(row(&event)[2], "standby");
     }
 
     #[test]

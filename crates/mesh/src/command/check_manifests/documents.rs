@@ -1,4 +1,4 @@
-//! Tells manifests from the other YAML and JSON files of a repository.
+//! Distinguishes manifests from the other YAML and JSON files of a repository.
 
 use std::collections::BTreeSet;
 

@@ -152,12 +152,18 @@ impl Kustomization {
         let finished = runtime.block_on(async { tokio::time::timeout(RENDER_TIMEOUT, command.status()).await });
         if !finished.context("kubectl timed out")?.context("failed to run kubectl")?.success() {
             errors.rewind()?;
-            bail!("{}", files::read_text(errors)?.lines().last().unwrap_or("kubectl failed"));
+            bail!("{}", cause(&files::read_text(errors)?));
         }
 
         output.rewind()?;
         Ok(files::read_text(output)?)
     }
+}
+
+/// Returns the last line of kubectl's error. Its logger encloses an error of several lines in `<` and `>`.
+fn cause(output: &str) -> &str {
+    let mut lines = output.lines().map(|line| line.trim_start_matches(['\t', ' ', '`', ':']));
+    lines.rfind(|line| !["", ">"].contains(line)).unwrap_or("kubectl failed")
 }
 
 fn document(path: &Path) -> Result<Value> {
