@@ -36,6 +36,9 @@ struct Echo {
     /// Whether the responder reports a problem with its own clock.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     doubts_clock: bool,
+    /// The responder's release. 0.2.0 does not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    release: Option<String>,
 }
 
 /// The result of a ping.
@@ -55,7 +58,8 @@ pub struct PingResult {
 pub(crate) fn encode_response(store: &Store) -> Result<Vec<u8>, Error> {
     let applied = Some(store.raft.status().last_applied);
     let doubts_clock = clock::timeline().is_in_doubt();
-    Ok(serde_json::to_vec(&Echo { unix_millis: clock::unix_millis(), applied, doubts_clock })?)
+    let release = Some(env!("CARGO_PKG_VERSION").to_owned());
+    Ok(serde_json::to_vec(&Echo { unix_millis: clock::unix_millis(), applied, doubts_clock, release })?)
 }
 
 /// Pings a member.
@@ -66,13 +70,7 @@ pub async fn ping(endpoint: &Endpoint, to: NodeId, limit: Duration) -> Result<Pi
     let started = Instant::now();
     let started_unix_millis = clock::unix_millis();
 
-    let exchange = async {
-        let mut channel = endpoint.open(to, Protocol::Rpc, ECHO).await?;
-        channel.finish().await?;
-        let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or(PingError::Closed)?;
-        Ok::<Echo, Error>(serde_json::from_slice(&response)?)
-    };
-    let echo = timeout(limit, exchange).await.map_err(|_| PingError::Timeout(limit))??;
+    let echo = request_echo(endpoint, to, limit).await?;
 
     // Assume that the peer read its clock halfway through the round trip.
     let round_trip = started.elapsed();
@@ -81,13 +79,33 @@ pub async fn ping(endpoint: &Endpoint, to: NodeId, limit: Duration) -> Result<Pi
     Ok(PingResult { round_trip, ahead_millis, applied: echo.applied, doubts_clock: echo.doubts_clock })
 }
 
+/// Returns the release of a member's running process, or `None` if it does not report one within `limit`.
+pub(super) async fn release(endpoint: &Endpoint, of: NodeId, limit: Duration) -> Option<String> {
+    if of == endpoint.id() {
+        return Some(env!("CARGO_PKG_VERSION").to_owned());
+    }
+
+    request_echo(endpoint, of, limit).await.ok()?.release
+}
+
+async fn request_echo(endpoint: &Endpoint, to: NodeId, limit: Duration) -> Result<Echo, Error> {
+    let exchange = async {
+        let mut channel = endpoint.open(to, Protocol::Rpc, ECHO).await?;
+        channel.finish().await?;
+        let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or(PingError::Closed)?;
+        Ok::<Echo, Error>(serde_json::from_slice(&response)?)
+    };
+
+    timeout(limit, exchange).await.map_err(|_| PingError::Timeout(limit))?
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn parses_stored_responses_and_ignores_new_fields() {
-        let mut echo = Echo { unix_millis: 1_790_000_000_000, applied: Some(7), doubts_clock: false };
+        let mut echo = Echo { unix_millis: 1_790_000_000_000, applied: Some(7), doubts_clock: false, release: None };
         assert_eq!(serde_json::to_string(&echo).unwrap(), r#"{"unixMillis":1790000000000,"applied":7}"#);
         echo.applied = None;
         assert_eq!(serde_json::from_str::<Echo>(r#"{"unixMillis":1790000000000}"#).unwrap(), echo);

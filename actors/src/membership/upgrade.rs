@@ -2,6 +2,7 @@
 //! API server.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::condition;
 use api::kinds::node::NODE;
@@ -17,9 +18,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::handles::{LocalApi, Members, Store};
 use crate::membership::drain::{self, Options, Pass};
+use crate::membership::ping;
 
 /// Precedes the Mesh release in a kubelet's version string.
 const MARK: &str = "+mesh.";
+
+/// How long a member without a Node object may take to report its release.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An error in an upgrade request.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +56,7 @@ pub struct MemberState {
     /// Whether it is reachable.
     #[serde(rename = "heard")]
     pub is_reachable: bool,
-    /// Its Mesh release, or `None` if it has no Node object.
+    /// Its Mesh release, or `None` if it has no Node object and does not report one.
     pub release: Option<String>,
     /// Whether its Node is Ready, or `None` if it has no Node object.
     pub ready: Option<bool>,
@@ -61,22 +66,35 @@ pub struct MemberState {
 ///
 /// # Errors
 /// See [`UpgradeError`].
-pub async fn members(api: &LocalApi, store: &Store, members: &Members) -> Result<Vec<MemberState>, UpgradeError> {
+pub async fn members(
+    api: &LocalApi,
+    store: &Store,
+    members: &Members,
+    endpoint: &Endpoint,
+) -> Result<Vec<MemberState>, UpgradeError> {
     let client = client(api)?;
     let reachable = members.liveness.live().borrow().clone();
     let leader = store.raft.status().leader;
 
     let mut states = Vec::new();
     for peer in members.peers.load().iter() {
+        let is_reachable = peer.id == members.local_id || reachable.contains(&peer.id);
+
         // A member that runs no pods has no Node object.
         let node = get_node(&client, &peer.name).await?;
+        let release = match &node {
+            Some(node) => Some(release(node)),
+            None if is_reachable => ping::release(endpoint, peer.id, RELEASE_TIMEOUT).await,
+            None => None,
+        };
+
         states.push(MemberState {
             name: peer.name.clone(),
             address: peer.addresses.first().map(|address| address.ip().to_string()).unwrap_or_default(),
             role: peer.role,
             is_leader: leader == Some(peer.id),
-            is_reachable: peer.id == members.local_id || reachable.contains(&peer.id),
-            release: node.as_ref().map(release),
+            is_reachable,
+            release,
             ready: node.as_ref().map(|node| condition::holds(node.as_value(), "Ready")),
         });
     }

@@ -221,7 +221,7 @@ fn ambient(cluster: &Cluster) -> Result<()> {
     let context = cluster.newest(0).prints("config current-context", "", &[])?;
     laptop(&format!("revoke bob --context {}", context.trim())).run()?.prints(&["revoked"])?;
 
-    isolated(&missing, &missing, "status").run()?.fails_with(&["--kubeconfig", "!mesh up"])?;
+    isolated(&missing, &missing, "status").run()?.fails_with(&["--kubeconfig", "/missing\"", "!mesh up"])?;
     isolated(&missing, &missing, "version").run()?.prints(&["Client", "!Server"])?;
 
     // A local node comes before the environment, even while it is stopped.
@@ -241,6 +241,7 @@ fn standby(cluster: &Cluster) -> Result<()> {
     node.command("ui").run()?.prints(&[&node.ports.api.to_string()])?;
     node.command("events").env("KUBECONFIG", cluster.root().join("missing")).run()?.prints(&[])?;
     node.command("remove n2 --force").run()?.fails_with(&["mesh leave"])?;
+    node.command("upgrade --run false").run()?.prints(&["all nodes run"])?;
     remote(&cluster.kubeconfig(node), "ping n2 -c 1").run()?.prints(&["1 received"])?;
 
     audited(cluster, "kubeconfigs/bob --verb create", &["mesh:local:", r#""mesh.dev/forwarded-by":"n2""#]).map(drop)

@@ -115,7 +115,9 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
             Ok(api_json::to_value(upgrade::drain(&node.api, &node.endpoint, member, options).await?)?)
         }
         Request::Uncordon { node: member } => Ok(upgrade::uncordon(&node.api, &member).await?),
-        Request::Members => Ok(api_json::to_value(upgrade::members(&node.api, &node.store, &node.members).await?)?),
+        Request::Members => {
+            Ok(api_json::to_value(upgrade::members(&node.api, &node.store, &node.members, &node.endpoint).await?)?)
+        }
         Request::Down => {
             let state_dir = std::path::absolute(&node.local.config.state_dir)?;
             let down = Down { name: node.local.name.clone(), pid: std::process::id(), state_dir };

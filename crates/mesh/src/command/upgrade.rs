@@ -167,11 +167,15 @@ async fn upgrade(args: &UpgradeArgs, target: &Target, name: &str, here: Option<&
     }
     install(args, node, here)?;
     eprintln!("{name}: installed, waiting for it to start");
-    wait_until_back(args, target, name, new_release).await?;
+    let state = wait_until_back(args, target, name, new_release).await?;
     if args.drain {
         let _: api_json::Value = target.call(&Request::Uncordon { node: name.to_owned() }).await?;
     }
-    eprintln!("{name}: back with {new_release} after {} s", began.elapsed().as_secs());
+
+    match state.release {
+        Some(release) => eprintln!("{name}: back with {release} after {} s", began.elapsed().as_secs()),
+        None => eprintln!("warning: {name} is back, but its release is unknown: run `mesh version` on it"),
+    }
     Ok(())
 }
 
@@ -204,27 +208,30 @@ fn shell(line: &str) -> Command {
 }
 
 /// Waits until a node is reachable, ready and on the new version.
-async fn wait_until_back(args: &UpgradeArgs, target: &Target, name: &str, new_release: &str) -> Result<()> {
+async fn wait_until_back(args: &UpgradeArgs, target: &Target, name: &str, new_release: &str) -> Result<MemberState> {
     let limit = args.node_timeout()?;
     let deadline = Instant::now() + limit;
     loop {
-        // The old process has exited, so any response comes from the new one. The restarting node may be the local one.
-        let why = match ping_node(target, name).await {
-            Ok(()) => match members(target).await {
-                Ok(members) => match members.iter().find(|member| member.name == name) {
-                    Some(now) => pending_reason(now, new_release),
-                    None => Some("it is no longer a member".to_owned()),
-                },
-                Err(error) => Some(format!("{error:#}")),
+        let why = match current_state(target, name).await {
+            Ok(state) => match pending_reason(&state, new_release) {
+                Some(why) => why,
+                None => return Ok(state),
             },
-            Err(error) => Some(format!("it is not responding: {error:#}")),
+            Err(error) => format!("{error:#}"),
         };
-        let Some(why) = why else { return Ok(()) };
+
         if Instant::now() >= deadline {
             return Err(anyhow!("after {} s {why}; see its log: journalctl -u mesh", limit.as_secs()));
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+async fn current_state(target: &Target, name: &str) -> Result<MemberState> {
+    // The old process has exited, so any response comes from the new one. The restarting node may be the local one.
+    ping_node(target, name).await.context("it is not responding")?;
+
+    members(target).await?.into_iter().find(|member| member.name == name).context("it is no longer a member")
 }
 
 /// Pings the node's control endpoint, and its pod endpoint if it has one.
@@ -292,7 +299,7 @@ mod tests {
         check(MemberState { is_reachable: false, ..new.clone() }, Some("is unreachable"));
         check(MemberState { ready: Some(false), ..new.clone() }, Some("not ready"));
         check(MemberState { release: Some("0.1.0".into()), ..new.clone() }, Some("runs 0.1.0"));
-        // A node without pods has no Node object, so only gossip reports on it.
+        // A node without pods has no Node object, and a voter on 0.2.0 does not ask for its release.
         check(MemberState { release: None, ready: None, ..new }, None);
     }
 }
