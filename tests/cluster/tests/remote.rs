@@ -221,7 +221,8 @@ fn ambient(cluster: &Cluster) -> Result<()> {
     let context = cluster.newest(0).prints("config current-context", "", &[])?;
     laptop(&format!("revoke bob --context {}", context.trim())).run()?.prints(&["revoked"])?;
 
-    isolated(&missing, &missing, "status").run()?.fails_with(&["--kubeconfig", "/missing\"", "!mesh up"])?;
+    isolated(&missing, &missing, "status").run()?.fails_with(&["--kubeconfig", "!mesh up"])?;
+    isolated(&missing, Path::new("token: s3cret"), "status").run()?.fails_with(&["no existing file", "!s3cret"])?;
     isolated(&missing, &missing, "version").run()?.prints(&["Client", "!Server"])?;
 
     // A local node comes before the environment, even while it is stopped.

@@ -45,10 +45,10 @@ impl Target {
     /// Chooses the target from the flags, or else the local node, or else the kubeconfig that kubectl would use.
     pub(crate) async fn select(args: &TargetArgs) -> Result<Self> {
         let Some(target) = Self::find(args).await? else {
-            let searched = match std::env::var("KUBECONFIG") {
-                Ok(list) if !list.is_empty() => format!("KUBECONFIG is {list:?}"),
-                _ => "KUBECONFIG, ~/.kube/config".to_owned(),
-            };
+            // The value is not printed, because some users set it to the file's contents, which include a key.
+            let is_set = std::env::var_os("KUBECONFIG").is_some_and(|list| !list.is_empty());
+            let searched = if is_set { "KUBECONFIG names no existing file" } else { "KUBECONFIG, ~/.kube/config" };
+
             bail!(
                 "mesh is not running on this machine, and no kubeconfig was found ({searched}): pass \
                  --kubeconfig FILE, or --data-dir DIR if a node runs outside {}",
