@@ -107,13 +107,26 @@ fn new_pod(object: &Value) -> Option<Value> {
     Some(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": meta::name(object) }, "spec": spec }))
 }
 
-/// Sends a dry run, and returns its rejection. Fails if there is no answer, because nothing was checked then.
+/// Sends a dry run, and returns its rejection. Fails if Mesh did not check the request.
 async fn rejection(target: &Cluster, method: Method, url: &str, body: &Value) -> Result<Option<Error>, Error> {
     match target.without_retries().send(method, &format!("{url}?dryRun=All"), body).await {
         Ok(_) => Ok(None),
-        Err(error) if error.code().is_some() => Ok(Some(error)),
+        Err(error) if was_checked(error.code()) || broken_webhook(&error).is_some() => Ok(Some(error)),
         Err(error) => Err(error),
     }
+}
+
+/// Returns whether a status is about the request itself, and not about the caller or the server's availability.
+fn was_checked(status: Option<StatusCode>) -> bool {
+    let unchecked = [
+        StatusCode::UNAUTHORIZED,
+        StatusCode::TOO_MANY_REQUESTS,
+        StatusCode::BAD_GATEWAY,
+        StatusCode::SERVICE_UNAVAILABLE,
+        StatusCode::GATEWAY_TIMEOUT,
+    ];
+
+    status.is_some_and(|status| !unchecked.contains(&status))
 }
 
 /// Explains a dry run that failed because a webhook does not answer.
@@ -122,4 +135,18 @@ async fn rejection(target: &Cluster, method: Method, url: &str, body: &Value) ->
 fn broken_webhook(error: &Error) -> Option<String> {
     let message = error.rejection().filter(|message| message.contains("failed calling webhook"))?;
     Some(format!("{message}; if a rollback left this webhook's configuration in Mesh, delete it there"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unavailable_server_has_checked_nothing() {
+        assert!(!was_checked(None));
+
+        for (code, expected) in [(403, true), (404, true), (422, true), (401, false), (429, false), (503, false)] {
+            assert_eq!(was_checked(StatusCode::from_u16(code).ok()), expected, "{code}");
+        }
+    }
 }

@@ -46,14 +46,14 @@ impl Extensions {
     pub(super) async fn find(source: &Cluster, target: &Cluster, record: &Record) -> Result<Self, Error> {
         let mut workloads = Vec::new();
         for resource in &record.started {
-            workloads.extend(target.find(resource).await?);
+            workloads.extend(find_copy(source, target, resource).await?);
         }
 
         let mut extensions = Self::default();
         for kind in KINDS {
             for object in kind.list(target).await? {
                 let is_imported = meta::annotation(&object, IMPORTED_FROM) == Some(&source.uid);
-                if !is_imported || !is_served_by(target, &object, &workloads).await? {
+                if !is_imported || !is_served_by(source, target, &object, &workloads).await? {
                     continue;
                 }
 
@@ -110,15 +110,24 @@ impl Kind {
 }
 
 /// Returns whether an object calls Services, and each of them selects one of the workloads.
-async fn is_served_by(cluster: &Cluster, object: &Value, workloads: &[Value]) -> Result<bool, Error> {
+async fn is_served_by(source: &Cluster, target: &Cluster, object: &Value, workloads: &[Value]) -> Result<bool, Error> {
     let services = called_services(object);
 
     for id in &services {
-        let Some(service) = cluster.find(&core("Service", &id.namespace, &id.name)).await? else { return Ok(false) };
+        let resource = core("Service", &id.namespace, &id.name);
+        let Some(service) = find_copy(source, target, &resource).await? else { return Ok(false) };
         if !workloads.iter().any(|workload| selects(&service, workload)) {
             return Ok(false);
         }
     }
 
     Ok(!services.is_empty())
+}
+
+/// Returns Mesh's copy of an object, or else the source's, because the user may already have deleted it in Mesh.
+async fn find_copy(source: &Cluster, target: &Cluster, resource: &Resource) -> Result<Option<Value>, Error> {
+    match target.find(resource).await? {
+        Some(object) => Ok(Some(object)),
+        None => source.find(resource).await,
+    }
 }

@@ -71,6 +71,8 @@ pub(super) fn rollback_deletes_extensions(clusters: &mut Clusters) -> Result<()>
     clusters.fails_with(&format!("echo no | {IMPORT} --rollback"), &expected)?;
     clusters.run("new -n legacy get -f fixtures/webhook.yaml -f fixtures/extensions.yaml")?;
 
+    // A user may start to clean up before the rollback.
+    clusters.run("new -n legacy delete service/stopped deploy/root")?;
     clusters.run(&format!("{IMPORT} --rollback --yes"))?;
     clusters.run("new get mutatingwebhookconfigurations last-copy other-server")?;
     for object in ["validatingwebhookconfiguration/stopped", "apiservice/v1.example.com"] {
