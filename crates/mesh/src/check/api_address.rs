@@ -29,7 +29,7 @@ pub(super) async fn gather(node: &Node, members: &[Member]) -> Option<StableAddr
 
     let state = match settings.virtual_address() {
         Some(_) if !is_assigned => AddressState::Unassigned,
-        // A probe would succeed, because this node translates the address before it looks for a route.
+        // A probe says nothing about other machines, because this node's Service rules translate the address.
         Some(address) if !is_host_in(&subnets, address.ip()) => {
             let is_neighbour = |member: &Member| member.addresses.iter().any(|own| is_host_in(&subnets, own.ip()));
 
