@@ -35,8 +35,13 @@ x-node: &node
     timeout: 5s
     retries: 60
 
-x-joiner: &joiner
+x-settings: &settings
   MESH_CHAOS_HOOKS: /run/mesh/chaos-hooks.json
+  # Otherwise a host whose disk is 90% full runs no pods.
+  MESH_SHARED_DISK: "true"
+
+x-joiner: &joiner
+  <<: *settings
   MESH_SEEDS: node-1:7443 node-2:7443 node-3:7443
 
 services:
@@ -48,7 +53,9 @@ services:
         BASE: ${BASE:-debian:bookworm-slim}
         BUILDER: ${BUILDER:-rust:1.95-bookworm}
     hostname: node-1
-    environment: {MESH_FOUND: "yes", MESH_CHAOS_HOOKS: /run/mesh/chaos-hooks.json}
+    environment:
+      <<: *settings
+      MESH_FOUND: "yes"
     networks: {mesh: {ipv4_address: 10.83.7.11}}
     ports: ["127.0.0.1:6443:6443"]
     volumes: ["join:/join", "node-1:/var/lib/mesh", "images-1:/var/lib/containerd"]

@@ -37,6 +37,8 @@ pub struct Config {
     /// changes, the files are moved at startup.
     #[serde(rename = "raftDir")]
     pub log_dir: Option<PathBuf>,
+    /// Whether the node's disk mostly holds other data. By default, pods and images then stay until it is nearly full.
+    pub shared_disk: bool,
     /// Control endpoint, UDP.
     pub listen: SocketAddr,
     /// API endpoint, TCP.
@@ -123,6 +125,7 @@ impl Default for Config {
             name: String::new(),
             data_dir: PathBuf::from("/var/lib/mesh"),
             log_dir: None,
+            shared_disk: false,
             listen: (Ipv4Addr::UNSPECIFIED, 7443).into(),
             api_listen: (Ipv4Addr::UNSPECIFIED, 6443).into(),
             tls_sans: Vec::new(),

@@ -118,6 +118,7 @@ pub(crate) fn start(system: &ActorSystem, handles: Handles) -> Running {
         cni: config.cni.clone(),
         static_pods: absolute(&config.static_pods),
         device_plugins: absolute(&config.device_plugins),
+        shared_disk: config.shared_disk,
         port,
         // The key was created earlier during startup.
         disk_key: node.data_dir.key(DISK_KEY).ok().flatten().unwrap_or_default(),

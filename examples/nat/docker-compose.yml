@@ -62,7 +62,7 @@ services:
         BASE: ${BASE:-debian:bookworm-slim}
         BUILDER: ${BUILDER:-rust:1.95-bookworm}
     hostname: cloud
-    environment: {MESH_FOUND: "yes"}
+    environment: {MESH_FOUND: "yes", MESH_SHARED_DISK: "true"}
     networks: {internet: {ipv4_address: 198.19.0.10}}
     ports: ["127.0.0.1:6443:6443"]
     volumes: ["join:/join"]
@@ -74,13 +74,13 @@ services:
   home-1:
     <<: *behind-nat
     hostname: home-1
-    environment: {ROUTER: 10.83.8.2, MESH_SEEDS: "198.19.0.10:7443"}
+    environment: {ROUTER: 10.83.8.2, MESH_SEEDS: "198.19.0.10:7443", MESH_SHARED_DISK: "true"}
     networks: {home: {ipv4_address: 10.83.8.11}}
     depends_on: [home-router]
   home-2:
     <<: *behind-nat
     hostname: home-2
-    environment: {ROUTER: 10.83.8.2, MESH_SEEDS: "198.19.0.10:7443"}
+    environment: {ROUTER: 10.83.8.2, MESH_SEEDS: "198.19.0.10:7443", MESH_SHARED_DISK: "true"}
     networks: {home: {ipv4_address: 10.83.8.12}}
     depends_on: [home-router]
 
@@ -92,7 +92,7 @@ services:
   office-1:
     <<: *behind-nat
     hostname: office-1
-    environment: {ROUTER: 10.83.9.2, MESH_SEEDS: "198.19.0.10:7443"}
+    environment: {ROUTER: 10.83.9.2, MESH_SEEDS: "198.19.0.10:7443", MESH_SHARED_DISK: "true"}
     networks: {office: {ipv4_address: 10.83.9.11}}
     depends_on: [office-router]
 

@@ -202,9 +202,7 @@ impl Default for ImageGcPolicy {
 }
 
 impl ImageGcPolicy {
-    fn read(fields: &Value, errors: &mut Vec<ConfigError>) -> Self {
-        let default = Self::default();
-
+    fn read(fields: &Value, default: Self, errors: &mut Vec<ConfigError>) -> Self {
         let high = field::percentage(fields, "imageGCHighThresholdPercent", errors).unwrap_or(default.high);
         let low = field::percentage(fields, "imageGCLowThresholdPercent", errors).unwrap_or(default.low);
         if low >= high {
@@ -241,26 +239,41 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Returns the defaults for a node whose disk mostly holds other data, such as a laptop's (ADR 152).
+    #[must_use]
+    pub fn for_shared_disk() -> Self {
+        Self {
+            eviction_thresholds: EvictionThresholds::for_shared_disk(),
+            // Disk pressure still removes unused images.
+            images: ImageGcPolicy { high: 100, ..ImageGcPolicy::default() },
+            ..Self::default()
+        }
+    }
+
     /// Parses a configuration and returns it with a list of errors. Valid fields apply even if others are invalid.
     #[must_use]
     pub fn read(text: &str) -> (Self, Vec<ConfigError>) {
+        Self::read_with_defaults(text, Self::default())
+    }
+
+    /// Like [`Config::read`], with defaults such as [`Config::for_shared_disk`].
+    #[must_use]
+    pub fn read_with_defaults(text: &str, default: Self) -> (Self, Vec<ConfigError>) {
         if text.len() > BYTES_MAX {
-            return (Self::default(), vec![ConfigError::TooLarge]);
+            return (default, vec![ConfigError::TooLarge]);
         }
 
         let fields: Value = match serde_saphyr::from_str(text) {
             Ok(fields) => fields,
-            Err(error) => return (Self::default(), vec![ConfigError::Syntax(error.to_string())]),
+            Err(error) => return (default, vec![ConfigError::Syntax(error.to_string())]),
         };
 
         let mut errors = Vec::new();
-        let config = Self::from_fields(&fields, &mut errors);
+        let config = Self::from_fields(&fields, default, &mut errors);
         (config, errors)
     }
 
-    fn from_fields(fields: &Value, errors: &mut Vec<ConfigError>) -> Self {
-        let default = Self::default();
-
+    fn from_fields(fields: &Value, default: Self, errors: &mut Vec<ConfigError>) -> Self {
         Self {
             seccomp_default: field::boolean(fields, "seccompDefault", errors).unwrap_or(default.seccomp_default),
             system_logs: field::boolean(fields, "enableSystemLogHandler", errors).unwrap_or(default.system_logs),
@@ -269,7 +282,7 @@ impl Config {
             allowed_unsafe_sysctls: read_unsafe_sysctls(fields, errors),
             eviction_thresholds: read_eviction_thresholds(fields, errors).unwrap_or(default.eviction_thresholds),
             reserved: Reserved::read(fields, errors),
-            images: ImageGcPolicy::read(fields, errors),
+            images: ImageGcPolicy::read(fields, default.images, errors),
             ids_per_pod: read_ids_per_pod(fields, errors).unwrap_or(default.ids_per_pod),
             container_logs: LogLimits::read(fields, errors),
             lease: read_lease_duration(fields, errors),
@@ -414,6 +427,18 @@ mod tests {
             reported.iter().zip(errors).all(|(reported, errors)| reported.to_string().contains(errors)),
             "{reported:?}"
         );
+    }
+
+    #[test]
+    fn shared_disk_changes_only_defaults() {
+        let read = |text| Config::read_with_defaults(text, Config::for_shared_disk()).0;
+
+        for text in ["", "maxPods: 5", "{", "evictionHard: 5", "imageGCHighThresholdPercent: 1"] {
+            assert_eq!(read(text), Config::for_shared_disk(), "{text}");
+        }
+
+        let explicit = "evictionHard: {nodefs.available: 20%}\nimageGCHighThresholdPercent: 90";
+        assert_eq!(read(explicit), Config::read(explicit).0);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::kinds::node::NODE;
 use api_client::Informer;
+use kubelet_core::config::Config;
 use net_pod::pod::AddressHistory;
 use supervisor::{ActorSystem, Handle};
 use tokio::sync::watch;
@@ -32,6 +33,7 @@ pub(crate) struct ActorSettings {
     pub(crate) static_pods_dir: PathBuf,
     /// The kubelet root directory.
     pub(crate) root_dir: PathBuf,
+    pub(crate) default_config: Config,
     pub(crate) uses_host_network: bool,
     pub(crate) address_history: AddressHistory,
 }
@@ -242,6 +244,7 @@ fn membership_follower(
         network_sender: kubelet.network.clone(),
         network_error_sender: kubelet.network_error.clone(),
         uses_host_network: settings.uses_host_network,
+        default_config: settings.default_config.clone(),
         state_dir: settings.state_dir.clone(),
         address_history: settings.address_history.clone(),
         open_network: Arc::default(),

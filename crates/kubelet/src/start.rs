@@ -8,6 +8,7 @@ use api::kinds::pod::POD;
 use api::kinds::service::SERVICE;
 use api_client::{Api, ApiIdentity, Informer};
 use container_runtime::ContainerRuntime;
+use kubelet_core::config::Config;
 use kubelet_core::observed::NodeInfo;
 use kubelet_core::root_dir::Root;
 use net_cluster::seal::SealKey;
@@ -59,6 +60,8 @@ pub struct Setup {
     /// The absolute path where device plugins register. Its parent is the kubelet root directory, which CSI drivers
     /// use.
     pub device_plugins: PathBuf,
+    /// Whether the node's disk mostly holds other data.
+    pub shared_disk: bool,
     /// The port of the kubelet API, if it is served.
     pub port: Option<u16>,
     /// The key that encrypts the pod checkpoint.
@@ -80,6 +83,10 @@ pub struct Setup {
 }
 
 impl Setup {
+    fn default_config(&self) -> Config {
+        if self.shared_disk { Config::for_shared_disk() } else { Config::default() }
+    }
+
     fn root_dir(&self) -> &Path {
         self.device_plugins.parent().unwrap_or(&self.device_plugins)
     }
@@ -119,6 +126,7 @@ pub fn start(system: &ActorSystem, setup: Setup) -> Running {
     let settings = ActorSettings {
         address_history: reboot::address_history(&kubelet.last_known, &kubelet.paths.pods, &setup.data_dir),
         root_dir: setup.root_dir().to_owned(),
+        default_config: setup.default_config(),
         uses_host_network: setup.network.is_none(),
         state_dir: setup.state_dir,
         static_pods_dir: setup.static_pods,
@@ -216,6 +224,7 @@ fn node_info(setup: &Setup, paths: &KubeletPaths) -> NodeInfo {
         pids_max: Some(PIDS_MAX),
         hostname,
         runtime: "containerd".to_owned(),
+        config: setup.default_config(),
         ..NodeInfo::default()
     }
 }

@@ -71,6 +71,10 @@ const SIGNALS: [SignalInfo; 6] = [
     SignalInfo { signal: Signal::Pids, name: "pid.available", resource: "pids", default: Threshold::Thousandths(50) },
 ];
 
+/// What must stay free on a shared disk, so that a runaway pod does not stop the host.
+const SHARED_DISK_BYTES: Threshold = Threshold::Amount(512 << 20);
+const SHARED_DISK_INODES: Threshold = Threshold::Amount(10_000);
+
 /// The reason why `evictionHard` is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ThresholdError {
@@ -170,6 +174,18 @@ pub fn amount(count: i64) -> String {
 }
 
 impl EvictionThresholds {
+    /// Returns the defaults for a disk that mostly holds other data. Pods are evicted only if it is about to fill up.
+    pub(crate) fn for_shared_disk() -> Self {
+        let mut thresholds = Self::default();
+        thresholds.0.extend([
+            (Signal::Disk, SHARED_DISK_BYTES),
+            (Signal::ImageDisk, SHARED_DISK_BYTES),
+            (Signal::Inodes, SHARED_DISK_INODES),
+            (Signal::ImageInodes, SHARED_DISK_INODES),
+        ]);
+        thresholds
+    }
+
     /// Parses `evictionHard`. As upstream, signals that are not listed have no threshold.
     ///
     /// # Errors

@@ -40,6 +40,8 @@ pub(crate) struct MembershipFollower {
     pub(crate) network_error_sender: watch::Sender<Option<String>>,
     /// False on a simulated node, which is given its network.
     pub(crate) uses_host_network: bool,
+    /// Applies where the cluster's ConfigMap sets nothing.
+    pub(crate) default_config: Config,
     pub(crate) state_dir: PathBuf,
     pub(crate) address_history: AddressHistory,
     /// Survives a restart of the actor, because two instances of the network could assign the same address.
@@ -96,7 +98,8 @@ impl MembershipFollower {
     }
 
     fn apply_cluster_settings(&self, membership: &Membership) {
-        let (config, errors) = Config::read(membership.kubelet_config.as_deref().unwrap_or_default());
+        let text = membership.kubelet_config.as_deref().unwrap_or_default();
+        let (config, errors) = Config::read_with_defaults(text, self.default_config.clone());
 
         let mut shared = self.node_info.write();
         let node_info = Arc::make_mut(&mut shared);

@@ -317,6 +317,7 @@ impl Node<'_> {
         if self.sandbox.config().exists() {
             command.arg("--config").arg(self.sandbox.config());
         }
+        command.env("MESH_SHARED_DISK", "true");
         command.env("MESH_POD_LOGS", self.persistent_dir().join("var-log"));
         command.env("MESH_MANIFESTS", self.persistent_dir().join("manifests"));
         command.env("MESH_STATIC_PODS", self.persistent_dir().join("static-pods"));
