@@ -87,8 +87,15 @@ impl TaskRunner {
 
     /// Gives a member access to this node's disk until the guard is dropped.
     pub(super) async fn grant(&self, grant: Grant) -> Result<DropGuard, Error> {
+        self.apply_eviction_thresholds().await?;
         peer_store::prepare(&self.node, &grant.access).await?;
         Ok(self.volumes.grant(grant.member, grant.access))
+    }
+
+    /// Must precede every task and grant, which are the two ways in which a copy reaches this node's disk.
+    async fn apply_eviction_thresholds(&self) -> Result<(), Error> {
+        let Some(kubelet) = self.kubelet.clone() else { return Ok(()) };
+        Ok(spawn_blocking(move || kubelet.apply_eviction_thresholds()).await??)
     }
 
     /// Runs a task. Dropping the future stops it.
@@ -110,6 +117,8 @@ impl TaskRunner {
         if is_old_cleanup && permit.is_none() {
             permit = Some(Order::MoveInPreviousRelease.into());
         }
+
+        self.apply_eviction_thresholds().await?;
 
         let parts: Vec<PartRef> = std::iter::once(first).chain(others).collect();
         let request = Request { task, subjects: parts.iter().map(|part| part.subject.clone()).collect(), permit };

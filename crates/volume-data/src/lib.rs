@@ -22,7 +22,7 @@ mod writer;
 
 pub use instant::{Pause, Source};
 pub use scan::disk_usage;
-pub use space::available_bytes;
+pub use space::{available_bytes, set_eviction_threshold};
 pub use store::Store;
 
 /// Prefixes an error's message with what was being done.

@@ -1,6 +1,7 @@
 //! Tests backups, moves and restores of local volumes on real nodes.
 
 mod application;
+mod disk_pressure;
 mod distant;
 mod faults;
 mod manual;

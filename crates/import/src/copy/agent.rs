@@ -28,6 +28,8 @@ pub(super) struct Request {
     pub(super) volume: PathBuf,
     /// A directory for this volume's manifest and checksums.
     pub(super) work: PathBuf,
+    /// The bytes that must stay free on the node's own disk, or its pods are evicted.
+    pub(super) eviction_threshold: u64,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -67,13 +69,16 @@ pub fn agent_main() -> Option<ExitCode> {
 }
 
 fn run(request: &Request) -> io::Result<Value> {
-    let Request { task, volume, work } = request;
+    let Request { task, volume, work, eviction_threshold } = request;
     if let Some(mount) = mount_below(&String::from_utf8_lossy(&fs::read("/proc/self/mounts")?), volume) {
         let message = format!("{mount:?} in the volume is a mount point, whose files would be left out: unmount it");
         return Err(io::Error::other(message));
     }
 
+    // The work directory is an `emptyDir`, so it is on the node's own disk. The volume may be on another.
     fs::create_dir_all(work)?;
+    volume_data::set_eviction_threshold(work, *eviction_threshold)?;
+
     let manifest = work.join("manifest");
     let tree = Tree { root: volume, work };
     let job = Job::default();

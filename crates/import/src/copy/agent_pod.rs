@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use api::quantity::Quantity;
 use api_json::{Value, json};
 use import_plan::Resource;
 use serde::de::DeserializeOwned;
@@ -11,7 +12,7 @@ use tokio::time::timeout;
 use super::agent::{Request, SUBCOMMAND, Task};
 use super::binary::{self, LOADER, PROGRAM};
 use super::exec::{CONTAINER, Process};
-use crate::cluster::{Cluster, items, path, text, wait};
+use crate::cluster::{Cluster, core, items, path, text, wait};
 use crate::session::Session;
 use crate::{Error, pods};
 
@@ -48,6 +49,8 @@ pub(super) struct AgentPod {
     resource: Resource,
     description: String,
     volume_count: usize,
+    /// See [`Request::eviction_threshold`].
+    eviction_threshold: u64,
     /// The command that runs `mesh`.
     program: Vec<String>,
 }
@@ -69,6 +72,12 @@ impl AgentPod {
         let cluster = if side == Side::Source { &session.source } else { &session.target };
         let spec = spec(side, placement, volumes, &session.settings.helper_image);
 
+        let eviction_threshold = match (side, &placement.node) {
+            (Side::Target, Some(node)) => unallocatable_bytes(&cluster.get(&path(&core("Node", "", node))).await?),
+            // The source's volumes are only read.
+            _ => 0,
+        };
+
         // Only root can set the owners of files, and the level `restricted` does not allow root.
         let creator = if side == Side::Source { cluster.clone() } else { cluster.exempt_from_pod_security() };
         let resource = pods::create(&creator, &session.run_id, &placement.namespace, spec).await?;
@@ -76,7 +85,14 @@ impl AgentPod {
         let node = placement.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
         let description = format!("the temporary pod{node} in {}", cluster.name);
         let program = vec![PROGRAM.to_owned()];
-        Ok(Self { cluster: cluster.clone(), resource, description, volume_count: volumes.len(), program })
+        Ok(Self {
+            cluster: cluster.clone(),
+            resource,
+            description,
+            volume_count: volumes.len(),
+            eviction_threshold,
+            program,
+        })
     }
 
     /// Waits until the pod runs, installs the agent, and returns the volumes in their order.
@@ -167,8 +183,12 @@ impl AgentPod {
 
 impl Mount {
     pub(super) async fn start(&self, task: Task) -> Result<Process, Error> {
-        let request =
-            Request { task, volume: mount_path(self.index).into(), work: format!("{WORK}/{}", self.index).into() };
+        let request = Request {
+            task,
+            volume: mount_path(self.index).into(),
+            work: format!("{WORK}/{}", self.index).into(),
+            eviction_threshold: self.pod.eviction_threshold,
+        };
         let request = serde_json::to_string(&request).map_err(Error::Json)?;
 
         let command: Vec<&str> = self.pod.program.iter().map(String::as_str).chain([SUBCOMMAND, &request]).collect();
@@ -180,6 +200,16 @@ impl Mount {
         let result = self.pod.finish(self.start(task).await?, &[]).await?;
         serde_json::from_slice(&result).map_err(Error::Json)
     }
+}
+
+/// Returns the disk space that a Node keeps from its pods: the eviction threshold and any reservation.
+fn unallocatable_bytes(node: &Value) -> u64 {
+    let bytes = |field: &str| {
+        let quantity = Quantity::from_json(&node["status"][field]["ephemeral-storage"]);
+        quantity.map_or(0, |quantity| quantity.value().unsigned_abs())
+    };
+
+    bytes("capacity").saturating_sub(bytes("allocatable"))
 }
 
 fn mount_path(index: usize) -> String {
