@@ -1,8 +1,9 @@
 //! Finds the requests that Mesh would reject after the source has stopped, by sending them as dry runs.
 //!
-//! A dry run lacks the objects of the steps before it, so only rejections that cannot depend on those are reported.
+//! A dry run lacks the objects of the steps before it, so only rejections that cannot depend on those are certain.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use api::meta;
 use api_json::{Value, json};
@@ -16,82 +17,105 @@ use crate::preflight::Survey;
 /// Precedes the level and the violations in a rejection. The status code is the same as for a quota.
 const VIOLATION: &str = "violates PodSecurity";
 
-/// Returns the rejections of the steps that start the workloads.
-pub(crate) async fn steps(target: &Cluster, plan: &Plan) -> Result<Vec<String>, Error> {
-    let mut rejections = Vec::new();
+/// The explained rejections. They are sets, because one webhook can fail for many objects.
+#[derive(Default)]
+pub(crate) struct Rejections {
+    /// Those that would also happen during the downtime.
+    pub(crate) certain: BTreeSet<String>,
+    /// Those that may be due to the dry run itself.
+    pub(crate) possible: BTreeSet<String>,
+}
 
+impl Rejections {
+    /// Adds a rejection whose meaning does not depend on the kind of request.
+    fn add(&mut self, subject: impl Display, error: &Error) {
+        if let Some(explanation) = broken_webhook(error) {
+            self.certain.insert(explanation);
+            return;
+        }
+
+        // An earlier step creates what is missing, and an earlier run has created what exists.
+        if !matches!(error.code(), Some(StatusCode::NOT_FOUND | StatusCode::CONFLICT)) {
+            self.possible.insert(format!("{subject} may not start in Mesh, because its dry run failed: {error}"));
+        }
+    }
+}
+
+/// Sends all dry runs.
+pub(crate) async fn check(target: &Cluster, survey: &Survey) -> Result<Rejections, Error> {
+    let mut rejections = Rejections::default();
+
+    for workload in survey.idle_workloads() {
+        check_pod(target, workload, &mut rejections).await?;
+    }
+    // None of these is certain, because a template lacks the changes that the source's webhooks make to a pod.
+    rejections.possible.append(&mut rejections.certain);
+
+    check_steps(target, &survey.plan, &mut rejections).await?;
+
+    // Pod Security admits a workload and rejects its pods, so one pod of each is checked.
+    let mut checked_owners = BTreeSet::new();
+    for pod in survey.running_pods() {
+        let owner = meta::controller_of(pod).map_or(meta::uid(pod), |owner| text(&owner["uid"]));
+        if checked_owners.insert(owner) {
+            check_pod(target, pod, &mut rejections).await?;
+        }
+    }
+
+    Ok(rejections)
+}
+
+/// Checks the steps that start the workloads.
+async fn check_steps(target: &Cluster, plan: &Plan, rejections: &mut Rejections) -> Result<(), Error> {
     for step in plan.stage(Stage::Start) {
         match &step.action {
             Action::Create(object) => {
                 let url = collection(&step.resource);
                 let Some(error) = rejection(target, Method::POST, &url, object).await? else { continue };
-                rejections.extend(broken_webhook(&error));
 
                 let is_invalid =
                     matches!(error.code(), Some(StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY));
-                if is_invalid && target.find(&step.resource).await?.is_none() {
-                    rejections.push(format!("{}: {error}", step.resource));
+                if !is_invalid {
+                    rejections.add(&step.resource, &error);
+                } else if target.find(&step.resource).await?.is_none() {
+                    rejections.certain.insert(format!("{}: {error}", step.resource));
                 }
             }
             Action::Patch(patch) => {
-                let Some(error) = rejection(target, Method::PATCH, &path(&step.resource), patch).await? else {
-                    continue;
-                };
-                rejections.extend(broken_webhook(&error));
+                if let Some(error) = rejection(target, Method::PATCH, &path(&step.resource), patch).await? {
+                    rejections.add(&step.resource, &error);
+                }
             }
             _ => {}
         }
     }
 
-    Ok(rejections)
+    Ok(())
 }
 
-/// Returns the rejections of one running pod of each workload. Pod Security admits a workload and rejects its pods.
-pub(crate) async fn running_pods(target: &Cluster, survey: &Survey) -> Result<Vec<String>, Error> {
-    let mut checked_owners = BTreeSet::new();
-    let mut rejections = Vec::new();
-
-    for pod in survey.running_pods() {
-        let owner = meta::controller_of(pod).map_or(meta::uid(pod), |owner| text(&owner["uid"]));
-        if checked_owners.insert(owner) {
-            rejections.extend(pod_rejection(target, pod).await?);
-        }
-    }
-
-    Ok(rejections)
-}
-
-/// Returns the rejections of the templates of workloads that run no pod, such as CronJobs.
-///
-/// These are less certain, because a template lacks the changes that the source's webhooks make to a pod.
-pub(crate) async fn idle_workloads(target: &Cluster, survey: &Survey) -> Result<Vec<String>, Error> {
-    let mut rejections = Vec::new();
-    for workload in survey.idle_workloads() {
-        rejections.extend(pod_rejection(target, workload).await?);
-    }
-
-    Ok(rejections)
-}
-
-/// Explains why Mesh would reject a pod, or the pods of a workload.
-async fn pod_rejection(target: &Cluster, object: &Value) -> Result<Option<String>, Error> {
-    let Some(pod) = new_pod(object) else { return Ok(None) };
+/// Checks a pod, or the template of a workload.
+async fn check_pod(target: &Cluster, object: &Value, rejections: &mut Rejections) -> Result<(), Error> {
+    let Some(pod) = new_pod(object) else { return Ok(()) };
     let url = collection_in(meta::namespace(object), "v1", "pods");
-    let Some(error) = rejection(target, Method::POST, &url, &pod).await? else { return Ok(None) };
+    let Some(error) = rejection(target, Method::POST, &url, &pod).await? else { return Ok(()) };
 
-    let message = error.rejection().unwrap_or_default();
-    let Some((_, violations)) = message.split_once(VIOLATION) else { return Ok(broken_webhook(&error)) };
+    let id = ObjectId::of(object);
+    if let Some((_, violations)) = error.rejection().unwrap_or_default().split_once(VIOLATION) {
+        rejections.certain.insert(format!(
+            "{id} {VIOLATION}{violations}; change the workload, or the namespace's label \
+             pod-security.kubernetes.io/enforce in both clusters"
+        ));
+    } else {
+        rejections.add(id, &error);
+    }
 
-    Ok(Some(format!(
-        "{} {VIOLATION}{violations}; change the workload, or the namespace's label \
-         pod-security.kubernetes.io/enforce in both clusters",
-        ObjectId::of(object)
-    )))
+    Ok(())
 }
 
 /// Returns a pod that passes validation, which precedes Pod Security.
 fn new_pod(object: &Value) -> Option<Value> {
-    let mut spec = import_plan::template(object)?.as_value()["spec"].clone();
+    let template = import_plan::template(object)?.as_value();
+    let mut spec = template["spec"].clone();
 
     // A new pod cannot have any.
     spec["ephemeralContainers"] = json!([]);
@@ -104,7 +128,14 @@ fn new_pod(object: &Value) -> Option<Value> {
     }
     spec["volumes"] = volumes.into();
 
-    Some(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": meta::name(object) }, "spec": spec }))
+    // Policies and webhooks often select or require these.
+    let metadata = json!({
+        "name": meta::name(object),
+        "labels": template["metadata"]["labels"],
+        "annotations": template["metadata"]["annotations"],
+    });
+
+    Some(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }))
 }
 
 /// Sends a dry run, and returns its rejection. Fails if Mesh did not check the request.

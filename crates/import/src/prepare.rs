@@ -73,19 +73,15 @@ async fn create_objects(session: &Session, plan: &Plan) -> Result<(), Error> {
 
 /// Finds the objects and images that would fail during the downtime.
 async fn rehearse(session: &Session, survey: &Survey) -> Result<(), Error> {
-    for rejection in dry_runs::idle_workloads(&session.target, survey).await? {
+    let rejections = dry_runs::check(&session.target, survey).await?;
+    for rejection in rejections.possible.difference(&rejections.certain) {
         session.say(format!("warning: {rejection}"));
     }
 
-    let mut failures = dry_runs::steps(&session.target, &survey.plan).await?;
-    failures.extend(dry_runs::running_pods(&session.target, survey).await?);
+    let mut failures = rejections.certain;
     failures.extend(images::pull(session, survey).await?);
 
-    // One webhook can fail for many objects.
-    failures.sort();
-    failures.dedup();
-
-    if failures.is_empty() { Ok(()) } else { Err(Error::WouldFail(failures)) }
+    if failures.is_empty() { Ok(()) } else { Err(Error::WouldFail(failures.into_iter().collect())) }
 }
 
 /// Plans again, because the source's objects may have changed during hours of copying.

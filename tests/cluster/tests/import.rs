@@ -5,8 +5,10 @@ mod clusters;
 
 use std::collections::BTreeSet;
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
-use cluster::{commands, step};
+use cluster::{commands, eventually, step};
 
 use self::clusters::Clusters;
 
@@ -26,6 +28,7 @@ fn moves_a_helm_release_with_postgres_from_upstream() {
     let original = step("the release runs in the source", || install(clusters));
 
     step("problems are reported before anything changes", || reports_problems(clusters));
+    step("space that the node keeps from its pods does not count as free", || reports_lack_of_space(clusters));
     step("an import is killed during the first copy", || kill_at(clusters, "Checking for data"));
     step("a copy that fails verification starts the source again", || {
         let _writer = clusters.background("echo started; while sleep 0.01; do echo >> files/log; done", "started")?;
@@ -64,6 +67,7 @@ fn moves_a_helm_release_with_postgres_from_upstream() {
         admission::checks_pod_security(clusters)
     });
     step("a webhook without a server blocks the import", || admission::checks_webhooks(clusters));
+    step("a policy that denies a pod causes a warning", || admission::warns_about_policies(clusters));
     step("a webhook's server stops last", || admission::stops_webhook_server_last(clusters));
     step("a rollback deletes only the extensions that it lists", || admission::rollback_deletes_extensions(clusters));
 }
@@ -100,6 +104,22 @@ fn reports_problems(clusters: &mut Clusters) -> Result<()> {
     clusters.fails_with(IMPORT, &["nothing was changed", "ConfigMap/shop/web"])?;
     clusters.prints("new get pv,secrets -o name; old get secrets -n kube-system -o name", "")?;
     clusters.run("new delete namespace shop").map(drop)
+}
+
+fn reports_lack_of_space(clusters: &mut Clusters) -> Result<()> {
+    let allocatable = "jsonpath={.status.allocatable.ephemeral-storage}";
+
+    // Unlike a threshold, a reservation does not evict the pod that measures the disk.
+    let config = "kubelet='systemReserved: {ephemeral-storage: 1Pi}'";
+    clusters.run(&format!("new -n kube-system create configmap kubelet-config --from-literal {config}"))?;
+    clusters.run(&format!("new wait node/node-1 --for {allocatable}=0"))?;
+    clusters.fails_with(IMPORT, &["nothing was changed", "node-1 needs", "has 0 B above its reserve"])?;
+
+    clusters.run("new -n kube-system delete configmap kubelet-config")?;
+    eventually("the reservation ends", Duration::from_secs(60), || {
+        ensure!(clusters.run(&format!("new get node node-1 -o {allocatable}"))? != "0");
+        Ok(())
+    })
 }
 
 fn kill_at(clusters: &Clusters, line: &str) -> Result<()> {

@@ -1,6 +1,6 @@
 //! The import's steps that involve Pod Security and webhooks. They use the namespace `legacy`, and run in this order.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::clusters::Clusters;
 
@@ -38,6 +38,17 @@ pub(super) fn checks_webhooks(clusters: &mut Clusters) -> Result<()> {
     }
 
     clusters.run("new delete -f fixtures/webhook.yaml").map(drop)
+}
+
+pub(super) fn warns_about_policies(clusters: &mut Clusters) -> Result<()> {
+    clusters.run("new apply -f fixtures/policy.yaml")?;
+    let output = clusters.run(&format!("{IMPORT} --copy-only --yes"))?;
+
+    let warnings: Vec<&str> = output.lines().filter(|line| line.contains("its dry run failed")).collect();
+    let is_expected = |line: &str| line.contains("Pod/legacy/worker-") && line.contains("workers are not allowed");
+    ensure!(matches!(warnings[..], [warning] if is_expected(warning)), "{output}");
+
+    clusters.run("new delete -f fixtures/policy.yaml").map(drop)
 }
 
 pub(super) fn stops_webhook_server_last(clusters: &mut Clusters) -> Result<()> {
