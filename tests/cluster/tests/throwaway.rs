@@ -153,6 +153,15 @@ fn check_renders_kustomize_and_skips_other_files() {
 }
 
 #[test]
+fn check_explains_a_packaged_chart() {
+    let file = tempfile::Builder::new().suffix(".tgz").tempfile().unwrap();
+    std::fs::write(&file, b"\x1f\x8b").unwrap();
+
+    let output = std::process::Command::new(mesh()).args(["check", "--manifests"]).arg(file.path()).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("pipe `helm template`"), "{output:?}");
+}
+
+#[test]
 fn check_reads_standard_input() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, EXPORT).unwrap();

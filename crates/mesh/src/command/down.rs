@@ -1,5 +1,6 @@
 //! `mesh down`: stops the control process, then the data plane. Succeeds if they are already stopped.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
@@ -62,6 +63,9 @@ pub(super) async fn stop_dataplane(state_dir: &Path) -> Result<bool> {
             Ok(true)
         }
         Err(LinkError::Absent(_)) => Ok(false),
+        Err(LinkError::Socket { path, source }) if source.kind() == ErrorKind::PermissionDenied => {
+            bail!("cannot connect to the data plane at {}: {source}; run this command as root", path.display())
+        }
         Err(error) => Err(error.into()),
     }
 }

@@ -42,7 +42,9 @@ pub(super) fn read(path: &Path) -> Result<Contents> {
 /// Removes the files of Helm charts. What a chart installs depends on values that only its user knows.
 fn skip_charts(paths: &mut Vec<PathBuf>, contents: &mut Contents) {
     let definitions = paths.iter().filter(|path| path.ends_with("Chart.yaml"));
-    let charts: Vec<PathBuf> = definitions.filter_map(|path| path.parent()).map(Path::to_owned).collect();
+    let directories = definitions.filter_map(|path| path.parent()).map(Path::to_owned);
+    let packages = paths.iter().filter(|path| path.extension().is_some_and(|extension| extension == "tgz"));
+    let charts: Vec<PathBuf> = directories.chain(packages.cloned()).collect();
 
     for chart in &charts {
         let is_subchart = charts.iter().any(|other| other != chart && chart.starts_with(other));
