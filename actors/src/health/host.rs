@@ -88,7 +88,8 @@ pub(super) fn of_conditions(name: &str, node: &Node) -> Vec<Problem> {
     let mut problems = Vec::new();
 
     for condition in node.status().conditions().iter() {
-        let evicts = |resource: &str| format!("pods are evicted for lack of {resource}");
+        // A pressure condition has a minimum duration, so it can outlast its cause.
+        let evicts = |resource: &str| format!("pods are evicted for lack of {resource}, or were in the last 5 minutes");
         let unload = || format!("stop processes on {name}, or move pods to other nodes");
 
         let problem = match (condition.type_(), condition.status()) {

@@ -83,7 +83,9 @@ pub(crate) fn ensure(file: impl AsFd, bytes: u64) -> io::Result<()> {
     }
 
     let message = format!(
-        "the disk is full: {} MiB are free, and {} MiB are reserved for the node",
+        "the disk is full: the next {} MiB do not fit, because {} MiB are free and {} MiB must stay free for the node \
+         and its evictionHard threshold; free disk space there",
+        bytes.div_ceil(1 << 20),
         space.free_bytes >> 20,
         reserve >> 20
     );
