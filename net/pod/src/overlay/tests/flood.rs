@@ -6,6 +6,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::{self, JoinHandle};
 
+use parking_lot::Mutex;
+
 use super::*;
 use crate::testing::lab::PACKET_TIMEOUT;
 
@@ -14,6 +16,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A connection that shares a queue with the flood may lose its SYN several times.
 pub(super) const OPENS_WITHIN: Duration = Duration::from_secs(10);
+
+/// How long a flood competes with one transfer. It exceeds [`PACKET_TIMEOUT`], so that a stall under overload shows.
+///
+/// If the scheduler favors the flood over the tunnel, a third of all packets are lost. TCP's retransmission timeout
+/// then grows to tens of seconds, although the tunnel keeps forwarding.
+const OVERLOAD_MAX: Duration = Duration::from_secs(2);
+
+/// The interval between datagrams after that, so that a pause still means a stall.
+const TRICKLE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs for `FLOOD_SECONDS`, or two seconds by default.
 #[test]
@@ -40,13 +51,17 @@ fn flood_with_key_rotation_does_not_stall() {
 fn check_under_flood(a: &Node, b: &Node, keep_going: impl Fn() -> bool) {
     let mut paths = [a.overlay().paths(), b.overlay().paths()];
     paths.iter_mut().for_each(Paths::mark_unchanged);
-    let _floods = [Flood::start(a, b, u64::MAX), Flood::start(b, a, u64::MAX)];
+    let floods = [Flood::start(a, b, u64::MAX), Flood::start(b, a, u64::MAX)];
     let counters = [a, b].map(|node| node.overlay().counters());
     let (transfers, pause) = thread::scope(|scope| {
         let (going, ended) = channel();
         let pause = scope.spawn(move || longest_pause(counters, &ended));
         let directions = [(a, b), (b, a)].into_iter().cycle().take_while(|_| keep_going());
-        let transfers: io::Result<Vec<Duration>> = directions.map(|(from, to)| transfer(from, to)).collect();
+        let transfers = directions.map(|(from, to)| {
+            floods.iter().for_each(Flood::renew);
+            transfer(from, to)
+        });
+        let transfers: io::Result<Vec<Duration>> = transfers.collect();
         drop(going);
         (transfers, pause.join().unwrap())
     });
@@ -77,26 +92,49 @@ fn longest_pause(counters: [&Counters; 2], ended: &Receiver<()>) -> Duration {
     POLL_INTERVAL * longest
 }
 
-/// Sends unread datagrams as fast as possible, up to a limit or until dropped.
-pub(super) struct Flood(Arc<AtomicBool>, Option<JoinHandle<()>>);
+/// Sends unread datagrams up to a limit or until dropped: as fast as possible for [`OVERLOAD_MAX`], and then slowly.
+pub(super) struct Flood {
+    state: Arc<FloodState>,
+    sender: Option<JoinHandle<()>>,
+}
+
+struct FloodState {
+    has_ended: AtomicBool,
+    renewed_at: Mutex<Instant>,
+}
 
 impl Flood {
     pub(super) fn start(from: &Node, to: &Node, max_datagrams: u64) -> Self {
-        let (ended, address) = (Arc::new(AtomicBool::new(false)), SocketAddr::new(to.addresses()[0], 9));
-        let (socket, end) = (from.pod.run(|| UdpSocket::bind("0.0.0.0:0").unwrap()), ended.clone());
-        let run = move || {
-            for _ in (0..max_datagrams).take_while(|_| !end.load(Ordering::Relaxed)) {
+        let address = SocketAddr::new(to.addresses()[0], 9);
+        let socket = from.pod.run(|| UdpSocket::bind("0.0.0.0:0").unwrap());
+        let state = Arc::new(FloodState { has_ended: AtomicBool::new(false), renewed_at: Mutex::new(Instant::now()) });
+
+        let shared = state.clone();
+        let sender = thread::spawn(move || {
+            for _ in (0..max_datagrams).take_while(|_| !shared.has_ended.load(Ordering::Relaxed)) {
                 let _ = socket.send_to(&[7; 1200], address);
-                thread::yield_now();
+
+                let age = shared.renewed_at.lock().elapsed();
+                if age < OVERLOAD_MAX {
+                    thread::yield_now();
+                } else {
+                    thread::sleep(TRICKLE_INTERVAL);
+                }
             }
-        };
-        Self(ended, Some(thread::spawn(run)))
+        });
+
+        Self { state, sender: Some(sender) }
+    }
+
+    /// Sends at full speed for another [`OVERLOAD_MAX`].
+    fn renew(&self) {
+        *self.state.renewed_at.lock() = Instant::now();
     }
 }
 
 impl Drop for Flood {
     fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-        self.1.take().into_iter().for_each(|thread| drop(thread.join()));
+        self.state.has_ended.store(true, Ordering::Relaxed);
+        self.sender.take().into_iter().for_each(|thread| drop(thread.join()));
     }
 }
