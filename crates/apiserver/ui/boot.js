@@ -1,5 +1,6 @@
 // Reloads the page if a script fails to load. Browsers drop their connections when the local network changes.
-// This is not a module, because no module runs unless all of them have loaded.
+// This is not a module, because no module runs unless all of them have loaded. It is deferred and not async, so that it
+// runs before their failure is reported.
 
 const TRIES = 'mesh.tries';
 

@@ -51,7 +51,7 @@ const CELLS = {
   'Last Seen': (event) => ago(lastSeen(event)),
   Type: (event) => event.type,
   Reason: (event) => event.reason,
-  Object: (event) => `${event.involvedObject.kind.toLowerCase()}/${event.involvedObject.name}`,
+  Object: ({ involvedObject }) => [involvedObject?.kind?.toLowerCase(), involvedObject?.name].filter(Boolean).join('/'),
   Message: (event) => event.message?.trim(),
 };
 
@@ -90,8 +90,11 @@ export function kindPage({ frame, signal, namespace }, kind) {
         grid.columns = [...grid.columns.filter(({ name }) => !HIDDEN_VOLUME_COLUMNS.includes(name)), ...VOLUME_COLUMNS];
     }
     put(note, listStatus(live, kind.kind, plural(kind)));
+
+    // The history can arrive before the list, which defines the columns.
+    const expired = definitions ? expiredRows(older, live) : [];
     grid.set(
-      [...rows(live), ...expiredRows(older, live)],
+      [...rows(live), ...expired],
       live.phase === 'denied' ? listError(live.error, kind, scope) : live.phase === 'loading' ? 'Loading…' : null,
     );
   };

@@ -33,6 +33,10 @@ LIMIT = 60
 KEYS = {"Enter": 13, "Escape": 27}
 
 
+class PageReplacedError(Exception):
+    """The page navigated or reloaded while it ran a script."""
+
+
 class Browser:
     """One page. Its exceptions and security violations are collected in `problems`."""
 
@@ -73,6 +77,8 @@ class Browser:
         while True:
             response = self.read()
             if response.get("id") == self.number:
+                if response.get("error", {}).get("message") == "Inspected target navigated or closed":
+                    raise PageReplacedError(method)
                 assert "error" not in response, f"{method}: {response['error']}"
                 return response["result"]
             self.note(response)
@@ -113,10 +119,22 @@ class Browser:
     def until(self, script):
         """Waits until an expression is true."""
         end = time.monotonic() + LIMIT
-        while not self.run(f"Boolean({script})"):
+        while not self.poll(script):
             assert time.monotonic() < end, f"not in {LIMIT} s: {script}\nthe page says:\n{self.run('document.body.innerText')}"
+
+    def poll(self, script: str) -> bool:
+        """Returns whether an expression is true, and pauses if it is not."""
+        try:
+            if self.run(f"Boolean(document.body && ({script}))"):
+                return True
+
             # Wait in the browser, so that its events keep being read.
             self.run("new Promise((then) => setTimeout(then, 20))")
+        except PageReplacedError:
+            # The dashboard reloads if a change of the node's interfaces makes the browser drop a script's download.
+            pass
+
+        return False
 
     def shows(self, text):
         """Waits until the page contains this text."""

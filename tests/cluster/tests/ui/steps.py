@@ -36,7 +36,14 @@ def headers(server):
 
 
 def signs_in(browser, address):
+    # Cached files would not count toward the size below.
+    browser.call("Network.enable")
+    browser.call("Network.setCacheDisabled", cacheDisabled=True)
+
+    # The dashboard must recover from a script that fails to load, without losing the token.
+    browser.call("Network.setBlockedURLs", urls=["*/main.js"])
     browser.open(address)
+    browser.call("Network.setBlockedURLs", urls=[])
     browser.shows("1 node, all ready")
     browser.shows("Leader node-1, 1 voter")
     browser.shows("problem")

@@ -132,6 +132,24 @@ def shows_whole_messages(browser):
                 && cell.parentElement.scrollHeight <= cell.parentElement.clientHeight)""")
 
 
+def shows_history_that_arrives_first(browser: Browser) -> None:
+    shows_a_cron_job(browser)
+    browser.run("""{
+        const original = window.fetch;
+        const event = { metadata: { uid: 'old', name: 'old' }, involvedObject: {}, message: 'From the history' };
+
+        window.fetch = async (path, options) => {
+            if (path.startsWith('/mesh/v1/events')) return new Response(JSON.stringify(event) + '\\n');
+
+            // The page needs two frames to draw what it has.
+            for (let frame = 0; frame < 10; frame += 1) await new Promise(requestAnimationFrame);
+            return original(path, options);
+        };
+    }""")
+
+    visit(browser, "core/events", "From the history")
+
+
 def explains_missing_permissions(browser, address):
     browser.open("about:blank")
     browser.open(address)
@@ -155,6 +173,7 @@ def main(address, viewer_token, pem):
         reads_certificates(browser, pem)
         shows_an_ingress(browser)
         shows_a_claim(browser)
+        shows_history_that_arrives_first(browser)
         explains_missing_permissions(browser, f"{address.split('#')[0]}#token={viewer_token}")
         assert not browser.problems, browser.problems
     finally:
