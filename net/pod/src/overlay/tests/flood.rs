@@ -118,6 +118,7 @@ impl Flood {
                 if age < OVERLOAD_MAX {
                     thread::yield_now();
                 } else {
+                    // awaited: nothing, this only sets the rate of the traffic.
                     thread::sleep(TRICKLE_INTERVAL);
                 }
             }
