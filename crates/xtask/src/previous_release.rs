@@ -10,8 +10,8 @@ use crate::build::{self, cargo};
 use crate::system;
 
 /// The latest release. Update both when the workspace's version changes.
-const VERSION: &str = "0.2.0";
-const COMMIT: &str = "735d9fc93a76f8f966b6d93f47cfdda09a3408cc";
+const VERSION: &str = "0.3.0";
+const COMMIT: &str = "d91ea83e4e3a1c1c525753c1204e30ae74a27487";
 
 /// With these targets, the dependencies have the same features as in the tests, so most are already compiled.
 const TARGETS: &[&str] = &["--workspace", "--bin", "mesh", "--example", "soak"];
