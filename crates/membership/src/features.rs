@@ -28,7 +28,8 @@ pub const OLDEST: u32 = 1;
 /// 4. Non-voters may send heartbeats to voters instead of gossiping.
 /// 5. Relays, and members' reachability and sites.
 /// 6. Signed gossip records. Members report this level, but it is never activated.
-pub const NEWEST: u32 = 6;
+/// 7. Leases and replicas of local volumes. This level is also only reported.
+pub const NEWEST: u32 = 7;
 
 /// The highest level that is activated without being needed. A cluster that stays here can still be rolled back to the
 /// previous release, and admits its nodes.
@@ -39,6 +40,9 @@ pub const RELAYS: u32 = 5;
 
 /// Members that support this level publish and forward signed gossip records.
 pub const SIGNED_GOSSIP: u32 = 6;
+
+/// Members that support this level grant and obey the leases of local volumes, and store their replicas.
+pub const VOLUME_FAILOVER: u32 = 7;
 
 /// Members that support this level wait longer for a change of the membership feed.
 pub const LONG_FEED_POLL: u32 = 6;

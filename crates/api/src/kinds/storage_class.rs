@@ -96,11 +96,23 @@ pub const LOCAL_LAST_VERIFIED: &str = "local.mesh.dev/last-verified";
 /// Annotation on a volume of [`LOCAL`] that describes its problems, if it has any.
 pub const LOCAL_PROBLEM: &str = "local.mesh.dev/problem";
 
+/// Annotation on a volume of [`LOCAL`] that says why it would be lost with its node.
+pub const LOCAL_UNPROTECTED: &str = "local.mesh.dev/unprotected";
+
+/// Annotation on a volume of [`LOCAL`] with the least generation that its directory must have.
+pub const LOCAL_GENERATION: &str = "local.mesh.dev/generation";
+
+/// Annotation on a volume of [`LOCAL`] with the name of the node that has a ready copy of it.
+pub const LOCAL_REPLICA: &str = "local.mesh.dev/replica";
+
 /// The API group of VolumeSnapshots.
 pub const SNAPSHOT_GROUP: &str = "snapshot.storage.k8s.io";
 
 /// The name of the built-in class that uses [`LOCAL`].
 pub const LOCAL_CLASS: &str = "local";
+
+/// The name of the built-in class whose volumes fail over to another node.
+pub const FAILOVER_CLASS: &str = "local-failover";
 
 const COLUMNS: &[Column] = &[
     Column { cell: |class, _| name(class).into(), ..NAME },

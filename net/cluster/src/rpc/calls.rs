@@ -73,6 +73,8 @@ calls! {
     Rpc 0x038 BACKUP_STORE: "a repository that the leader granted the caller, and one access to it" => "its result";
     Rpc 0x039 RECEIVE_VOLUME: "a volume that the leader granted the caller to send, then one pass" => "block hashes, then the result";
     Rpc 0x03a EVACUATE: "whether to move the caller's volumes to other nodes" => "the data that only the caller has";
+    Rpc 0x03b VOLUME_LEASE: "the leases of the caller's volumes to renew or suspend, sent to a voter" => "a verdict for each";
+    Rpc 0x03c WITNESS_LEASE: "the leases to renew, sent to the node with the volumes' replicas" => "whether each is granted";
     Rpc 0x03f SITE: "nothing" => "how the callee is connected according to its record, or null if it has moved since";
     Rpc 0x040 ROUTES: "nothing" => "the state that ingress proxies need, then updates until either side closes the stream";
     Rpc 0x050 POD_REFERENCES: "nothing" => "what the callee takes each address in the caller's pod ranges for";
