@@ -156,6 +156,28 @@ impl ClusterSnapshot {
         self.insert(bound.pod.key(), bound);
     }
 
+    /// Runs `trial` without these pods, and then restores them. `trial` may assume them on any node.
+    pub(crate) fn without_pods<T>(&mut self, pods: &[Pod], trial: impl FnOnce(&mut Self) -> T) -> T {
+        let mut removed = Vec::new();
+        for pod in pods {
+            if let Some(bound) = self.take(&pod.key()) {
+                removed.push((self.slots[bound.slot].name.clone(), bound));
+            }
+        }
+
+        let result = trial(self);
+
+        for pod in pods {
+            self.remove_pod(&pod.key());
+        }
+        for (node, bound) in removed {
+            // A deleted node loses its slot with its last pod.
+            let slot = self.slot(&node);
+            self.put(BoundPod { slot, ..bound });
+        }
+        result
+    }
+
     /// Counts a pod on a node before its binding is observed through [`ClusterSnapshot::set_pod`].
     pub fn assume(&mut self, pod: Arc<Pod>, node: &str) {
         let key = pod.key();

@@ -7,7 +7,7 @@ use api_json::{Value, json};
 use super::*;
 
 /// Returns nodes `a`, `b`, ... with 2 CPUs, 4 GiB and 10 pods, each with one change merged in.
-fn cluster(changes: &[Value]) -> ClusterSnapshot {
+pub(crate) fn cluster(changes: &[Value]) -> ClusterSnapshot {
     let mut snapshot = ClusterSnapshot::default();
     for (change, name) in changes.iter().zip('a'..) {
         let mut node = json!({
@@ -31,21 +31,21 @@ pub(crate) fn merge(object: &mut Value, change: &Value) {
 }
 
 /// Returns pod `n/<name>` with this spec.
-fn pod(name: &str, spec: &Value) -> Pod {
+pub(crate) fn pod(name: &str, spec: &Value) -> Pod {
     let metadata = json!({ "name": name, "namespace": "n", "uid": name, "labels": { "app": "x" } });
     Pod::read(&json!({ "metadata": metadata, "spec": spec })).unwrap()
 }
 
-fn requests(cpu: &str, memory: &str) -> Value {
+pub(crate) fn requests(cpu: &str, memory: &str) -> Value {
     json!({ "containers": [{ "resources": { "requests": { "cpu": cpu, "memory": memory } } }] })
 }
 
-fn on(node: &str, mut spec: Value) -> Value {
+pub(crate) fn on(node: &str, mut spec: Value) -> Value {
     spec["nodeName"] = node.into();
     spec
 }
 
-fn zone(zone: &str) -> Value {
+pub(crate) fn zone(zone: &str) -> Value {
     json!({ "metadata": { "labels": { "topology.kubernetes.io/zone": zone } } })
 }
 
