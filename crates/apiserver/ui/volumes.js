@@ -16,6 +16,12 @@ const timeColumn = (name, key) => ({
   narrow: false,
 });
 
+/** Returns a volume's problems, and why it could not be recovered. @type {(row: any) => string} */
+const problem = (row) => {
+  const reason = annotation(row, 'unprotected');
+  return [annotation(row, 'problem'), reason && `unprotected: ${reason}`].filter(Boolean).join('; ');
+};
+
 export const VOLUME_COLUMNS = [
   {
     name: 'Used',
@@ -28,8 +34,8 @@ export const VOLUME_COLUMNS = [
   timeColumn('Verified', 'last-verified'),
   {
     name: 'Problem',
-    text: (row) => annotation(row, 'problem') ?? '',
-    cell: (row) => (annotation(row, 'problem') ? state('bad', annotation(row, 'problem'), annotation(row, 'problem')) : ''),
+    text: problem,
+    cell: (row) => (problem(row) ? state(annotation(row, 'problem') ? 'bad' : 'wait', problem(row), problem(row)) : ''),
     widest: 60,
     grows: true,
   },

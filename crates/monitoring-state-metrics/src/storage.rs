@@ -3,7 +3,7 @@
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::storage_class::{
-    LOCAL, LOCAL_LAST_BACKUP, LOCAL_LAST_VERIFIED, LOCAL_PROBLEM, LOCAL_USED_BYTES, STORAGE_CLASS,
+    LOCAL, LOCAL_LAST_BACKUP, LOCAL_LAST_VERIFIED, LOCAL_PROBLEM, LOCAL_UNPROTECTED, LOCAL_USED_BYTES, STORAGE_CLASS,
 };
 use api::meta;
 use api_json::Value;
@@ -80,6 +80,7 @@ pub(crate) const VOLUMES: KindMetrics = KindMetrics {
             Read::By(|one, take| annotation(one, LOCAL_LAST_VERIFIED, take)),
         ),
         Family::of("mesh_volume_problem", Read::By(problem)),
+        Family::of("mesh_volume_unprotected", Read::By(unprotected)),
     ]],
 };
 
@@ -109,6 +110,13 @@ fn annotation(one: &Value, key: &str, take: &mut Take<'_>) {
 fn problem(one: &Value, take: &mut Take<'_>) {
     if one["spec"]["csi"]["driver"] == LOCAL {
         take(&[], f64::from(meta::annotation(one, LOCAL_PROBLEM).is_some()));
+    }
+}
+
+fn unprotected(volume: &Value, take: &mut Take<'_>) {
+    if volume["status"]["phase"] == "Bound" {
+        let is_unmanaged = volume["spec"]["csi"]["driver"] != LOCAL;
+        take(&[], f64::from(is_unmanaged || meta::annotation(volume, LOCAL_UNPROTECTED).is_some()));
     }
 }
 
