@@ -2,10 +2,12 @@
 //! [`helper_main`].
 
 use std::error::Error;
+use std::os::fd::RawFd;
 use std::path::Path;
 use std::process::ExitCode;
+use std::{fs, io};
 
-use crate::linux::{freezer, user_namespace};
+use crate::linux::{freezer, user_namespace, watchdog};
 use crate::{log, pause};
 
 /// Runs a helper if the command line names one. Call this first in `main`. The helpers are started by Mesh, not by
@@ -38,7 +40,21 @@ fn run() -> Option<Result<(), Box<dyn Error>>> {
         log::SUBCOMMAND => log::logger_main(&argument.to_string_lossy()),
         pause::SUBCOMMAND => pause::spawn_init(Path::new(&argument), args.next().as_deref().map(Path::new)),
         user_namespace::SUBCOMMAND => user_namespace::run_helper(Path::new(&argument)),
+        watchdog::process::SUBCOMMAND => watchdog::process::run(Path::new(&argument)),
         _ => return None,
     };
     Some(result.map_err(Box::from))
+}
+
+/// Closes any descriptor that leaked from the parent, so that this process holds none of its ports or locks.
+pub(crate) fn close_inherited() -> io::Result<()> {
+    let entries = fs::read_dir("/proc/self/fd")?.flatten();
+    let open: Vec<RawFd> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+
+    for descriptor in open.into_iter().filter(|descriptor| *descriptor > nix::libc::STDERR_FILENO) {
+        // One of them was the directory's, and is closed already.
+        let _ = nix::unistd::close(descriptor);
+    }
+
+    Ok(())
 }

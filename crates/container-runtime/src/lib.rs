@@ -36,6 +36,6 @@ pub use image::pushed;
 pub use image::registry::sources::RegistrySources;
 pub use image::spec::architecture;
 pub use interface::{BlobSource, BlobStream, ContainerRuntime, Events, LayerFetcher, MissingLayer};
-pub use linux::freezer;
 pub use linux::user_namespace::NamespaceHolder;
+pub use linux::{freezer, watchdog};
 pub use memory::{FakeProgram, MemoryRuntime};

@@ -7,3 +7,4 @@ pub(crate) mod pinned_namespaces;
 pub(crate) mod selinux;
 pub(crate) mod usage;
 pub(crate) mod user_namespace;
+pub mod watchdog;

@@ -336,7 +336,7 @@ fn remove_tree(cgroup: &Path, depth: usize) -> io::Result<()> {
     }
 }
 
-fn kill_all(cgroup: &Path) {
+pub(super) fn kill_all(cgroup: &Path) {
     let members = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
     for pid in members.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 1) {
         // The process may have exited already. If the kill fails otherwise, removing the cgroup reports an error.
@@ -344,7 +344,7 @@ fn kill_all(cgroup: &Path) {
     }
 }
 
-fn relative(cgroup: &Path) -> &Path {
+pub(super) fn relative(cgroup: &Path) -> &Path {
     cgroup.strip_prefix("/").unwrap_or(cgroup)
 }
 

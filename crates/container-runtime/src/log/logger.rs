@@ -6,7 +6,6 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::fd::RawFd;
 use std::path::PathBuf;
 use std::thread::{self, Scope};
 
@@ -14,6 +13,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 
 use super::pump::{LogConfig, Pump};
+use crate::helper::close_inherited;
 
 /// The logger's subcommand name.
 pub(crate) const SUBCOMMAND: &str = "logger";
@@ -46,19 +46,6 @@ fn serve_jobs() -> io::Result<()> {
         }
         Ok(())
     })
-}
-
-/// Closes any descriptor that leaked from the parent, so that this process holds none of its ports or locks.
-fn close_inherited() -> io::Result<()> {
-    let entries = fs::read_dir("/proc/self/fd")?.flatten();
-    let open: Vec<RawFd> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-
-    for descriptor in open.into_iter().filter(|descriptor| *descriptor > nix::libc::STDERR_FILENO) {
-        // One of them was the directory's, and is closed already.
-        let _ = nix::unistd::close(descriptor);
-    }
-
-    Ok(())
 }
 
 /// Starts a thread for a job, unless the job is running or done.
