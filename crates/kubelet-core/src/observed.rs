@@ -23,6 +23,8 @@ pub struct Observed {
     pub network: Option<Network>,
     /// The state of the pod's volumes.
     pub volumes: Volumes,
+    /// The reason, if one of the pod's volumes is fenced.
+    pub fence: Option<String>,
     /// Whether DRA drivers have devices prepared for the pod.
     pub has_devices: bool,
     /// The health of allocated devices, by container, resource and device ID.

@@ -20,6 +20,7 @@ use crate::step::{SequenceKey, StepResult, StepSequence};
 use crate::{node, status};
 
 mod exited;
+mod fence;
 pub(crate) mod launch;
 mod order;
 mod orphan;

@@ -3,7 +3,7 @@
 use container_types::{Namespaces, PodRef, SandboxSpec};
 
 use super::run::PlanRun;
-use super::{order, volumes};
+use super::{fence, order, volumes};
 use crate::model::Pod;
 use crate::node::sysctls;
 use crate::observed::{ContainerState, Sandbox};
@@ -17,6 +17,11 @@ const DEFAULT_SYSCTLS: &[(&str, &str)] =
 
 /// Plans the next steps of a pod that should be running.
 pub(super) fn advance(run: &mut PlanRun<'_>) {
+    if let Some(message) = &run.input.observed.fence {
+        return fence::wait(run, message);
+    }
+    fence::clear(run);
+
     let has_volumes = volumes::reconcile(run);
 
     if let Some(sandbox) = run.usable_sandbox() {

@@ -85,6 +85,24 @@ fn crash_loop_backoff_grows() {
 }
 
 #[test]
+fn fenced_pod_waits_and_then_starts_without_a_backoff() {
+    let mut world = World::new(spec(&[container("a")]), |_, _| Behavior::Exit(1, 137));
+    let starts = |world: &World| world.steps.iter().filter(|step| step.ends_with("StartContainer")).count();
+    world.run_to(100);
+    let before = starts(&world);
+
+    world.observed.fence = Some("no lease".into());
+    world.run_to(110);
+    check_states(&world, "Running", &[("a", "VolumeFenced 4 unready")]);
+    assert_eq!(starts(&world), before);
+    assert_eq!(world.events.iter().filter(|event| event.contains("no lease")).count(), 1);
+
+    world.observed.fence = None;
+    world.run_to(112);
+    assert!(starts(&world) > before);
+}
+
+#[test]
 fn crash_loop_backoff_respects_configured_maximum() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Behavior::Exit(1, 3));
     world.node.config.max_restart_backoff = std::time::Duration::from_secs(15);
