@@ -2,4 +2,5 @@
 
 pub mod databases;
 pub mod image;
+pub mod ledger;
 pub mod s3;
