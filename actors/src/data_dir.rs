@@ -18,10 +18,9 @@ use std::path::{Path, PathBuf};
 
 use net_cluster::peers::{Peer, Removed};
 use serde::{Deserialize, Serialize};
-use volume_tasks::disk::{Disk, PROTECTED};
-use volume_tasks::erase::{Disposal, vacate};
 use wal::KeyId;
 
+mod clear;
 pub(crate) mod learned;
 mod log_positions;
 pub mod marker;
@@ -43,6 +42,10 @@ pub(crate) const RECOVERY_KEY: &str = "recovery.key";
 
 /// File of the last membership feed.
 pub const FEED: &str = "feed.json";
+
+/// Marker of a directory that holds no member: a join or bootstrap has not completed, or a former node has left only
+/// its volume data. While it exists, no other node depends on the Raft log and its keys, so they may be deleted.
+pub const STARTED_MARKER: &str = "begun";
 
 /// Staging directory of a restore. The node does not start while it exists.
 pub const UNFINISHED: &str = "restoring";
@@ -195,40 +198,6 @@ impl DataDir {
         self.write(name, key)
     }
 
-    /// Deletes the directory's contents and the node marker outside it, after the node has left. Volumes, backups
-    /// and recovery keys stay unless `disposal` covers them. Returns the paths of those that stayed.
-    ///
-    /// # Errors
-    /// Fails on an I/O error.
-    pub fn clear(&self, disposal: &Disposal) -> Result<Vec<PathBuf>, DataDirError> {
-        let io = |path: &Path, source| DataDirError::Io { path: path.into(), source };
-
-        // A pod that did not stop in time still has persistent data mounted in its directory.
-        ::kubelet::volumes::cleanup::remove_all_pods(&self.0).map_err(|source| io(&self.0, source))?;
-
-        let mut kept = Vec::new();
-        for entry in std::fs::read_dir(&self.0).map_err(|source| io(&self.0, source))? {
-            let path = entry.map_err(|source| io(&self.0, source))?.path();
-            if PROTECTED.iter().any(|name| path.ends_with(name)) {
-                continue;
-            }
-
-            let is_key = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(RECOVERY_KEY));
-            if is_key && *disposal != Disposal::Everything {
-                kept.push(path);
-                continue;
-            }
-
-            remove_entry(&path)?;
-        }
-
-        marker::NodeMarker::remove(&self.0);
-
-        let items = vacate(&Disk(self.0.clone()), disposal).map_err(|source| io(&self.0, source))?;
-        kept.extend(items.iter().map(|item| self.path(&item.path)));
-        Ok(kept)
-    }
-
     /// Reads a file if it exists.
     pub(crate) fn read(&self, name: &str) -> Result<Option<Vec<u8>>, DataDirError> {
         let path = self.path(name);
@@ -256,25 +225,10 @@ impl DataDir {
     }
 }
 
-/// Deletes one file or directory of a data directory.
-fn remove_entry(path: &Path) -> Result<(), DataDirError> {
-    // The log may be on another disk. Do not follow any other symlink.
-    if path.is_symlink()
-        && path.file_stem().is_some_and(|name| name == LOG)
-        && let Ok(target) = std::fs::canonicalize(path)
-    {
-        std::fs::remove_dir_all(&target).map_err(|source| DataDirError::Io { path: target, source })?;
-    }
-
-    let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
-    match removed {
-        Err(source) if source.kind() != io::ErrorKind::NotFound => Err(DataDirError::Io { path: path.into(), source }),
-        _ => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use volume_tasks::erase::Disposal;
+
     use super::*;
 
     #[test]

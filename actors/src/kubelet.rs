@@ -20,6 +20,7 @@ pub use kubelet::node_shutdown::OVERRIDE as LOGIND;
 use kubelet::node_status::{CloudSettings, Registration};
 use kubelet::pull_records::PullRecords;
 pub use kubelet::volumes::cleanup::remove_all_pods;
+use kubelet::volumes::gate::VolumeGate;
 pub use kubelet::volumes::mounts::unshare;
 use kubelet::{Membership, Running, Setup};
 use net_cluster::Endpoint;
@@ -95,13 +96,14 @@ pub(crate) struct Handles {
     pub(crate) runtime: Arc<dyn ContainerRuntime>,
     pub(crate) pulled: Arc<PullRecords>,
     pub(crate) images: crate::images::Handles,
+    pub(crate) volume_gate: Arc<dyn VolumeGate>,
     /// The port of the kubelet API, if it could be bound.
     pub(crate) port: Option<u16>,
 }
 
 /// Starts the kubelet. Its actors stop with `system`.
 pub(crate) fn start(system: &ActorSystem, handles: Handles) -> Running {
-    let Handles { node, members, client, runtime, pulled, images, port } = handles;
+    let Handles { node, members, client, runtime, pulled, images, volume_gate, port } = handles;
 
     let (membership_sender, membership) = watch::channel(None);
     let publisher = MembershipPublisher { node: node.clone(), members, membership_sender };
@@ -127,6 +129,7 @@ pub(crate) fn start(system: &ActorSystem, handles: Handles) -> Running {
         network: config.machine.as_ref().map(|machine| machine.network.clone()),
         pulled,
         peer_images: Arc::new(PeerImages::new(images, runtime)),
+        volume_gate,
         membership,
     };
     kubelet::start(system, setup)

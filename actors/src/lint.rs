@@ -42,7 +42,7 @@ pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: 
     if is(&INGRESS_CLASS) {
         ingress_classes::check_class(IngressClass::of(new), old.map(IngressClass::of), errors);
     } else if is(&PERSISTENT_VOLUME_CLAIM) {
-        volumes::check_claim(PersistentVolumeClaim::of(new), old.map(PersistentVolumeClaim::of), errors);
+        return volumes::check_claim(view, PersistentVolumeClaim::of(new), old.map(PersistentVolumeClaim::of), errors);
     } else if is(&SECRET) {
         volumes::check_secret(Secret::of(new), old.map(Secret::of), errors);
     }

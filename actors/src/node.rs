@@ -31,7 +31,7 @@ use crate::membership::drain;
 use crate::pki::recovery_key::RecoveryKeys;
 use crate::pki::rotation;
 use crate::store_lifecycle::{Close, Lifecycle};
-use crate::volumes::{Evacuator, InventoryReader, SurveyClient};
+use crate::volumes::{Evacuator, InventoryReader, Leases, SurveyClient};
 use crate::{boot, health, kubelet};
 
 /// A running node. Dropping it aborts its services; [`Node::stop`] shuts it down gracefully.
@@ -76,6 +76,8 @@ pub struct Node {
     pub surveys: SurveyClient,
     /// Moves this node's volumes away before it leaves.
     pub evacuator: Evacuator,
+    /// The leases of this node's volumes that can fail over.
+    pub leases: Leases,
     /// Set if another machine runs with this node's identity, so that this one must stop.
     pub duplicate: Reader<Option<Duplicate>>,
     /// Set if this node was told to leave, so that its removal is expected.
@@ -146,6 +148,7 @@ impl Node {
             runtime: wiring.runtime,
             pulled: wiring.pulled,
             evacuator,
+            leases: started.task_runner.leases,
             duplicate: Reader::of(&wiring.duplicate_sender),
             leaving: AtomicBool::new(false),
             origin,
@@ -273,6 +276,8 @@ impl Node {
             0 => info!("all pods on this node have stopped"),
             left => warn!(left, "some pods did not stop; reboot the machine to stop them"),
         }
+
+        self.leases.forget_removed_pods().await;
     }
 
     /// Releases the API port, so that connections are refused after this node stops.

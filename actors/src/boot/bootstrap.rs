@@ -15,6 +15,7 @@ use super::{Booted, Origin, Resources, StartError, empty_dir, node_name, start_m
 use crate::config::Config;
 use crate::data_dir::marker::NodeMarker;
 use crate::data_dir::{CLUSTER_KEY, MEMBERSHIP_VERSION, Membership};
+use crate::handles::local_volumes::{DEFAULT_BACKUPS, RECORDS};
 use crate::handles::{Store, request_id, unix_now};
 use crate::membership::join::peer;
 use crate::pki::secrets::Secrets;
@@ -108,6 +109,7 @@ async fn commit_initial_state(
 
     let mut command = membership::bootstrap(cluster, first, sealed, request_id());
     command.ops.extend([features::set_level(features::AUTOMATIC), features::report(first.id, features::NEWEST)]);
+    command.ops.push(member::put(format!("{RECORDS}{DEFAULT_BACKUPS}").into(), &true));
     let record = token_record(token, unix_now(), DEFAULT_TTL_SECONDS, false);
     command.ops.push(member::put(keys::token(&record.id), &record));
 

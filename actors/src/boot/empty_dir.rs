@@ -7,12 +7,9 @@ use std::path::Path;
 
 use super::StartError;
 use super::former_node::is_inherited;
+pub(super) use crate::data_dir::STARTED_MARKER;
 use crate::data_dir::marker::NodeMarker;
 use crate::data_dir::{CLUSTER_KEY, DISK_KEY, DataDir, DataDirError, UNFINISHED};
-
-/// Marker file that exists from before the first write until the node is a member. While it exists, no other node
-/// depends on the [`WRITTEN`] entries, so they may be deleted.
-pub(super) const STARTED_MARKER: &str = "begun";
 
 /// Created by ext4 in an otherwise empty file system.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";

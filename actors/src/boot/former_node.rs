@@ -18,9 +18,10 @@ use crate::pki::recovery_key;
 const ARCHIVE: &str = "former";
 
 /// Entries that belong to the machine or its pods, and stay in place for the next node.
-const INHERITED: [&str; 13] = [
+const INHERITED: [&str; 14] = [
     ARCHIVE,
     LOST_AND_FOUND,
+    STARTED_MARKER,
     "audit",
     "backups",
     "claims.json",

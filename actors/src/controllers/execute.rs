@@ -94,7 +94,9 @@ async fn single(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
         Action::ForceDelete { target, only: preconditions } => {
             delete(client, &target, &preconditions, None, Some(0)).await
         }
-        Action::RemoveData { node, handle } => remove_data(executor.volume_remover, &node, &handle).await,
+        Action::RemoveData { node, handle, is_ephemeral } => {
+            remove_data(executor.volume_remover, &node, &handle, is_ephemeral).await
+        }
         Action::SignToken(secret) => sign(executor, secret).await,
         Action::Event(event) => {
             record_event(executor.events, event);
@@ -152,8 +154,8 @@ async fn delete(
 }
 
 /// Removes a local volume's data. After a failure the outcome is unknown, so the removal is retried.
-async fn remove_data(remover: &VolumeRemover, node: &str, handle: &str) -> Result<(), ApiError> {
-    let removed = remover.remove(node, handle).await;
+async fn remove_data(remover: &VolumeRemover, node: &str, handle: &str, is_ephemeral: bool) -> Result<(), ApiError> {
+    let removed = remover.remove(node, handle, is_ephemeral).await;
     removed.map_err(|error| ApiError::unavailable(error.to_string()))
 }
 
@@ -187,7 +189,7 @@ fn describe(action: &Action) -> String {
             ("delete", target.kind.plural, &*target.namespace, &*target.name)
         }
         Action::Then(first, _) => return describe(first),
-        Action::RemoveData { node, handle } => ("remove", "data", &**node, &**handle),
+        Action::RemoveData { node, handle, .. } => ("remove", "data", &**node, &**handle),
         Action::SignToken(secret) => ("sign", SECRET.plural, meta::namespace(secret), meta::name(secret)),
         Action::Event(event) => ("record", event.reason, meta::namespace(&event.about), meta::name(&event.about)),
     };

@@ -1,23 +1,25 @@
 //! Deletes the data of local volumes, `<dataDir>/volumes/<handle>`, once their claims are gone (ADR 035).
 //!
-//! Only voters may send the request, because only they run the controllers.
+//! The data first goes to the node's trash. Only voters may send the request, because only they run the controllers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::kinds::secret::SECRET;
+use apiserver::object;
 use kubelet::volumes::mounts::blocking;
 use net_cluster::calls::REMOVE_VOLUME;
 use net_cluster::{Channel, Dial, Endpoint, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
-use tokio::time::timeout;
-use tracing::warn_span;
-use volume_plan::deletion::Order;
+use tokio::time::{sleep, timeout};
+use tracing::{warn, warn_span};
+use volume_plan::settings::{self, Settings};
 use volume_tasks::disk::Disk;
-use volume_tasks::erase::{Data, erase};
+use volume_tasks::trash::TICK;
 
 use crate::handles::local_volumes::LocalVolumes;
-use crate::handles::{LocalNode, Members};
+use crate::handles::{LocalNode, Members, Store};
 
 /// Maximum request size, in bytes. A handle is a directory name.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
@@ -34,6 +36,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct RemoveRequest {
     /// The volume's directory name.
     handle: String,
+    /// How long the data stays adoptable. A leader of release 0.3.0 sends none, which means the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep_seconds: Option<u64>,
 }
 
 /// The response. Sent as JSON, which may gain fields.
@@ -49,6 +54,7 @@ struct RemoveResponse {
 #[derive(Clone)]
 pub(crate) struct VolumeRemover {
     pub(crate) node: LocalNode,
+    pub(crate) store: Store,
     pub(crate) members: Members,
     pub(crate) endpoint: Endpoint,
     pub(crate) volumes: Arc<LocalVolumes>,
@@ -60,22 +66,31 @@ impl VolumeRemover {
     ///
     /// # Errors
     /// Fails if the node does not respond or cannot delete the data.
-    pub(super) async fn remove(&self, node: &str, handle: &str) -> Result<(), Error> {
+    pub(super) async fn remove(&self, node: &str, handle: &str, is_ephemeral: bool) -> Result<(), Error> {
         let Some(member) = self.members.peers.load().iter().find(|peer| peer.name == node).map(|peer| peer.id) else {
             return Ok(());
         };
+
+        let keep_seconds = if is_ephemeral { 0 } else { self.settings().await?.keep_deleted_data };
+        let request = RemoveRequest { handle: handle.to_owned(), keep_seconds: Some(keep_seconds) };
         if member == self.node.id() {
-            return self.remove_here(handle).await;
+            return self.remove_here(&request).await;
         }
 
-        let response = timeout(TIMEOUT, self.send_request(member, handle)).await;
+        let response = timeout(TIMEOUT, self.send_request(member, &request)).await;
         let response = response.map_err(|_| format!("{node} did not respond"))??;
         response.error.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    async fn send_request(&self, node: NodeId, handle: &str) -> Result<RemoveResponse, Error> {
+    async fn settings(&self) -> Result<Settings, Error> {
+        let view = self.store.view().await?;
+        let secret = view.get(&object::key(&SECRET, settings::NAMESPACE, settings::NAME));
+        Ok(secret.map(|secret| Settings::of_secret(&object::decode(secret)).0).unwrap_or_default())
+    }
+
+    async fn send_request(&self, node: NodeId, request: &RemoveRequest) -> Result<RemoveResponse, Error> {
         let mut channel = self.endpoint.open(node, Protocol::Rpc, REMOVE_VOLUME).await?;
-        channel.send(&serde_json::to_vec(&RemoveRequest { handle: handle.to_owned() })?).await?;
+        channel.send(&serde_json::to_vec(request)?).await?;
         channel.finish().await?;
 
         let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the node closed the stream")?;
@@ -88,24 +103,44 @@ impl VolumeRemover {
     /// Fails if the request is malformed or the channel fails.
     pub(crate) async fn serve(&self, mut channel: Channel) -> Result<(), Error> {
         let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
-        let RemoveRequest { handle } = serde_json::from_slice(&request)?;
+        let request: RemoveRequest = serde_json::from_slice(&request)?;
 
-        let error = self.remove_here(&handle).await.err().map(|error| error.to_string());
+        let error = self.remove_here(&request).await.err().map(|error| error.to_string());
         channel.send(&serde_json::to_vec(&RemoveResponse { error })?).await?;
         Ok(channel.finish().await?)
     }
 
-    async fn remove_here(&self, handle: &str) -> Result<(), Error> {
-        let dir = Disk(self.node.config.data_dir.clone()).volume(handle)?;
+    async fn remove_here(&self, request: &RemoveRequest) -> Result<(), Error> {
+        let RemoveRequest { handle, keep_seconds } = request;
+        let keep = Duration::from_secs(keep_seconds.unwrap_or_else(|| Settings::default().keep_deleted_data));
+
+        let disk = Disk(self.node.config.data_dir.clone());
+        let dir = disk.volume(handle)?;
         let lock = self.volumes.take_over(handle, Default::default()).await;
 
         let span = warn_span!("volume_task", volume = %handle, task = %"remove");
         let deletion = move || {
             // The lock moves along, because the deletion continues if the request times out.
             let _lock = lock;
-            span.in_scope(|| erase(Data::Volume(&dir), &Order::DeleteClaim.into()))
+            span.in_scope(|| disk.trash().put(&dir, keep))
         };
         Ok(blocking(deletion).await?)
+    }
+}
+
+/// Erases this node's deleted volumes when they expire, or when the disk needs their space.
+pub(crate) async fn expire_trash(node: LocalNode) {
+    let trash = Disk(node.config.data_dir.clone()).trash();
+    trash.offer_space();
+
+    loop {
+        // An aligned timer could fire early, which would make the trash's clock run fast.
+        sleep(TICK).await;
+
+        let trash = trash.clone();
+        if let Err(error) = blocking(move || trash.tick()).await {
+            warn!(%error, "failed to expire deleted volumes");
+        }
     }
 }
 
@@ -115,7 +150,7 @@ mod tests {
 
     #[test]
     fn parses_stored_messages_and_ignores_new_fields() {
-        let request = RemoveRequest { handle: "pvc-1".into() };
+        let request = RemoveRequest { handle: "pvc-1".into(), keep_seconds: None };
         assert_eq!(serde_json::to_string(&request).unwrap(), r#"{"handle":"pvc-1"}"#);
         assert_eq!(serde_json::from_str::<RemoveRequest>(r#"{"handle":"pvc-1","more":1}"#).unwrap(), request);
         let response = RemoveResponse { error: Some("busy".into()) };

@@ -8,9 +8,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use volume_plan::VolumeRef;
+use volume_tasks::Share;
 
 /// The common prefix of the store keys about volumes and backups.
 pub(crate) const RECORDS: &str = "mesh-volumes/";
+
+/// The key below [`RECORDS`] that turns automatic backups on. Clusters that an earlier release created lack it.
+pub(crate) const DEFAULT_BACKUPS: &str = ".default-backups";
 
 /// What another member may do on this node. It is sent as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +25,8 @@ pub(crate) enum Access {
     Repository { path: String, is_writable: bool },
     /// Send a volume for this operation.
     Volume { handle: String, operation: u64, is_limited: bool },
+    /// Refresh the replicas of these volumes.
+    Replicas(Vec<VolumeRef>),
 }
 
 #[derive(Debug)]
@@ -33,7 +40,16 @@ struct VolumeLock {
 struct Grant {
     member: NodeId,
     access: Access,
-    revoked: CancellationToken,
+    granted: Granted,
+}
+
+/// The conditions of an access.
+#[derive(Debug)]
+pub(crate) struct Granted {
+    /// Cancelled when the access ends.
+    pub(crate) revoked: CancellationToken,
+    /// The limit of an automatic backup.
+    pub(crate) share: Option<Share>,
 }
 
 /// The state of this node's volume tasks.
@@ -66,21 +82,22 @@ impl LocalVolumes {
     }
 
     /// Grants access until the guard is dropped.
-    pub(crate) fn grant(&self, member: NodeId, access: Access) -> DropGuard {
+    pub(crate) fn grant(&self, member: NodeId, access: Access, share: Option<Share>) -> DropGuard {
         let mut grants = self.grants.lock();
-        grants.retain(|grant| !grant.revoked.is_cancelled());
+        grants.retain(|grant| !grant.granted.revoked.is_cancelled());
 
         let revoked = CancellationToken::new();
-        grants.push(Grant { member, access, revoked: revoked.clone() });
+        grants.push(Grant { member, access, granted: Granted { revoked: revoked.clone(), share } });
         revoked.drop_guard()
     }
 
-    /// Returns a token that is cancelled when the member's newest grant of this access ends, or `None` if it has none.
-    pub(crate) fn granted(&self, member: NodeId, access: &Access) -> Option<CancellationToken> {
+    /// Returns the conditions of the member's newest grant of this access, or `None` if it has none.
+    pub(crate) fn granted(&self, member: NodeId, access: &Access) -> Option<Granted> {
         let grants = self.grants.lock();
-        let mut active = grants.iter().filter(|grant| !grant.revoked.is_cancelled());
-        let newest = active.rfind(|grant| grant.member == member && grant.access == *access)?;
-        Some(newest.revoked.child_token())
+        let mut active = grants.iter().filter(|grant| !grant.granted.revoked.is_cancelled());
+
+        let newest = &active.rfind(|grant| grant.member == member && grant.access == *access)?.granted;
+        Some(Granted { revoked: newest.revoked.child_token(), share: newest.share })
     }
 }
 
@@ -92,11 +109,11 @@ mod tests {
     fn grant_covers_one_member_and_one_access_while_it_lasts() {
         let access = |path: &str, is_writable| Access::Repository { path: path.into(), is_writable };
         let volumes = LocalVolumes::default();
-        let guard = volumes.grant(NodeId(1), access("a", false));
+        let guard = volumes.grant(NodeId(1), access("a", false), None);
         for (member, other) in [(2, access("a", false)), (1, access("a", true)), (1, access("b", false))] {
             assert!(volumes.granted(NodeId(member), &other).is_none());
         }
-        let revoked = volumes.granted(NodeId(1), &access("a", false)).unwrap();
+        let revoked = volumes.granted(NodeId(1), &access("a", false)).unwrap().revoked;
         drop(guard);
         assert!(revoked.is_cancelled() && volumes.granted(NodeId(1), &access("a", false)).is_none());
     }

@@ -1,23 +1,59 @@
 //! Checks the settings of backups and local volumes.
 
 use api::field::{Errors, Path};
-use api::kinds::storage_class::LOCAL;
+use api::kinds::Kind;
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::storage_class::{LOCAL, STORAGE_CLASS};
 use api::meta;
 use api_json::Value;
-use api_views::{PersistentVolumeClaim, Secret, StorageClass};
-use volume_plan::policy::{PREFIX, Policy};
+use api_views::{PersistentVolume, PersistentVolumeClaim, Secret, StorageClass};
+use apiserver::object;
+use store::View;
+use volume_plan::policy::{PREFIX, Policy, parameters};
 use volume_plan::settings::{NAME, NAMESPACE, Settings};
 
-pub(super) fn check_claim(new: &PersistentVolumeClaim, old: Option<&PersistentVolumeClaim>, errors: &mut Errors) {
+use crate::volumes::requests::ignored_request;
+
+/// Checks a claim, and returns warnings.
+pub(super) fn check_claim(
+    view: &View,
+    new: &PersistentVolumeClaim,
+    old: Option<&PersistentVolumeClaim>,
+    errors: &mut Errors,
+) -> Vec<String> {
     check_annotations(new.as_value(), old.map(PersistentVolumeClaim::as_value), false, errors);
+
+    let own_settings = parameters(new.as_value());
+    if old.is_some_and(|old| parameters(old.as_value()) == own_settings) {
+        return Vec::new();
+    }
+
+    let get = |kind: &Kind, name: &str| view.get(&object::key(kind, "", name)).map(|record| object::decode(record));
+    let class = get(&STORAGE_CLASS, new.spec().storage_class_name());
+    let is_unmanaged = match get(&PERSISTENT_VOLUME, new.spec().volume_name()) {
+        Some(volume) => PersistentVolume::of(&volume).spec().csi().driver() != LOCAL,
+        // A missing class may still be created with Mesh's provisioner.
+        None => class.as_ref().is_some_and(|class| StorageClass::of(class).provisioner() != LOCAL),
+    };
+    if !is_unmanaged {
+        return Vec::new();
+    }
+
+    let mut settings = class.as_ref().map(parameters).unwrap_or_default();
+    settings.extend(own_settings);
+    Vec::from_iter(ignored_request(&settings))
 }
 
 /// Checks a StorageClass, and returns warnings.
 pub(super) fn check_class(new: &StorageClass, old: Option<&StorageClass>, errors: &mut Errors) -> Vec<String> {
     let mut policy = check_annotations(new.as_value(), old.map(StorageClass::as_value), true, errors);
 
+    if new.provisioner() != LOCAL {
+        return Vec::from_iter(ignored_request(&parameters(new.as_value())));
+    }
+
     // An update cannot change the parameters.
-    if old.is_some() || new.provisioner() != LOCAL {
+    if old.is_some() {
         return Vec::new();
     }
 

@@ -41,6 +41,8 @@ use crate::pki::recovery_key::{self, RecoveryKeys};
 use crate::pki::{dates, token_secrets};
 use crate::proxy::routes;
 use crate::store::consistency_check;
+use crate::volumes::lease::renewal::Renewer;
+use crate::volumes::lease::{Gate, Leases, LocalPods};
 use crate::volumes::{self, TaskRunner, leader};
 use crate::{api, chaos, component_metrics, kubelet, manifests, scheduler, store_lifecycle};
 
@@ -171,6 +173,7 @@ fn start_kubelet(branch: &ActorSystem, wiring: &Wiring) -> Option<Running> {
             client: wiring.client(),
             runtime: container_runtime,
             images: wiring.images(),
+            volume_gate: Arc::new(Gate { table: wiring.lease_table.clone(), client: wiring.lease_client() }),
             port: address.map(|address| address.port())
         }
     );
@@ -370,8 +373,18 @@ fn start_volumes(
         volumes::node::thaw_leftovers(&wiring.node.config.state_dir);
     }
 
+    let renewer =
+        wire!(wiring, Renewer { node, problems, table: wiring.lease_table.clone(), client: wiring.lease_client() });
+    branch.service("volume-leases", renewer, Renewer::run);
+
+    let volume_leases = Leases {
+        table: wiring.lease_table.clone(),
+        client: wiring.lease_client(),
+        pods: kubelet.map(|kubelet| wire!(kubelet, LocalPods { pods, node_info })),
+    };
     let pods = kubelet.map(|kubelet| volumes::node::KubeletHandles::of(kubelet));
-    let task_runner = wire!(wiring, TaskRunner { node, store, endpoint, cluster_key, volumes, kubelet: pods });
+    let task_runner =
+        wire!(wiring, TaskRunner { node, store, endpoint, cluster_key, volumes, kubelet: pods, leases: volume_leases });
     let task_dispatcher = wire!(
         wiring,
         leader::Dispatcher {
@@ -401,6 +414,8 @@ fn start_volumes(
         .on_prefix(&object::prefix(&PERSISTENT_VOLUME, ""))
         .on_change(wiring.members.liveness.live())
         .on_change(wiring.task_ended_sender.subscribe());
+
+    branch.service("volume-trash", wiring.node.clone(), controllers::local_volumes::expire_trash);
 
     task_runner
 }

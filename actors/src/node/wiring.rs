@@ -35,6 +35,7 @@ use crate::monitoring::history::{self, LocalHistory};
 use crate::monitoring::metrics;
 use crate::pki::certificate::Certificates;
 use crate::store_lifecycle::Lifecycle;
+use crate::volumes::lease::{LeaseClient, LeaseTable};
 use crate::volumes::{InventoryReader, SurveyClient};
 use crate::{api, images};
 
@@ -64,6 +65,7 @@ pub(super) struct Wiring {
     pub(super) pulled: Arc<PullRecords>,
     pub(super) streams: Arc<LocalStreams>,
     pub(super) volumes: Arc<LocalVolumes>,
+    pub(super) lease_table: Arc<LeaseTable>,
     pub(super) metric_history: MetricHistory,
     /// Notified whenever a data plane is running.
     pub(super) dataplane_started: Arc<Notify>,
@@ -99,6 +101,7 @@ impl Wiring {
         let saved_records: Vec<String> = learned::load(&node.data_dir, learned::GOSSIP);
         let gossip = Gossip::new(node.identity.clone(), peers.clone(), &saved_records);
         let streams = Arc::new(LocalStreams::new(runtime.clone(), node.config.data_dir.join("logs/pods")));
+        let lease_table = Arc::new(LeaseTable::of_node(&node.config));
 
         let feed_sender = Sender::new(feed);
         let api_sender = Sender::new(None);
@@ -121,6 +124,7 @@ impl Wiring {
             pulled,
             streams,
             volumes: Arc::default(),
+            lease_table,
             metric_history: Arc::default(),
             dataplane_started: Arc::default(),
             members,
@@ -194,6 +198,10 @@ impl Wiring {
         wire!(self, InventoryReader { node, store, members, paths })
     }
 
+    pub(super) fn lease_client(&self) -> LeaseClient {
+        wire!(self, LeaseClient { store, members, endpoint })
+    }
+
     pub(super) fn local_history(&self) -> LocalHistory {
         wire!(self, LocalHistory { node, members, streams, metric_history })
     }
@@ -224,6 +232,6 @@ impl Wiring {
     }
 
     pub(super) fn volume_remover(&self) -> VolumeRemover {
-        wire!(self, VolumeRemover { node, members, endpoint, volumes })
+        wire!(self, VolumeRemover { node, store, members, endpoint, volumes })
     }
 }

@@ -1,6 +1,6 @@
 //! Gathers the planner's facts from one view of the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::kinds::Kind;
 use api::kinds::node::{BACKUP_TARGET, NODE};
@@ -11,12 +11,13 @@ use api::kinds::secret::SECRET;
 use api::kinds::storage_class::{
     LOCAL, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LIMITED, LOCAL_NODE, LOCAL_SOURCE, STORAGE_CLASS,
 };
-use api::meta;
 use api::quantity::Quantity;
+use api::{condition, meta};
 use api_json::{Map, Value};
 use api_views::{PersistentVolume, PersistentVolumeClaim, StorageClass, Typed};
 use apiserver::object;
 use auth::backup_hook;
+use membership::{Role, features};
 use net_cluster::NodeId;
 use store::View;
 use supervisor::Error;
@@ -25,9 +26,11 @@ use volume_plan::policy::parameters;
 use volume_plan::settings::{self, Settings};
 use volume_plan::{Cluster, Keys, Node, Pod, Record, STATE, Volume};
 
+use super::placement::Scheduling;
 use super::records::{self, Departures, Writer};
 use super::recovery::STATE_REPOSITORY;
 use super::snapshots::{self, Content};
+use crate::handles::local_volumes::DEFAULT_BACKUPS;
 use crate::handles::{LocalNode, Members, PodPaths, Store, unix_now};
 use crate::pki::recovery_key;
 
@@ -36,6 +39,9 @@ pub(super) const LEAVING_TIMEOUT: u64 = 120;
 
 /// The label that a volume's node affinity matches.
 pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// Part of the Ready condition's message during a graceful shutdown, as upstream.
+const SHUTTING_DOWN: &str = "node is shutting down";
 
 /// Maximum bytes of a claim's name within a repository's name, which must fit a file name.
 const CLAIM_BYTES_MAX: usize = 63;
@@ -65,6 +71,7 @@ pub(super) struct Inventory<'a> {
     pub(super) volumes: BTreeMap<String, PersistentVolume>,
     /// The VolumeSnapshotContents of local volumes.
     pub(super) contents: Vec<Content>,
+    pub(super) scheduling: Scheduling,
 }
 
 impl<'a> Inventory<'a> {
@@ -92,6 +99,8 @@ impl<'a> Inventory<'a> {
             uptime: records::read(&view, records::UPTIME)?,
             revision: view.revision().0,
             has_secret: secret.is_some(),
+            has_default_backups: records::read(&view, DEFAULT_BACKUPS)?,
+            has_older_member: has_older_member(&reader.members, &view),
             settings: secret.map(|secret| Settings::of_secret(&object::decode(secret)).0).unwrap_or_default(),
             ownership: records::read(&view, records::OWNERSHIP)?,
             keys: keys(&view),
@@ -102,8 +111,10 @@ impl<'a> Inventory<'a> {
         };
 
         let contents = snapshots::contents(&view);
-        let mut inventory = Self { reader, view, cluster, stored, volumes, contents };
+        let mut inventory =
+            Self { reader, view, cluster, stored, volumes, contents, scheduling: Scheduling::default() };
         inventory.add_volumes();
+        inventory.add_maintenance();
         inventory.cluster.refresh();
         Ok(inventory)
     }
@@ -114,6 +125,20 @@ impl<'a> Inventory<'a> {
         self.cluster.volumes = volumes.chain([(STATE.to_owned(), state)]).collect();
 
         self.cluster.pins = self.cluster.records.keys().map(|name| (name.clone(), self.pins(name))).collect();
+    }
+
+    /// Decodes only the Nodes that have volumes, which are few in a large cluster.
+    fn add_maintenance(&mut self) {
+        let owners: BTreeSet<&str> = self.volumes.values().map(node_of).collect();
+
+        for node in self.cluster.nodes.iter_mut().filter(|node| owners.contains(node.name.as_str())) {
+            let Some(record) = self.view.get(&object::key(&NODE, "", &node.name)) else { continue };
+            let object = api_views::Node::from(object::decode(record));
+            let message = condition::of(object.as_value(), "Ready").and_then(|ready| ready["message"].as_str());
+
+            node.is_cordoned = object.spec().unschedulable();
+            node.is_shutting_down = message.is_some_and(|message| message.contains(SHUTTING_DOWN));
+        }
     }
 
     pub(super) fn writer(&self) -> Writer<'_> {
@@ -177,6 +202,7 @@ impl<'a> Inventory<'a> {
             is_ephemeral: owner.is_some_and(|owner| owner.kind() == "Pod"),
             is_discarded: is_released && object.spec().persistent_volume_reclaim_policy() == "Delete",
             is_measurement_due: false,
+            is_refresh_due: false,
             hold: annotation(LOCAL_HOLD).map(str::to_owned),
             source: source.map(|origin| origin.map_err(|error| error.to_string())),
             class: self.class(object).map(|class| parameters(class.as_value())),
@@ -269,6 +295,12 @@ fn keys(view: &View) -> Keys {
     Keys { generation, is_redundant: recovery_key::survives_machine_loss(view), lost }
 }
 
+/// A member that has just joined has not reported its level yet, and must not end everyone's leases.
+fn has_older_member(members: &Members, view: &View) -> bool {
+    let peers = members.peers.load();
+    features::known(view).iter().any(|(id, level)| *level < features::VOLUME_FAILOVER && peers.get(*id).is_some())
+}
+
 fn nodes(members: &Members, view: &View, now: i64) -> Result<Vec<Node>, Error> {
     let departures: Departures = records::read(view, records::LEAVING)?;
     let current = members.in_view(view);
@@ -280,10 +312,13 @@ fn nodes(members: &Members, view: &View, now: i64) -> Result<Vec<Node>, Error> {
         let down_for = if member.id == members.local_id { None } else { members.liveness.unreachable_for(member.id) };
         nodes.push(Node {
             name: member.name.clone(),
+            id: member.id.0,
             site: member.site().to_owned(),
+            is_voter: member.role == Role::Voter,
             down_for: down_for.map(|time| time.as_secs().cast_signed()),
             stores_backups: !member.leaving && backup_target_label(view, &member.name).unwrap_or(!is_exclusive),
             is_leaving: departures.get(&member.id.0).is_some_and(|at| at.abs_diff(now) < LEAVING_TIMEOUT),
+            ..Node::default()
         });
     }
     Ok(nodes)

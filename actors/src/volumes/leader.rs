@@ -3,6 +3,7 @@
 mod dispatch;
 mod monitor;
 mod objects;
+mod refreshes;
 mod tasks;
 mod term;
 
@@ -17,7 +18,7 @@ use store::Scope;
 use supervisor::{Error, Mailbox, Next, Rules, Work};
 use tokio::sync::{Mutex, watch};
 use tracing::debug;
-use volume_plan::{Cluster, Phase, settings};
+use volume_plan::{Cluster, Phase, Record, Stage, settings};
 
 pub(crate) use self::dispatch::Dispatcher;
 use self::objects::Objects;
@@ -35,6 +36,10 @@ const COMPONENT: &str = "local-volume-controller";
 const STOPPING_PERIOD: Duration = Duration::from_millis(200);
 const ACTIVE_PERIOD: Duration = Duration::from_secs(5);
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
+
+/// The delay while a lease is running out, and while there are replicas. A shutdown leaves little time for a move.
+const EXPIRING_PERIOD: Duration = Duration::from_millis(500);
+const REPLICATING_PERIOD: Duration = Duration::from_secs(2);
 
 /// The delay before checking again whether the leader's API server has started.
 const API_WAIT: Duration = Duration::from_secs(1);
@@ -135,11 +140,18 @@ fn period(cluster: &Cluster) -> Duration {
         })
     });
 
+    let is_expiring = |record: &Record| record.outage.as_ref().is_some_and(|outage| outage.stage == Stage::Expiring);
+    let mut replicated = cluster.records.values().filter(|record| record.replica.is_some());
+
     // The cluster's state always has a record.
     let has_volumes = cluster.records.len() > 1;
 
     if waits_for_pods {
         STOPPING_PERIOD
+    } else if replicated.clone().any(is_expiring) {
+        EXPIRING_PERIOD
+    } else if replicated.next().is_some() {
+        REPLICATING_PERIOD
     } else if has_volumes {
         ACTIVE_PERIOD
     } else {

@@ -22,12 +22,13 @@ use tracing::{Instrument, Span};
 use volume_data::job::{self, Job};
 use volume_plan::deletion::Order;
 use volume_plan::survey::Survey;
-use volume_plan::{Report, Task, VolumeRef};
+use volume_plan::{Lane, Report, Task, VolumeRef};
 use volume_tasks::Request;
 use volume_tasks::disk::Disk;
 
 pub(crate) use self::freeze::thaw_leftovers;
 pub(crate) use self::kubelet_handles::KubeletHandles;
+use super::lease::Leases;
 use super::s3::Bridge;
 use super::span;
 use super::wire::{self, Grant, PartRef, TaskRequest};
@@ -52,6 +53,7 @@ pub(crate) struct TaskRunner {
     pub(crate) node: LocalNode,
     pub(crate) endpoint: Endpoint,
     pub(crate) volumes: Arc<LocalVolumes>,
+    pub(crate) leases: Leases,
     /// `None` if this node runs no pods.
     pub(crate) kubelet: Option<KubeletHandles>,
 
@@ -77,8 +79,8 @@ impl TaskRunner {
     /// Handles a voter's grant.
     pub(super) async fn serve_grant(&self, mut channel: Channel) -> Result<(), Error> {
         let grant = wire::receive(&mut channel).await?;
-        let _granted = self.grant(grant).await?;
-        wire::send(&mut channel, &()).await?;
+        let granted = self.grant(grant).await;
+        wire::send(&mut channel, &granted.as_ref().err().map(ToString::to_string)).await?;
 
         // The grant lasts until the voter closes the stream.
         channel.receive().await?;
@@ -88,8 +90,8 @@ impl TaskRunner {
     /// Gives a member access to this node's disk until the guard is dropped.
     pub(super) async fn grant(&self, grant: Grant) -> Result<DropGuard, Error> {
         self.apply_eviction_thresholds().await?;
-        peer_store::prepare(&self.node, &grant.access).await?;
-        Ok(self.volumes.grant(grant.member, grant.access))
+        let share = peer_store::prepare(&self.node, &grant).await?;
+        Ok(self.volumes.grant(grant.member, grant.access, share))
     }
 
     /// Must precede every task and grant, which are the two ways in which a copy reaches this node's disk.
@@ -121,14 +123,40 @@ impl TaskRunner {
         self.apply_eviction_thresholds().await?;
 
         let parts: Vec<PartRef> = std::iter::once(first).chain(others).collect();
+        let lanes = lanes_of(&task);
         let request = Request { task, subjects: parts.iter().map(|part| part.subject.clone()).collect(), permit };
         let work = move |worker: &Worker| Ok(volume_tasks::run(worker, &request));
 
-        Ok(Worker::spawn(self.clone(), parts, Job::new(bytes_per_second), CancellationToken::new(), work).await?)
+        Ok(Worker::spawn(self.clone(), parts, lanes, Job::new(bytes_per_second), CancellationToken::new(), work)
+            .await?)
     }
 }
 
-/// The blocking side of a task. It has its volumes to itself.
+/// Returns the lanes of its volumes that a task takes over.
+fn lanes_of(task: &Task) -> &'static [Lane] {
+    match task {
+        Task::AcceptLease(_) | Task::StopWitnessing { .. } => &[Lane::Fence],
+        Task::Replicate { last_of: None, .. } => &[Lane::Replica],
+        // These leave the directories where they are.
+        Task::Backup { .. }
+        | Task::Verify { .. }
+        | Task::List
+        | Task::Forget(_)
+        | Task::HandOver
+        | Task::Destroy(_)
+        | Task::Measure
+        | Task::Send { is_last: false, .. }
+        | Task::Restore(..) => &[Lane::Main],
+        _ => &[Lane::Main, Lane::Replica],
+    }
+}
+
+fn lock_name(handle: &str, lane: Lane) -> String {
+    // The deletion of a volume locks the bare handle.
+    if lane == Lane::Main { handle.to_owned() } else { format!("{handle}/{lane:?}") }
+}
+
+/// The blocking side of a task. It has some lanes of its volumes to itself.
 struct Worker {
     runner: TaskRunner,
     /// There is at least one, and all claims are in one namespace.
@@ -151,6 +179,7 @@ impl Worker {
     async fn spawn<T: Send + 'static>(
         runner: TaskRunner,
         parts: Vec<PartRef>,
+        lanes: &[Lane],
         job: Job,
         stop: CancellationToken,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
@@ -163,7 +192,9 @@ impl Worker {
             let handles: BTreeSet<&String> = parts.iter().map(|part| &part.subject.volume.handle).collect();
             let mut locks = Vec::new();
             for handle in handles {
-                locks.push(runner.volumes.take_over(handle, stop.clone()).await);
+                for lane in lanes {
+                    locks.push(runner.volumes.take_over(&lock_name(handle, *lane), stop.clone()).await);
+                }
             }
 
             let bridge = Bridge { runtime: Handle::current(), stop: stop.clone() };

@@ -1,13 +1,16 @@
-//! Chooses the node that a volume moves to or is restored on.
+//! Chooses the node that a volume moves to, is restored on or has its replica on.
+
+mod scheduling;
 
 use api::kinds::job::JOB;
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::stateful_set::STATEFUL_SET;
 use api::{condition, meta};
 use api_views::{Job, Node, Pod, ReplicaSet, StatefulSet, StorageClass, TopologySelectorLabelRequirement};
-use supervisor::Error;
+use scheduler::{Relocation, RelocationError};
 use volume_plan::Placement;
 
+pub(super) use self::scheduling::Scheduling;
 use super::inventory::{Inventory, controller_of, node_of};
 
 /// Why a volume cannot go to another node.
@@ -38,10 +41,8 @@ enum Unfit {
     Cordoned,
     #[error("is outside the allowedTopologies of the StorageClass")]
     OutsideTopologies,
-    #[error("is invalid: {0}")]
-    Invalid(Error),
-    #[error("does not match the node selector, affinity or tolerations of pod {0}")]
-    RejectedByPod(String),
+    #[error(transparent)]
+    Unschedulable(#[from] RelocationError),
 }
 
 /// Orders the candidates for a volume. The least is the best, and earlier fields count more.
@@ -49,8 +50,10 @@ enum Unfit {
 struct Rank<'a> {
     /// Whether the node has none of the other volumes of the volume's pods.
     is_apart_from_group: bool,
+    lacks_replica: bool,
     is_at_other_site: bool,
-    volumes: usize,
+    /// The number of volumes and replicas on the node.
+    load: usize,
     node: &'a str,
 }
 
@@ -63,13 +66,19 @@ impl Placement for Inventory<'_> {
 impl Inventory<'_> {
     /// Returns `requested`, or else the best other node, if the volume's pods can run there.
     fn place(&self, name: &str, requested: Option<&str>) -> Result<String, PlacementError> {
-        let pods: Vec<Pod> = self.cluster.group(name).iter().flat_map(|name| self.pods(name)).collect();
+        let group = self.cluster.group(name);
+        let mut pods: Vec<Pod> = group.iter().flat_map(|name| self.pods(name)).collect();
+        // A pod with several volumes counts once.
+        pods.sort_by(|left, right| left.metadata().uid().cmp(right.metadata().uid()));
+        pods.dedup_by(|left, right| left.metadata().uid() == right.metadata().uid());
+
         if let Some(pod) = pods.iter().find(|pod| self.is_pinned(pod)) {
             return Err(PlacementError::Pinned(pod.metadata().name().to_owned()));
         }
 
+        let relocation = self.relocation(&group, &pods);
         if let Some(node) = requested {
-            return match self.check_node(node, name, &pods) {
+            return match self.check_node(node, name, &relocation) {
                 Ok(()) => Ok(node.to_owned()),
                 Err(reason) => Err(PlacementError::RequestedNode { node: node.to_owned(), reason }),
             };
@@ -77,7 +86,7 @@ impl Inventory<'_> {
 
         let mut first_error = None;
         for Rank { node, .. } in self.candidates(name) {
-            let Err(reason) = self.check_node(node, name, &pods) else { return Ok(node.to_owned()) };
+            let Err(reason) = self.check_node(node, name, &relocation) else { return Ok(node.to_owned()) };
             first_error.get_or_insert_with(|| PlacementError::AllNodes { node: node.to_owned(), reason });
         }
         Err(first_error.unwrap_or(PlacementError::NoOtherNode))
@@ -91,10 +100,14 @@ impl Inventory<'_> {
 
         let mut candidates = Vec::new();
         for node in self.cluster.nodes.iter().filter(|node| node.name != current) {
+            let has_replica = |volume: &str| self.replica_node(volume) == Some(&node.name);
+            let has_copy = |volume: &&String| self.destination(volume) == node.name || has_replica(volume);
+
             candidates.push(Rank {
                 is_apart_from_group: !group.iter().any(|volume| self.destination(volume) == node.name),
+                lacks_replica: !has_replica(name),
                 is_at_other_site: Some(&node.site) != site,
-                volumes: self.volumes.keys().filter(|volume| self.destination(volume) == node.name).count(),
+                load: self.volumes.keys().filter(has_copy).count(),
                 node: &node.name,
             });
         }
@@ -109,6 +122,10 @@ impl Inventory<'_> {
             Some(operation) => &operation.to,
             None => self.volumes.get(name).map_or("", node_of),
         }
+    }
+
+    fn replica_node(&self, name: &str) -> Option<&String> {
+        self.cluster.records[name].replica.as_ref().map(|replica| &replica.node)
     }
 
     fn is_pinned(&self, pod: &Pod) -> bool {
@@ -129,8 +146,8 @@ impl Inventory<'_> {
         template.is_some_and(|template| !template.spec().node_name().is_empty())
     }
 
-    /// Checks the constraints that do not depend on other pods. Free CPU and memory are left to the scheduler.
-    fn check_node(&self, name: &str, volume: &str, pods: &[Pod]) -> Result<(), Unfit> {
+    /// Checks that a node can take the volume, even if no pod uses it, and then that the scheduler accepts its pods.
+    fn check_node(&self, name: &str, volume: &str, relocation: &Relocation) -> Result<(), Unfit> {
         let member = self.cluster.node(name).ok_or(Unfit::NotAMember)?;
         let node = self.node(name).ok_or(Unfit::RunsNoPods)?;
         if member.down_for.is_some() || !condition::holds(node.as_value(), "Ready") {
@@ -143,20 +160,13 @@ impl Inventory<'_> {
             return Err(Unfit::Cordoned);
         }
 
+        // The scheduler applies these topologies only to new volumes.
         let class = self.volumes.get(volume).and_then(|volume| self.class(volume));
         if class.is_some_and(|class| !is_in_allowed_topologies(&node, &class)) {
             return Err(Unfit::OutsideTopologies);
         }
 
-        let node = scheduler::Node::read(node.as_value()).map_err(|error| Unfit::Invalid(error.into()))?;
-        for pod in pods {
-            let fits = scheduler::Pod::read(pod.as_value())
-                .is_ok_and(|pod| pod.matches_node(&node) && pod.untolerated_taint(&node).is_none());
-            if !fits {
-                return Err(Unfit::RejectedByPod(pod.metadata().name().to_owned()));
-            }
-        }
-        Ok(())
+        Ok(self.run_filters(relocation, name)?)
     }
 }
 

@@ -13,6 +13,7 @@ use supervisor::Error;
 use volume_plan::{Action, Changes, STATE};
 
 pub(crate) use self::status::problems_by_volume;
+pub(crate) use self::status::unmanaged::ignored_request;
 pub use self::status::{Listing, Summary, VolumeStatus, list, summary};
 use super::inventory::{Inventory, InventoryReader, node_of};
 use crate::handles::WriteRejected;

@@ -20,6 +20,11 @@ pub(super) fn of_task(task: &Task, volume: &VolumeRef) -> Span {
         Task::InstallDump(..) => "install-dump",
         Task::Adopt(..) => "adopt",
         Task::Clean(..) => "clean",
+        Task::AcceptLease(_) => "accept-lease",
+        Task::StopWitnessing { .. } => "stop-witnessing",
+        Task::Replicate { .. } => "replicate",
+        Task::Promote(_) => "promote",
+        Task::RemoveReplica => "remove-replica",
     };
     named(kind, volume)
 }

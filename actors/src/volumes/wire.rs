@@ -48,9 +48,12 @@ pub(super) struct RepositoryRef {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Grant {
     pub(super) member: NodeId,
     pub(super) access: Access,
+    /// For an automatic backup, the bytes that it is expected to add.
+    pub(super) automatic_bytes: Option<u64>,
 }
 
 pub(super) async fn send(channel: &mut Channel, message: &impl Serialize) -> Result<(), Error> {

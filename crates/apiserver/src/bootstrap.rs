@@ -64,6 +64,7 @@ impl ApiServer {
             ensure(&client, &PRIORITY_CLASS, "", name, class).await?;
         }
         ensure(&client, &STORAGE_CLASS, "", storage_class::LOCAL_CLASS, local_class()).await?;
+        ensure(&client, &STORAGE_CLASS, "", storage_class::FAILOVER_CLASS, failover_class()).await?;
         ingress_class(&client).await?;
         for namespace in NAMESPACES {
             ensure(&client, &SERVICE_ACCOUNT, namespace, "default", json!({ "metadata": { "name": "default" } }))
@@ -147,6 +148,14 @@ fn local_class() -> Value {
         "provisioner": storage_class::LOCAL, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
         "allowVolumeExpansion": true,
     })
+}
+
+/// Returns the StorageClass for local volumes that have a replica on another node.
+fn failover_class() -> Value {
+    let mut class = local_class();
+    class["metadata"] = json!({ "name": storage_class::FAILOVER_CLASS });
+    class["parameters"] = json!({ "local.mesh.dev/failover-after": "90s", "local.mesh.dev/backup": "auto" });
+    class
 }
 
 /// Creates the IngressClass of the built-in ingress proxy. It is created only once, so deleting it is permanent. It

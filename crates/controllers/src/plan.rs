@@ -77,6 +77,8 @@ pub enum Action {
         node: String,
         /// The volume's handle.
         handle: String,
+        /// Whether it was a generic ephemeral volume, whose data does not stay adoptable.
+        is_ephemeral: bool,
     },
     /// Records an Event.
     Event(Event),

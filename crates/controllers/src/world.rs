@@ -199,7 +199,7 @@ fn describe(action: &Action) -> String {
             format!("delete {} {}", describe_target(target), propagation.map_or("", |how| how.as_str()))
         }
         Action::SignToken(secret) => format!("sign {}", at(meta::namespace(secret), meta::name(secret))),
-        Action::RemoveData { node, handle } => format!("remove data {node} {handle}"),
+        Action::RemoveData { node, handle, .. } => format!("remove data {node} {handle}"),
         Action::Event(event) => format!("event {}: {}", event.reason, event.message),
         Action::Then(first, second) => format!("{}, then {}", describe(first), describe(second)),
     }

@@ -264,6 +264,7 @@ pub(crate) fn node_shutdown(kubelet: &KubeletContext) -> node_shutdown::Handles 
         queue: kubelet.queue.clone(),
         planned: kubelet.planned.clone(),
         network: kubelet.network_handle(),
+        volume_gate: kubelet.volume_gate.clone(),
         shutting_down_sender: kubelet.shutting_down.clone(),
     }
 }

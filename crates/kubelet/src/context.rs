@@ -34,6 +34,7 @@ use crate::pods::references::ReferenceCache;
 use crate::resources::eviction::Evictions;
 use crate::runtime::runtime_cache::RuntimeCache;
 use crate::runtime::user_namespaces::UserRanges;
+use crate::volumes::gate::VolumeGate;
 
 /// What the kubelet needs from the replicated membership and cluster settings.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -135,6 +136,8 @@ pub struct KubeletContext {
     pub claims: Arc<DraManager>,
     /// CSI drivers and mounted volumes.
     pub csi: Arc<Csi>,
+    /// Decides whether pods may use their built-in local volumes.
+    pub volume_gate: Arc<dyn VolumeGate>,
     /// The port of the kubelet API, if it is served.
     pub port: Option<u16>,
     /// The ID ranges allocated to pods with user namespaces.

@@ -30,6 +30,7 @@ use crate::node::host_files;
 use crate::pods::pod_worker::{PlanState, PodWorker};
 use crate::pods::{checkpoint, removed_pods};
 use crate::runtime::security_profiles;
+use crate::volumes::gate::VolumeUser;
 
 mod actors;
 pub mod context;
@@ -137,6 +138,7 @@ impl Kubelet {
         }
         let node_info = self.kubelet.node_info();
         let now = follow_clock(&mut history);
+        worker.inner.lock().volume_user = VolumeUser::of(&pod, &references, &node_info);
 
         let rejection = match history.first_seen {
             None => self.admit(&pod, &node_info).await.err(),
@@ -242,6 +244,7 @@ impl Kubelet {
         worker.observe(&mut observed);
         self.kubelet.expire_rotated_tokens(&mut observed);
         self.kubelet.devices.observe(&mut observed);
+        observed.fence = self.kubelet.volume_gate.fence(&worker.uid);
         observed.has_devices = self.kubelet.claims.has(&worker.uid);
         if observed.network.is_none() {
             observed.network = self.usable_attachment(&worker.uid);

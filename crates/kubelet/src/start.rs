@@ -37,6 +37,7 @@ use crate::pods::references::ReferenceCache;
 use crate::runtime::runtime_cache::RuntimeCache;
 use crate::runtime::user_namespaces::UserRanges;
 use crate::volumes::export;
+use crate::volumes::gate::VolumeGate;
 
 /// The PID limit per container, so that one container cannot exhaust the host's PIDs.
 const PIDS_MAX: i64 = 32_768;
@@ -78,6 +79,8 @@ pub struct Setup {
     pub pulled: Arc<PullRecords>,
     /// Fetches images from other nodes.
     pub peer_images: Arc<dyn FetchImage>,
+    /// Decides whether pods may use their built-in local volumes.
+    pub volume_gate: Arc<dyn VolumeGate>,
     /// This node's membership and the cluster-wide settings. `None` until they are known.
     pub membership: watch::Receiver<Option<Arc<Membership>>>,
 }
@@ -187,6 +190,7 @@ fn kubelet_context(setup: &Setup) -> KubeletContext {
         cni: Cni::new(setup.cni.clone(), data_dir),
 
         csi: Arc::new(Csi::new(node_info.root.clone(), csi_handles)),
+        volume_gate: setup.volume_gate.clone(),
         claims: Arc::new(DraManager::new(data_dir.join("claims.json"))),
         devices: Arc::new(DeviceManager::new(setup.device_plugins.clone(), data_dir.join("device-resources"))),
 

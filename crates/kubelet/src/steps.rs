@@ -71,7 +71,10 @@ impl<'a> StepExecutor<'a> {
 
             Step::PrepareContainer { prepare, .. } => self.prepare_container(prepare).await?,
             Step::CreateContainer(spec) => self.created = Some(self.create_container(spec).await?),
-            Step::StartContainer(target) => runtime.start(&self.id(target)?).await?,
+            Step::StartContainer(target) => {
+                self.pass_volume_gate().await?;
+                runtime.start(&self.id(target)?).await?;
+            }
             Step::ResizeContainer { target, resources, label } => {
                 self.resize_container(target, resources, label.as_ref()).await?;
             }

@@ -36,6 +36,7 @@ use crate::pods::pod_queue::PodQueue;
 mod cri_socket;
 mod removed_pods;
 mod shutdown;
+mod volume_gate;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -44,6 +45,7 @@ struct Node {
     cluster: Cluster,
     runtime: MemoryRuntime,
     kubelet: Kubelet,
+    gate: Arc<volume_gate::FakeGate>,
     _feed: tokio::task::JoinSet<()>,
     _dir: tempfile::TempDir,
 }
@@ -65,6 +67,7 @@ async fn node() -> Node {
         addresses: vec!["10.0.0.1".parse().unwrap()],
         pods_dir: paths.pods.clone(),
         root: kubelet_core::root_dir::Root::new(&dir.path().join("kubelet")),
+        volumes_dir: paths.volumes.clone(),
         logs_dir: paths.logs.clone(),
         cgroup_root: "/mesh/n1/pods".into(),
         memory_bytes: 1 << 30,
@@ -85,7 +88,9 @@ async fn node() -> Node {
         pods: pods.clone(),
         pods_dir: paths.pods.clone(),
     };
+    let gate = Arc::new(volume_gate::FakeGate::default());
     let kubelet = KubeletContext {
+        volume_gate: gate.clone(),
         port: None,
         cni: crate::network::cni::Cni::new(crate::network::cni::CniSettings::default(), dir.path()),
         claims: Arc::new(dra::DraManager::new(dir.path().join("claims.json"))),
@@ -132,7 +137,7 @@ async fn node() -> Node {
     feed.spawn(pods::reboot::keep_checkpoint(actors::checkpoint(&kubelet)));
     feed.spawn(resources::qos_cgroups::run(actors::qos_cgroups(&kubelet)));
     feed.spawn(dra::health::follow(actors::dra_health(&kubelet)));
-    Node { cluster, runtime, kubelet: Kubelet::new(kubelet), _feed: feed, _dir: dir }
+    Node { cluster, runtime, kubelet: Kubelet::new(kubelet), gate, _feed: feed, _dir: dir }
 }
 
 impl Node {

@@ -9,8 +9,8 @@ pub mod cleanup;
 pub(crate) mod dirs;
 pub(crate) mod empty_dir;
 pub(crate) mod export;
+pub mod gate;
 pub(crate) mod host_path;
-pub mod mount_table;
 pub mod mounts;
 pub mod nfs;
 pub mod persistent;
@@ -21,3 +21,5 @@ pub mod tokens;
 
 #[cfg(test)]
 mod tests;
+
+pub use host_fs::mount_table;

@@ -134,6 +134,13 @@ pub(crate) enum Request {
     },
     /// Lists or acts on local volumes, or on the backups of the cluster's state.
     Volumes(actors::volumes::requests::Selector, volume_plan::Action),
+    /// Lets a volume's pods run on this node without a lease.
+    UnfenceVolume {
+        /// The claim's namespace.
+        namespace: String,
+        /// The name of the claim, or of a PersistentVolume.
+        name: String,
+    },
     /// Lists the local volumes and the data that no record explains.
     ListVolumes,
     /// Adopts such data.

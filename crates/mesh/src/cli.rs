@@ -278,7 +278,7 @@ pub(crate) enum Command {
     },
     /// Upgrade the cluster one node at a time, stopping if a node does not come back
     Upgrade(crate::command::upgrade::UpgradeArgs),
-    /// Leave the cluster and delete this node's pods, images, network and data from the machine. Asks for confirmation
+    /// Leave the cluster and delete this node's pods, images, network and state. Keeps volumes that were not moved
     Uninstall(crate::command::uninstall::UninstallArgs),
     /// Print the release of this binary and of the cluster
     Version {

@@ -67,7 +67,7 @@ pub(crate) struct Stamp {
 }
 
 /// The identity of a file, which its hard links share.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct FileId {
     pub(crate) device: u64,
     inode: u64,
@@ -76,6 +76,11 @@ pub(crate) struct FileId {
 impl Stamp {
     pub(crate) fn file_id(&self) -> FileId {
         FileId { device: self.device, inode: self.inode }
+    }
+
+    /// Clears the ctime if `path` is the root, where it also changes with the volume's identity.
+    pub(crate) fn comparable(self, path: &[u8]) -> Self {
+        if path.is_empty() { Self { changed: Time::default(), ..self } } else { self }
     }
 
     pub(crate) fn of(metadata: &Metadata) -> Self {

@@ -11,11 +11,12 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use self::staging::Limits;
-pub(crate) use self::volume::{Listing, Uploaded, Volume};
+pub(crate) use self::mirror::next_data;
+pub(crate) use self::staging::{Limits, Staging};
+pub(crate) use self::volume::{ClockReading, Listing, Uploaded, Volume};
 
 /// Maximum number of passes before each pause.
-const PASSES_MAX: usize = 4;
+pub(crate) const PASSES_MAX: usize = 4;
 
 /// After a pass this short, another one would not shorten the pause noticeably.
 const SHORT_PASS: Duration = Duration::from_millis(200);
@@ -66,7 +67,7 @@ pub struct Source<'a> {
 
 /// Why a volume could not be captured.
 #[derive(Debug, thiserror::Error)]
-enum CaptureError {
+pub(crate) enum CaptureError {
     #[error("the volume has no directory {0:?}")]
     NoDirectory(Box<Path>),
     #[error("the dump in {0:?} is empty, so no backup was saved; check that the backup hook writes to that directory")]
@@ -106,6 +107,30 @@ fn settle(volumes: &mut [Volume<'_>]) -> io::Result<()> {
     volumes.iter_mut().try_for_each(Volume::settle)
 }
 
+/// The passes over a group of volumes that a [`Capturer`] directs.
+pub(crate) trait Passes {
+    /// The state of one volume after a pass.
+    type Listing;
+
+    /// Copies while the writers run, to prepare for a pause of at most `limit`.
+    fn copy_ahead(&mut self, limit: Option<Duration>) -> io::Result<Ahead<Self::Listing>>;
+
+    /// Copies the rest while the writers are stopped.
+    fn copy_paused(&mut self, limits: Limits) -> io::Result<Vec<Self::Listing>>;
+}
+
+impl Passes for &mut [Volume<'_>] {
+    type Listing = Listing;
+
+    fn copy_ahead(&mut self, limit: Option<Duration>) -> io::Result<Ahead<Listing>> {
+        copy_ahead(self, limit.map_or(SHORT_PASS, |limit| SHORT_PASS.min(limit / 2)))
+    }
+
+    fn copy_paused(&mut self, limits: Limits) -> io::Result<Vec<Listing>> {
+        self.iter().map(|volume| volume.copy(limits)).collect()
+    }
+}
+
 /// Captures volumes that are in use.
 pub(crate) struct Capturer<'a> {
     pause: &'a dyn Pause,
@@ -119,31 +144,35 @@ impl<'a> Capturer<'a> {
     }
 
     /// Returns listings of one instant, in which every file is either uploaded or copied.
-    pub(crate) fn capture(&mut self, volumes: &mut [Volume<'_>]) -> io::Result<Vec<Listing>> {
-        self.pause_until_captured(volumes).map_err(|error| match error.kind() {
+    pub(crate) fn capture(&mut self, mut volumes: &mut [Volume<'_>]) -> io::Result<Vec<Listing>> {
+        volume::ensure_space(volumes)?;
+        self.run(&mut volumes)
+    }
+
+    /// Runs passes until one of them returns listings of one instant.
+    pub(crate) fn run<P: Passes>(&mut self, passes: &mut P) -> io::Result<Vec<P::Listing>> {
+        self.pause_until_captured(passes).map_err(|error| match error.kind() {
             io::ErrorKind::TimedOut => self.pause.explain_timeout(error),
             _ => error,
         })
     }
 
-    fn pause_until_captured(&mut self, volumes: &mut [Volume<'_>]) -> io::Result<Vec<Listing>> {
-        volume::ensure_space(volumes)?;
-
+    fn pause_until_captured<P: Passes>(&mut self, passes: &mut P) -> io::Result<Vec<P::Listing>> {
         let mut speedup = PAUSED_SPEEDUP;
         let mut pauses = 0;
         loop {
-            let limit = self.pause.limit()?.unwrap_or(Duration::MAX);
-            let fastest_pass = match copy_ahead(volumes, SHORT_PASS.min(limit / 2))? {
+            let limit = self.pause.limit()?;
+            let fastest_pass = match passes.copy_ahead(limit)? {
                 Ahead::Quiet(listings) => return Ok(listings),
                 Ahead::Busy { fastest_pass } => fastest_pass,
             };
-            if fastest_pass / speedup > limit {
+            if limit.is_some_and(|limit| fastest_pass / speedup > limit) {
                 return Err(CaptureError::TooSlow(fastest_pass).into());
             }
 
             pauses += 1;
             let may_retry = pauses < PAUSES_MAX;
-            match self.copy_paused(volumes, may_retry) {
+            match self.copy_paused(passes, may_retry) {
                 Err(error) if may_retry && error.kind() == io::ErrorKind::TimedOut => speedup = 1,
                 Err(error) if may_retry && error.kind() == io::ErrorKind::Interrupted => {}
                 result => return result,
@@ -151,12 +180,12 @@ impl<'a> Capturer<'a> {
         }
     }
 
-    fn copy_paused(&mut self, volumes: &[Volume<'_>], may_retry: bool) -> io::Result<Vec<Listing>> {
+    fn copy_paused<P: Passes>(&mut self, passes: &mut P, may_retry: bool) -> io::Result<Vec<P::Listing>> {
         let mut listings = Vec::new();
         let paused = self.pause.while_paused(&mut |deadline| {
             let started = Instant::now();
             let limits = Limits { is_paused: true, deadline, defers_large_files: may_retry && deadline.is_some() };
-            let copied: io::Result<_> = volumes.iter().map(|volume| volume.copy(limits)).collect();
+            let copied = passes.copy_paused(limits);
             if deadline.is_some() {
                 self.longest_pause = self.longest_pause.max(started.elapsed());
             }
@@ -171,16 +200,16 @@ impl<'a> Capturer<'a> {
 }
 
 /// The result of copying while the writers run.
-enum Ahead {
+pub(crate) enum Ahead<L> {
     /// Nothing changed during a pass, so no pause is needed.
-    Quiet(Vec<Listing>),
+    Quiet(Vec<L>),
     Busy {
         fastest_pass: Duration,
     },
 }
 
 /// Refreshes the copies until a pass is shorter than `goal`, or the passes stop getting shorter.
-fn copy_ahead(volumes: &mut [Volume<'_>], goal: Duration) -> io::Result<Ahead> {
+fn copy_ahead(volumes: &mut [Volume<'_>], goal: Duration) -> io::Result<Ahead<Listing>> {
     let mut fastest_pass = Duration::MAX;
     for _ in 0..PASSES_MAX {
         settle(volumes)?;

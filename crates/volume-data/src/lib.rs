@@ -4,10 +4,13 @@
 //! cluster's network. They are behind [`Pause`], [`Store`], [`s3::Transport`] and the streams of [`transfer`].
 
 mod entry;
+mod identity;
 mod instant;
 pub mod job;
 pub mod key;
 mod manifest;
+pub mod remove;
+pub mod replica;
 pub mod repository;
 pub mod s3;
 mod scan;
@@ -20,6 +23,7 @@ pub mod verify;
 pub mod volume_dir;
 mod writer;
 
+pub use identity::Mismatch;
 pub use instant::{Pause, Source};
 pub use scan::disk_usage;
 pub use space::{available_bytes, set_eviction_threshold};

@@ -8,40 +8,40 @@ mod backend;
 mod backup;
 mod blobs;
 mod files;
-mod index_race;
 mod node;
+mod pack;
 mod raw;
 mod read_ahead;
+mod repair;
 mod restore;
 mod snapshots;
 mod structure;
 #[cfg(test)]
 mod tests;
+mod unrestorable;
+mod verification;
 
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use jiff::Span;
-use ring::digest::{SHA256, digest};
 use rustic_core::repofile::{Chunker, MasterKey};
 use rustic_core::{
-    CheckOptions, ConfigOptions, Credentials, KeyOptions, LimitOption, OpenStatus, PruneOptions, ReadSubsetOption,
-    RepositoryBackends, RepositoryOptions, RusticResult,
+    ConfigOptions, Credentials, FileType, KeyOptions, LimitOption, OpenStatus, PruneOptions, RepositoryBackends,
+    RepositoryOptions, RusticResult,
 };
 
 use self::backend::Backend;
 pub use self::backup::{Part, Saved, back_up};
+use self::raw::RawFiles;
 pub use self::snapshots::{Label, Snapshot};
+pub use self::verification::{Coverage, SLICES};
 use crate::job::Job;
 use crate::key::RepositoryKey;
 use crate::store::{CONFIG, Store};
 
 /// The size of a pack. Several are in memory at once, and rustic's default grows with the repository.
 const PACK_BYTES: u64 = 8 << 20;
-
-/// How much a sample verification reads back, in bytes.
-const SAMPLE_BYTES: u64 = 64 << 20;
 
 /// How long an unused pack stays after a prune has marked it, in hours.
 const GRACE_HOURS: i64 = 1;
@@ -55,9 +55,22 @@ pub enum Chunking {
     ByContent,
 }
 
+/// The repository has backups, but no config file.
+#[derive(Debug, thiserror::Error)]
+#[error("the repository is damaged: its config file is missing")]
+struct MissingConfig;
+
+/// Returns whether an error of a repository means that stored data is damaged or missing, so that
+/// [`Repository::repair`] is needed. An unavailable store, a wrong key, a full disk and a cancellation are not damage.
+#[must_use]
+pub fn is_damage(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidData || matches!(error.get_ref(), Some(cause) if cause.is::<MissingConfig>())
+}
+
 /// An open repository.
 pub struct Repository {
     backend: Arc<Backend>,
+    raw: RawFiles,
     credentials: Credentials,
     inner: rustic_core::Repository<OpenStatus>,
 }
@@ -66,22 +79,17 @@ impl Repository {
     /// Opens a repository.
     ///
     /// # Errors
-    /// Fails with [`io::ErrorKind::NotFound`] if there is none. Also fails if the key is wrong.
+    /// Fails with [`io::ErrorKind::NotFound`] if there is no config file. Also fails if the key is wrong.
     pub fn open(store: Arc<dyn Store>, key: &RepositoryKey, job: &Job) -> io::Result<Self> {
-        store.read(CONFIG, None).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => io::Error::new(error.kind(), "there are no backups in this location"),
-            _ => error,
-        })?;
+        let raw = RawFiles::new(store.clone(), key, job)?;
+        check_config(&*store, &raw)?;
 
         let backend = Arc::new(Backend::new(store, job.clone()));
         let closed = closed(&backend)?;
         let credentials = credentials(key)?;
 
-        let wrong_key = || {
-            io::Error::other("cannot decrypt the repository: the recovery key is wrong, or its config file is damaged")
-        };
-        let inner = closed.open(&credentials).map_err(|_| backend.take_failure().unwrap_or_else(wrong_key))?;
-        Ok(Self { backend, credentials, inner })
+        let inner = backend.explain(closed.open(&credentials))?;
+        Ok(Self { backend, raw, credentials, inner })
     }
 
     /// Opens a repository, and creates it with this chunking if there is none.
@@ -99,8 +107,8 @@ impl Repository {
             opened => return opened,
         }
 
-        let id = hex::encode(digest(&SHA256, key.file.as_bytes()));
-        store.write(&format!("keys/{id}"), Bytes::from(key.file.clone()))?;
+        let raw = RawFiles::new(store.clone(), key, job)?;
+        raw.write(FileType::Key, key.file.clone().into_bytes())?;
 
         let backend = Arc::new(Backend::new(store, job.clone()));
         let closed = closed(&backend)?;
@@ -113,7 +121,7 @@ impl Repository {
         config.set_treepack_growfactor = Some(0);
 
         let inner = backend.explain(closed.init(&credentials, &KeyOptions::default(), &config))?;
-        Ok(Self { backend, credentials, inner })
+        Ok(Self { backend, raw, credentials, inner })
     }
 
     /// Marks data that no backup needs, and removes what an earlier prune marked. Without `may_repack` it copies no
@@ -137,30 +145,6 @@ impl Repository {
         self.run(self.inner.prune(&options, plan))
     }
 
-    /// Checks that every backup's data exists, and reads back all of it or a random sample.
-    ///
-    /// # Errors
-    /// Fails with [`io::ErrorKind::InvalidData`] if the repository is damaged.
-    pub fn verify(&self, reads_all: bool) -> io::Result<()> {
-        self.backend.reset();
-        self.snapshot_files("")?.ensure_intact()?;
-
-        let subset = if reads_all { ReadSubsetOption::All } else { ReadSubsetOption::Size(SAMPLE_BYTES) };
-        let check = || self.inner.check(CheckOptions::default().read_data(true).read_data_subset(subset));
-        let results = self.run(index_race::guard(check))?;
-
-        // A check reports a failed read as damage.
-        if let Some(failure) = self.backend.take_failure() {
-            return Err(failure);
-        }
-
-        let Err(summary) = results.is_ok() else { return Ok(()) };
-        match results.0.iter().find(|(level, _)| format!("{level:?}") == "Error") {
-            Some((_, first_error)) => Err(backend::damaged(first_error)),
-            None => Err(backend::damaged(summary.display_log())),
-        }
-    }
-
     /// Returns another handle, because loading the index consumes one.
     fn reopen(&self) -> io::Result<rustic_core::Repository<OpenStatus>> {
         self.run(closed(&self.backend)?.open(&self.credentials))
@@ -169,6 +153,30 @@ impl Repository {
     fn run<T>(&self, result: RusticResult<T>) -> io::Result<T> {
         self.backend.explain(result)
     }
+}
+
+fn check_config(store: &dyn Store, raw: &RawFiles) -> io::Result<()> {
+    let config = match store.read(CONFIG, None) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            if raw.list(FileType::Snapshot)?.is_empty() {
+                return Err(io::Error::new(error.kind(), "there are no backups in this location"));
+            }
+            return Err(io::Error::new(error.kind(), MissingConfig));
+        }
+        config => config?,
+    };
+
+    if raw.decrypt(&config).is_some() {
+        return Ok(());
+    }
+    if repair::is_right_key(raw)? {
+        return Err(backend::damaged("its config file cannot be decrypted"));
+    }
+    Err(wrong_key())
+}
+
+fn wrong_key() -> io::Error {
+    io::Error::other("cannot decrypt the repository: the recovery key is wrong, or all of its files are damaged")
 }
 
 fn credentials(key: &RepositoryKey) -> io::Result<Credentials> {

@@ -118,10 +118,15 @@ pub(crate) fn names(dir: &File) -> io::Result<Vec<CString>> {
     Ok(names)
 }
 
-/// Returns the names of the extended attributes that are copied. An SELinux label belongs to the host.
+/// Returns the names of the extended attributes that are copied.
 pub(crate) fn attribute_names(list: &[u8]) -> Vec<String> {
     let names = list.split(|byte| *byte == 0).filter_map(|name| str::from_utf8(name).ok());
-    names.filter(|name| !matches!(*name, "" | "security.selinux")).map(str::to_owned).collect()
+    names.filter(|name| is_copied_attribute(name)).map(str::to_owned).collect()
+}
+
+/// An SELinux label belongs to the host, and a volume's identity belongs to one directory.
+pub(crate) fn is_copied_attribute(name: &str) -> bool {
+    !matches!(name, "" | "security.selinux" | crate::identity::ATTRIBUTE)
 }
 
 struct Walk<'a, 'v> {
@@ -175,7 +180,8 @@ impl Walk<'_, '_> {
             self.entry(&dir, OsStr::from_bytes(name), join(&entry.path, name), depth + 1)?;
         }
 
-        self.is_quiet &= Stamp::of(&dir.metadata()?) == entry.stamp;
+        let stamp = Stamp::of(&dir.metadata()?);
+        self.is_quiet &= stamp.comparable(&entry.path) == entry.stamp.comparable(&entry.path);
         Ok(())
     }
 
@@ -197,7 +203,9 @@ impl Walk<'_, '_> {
 
         let (stamp, links) = stamp_and_links(&stat);
         let mode = stat.st_mode & 0o7777;
-        let is_recent = stamp.changed >= self.settled;
+        // Mesh updates the identity of a live volume, which changes only the ctime of its root.
+        let changed = if path.is_empty() { stamp.changed.min(stamp.modified) } else { stamp.changed };
+        let is_recent = changed >= self.settled;
         let entry = Entry { path, kind, mode, uid: stat.st_uid, gid: stat.st_gid, links, stamp, attributes, is_recent };
         Ok(Some((entry, stat.st_blocks as u64 * STAT_BLOCK_BYTES)))
     }

@@ -74,11 +74,16 @@ pub fn set_eviction_threshold(dir: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Checks that `bytes` can be written to the file system of an open file.
+/// Checks that `bytes` can be written to the file system of an open file. Deleted volumes give way if necessary.
 pub(crate) fn ensure(file: impl AsFd, bytes: u64) -> io::Result<()> {
-    let space = DiskSpace::of(&file)?;
+    let mut space = DiskSpace::of(&file)?;
     let reserve = space.reserve(eviction_threshold(&file)?);
-    if space.free_bytes >= reserve.saturating_add(bytes) {
+    let required = reserve.saturating_add(bytes);
+
+    while space.free_bytes < required && host_fs::reclaim::request(&file, required - space.free_bytes) {
+        space = DiskSpace::of(&file)?;
+    }
+    if space.free_bytes >= required {
         return Ok(());
     }
 

@@ -6,12 +6,15 @@
 //! Each move or restore has a number that is higher than those of all earlier ones. The node records the last number
 //! that it finished, so a late request from a deposed leader has no effect.
 
+mod standby;
+
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::job::Job;
+pub use crate::remove::remove;
 use crate::transfer::{self, Pass};
 
 /// The directory of the copies in transit.
@@ -65,6 +68,18 @@ impl VolumeDir {
     #[must_use]
     pub fn staging(&self) -> PathBuf {
         self.work().join("staging")
+    }
+
+    /// Returns the directory that describes what the replica on another node has.
+    #[must_use]
+    pub fn replicated(&self) -> PathBuf {
+        self.work().join("replicated")
+    }
+
+    /// Returns the name of the live directory.
+    #[must_use]
+    pub fn handle(&self) -> &str {
+        &self.handle
     }
 
     /// Returns whether the node has the volume's data, even if it is detached.
@@ -158,7 +173,7 @@ impl VolumeDir {
     ///
     /// # Errors
     /// Fails if there is no complete copy.
-    pub fn install(&self, operation: u64) -> io::Result<Vec<PathBuf>> {
+    pub fn install(&self, operation: u64, generation: u64) -> io::Result<Vec<PathBuf>> {
         if self.is_finished(operation)? {
             return Ok(Vec::new());
         }
@@ -171,6 +186,7 @@ impl VolumeDir {
         if incoming.exists() {
             set_aside.extend(self.replace_live(&incoming, operation)?);
         }
+        self.mark(generation.max(operation))?;
 
         self.finish(operation)?;
         Ok(set_aside)
@@ -181,13 +197,8 @@ impl VolumeDir {
     /// # Errors
     /// Fails on an I/O error.
     pub fn finish(&self, operation: u64) -> io::Result<()> {
-        create_private(&self.work())?;
-
         if !self.is_finished(operation)? {
-            let mut file = tempfile::NamedTempFile::new_in(self.work())?;
-            writeln!(file, "{operation}")?;
-            file.as_file().sync_all()?;
-            rename(&file.into_temp_path().keep()?, &self.work().join(FINISHED))?;
+            write_file(&self.work(), FINISHED, format!("{operation}\n").as_bytes())?;
         }
 
         for kind in [INCOMING, COMPLETE, SENT] {
@@ -214,6 +225,7 @@ impl VolumeDir {
         }
 
         remove(&self.staging())?;
+        remove(&self.replicated())?;
         self.finish(operation)?;
         Ok(set_aside)
     }
@@ -231,7 +243,7 @@ impl VolumeDir {
     ///
     /// # Errors
     /// Fails if `source` is `None`, unless an earlier attempt has renamed it.
-    pub fn adopt(&self, operation: u64, source: Option<&Path>) -> io::Result<Vec<PathBuf>> {
+    pub fn adopt(&self, operation: u64, generation: u64, source: Option<&Path>) -> io::Result<Vec<PathBuf>> {
         if self.is_finished(operation)? {
             return Ok(Vec::new());
         }
@@ -249,6 +261,7 @@ impl VolumeDir {
             None => return Err(io::Error::other("the directory to adopt no longer exists")),
         }
 
+        self.mark(generation.max(operation))?;
         set_aside.extend(self.set_aside_outgoing(operation)?);
         self.finish(operation)?;
         Ok(set_aside)
@@ -258,7 +271,14 @@ impl VolumeDir {
     ///
     /// # Errors
     /// Fails if there is no complete copy, or if the volume has no room for it.
-    pub fn install_beside(&self, operation: u64, name: &str, is_limited: bool, job: &Job) -> io::Result<()> {
+    pub fn install_beside(
+        &self,
+        operation: u64,
+        generation: u64,
+        name: &str,
+        is_limited: bool,
+        job: &Job,
+    ) -> io::Result<()> {
         if self.is_finished(operation)? {
             return Ok(());
         }
@@ -269,6 +289,7 @@ impl VolumeDir {
         if !self.live().exists() {
             self.create_live()?;
         }
+        self.mark(generation.max(operation))?;
         if is_limited {
             // The next measurement sets the limit again.
             project_quota::limit(&self.live(), 0)?;
@@ -410,16 +431,14 @@ impl VolumeDir {
     }
 }
 
-/// Removes a file or a tree without following symlinks. Succeeds if it does not exist.
-///
-/// # Errors
-/// Fails on an I/O error.
-pub fn remove(path: &Path) -> io::Result<()> {
-    match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
-        _ => fs::remove_file(path),
-    }
+/// Replaces a file in a private directory, atomically and durably.
+fn write_file(dir: &Path, name: &str, content: &[u8]) -> io::Result<()> {
+    create_private(dir)?;
+
+    let mut file = tempfile::NamedTempFile::new_in(dir)?;
+    file.write_all(content)?;
+    file.as_file().sync_all()?;
+    rename(&file.into_temp_path().keep()?, &dir.join(name))
 }
 
 /// Creates a directory and its missing parents, durably and for their owner only.

@@ -14,7 +14,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, Timespec, Timestamps, XattrFlags};
 
 use crate::entry::{Entry, Kind, as_path};
-use crate::scan::{DEPTH_MAX, attribute_names, names, open_beneath, proc_path};
+use crate::scan::{DEPTH_MAX, attribute_names, is_copied_attribute, names, open_beneath, proc_path};
 use crate::{context, space, volume_dir};
 
 /// A run of this many zero bytes in a new file becomes a hole.
@@ -114,16 +114,21 @@ impl TreeWriter {
             return Err(io::Error::other(format!("a hard link's target {:?} is missing", as_path(to))));
         };
 
+        self.link_to(path, &to_dir, to_name)
+    }
+
+    /// Creates a hard link to a file of any directory.
+    pub(crate) fn link_to(&mut self, path: &[u8], to_dir: &File, to_name: &OsStr) -> io::Result<()> {
         let (dir, name) = self.locate(path)?;
 
         // Linking again would change the file's stamp, and make a comparison read the file again.
         let inode = |dir, name| rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW).map(|stat| stat.st_ino);
-        if inode(dir, name) == Ok(inode(&to_dir, to_name)?) {
+        if inode(dir, name) == Ok(inode(to_dir, to_name)?) {
             return Ok(());
         }
 
         volume_dir::remove(&proc_path(dir).join(name))?;
-        Ok(rustix::fs::linkat(&to_dir, to_name, dir, name, AtFlags::empty())?)
+        Ok(rustix::fs::linkat(to_dir, to_name, dir, name, AtFlags::empty())?)
     }
 
     /// Opens a regular file with the entry's size. With `keeps_content`, an existing file is updated in place.
@@ -222,7 +227,7 @@ pub(crate) fn is_zero(bytes: &[u8]) -> bool {
 }
 
 /// Splits a path into its parent and a name that stays within the parent.
-fn split(path: &[u8]) -> io::Result<(&[u8], &OsStr)> {
+pub(crate) fn split(path: &[u8]) -> io::Result<(&[u8], &OsStr)> {
     let (parent, name) = match path.iter().rposition(|byte| *byte == b'/') {
         Some(slash) => (&path[..slash], &path[slash + 1..]),
         None => (&[][..], path),
@@ -235,7 +240,7 @@ fn split(path: &[u8]) -> io::Result<(&[u8], &OsStr)> {
 }
 
 /// Sets the owner first, because that clears the setuid bit and file capabilities.
-fn set_metadata(file: &File, entry: &Entry) -> io::Result<()> {
+pub(crate) fn set_metadata(file: &File, entry: &Entry) -> io::Result<()> {
     let set = || -> io::Result<()> {
         std::os::unix::fs::fchown(file, Some(entry.uid), Some(entry.gid))?;
         replace_attributes(file, &entry.attributes)?;
@@ -255,7 +260,7 @@ fn replace_attributes(file: &File, attributes: &[(String, Vec<u8>)]) -> io::Resu
         }
     }
 
-    for (name, value) in attributes {
+    for (name, value) in attributes.iter().filter(|(name, _)| is_copied_attribute(name)) {
         rustix::fs::fsetxattr(file, name, value, XattrFlags::empty())
             .map_err(|error| context(error.into(), format_args!("setting the extended attribute {name}")))?;
     }

@@ -5,6 +5,7 @@ pub(crate) mod handover;
 pub(crate) mod results;
 pub(crate) mod schedule;
 pub(crate) mod targets;
+pub(crate) mod verification;
 
 use crate::cluster::Cluster;
 use crate::ownership::stem;
@@ -30,6 +31,7 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
     upkeep(cluster, name)
         .or_else(|| schedule::next(cluster, name))
         .or_else(|| periodic_listing(cluster, name))
+        .or_else(|| verification::next_retired(cluster, name))
         .map(Step::from)
 }
 

@@ -28,6 +28,10 @@ pub struct Cluster {
     pub settings: Settings,
     /// Whether the settings come from a Secret, and are not only the defaults.
     pub has_secret: bool,
+    /// Whether volumes get automatic backups by default, as in clusters that release 0.4.0 or later created.
+    pub has_default_backups: bool,
+    /// Whether a member runs release 0.3.0, which knows no generations, leases or replicas.
+    pub has_older_member: bool,
     /// The repositories that this cluster may change.
     pub ownership: Ownership,
     /// The state of the recovery keys.
@@ -74,6 +78,8 @@ pub struct Volume {
     pub is_discarded: bool,
     /// Whether it is time to measure its size.
     pub is_measurement_due: bool,
+    /// Whether it is time to refresh its replica.
+    pub is_refresh_due: bool,
     /// Why new pods cannot use it.
     pub hold: Option<String>,
     /// The snapshot that a new volume must be filled from, or why that is unavailable.
@@ -106,6 +112,8 @@ pub struct Pod {
 pub struct Node {
     /// Its name.
     pub name: String,
+    /// Its member ID.
+    pub id: u64,
     /// Its site.
     pub site: String,
     /// For how many seconds it has been unreachable.
@@ -114,6 +122,12 @@ pub struct Node {
     pub stores_backups: bool,
     /// Whether it is giving up its data in order to leave.
     pub is_leaving: bool,
+    /// Whether it is a Raft voter.
+    pub is_voter: bool,
+    /// Whether it is marked as unschedulable.
+    pub is_cordoned: bool,
+    /// Whether its machine is shutting down gracefully.
+    pub is_shutting_down: bool,
 }
 
 /// A backup that a VolumeSnapshot needs.
@@ -209,6 +223,22 @@ impl Cluster {
 
     /// Returns how a volume is protected.
     pub(crate) fn policy(&self, name: &str) -> Policy {
+        let mut policy = self.requested_policy(name);
+        let is_persistent = name != STATE && self.volumes.get(name).is_none_or(|volume| !volume.is_ephemeral);
+        let is_default = self.has_default_backups && is_persistent && !policy.is_explicit;
+
+        // A pod's volumes are captured together, so the limits of an automatic backup could fail a requested one.
+        let is_requested = |other: &String| self.requested_policy(other).has_backups();
+        policy.is_automatic = (policy.is_automatic || is_default) && !self.group(name).iter().any(is_requested);
+        if policy.is_automatic {
+            policy.peers = 1;
+        }
+
+        policy
+    }
+
+    /// Returns what a volume's class and claim request, without automatic backups.
+    pub(crate) fn requested_policy(&self, name: &str) -> Policy {
         let record = &self.records[name];
         if name == STATE {
             return self.settings.cluster.clone();
@@ -222,7 +252,7 @@ impl Cluster {
 
         // The claim was deleted before its settings were recorded, so only the targets show what it requested.
         let mut policy = Policy::read(&record.last_seen.class, &Parameters::new());
-        if record.active_targets().next().is_some() {
+        if record.active_targets().next().is_some() && !self.has_default_backups && !policy.is_automatic {
             policy.peers = record.active_targets().filter(|target| !target.location.is_s3()).count();
             policy.s3 = record.active_targets().any(|target| target.location.is_s3());
         }

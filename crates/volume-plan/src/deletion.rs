@@ -34,9 +34,13 @@ pub enum Order {
     DeleteClaim,
     /// The volume was deleted, and `keep-deleted` has passed.
     KeepDeleted,
+    /// The volume was deleted, and `keep-deleted-data` has passed.
+    KeepDeletedData,
+    /// The volume was deleted, and its node needs the space.
+    ReclaimSpace,
     /// The repository held nothing except VolumeSnapshots, which were deleted.
     DeleteSnapshots,
-    /// `--delete-volume-data`, or the confirmation of `mesh uninstall`.
+    /// `--delete-volume-data`.
     DeleteNodeData,
     /// A move under a leader of release 0.2.0, which cannot confirm the new copy.
     MoveInPreviousRelease,
@@ -47,6 +51,8 @@ impl From<Order> for Permit {
         let reason = match order {
             Order::DeleteClaim => "its claim was deleted",
             Order::KeepDeleted => "its volume was deleted, and keep-deleted has passed",
+            Order::KeepDeletedData => "its volume was deleted, and keep-deleted-data has passed",
+            Order::ReclaimSpace => "its volume was deleted, and the node needs the space",
             Order::DeleteSnapshots => "no VolumeSnapshot or backup is left in it",
             Order::DeleteNodeData => "the operator gave up this node's data",
             Order::MoveInPreviousRelease => "a leader of the previous release moved it",

@@ -15,7 +15,7 @@ pub struct Evacuation {
     pub revision: u64,
     /// A line for each volume that is still there.
     pub volumes: Vec<String>,
-    /// A line for each repository that is still there.
+    /// A line for each repository or replica that is still there.
     pub backups: Vec<String>,
     /// The reasons why waiting will not help.
     pub errors: Vec<String>,
@@ -57,9 +57,10 @@ impl Cluster {
             return evacuation;
         };
 
-        for item in survey.items.iter().filter(|item| !item.is_empty) {
+        for item in survey.items.iter().filter(|item| !item.is_empty && !item.is_deleted) {
             match self.explain(node, item) {
                 Some(Explanation::Backups(name, target)) => self.add_repository(name, target, &mut evacuation),
+                Some(Explanation::Replica(name)) => self.add_replica(name, &mut evacuation),
                 Some(Explanation::InTransit(name)) if self.records[name].operation.is_none() => {
                     evacuation.volumes.push(format!("{}: waiting for the cleanup after a move", self.describe(name)));
                 }
@@ -78,7 +79,9 @@ impl Cluster {
     fn add_volumes(&self, node: &str, survey: Option<&Survey>, evacuation: &mut Evacuation) {
         for (name, record) in self.records.iter().filter(|(name, _)| *name != STATE) {
             let subject = self.describe(name);
-            let is_copy = |item: &Item| matches!(item.kind, Kind::Live | Kind::Detached) && item.name == record.handle;
+            let is_copy = |item: &Item| {
+                matches!(item.kind, Kind::Live | Kind::Detached) && !item.is_replica && item.name == record.handle
+            };
             let is_on_disk = survey.map(|survey| survey.items.iter().any(is_copy));
 
             if let Some(operation) = &record.operation {
@@ -99,6 +102,18 @@ impl Cluster {
 
     fn is_disposable(&self, name: &str) -> bool {
         self.volumes.get(name).is_some_and(|volume| volume.is_ephemeral || volume.is_discarded)
+    }
+
+    fn add_replica(&self, name: &str, evacuation: &mut Evacuation) {
+        let subject = self.describe(name);
+        match self.volumes.get(name).filter(|volume| !self.is_up(&volume.node)) {
+            Some(volume) => evacuation.errors.push(format!(
+                "{subject}: its node {} is down, so the replica on this node may be the only copy; start that node, or \
+                 run `mesh volume failover`",
+                volume.node
+            )),
+            None => evacuation.backups.push(format!("{subject}: dropping its replica")),
+        }
     }
 
     fn add_repository(&self, name: &str, target: &Target, evacuation: &mut Evacuation) {
@@ -136,6 +151,7 @@ fn unexplained(node: &str, item: &Item) -> String {
         // Adopting such a copy would replace the volume's current content.
         Kind::SetAside => return format!("{path} is a copy that was set aside; move it out of the data directory"),
         Kind::Repository => "backups",
+        Kind::Detached if item.is_replica => "a replica",
         Kind::Live | Kind::Detached => "data",
     };
 
@@ -143,4 +159,50 @@ fn unexplained(node: &str, item: &Item) -> String {
         "{path} holds {what} that the cluster does not know; move it out of the data directory, or run \
          `mesh volume adopt {node}:{path}`"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Node, Record, Volume};
+
+    /// The volume `v` is on node `a`, and has its replica on `b`.
+    fn cluster() -> Cluster {
+        let mut record = Record { handle: "v".into(), ..Record::default() };
+        record.replica.get_or_insert_default().node = "b".into();
+
+        Cluster {
+            nodes: ["a", "b", "c"].map(|name| Node { name: name.into(), ..Node::default() }).into(),
+            volumes: [("v".into(), Volume { node: "a".into(), is_initialized: true, ..Volume::default() })].into(),
+            records: [("v".into(), record)].into(),
+            ..Cluster::default()
+        }
+    }
+
+    fn survey(fields: &str) -> Survey {
+        let item = format!(r#"{{"path": "p", "name": "v", "isEmpty": false, "backups": [], {fields}}}"#);
+        Survey { items: vec![serde_json::from_str(&item).unwrap()] }
+    }
+
+    #[test]
+    fn deleted_volume_is_adoptable_but_does_not_block() {
+        let survey = survey(r#""kind": "setAside", "isDeleted": true"#);
+
+        assert!(cluster().is_unexplained("c", &survey.items[0]));
+        assert!(cluster().evacuation("c", Some(&survey)).remaining().is_empty());
+    }
+
+    #[test]
+    fn replica_blocks_until_it_is_dropped() {
+        let survey = survey(r#""kind": "detached", "isReplica": true"#);
+        let mut cluster = cluster();
+
+        let waiting = cluster.evacuation("b", Some(&survey));
+        assert_eq!(waiting.remaining(), [&waiting.backups[0]]);
+        assert!(cluster.evacuation("c", Some(&survey)).errors[0].contains("does not know"));
+        assert!(cluster.evacuation("a", Some(&survey)).to_move.is_empty(), "a replica is not the volume");
+
+        cluster.nodes[0].down_for = Some(1);
+        assert!(cluster.evacuation("b", Some(&survey)).errors[0].contains("node a is down"));
+    }
 }

@@ -2,16 +2,19 @@
 
 use crate::backups::schedule;
 use crate::cluster::{Cluster, STATE, Volume};
+use crate::failover::promotion;
 use crate::operation::selection;
 use crate::record::{Backup, Block, Search, Target, Usage};
 use crate::rejection::Rejection;
 use crate::values::{DAY, MINUTE};
 
 /// A backup is stale after two intervals and this many seconds.
-const STALE_SLACK: i64 = 10 * MINUTE;
+pub(crate) const STALE_SLACK: i64 = 10 * MINUTE;
 
 /// For how many seconds a loss of backups is reported, unless an operator accepts it earlier.
 const VANISHED_PERIOD: i64 = 7 * DAY;
+
+const MOUNTED: &str = "something is mounted inside it on the host, and no copy includes that";
 
 impl Cluster {
     /// Returns what is wrong with a volume. The text does not depend on the time, so storing it causes no periodic writes.
@@ -25,9 +28,14 @@ impl Cluster {
             problems.extend(self.policy(name).errors);
 
             if !self.ownership.is_drill {
-                self.check_schedule(name, volume, &mut problems);
                 self.check_group(name, volume, &mut problems);
+                self.check_failover(name, volume, &mut problems);
             }
+        }
+
+        // No user has requested automatic backups, so their absence is listed instead of raising an alert.
+        if !self.policy(name).is_automatic {
+            self.check_backups(name, &mut problems);
         }
 
         if let Some(vanished) = &record.vanished
@@ -39,28 +47,120 @@ impl Cluster {
 
         for target in record.targets.iter().filter(|target| self.knows(&target.location)) {
             problems.extend(target.upkeep_failure.clone());
-        }
-
-        if record.last_backup().is_some() {
-            self.check_restore(name, &mut problems);
+            problems.extend(damaged(target));
         }
 
         problems
     }
 
-    fn check_data(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
+    /// Returns why a volume could not be recovered after the loss of its node, with the setting that would cover it.
+    #[must_use]
+    pub fn unprotected(&self, name: &str) -> Option<String> {
+        let volume = self.volumes.get(name).filter(|_| name != STATE && !self.has_failover(name))?;
         let record = &self.records[name];
-        let fix = match record.last_backup() {
+        let policy = self.policy(name);
+
+        if volume.is_ephemeral {
+            return Some("it is an ephemeral volume".to_owned());
+        }
+        if !policy.has_backups() {
+            return Some("backups are off; set local.mesh.dev/backup=peer on the claim".to_owned());
+        }
+
+        let mut reasons = Vec::new();
+        self.check_backups(name, &mut reasons);
+
+        let is_usable = |target: &Target| {
+            target.location.peer() != Some(&volume.node) && target.damage.is_none() && !target.backups.is_empty()
+        };
+        if reasons.is_empty() && !record.targets.iter().any(is_usable) {
+            let obstacle = self.check_backup(name).err().map(|why| why.to_string());
+            reasons.push(obstacle.unwrap_or_else(|| "it is waiting for a backup".to_owned()));
+        }
+
+        if policy.is_automatic && record.active_targets().any(|target| target.failure.is_some()) {
+            reasons.push("local.mesh.dev/backup=peer on the claim lifts the limits of automatic backups".to_owned());
+        }
+
+        (!reasons.is_empty()).then(|| reasons.join("; "))
+    }
+
+    fn check_backups(&self, name: &str, problems: &mut Vec<String>) {
+        if let Some(volume) = self.volumes.get(name)
+            && !self.ownership.is_drill
+        {
+            self.check_schedule(name, volume, problems);
+        }
+        if self.records[name].last_backup().is_some() {
+            self.check_restore(name, problems);
+        }
+    }
+
+    fn check_failover(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
+        let record = &self.records[name];
+
+        let losses: Vec<String> = record.losses.iter().map(ToString::to_string).collect();
+        if !losses.is_empty() {
+            problems.push(format!("{}; `mesh volume accept CLAIM` dismisses this", losses.join("; ")));
+        }
+
+        if !volume.is_initialized || record.operation.is_some() || self.is_lost(name) {
+            return;
+        }
+
+        if self.policy(name).failover_after.is_some()
+            && let Err(why) = promotion::check(self, name)
+        {
+            problems.push(format!("it has no failover: {why}"));
+        }
+        if let Some(replica) = &record.replica
+            && let Some(failure) = &replica.failure
+        {
+            problems.push(format!("refreshing its replica on node {} failed: {failure}", replica.node));
+        }
+        if let Some(failure) = record.fence.as_ref().and_then(|fence| fence.failure.as_ref()) {
+            problems.push(format!("setting up its lease failed: {failure}"));
+        }
+    }
+
+    /// Says what happens to a lost volume, or what the operator can do about it.
+    fn remedy(&self, name: &str) -> String {
+        let record = &self.records[name];
+        let manual = match record.last_backup() {
+            _ if record.replica.as_ref().is_some_and(|replica| replica.time.is_some() && self.is_up(&replica.node)) => {
+                "`mesh volume failover` promotes its replica, and loses any later writes"
+            }
             Some(_) if record.backups().all(|(target, _)| !self.reaches(target)) => "its backups are unavailable",
             Some(_) => "`mesh volume restore` restores the latest backup",
             None => "there is no backup",
         };
 
+        let Some(outage) = &record.outage else { return manual.to_owned() };
+        if let Err(why) = promotion::check(self, name) {
+            return format!("it does not fail over, because {why}; {manual}");
+        }
+
+        match record.outcome.as_ref().filter(|last| !last.is_success && last.number >= outage.number) {
+            Some(failure) => format!("{}; {manual}", failure.message),
+            None => "it fails over after its class's delay".to_owned(),
+        }
+    }
+
+    fn check_data(&self, name: &str, volume: &Volume, problems: &mut Vec<String>) {
+        let record = &self.records[name];
+        let node = &volume.node;
+
         if record.operation.is_none() {
-            if volume.lost_for.is_some() {
-                problems.push(format!("node {} is unreachable; {fix}", volume.node));
+            if volume.lost_for.is_some() || (record.outage.is_some() && !self.is_up(node)) {
+                problems.push(format!("node {node} is unreachable; {}", self.remedy(name)));
+            } else if record.usage.is_some_and(|usage| usage.is_mismatched) {
+                problems.push(format!(
+                    "its directory on node {node} is an outdated copy or another volume's; put the right one back, or \
+                     run `mesh volume accept CLAIM` to use this one; {}",
+                    self.remedy(name)
+                ));
             } else if volume.is_initialized && record.is_missing() {
-                problems.push(format!("its directory is missing on node {}; {fix}", volume.node));
+                problems.push(format!("its directory is missing on node {node}; {}", self.remedy(name)));
             }
         }
 
@@ -81,9 +181,16 @@ impl Cluster {
             problems.push("its content was replaced, and has not been backed up since".to_owned());
         }
 
+        if policy.has_backups() && policy.path.is_empty() && record.usage.is_some_and(|usage| usage.has_mount) {
+            problems.push(MOUNTED.to_owned());
+        }
+
         let is_elsewhere = |target: &Target| target.location.peer().is_some_and(|peer| peer != volume.node);
         let has_no_peer = || self.nodes.len() == 1 || self.check_locations(name) == Err(Rejection::NoPeer);
-        if policy.peers > 0 && name != STATE && !record.active_targets().any(is_elsewhere) && has_no_peer() {
+        if policy.is_automatic && record.active_targets().next().is_none() {
+            let advice = "add one, or set local.mesh.dev/backup to peer or s3 on the claim";
+            problems.push(format!("{}; {advice}", Rejection::NoPeerInSite));
+        } else if policy.peers > 0 && name != STATE && !record.active_targets().any(is_elsewhere) && has_no_peer() {
             problems.push(Rejection::NoPeer.to_string());
         }
 
@@ -101,7 +208,9 @@ impl Cluster {
                 problems.push(format!("there has been no backup to {location}{since}{reason}"));
             }
 
-            if let Some(failure) = &target.verify_failure {
+            if let Some(failure) = &target.verify_failure
+                && target.damage.is_none()
+            {
                 problems.push(format!("verifying the backups on {location} failed: {failure}"));
             }
         }
@@ -125,7 +234,7 @@ impl Cluster {
             }
 
             // A dump is complete by itself.
-            if policy.has_backups() && policy.path.is_empty() && !other.is_explicit {
+            if policy.has_backups() && policy.path.is_empty() && !other.is_explicit && !other.has_backups() {
                 problems.push(format!(
                     "its pod also uses {subject}, which is not backed up; set local.mesh.dev/backup on that claim, \
                      to none if it is not needed"
@@ -173,6 +282,22 @@ impl Cluster {
             );
         }
     }
+}
+
+fn damaged(target: &Target) -> Option<String> {
+    let location = &target.location;
+    if let Some(damage) = &target.damage {
+        let outlook = if target.is_retired { "" } else { ", until the next backup repairs them" };
+        return Some(format!("the backups on {location} are damaged{outlook}: {damage}"));
+    }
+
+    let newest = target.backups.iter().rfind(|backup| target.incomplete.contains(&backup.id))?;
+    Some(format!(
+        "damage has left {} of the backups on {location} incomplete, up to {:.8}; restic can still read their other \
+         files, and `mesh volume accept CLAIM` deletes them",
+        target.incomplete.len(),
+        newest.id
+    ))
 }
 
 pub(crate) fn blocked(block: &Block) -> String {

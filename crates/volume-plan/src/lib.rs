@@ -1,4 +1,4 @@
-//! Decides when and where local volumes are backed up, moved, restored and deleted (ADRs 108 and 114).
+//! Decides when and where local volumes are backed up, moved, restored and deleted (ADRs 108, 114 and 153).
 //!
 //! Each volume has a [`Record`] in the replicated state. [`Cluster::next`] derives one [`Step`] for it, and
 //! [`Cluster::apply`] folds a task's result back in. Any step may be repeated or abandoned, so a new leader continues
@@ -11,7 +11,9 @@ mod changes;
 mod cluster;
 pub mod deletion;
 pub mod evacuation;
+mod failover;
 mod health;
+pub mod lease;
 mod operation;
 pub mod ownership;
 pub mod policy;
@@ -28,15 +30,17 @@ mod task;
 mod tests;
 mod values;
 
+pub use backups::verification::SLICES;
 pub use changes::{Changes, Event};
 pub use cluster::{Cluster, Keys, Node, Pin, Placement, Pod, STATE, Volume, describe};
 pub use record::{
-    Backup, Block, Cleanup, CleanupKind, LastSeen, Location, Operation, Origin, Outcome, Parameters, Phase, Record,
-    Repository, Search, StoredRecord, Target, Usage, Vanished,
+    Backup, Block, Cleanup, CleanupKind, Fence, FenceState, LastSeen, Location, Loss, Operation, Origin, Outage,
+    Outcome, Parameters, Phase, Record, Replica, Repository, Search, Stage, StoredRecord, Target, Unschedulable, Usage,
+    Vanished,
 };
 pub use rejection::Rejection;
 pub use requests::{Action, RestoreOptions};
 pub use retention::Retention;
 pub use step::Step;
-pub use task::{Assignment, BackupOptions, Part, Report, Subject, Task, VolumeRef};
+pub use task::{Assignment, BackupOptions, Lane, Part, Report, Subject, Task, VolumeRef};
 pub use values::SettingError;

@@ -14,6 +14,7 @@ use api::kinds::storage_class::{HOLD_MOVING, HOLD_RESTORING};
 
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement, Volume};
+use crate::failover::promotion;
 use crate::record::{Operation, Origin, Phase};
 use crate::rejection::Rejection;
 use crate::step::Step;
@@ -71,7 +72,7 @@ pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> 
     let Some(volume) = cluster.volumes.get(name) else {
         return Some(Step::Save(end::abort(cluster, &members, "the volume was deleted")));
     };
-    if let Some(why) = members.iter().find_map(|member| obstacle(cluster, member.operation)) {
+    if let Some(why) = members.iter().find_map(|member| obstacle(cluster, *member)) {
         return Some(Step::Save(end::abort(cluster, &members, &why)));
     }
     if let Some(step) = selection::next(cluster, name, &members) {
@@ -100,19 +101,38 @@ pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> 
     {
         return Some(step);
     }
-    Some(run(cluster, name, operation))
+    // One task covers all replicas, so it waits for the pods of the other volumes too.
+    let is_stopping = |member: &Member<'_>| {
+        let volume = cluster.volumes.get(member.name);
+        volume.is_none_or(|volume| stopping(cluster, member.name, volume, member.operation).is_some())
+    };
+    if operation.uses_replica && operation.phase == Phase::Stopping && members.iter().any(is_stopping) {
+        return Some(Step::Wait);
+    }
+
+    Some(run(cluster, name, operation, &members))
 }
 
 /// Returns the task of an operation's current phase.
 pub(crate) fn task(operation: &Operation) -> Option<Task> {
     let number = operation.number;
-    let send = |is_last| Task::Send { operation: number, to: operation.to.clone(), is_last };
+    let send = |is_last: bool| {
+        let to = operation.to.clone();
+        if operation.uses_replica {
+            Task::Replicate { to, last_of: is_last.then_some(number) }
+        } else {
+            Task::Send { operation: number, to, is_last }
+        }
+    };
 
     match (operation.phase, &operation.origin) {
         (Phase::Copying, None) => Some(send(false)),
         (Phase::Copying, Some(origin)) => Some(Task::Restore(number, origin.clone())),
         (Phase::Stopping, None) => Some(send(true)),
         (Phase::Installing, origin) if !operation.is_installed => {
+            if operation.uses_replica {
+                return Some(Task::Promote(number));
+            }
             if let Some(path) = &operation.adopts {
                 return Some(Task::Adopt(number, path.clone()));
             }
@@ -125,11 +145,20 @@ pub(crate) fn task(operation: &Operation) -> Option<Task> {
     }
 }
 
-fn run(cluster: &Cluster, name: &str, operation: &Operation) -> Step {
+fn run(cluster: &Cluster, name: &str, operation: &Operation, members: &[Member<'_>]) -> Step {
     let Some(task) = task(operation) else { return Step::Wait };
-    let node = if matches!(task, Task::Send { .. }) { &operation.from } else { &operation.to };
+    let node = if matches!(task, Task::Send { .. } | Task::Replicate { .. }) { &operation.from } else { &operation.to };
     if !cluster.is_up(node) || !cluster.is_up(&operation.to) || !cluster.may_retry(operation.retry_at) {
         return Step::Wait;
+    }
+
+    // A refresh would make the replica's node a witness again.
+    let has_outage = |member: &Member<'_>| cluster.records[member.name].outage.is_some();
+    if matches!(task, Task::Replicate { .. }) && members.iter().any(has_outage) {
+        return Step::Wait;
+    }
+    if operation.uses_replica {
+        return cluster.assign_all(node, task, members.iter().map(|member| member.name)).into();
     }
 
     let repository = if let Task::Restore(_, origin) = &task { Some(origin.repository()) } else { None };
@@ -175,7 +204,8 @@ fn finishing(cluster: &Cluster, name: &str, operation: &Operation) -> Step {
 }
 
 /// Returns why an operation cannot continue.
-fn obstacle(cluster: &Cluster, operation: &Operation) -> Option<String> {
+fn obstacle(cluster: &Cluster, member: Member<'_>) -> Option<String> {
+    let Member { name, operation } = member;
     let Operation { from, to, phase, .. } = operation;
     if *phase == Phase::Finishing {
         return None;
@@ -183,7 +213,7 @@ fn obstacle(cluster: &Cluster, operation: &Operation) -> Option<String> {
     if operation.failures >= FAILURES_MAX {
         return operation.failure.clone();
     }
-    if operation.is_failover && *phase < Phase::Installing && cluster.is_up(from) {
+    if operation.is_failover && *phase < Phase::Installing && !cluster.is_lost(name) {
         return Some(format!("node {from} is back, and its copy stays current"));
     }
 
@@ -191,6 +221,7 @@ fn obstacle(cluster: &Cluster, operation: &Operation) -> Option<String> {
         Phase::Copying => COPYING_TIMEOUT,
         // There is no other copy to fall back to, and some of the volumes may already be replaced.
         Phase::Installing if from == to => i64::MAX,
+        Phase::Installing if operation.uses_replica && cluster.is_lost(name) => i64::MAX,
         _ => STOPPED_TIMEOUT,
     };
     if cluster.is_down_for(to, timeout) {
@@ -198,7 +229,10 @@ fn obstacle(cluster: &Cluster, operation: &Operation) -> Option<String> {
     }
 
     let needs_source = operation.origin.is_none() && *phase < Phase::Installing;
-    if needs_source && cluster.is_down_for(from, timeout) {
+    if needs_source && cluster.is_up(from) && cluster.records[name].outage.is_some() && cluster.is_lost(name) {
+        return Some(format!("node {from} no longer has the volume"));
+    }
+    if needs_source && (cluster.is_down_for(from, timeout) || promotion::is_due(cluster, name)) {
         return Some(format!("node {from} is unreachable"));
     }
     None
@@ -221,7 +255,10 @@ pub(crate) fn apply(cluster: &Cluster, name: &str, done: &Task, report: &Report,
     match operation.phase {
         Phase::Copying => operation.phase = Phase::Stopping,
         Phase::Stopping => operation.phase = Phase::Installing,
-        Phase::Installing | Phase::Finishing => operation.is_installed = true,
+        Phase::Installing | Phase::Finishing => {
+            operation.is_installed = true;
+            operation.generation = report.generations.get(name).copied();
+        }
     }
 
     if let Some(origin) = &mut operation.origin

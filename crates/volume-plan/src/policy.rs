@@ -18,8 +18,14 @@ pub const PREFIX: &str = "local.mesh.dev/";
 /// The allowed values of `max-pause`.
 const MAX_PAUSE_MILLIS: RangeInclusive<i64> = 100..=10 * MINUTE * 1000;
 
-/// The least `restore-after`, in seconds.
-const RESTORE_AFTER_MIN: i64 = 30;
+/// The least `restore-after` and `failover-after`, in seconds.
+const DELAY_MIN: i64 = 30;
+
+/// The least `max-loss`, in seconds. The recorded time of an idle replica can be more than a minute behind.
+const MAX_LOSS_MIN: i64 = 2 * MINUTE;
+
+/// The settings that a claim cannot override.
+const CLASS_KEYS: [&str; 5] = ["failover-after", "fence", "max-loss", "move-on-drain", "restore-after"];
 
 /// How a volume is protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,8 +34,10 @@ pub struct Policy {
     pub peers: usize,
     /// Whether backups go to S3.
     pub s3: bool,
-    /// Whether `backup` is set at all, even to `none`.
+    /// Whether `backup` names its destinations, or is `none`.
     pub is_explicit: bool,
+    /// Whether the backups are the default ones, which are only taken within limits that make them harmless.
+    pub is_automatic: bool,
     /// Seconds between backups.
     pub interval: i64,
     /// Which backups are kept.
@@ -42,6 +50,12 @@ pub struct Policy {
     pub path: String,
     /// Seconds after which a dead node's volume is restored elsewhere.
     pub restore_after: Option<i64>,
+    /// Seconds after which a replica takes over from a dead node.
+    pub failover_after: Option<i64>,
+    /// The greatest age of a copy that takes over automatically, in seconds, if the user has set a limit.
+    pub max_loss: Option<i64>,
+    /// Whether a node that may have been replaced stops the volume's pods.
+    pub is_fenced: bool,
     /// The invalid settings. They are ignored.
     pub errors: Vec<String>,
 }
@@ -52,12 +66,16 @@ impl Default for Policy {
             peers: 0,
             s3: false,
             is_explicit: false,
+            is_automatic: false,
             interval: HOUR,
             retention: Retention::default(),
             is_retention_valid: true,
             max_pause_millis: None,
             path: String::new(),
             restore_after: None,
+            failover_after: None,
+            max_loss: None,
+            is_fenced: true,
             errors: Vec::new(),
         }
     }
@@ -90,6 +108,10 @@ impl Policy {
             }
         }
 
+        if policy.failover_after.is_some() && policy.restore_after.take().is_some() {
+            policy.errors.push(format!("{PREFIX}restore-after is ignored, because {PREFIX}failover-after is set"));
+        }
+
         // The database would start with a dump in place of its files.
         if !policy.path.is_empty() && policy.restore_after.take().is_some() {
             policy.errors.push(format!("{PREFIX}restore-after is ignored, because {PREFIX}backup-path is set"));
@@ -108,18 +130,21 @@ impl Policy {
             return Ok(());
         }
 
-        let is_drain = full_key == LOCAL_MOVE_ON_DRAIN;
+        if !is_class && CLASS_KEYS.contains(&key) {
+            return Err(SettingError::OnlyOnClass);
+        }
+
         match key {
             "backup" => self.set_destinations(value)?,
             "backup-interval" => self.interval = seconds(value, MINUTE)?,
             "max-pause" => self.max_pause_millis = Some(millis(value, MAX_PAUSE_MILLIS)?),
             "backup-path" => self.path = relative_path(value)?,
-            _ if !is_class && (is_drain || key == "restore-after") => {
-                return Err(SettingError::OnlyOnClass);
-            }
-            "restore-after" => self.restore_after = Some(seconds(value, RESTORE_AFTER_MIN)?),
+            "restore-after" => self.restore_after = Some(seconds(value, DELAY_MIN)?),
+            "failover-after" => self.failover_after = Some(seconds(value, DELAY_MIN)?),
+            "max-loss" => self.max_loss = Some(seconds(value, MAX_LOSS_MIN)?),
+            "fence" => self.is_fenced = boolean(value)?,
             // The API server reads it, when a pod is evicted.
-            _ if is_drain => drop(boolean(value)?),
+            _ if full_key == LOCAL_MOVE_ON_DRAIN => drop(boolean(value)?),
             _ => self.retention.set(key, value).unwrap_or(Err(SettingError::UnknownKey(KEYS)))?,
         }
         Ok(())
@@ -128,13 +153,14 @@ impl Policy {
     fn set_destinations(&mut self, text: &str) -> Result<(), SettingError> {
         let text = text.to_ascii_lowercase();
         let destinations: Vec<&str> = text.split(',').map(str::trim).collect();
-        if !matches!(destinations[..], ["none" | "peer" | "s3"] | ["peer", "s3"] | ["s3", "peer"]) {
+        if !matches!(destinations[..], ["none" | "auto" | "peer" | "s3"] | ["peer", "s3"] | ["s3", "peer"]) {
             return Err(SettingError::Destinations);
         }
 
         self.peers = usize::from(destinations.contains(&"peer"));
         self.s3 = destinations.contains(&"s3");
-        self.is_explicit = true;
+        self.is_automatic = destinations == ["auto"];
+        self.is_explicit = !self.is_automatic;
         Ok(())
     }
 
@@ -145,8 +171,8 @@ impl Policy {
     }
 }
 
-const KEYS: &str = "backup, backup-interval, backup-path, keep-last, keep-daily, keep-weekly, max-pause, \
-                    move-on-drain and restore-after";
+const KEYS: &str = "backup, backup-interval, backup-path, failover-after, fence, keep-last, keep-daily, keep-weekly, \
+                    max-loss, max-pause, move-on-drain and restore-after";
 
 fn relative_path(text: &str) -> Result<String, SettingError> {
     let stays_inside =

@@ -1,6 +1,7 @@
 //! What the cluster remembers about one volume. **Stable format**: JSON whose fields are only added. Times are Unix
 //! seconds on the leader's clock.
 
+mod failover;
 mod operation;
 mod target;
 
@@ -8,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::failover::{Fence, FenceState, Loss, Outage, Replica, Stage, Unschedulable};
 pub use self::operation::{Cleanup, CleanupKind, Operation, Origin, Outcome, Phase, Search};
 pub use self::target::{Backup, Location, Repository, Target};
 use crate::retention::Retention;
@@ -54,6 +56,20 @@ pub struct Record {
     pub last_full: Option<Backup>,
     /// The latest loss of backups.
     pub vanished: Option<Vanished>,
+    /// The least generation of the current directory, or `None` to trust the directory that its node has.
+    pub generation: Option<u64>,
+    /// The lease of its node.
+    pub fence: Option<Fence>,
+    /// The current outage, if the volume can fail over.
+    pub outage: Option<Outage>,
+    /// Whether its node was drained or shutting down when it was last reachable.
+    pub is_in_maintenance: bool,
+    /// Its copy on another node.
+    pub replica: Option<Replica>,
+    /// Why its pods could not follow a failover.
+    pub unschedulable: Option<Unschedulable>,
+    /// What failovers have lost since an operator last accepted that, oldest first.
+    pub losses: Vec<Loss>,
 }
 
 /// A record as it is stored. Release 0.2.0 assumes that all `targets` have the record's path, so the others are apart.
@@ -144,8 +160,14 @@ pub struct Usage {
     pub capacity: u64,
     /// Whether a project quota enforces the size.
     pub is_enforced: bool,
-    /// Whether the directory does not exist.
+    /// Whether the current directory does not exist.
     pub is_missing: bool,
+    /// Whether no pod had used the volume, so that it needed no directory.
+    pub was_unused: bool,
+    /// Whether an outdated or foreign directory is in its place.
+    pub is_mismatched: bool,
+    /// Whether something is mounted inside it, which no copy includes.
+    pub has_mount: bool,
     /// The time of the last total loss before the measurement. An earlier measurement says nothing about today's disks.
     pub after_loss: i64,
 }
@@ -203,6 +225,13 @@ impl Record {
         }
 
         &mut self.targets[index]
+    }
+
+    /// Returns whether a node has the volume's replica, or has yet to remove an earlier one.
+    #[must_use]
+    pub fn has_replica_on(&self, node: &str) -> bool {
+        let is_current = self.replica.as_ref().is_some_and(|replica| replica.node == node);
+        is_current || self.cleanups.iter().any(|cleanup| cleanup.is_replica && cleanup.node == node)
     }
 
     /// Returns whether the last measurement found no directory.

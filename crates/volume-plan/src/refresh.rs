@@ -36,6 +36,27 @@ impl Cluster {
             for target in record.targets.iter_mut().filter(|target| target.path != record.repository) {
                 target.is_retired = true;
             }
+
+            // A member of release 0.3.0 installs directories without a generation.
+            if self.has_older_member {
+                record.generation = None;
+            }
+        }
+
+        self.note_maintenance();
+    }
+
+    /// A Node no longer says that it was shutting down once it is unreachable.
+    fn note_maintenance(&mut self) {
+        for (name, volume) in &self.volumes {
+            if !self.is_up(&volume.node) {
+                continue;
+            }
+
+            let is_in_maintenance = self.is_in_maintenance(name) && self.failover(name).is_some();
+            if let Some(record) = self.records.get_mut(name) {
+                record.is_in_maintenance = is_in_maintenance;
+            }
         }
     }
 

@@ -68,6 +68,28 @@ pub enum Rejection {
     #[error("{0}")]
     Snapshot(String),
 
+    #[error("no other node in its site can store its backups")]
+    NoPeerInSite,
+    #[error("it has no complete replica")]
+    NoReplica,
+    #[error("its replica is on node {0}, which is unreachable")]
+    ReplicaUnreachable(String),
+    #[error("that takes three nodes that can vote")]
+    TooFewVoters,
+    #[error("a member still runs release 0.3.0")]
+    OlderMember,
+    #[error("its pod uses {0}, whose class lacks local.mesh.dev/failover-after")]
+    OtherClass(String),
+    #[error("node {0} has not accepted a lease, so it would not stop the pods")]
+    NoLease(String),
+    #[error("node {0} was drained or stopped on purpose, and has the latest writes")]
+    Planned(String),
+    #[error("the copy of {0} is older than local.mesh.dev/max-loss, which is {1}")]
+    TooOld(jiff::Timestamp, String),
+    #[error("node {0} still has the volume; use `mesh volume move`, which loses no writes")]
+    NotLost(String),
+    #[error("node {0} may still be running its pods; make sure that the machine is off, and pass --force")]
+    MayBeRunning(String),
     #[error("there is nothing to accept")]
     NothingToAccept,
     #[error("no volume has this directory's name; create the claim and its workload, and name the claim with --into")]

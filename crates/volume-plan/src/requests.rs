@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::backups::verification;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement};
+use crate::failover::promotion;
 use crate::operation::{end, members, start};
 use crate::record::{Block, Phase};
 use crate::rejection::Rejection;
@@ -31,6 +33,11 @@ pub enum Action {
     Cancel,
     /// Declare that its content and its remaining backups are as they should be.
     Accept,
+    /// Replace a lost volume with its replica, however old that is.
+    Failover {
+        /// Whether the operator vouches that its pods have stopped.
+        force: bool,
+    },
 }
 
 /// The options of a restore.
@@ -72,6 +79,7 @@ impl Cluster {
             }
             Action::Move { to, force } => return start::relocate(self, name, to.as_deref(), *force, placement),
             Action::Restore(options) => return start::restore(self, name, options, false, placement),
+            Action::Failover { force } => return promotion::start_requested(self, name, *force),
             Action::Cancel => return self.cancel(name),
             Action::Accept => return self.accept(name),
         }
@@ -95,10 +103,16 @@ impl Cluster {
             }
         }
 
-        // Letting the pods start does not yet give up the last full backup.
-        if record.block.take().is_none() {
+        // Letting the pods start does not yet give up any other copy.
+        if record.usage.take_if(|usage| usage.is_mismatched).is_some() {
+            record.generation = None;
+            record.retire_replica();
+            record.keep_moved_copies();
+        } else if record.block.take().is_none() {
             record.last_full = None;
             record.vanished = None;
+            record.losses.clear();
+            verification::give_up_incomplete(record);
         }
 
         if *record == self.records[name] {

@@ -17,8 +17,9 @@ pub const NAMESPACE: &str = "kube-system";
 /// The name of the Secret.
 pub const NAME: &str = "mesh-backup";
 
-const KEYS: &str = "interval, peers, keep-last, keep-daily, keep-weekly, keep-deleted, rate-limit, s3-url, \
-                    s3-virtual-host, s3-region, s3-access-key-id, s3-secret-access-key, s3-session-token and s3-ca.crt";
+const KEYS: &str = "interval, peers, keep-last, keep-daily, keep-weekly, keep-deleted, keep-deleted-data, rate-limit, \
+                    s3-url, s3-virtual-host, s3-region, s3-access-key-id, s3-secret-access-key, s3-session-token and \
+                    s3-ca.crt";
 
 /// The most members that can store backups of the cluster's state.
 const PEERS_MAX: usize = 5;
@@ -40,6 +41,8 @@ pub struct Settings {
     pub rate_limit: u64,
     /// How long the backups of a deleted volume are kept, in seconds.
     pub keep_deleted: i64,
+    /// How long the directory of a deleted volume stays adoptable, in seconds. With 0 it is erased at once.
+    pub keep_deleted_data: u64,
 }
 
 impl Default for Settings {
@@ -49,6 +52,7 @@ impl Default for Settings {
             s3: None,
             rate_limit: 64 << 20,
             keep_deleted: 14 * DAY,
+            keep_deleted_data: DAY.unsigned_abs(),
         }
     }
 }
@@ -94,6 +98,8 @@ impl Settings {
             "interval" => self.cluster.interval = seconds(value, MINUTE)?,
             "peers" => self.cluster.peers = count(value, 0..=PEERS_MAX)?,
             "keep-deleted" => self.keep_deleted = seconds(value, 1)?,
+            "keep-deleted-data" if value == "0" => self.keep_deleted_data = 0,
+            "keep-deleted-data" => self.keep_deleted_data = seconds(value, 0)?.unsigned_abs(),
             "rate-limit" => {
                 let rate = bytes(value).filter(|rate| *rate == 0 || *rate >= RATE_LIMIT_MIN);
                 self.rate_limit = rate.ok_or(SettingError::Rate)?;
@@ -155,6 +161,13 @@ mod tests {
 
         assert_eq!(settings.s3, None);
         assert_eq!(errors, [("s3-secret-access-key".into(), SettingError::RequiredForS3)]);
+    }
+
+    #[test]
+    fn only_a_valid_value_turns_the_trash_off() {
+        for (value, seconds) in [("0", 0), ("0s", 0), ("2h", 7200), ("off", 86_400), ("-1h", 86_400)] {
+            assert_eq!(Settings::read([("keep-deleted-data", value)]).0.keep_deleted_data, seconds, "{value}");
+        }
     }
 
     #[test]

@@ -2,8 +2,9 @@
 
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement};
-use crate::record::Usage;
-use crate::task::{Assignment, Report, Task};
+use crate::failover::{fence, replica};
+use crate::record::{Phase, Usage};
+use crate::task::{Assignment, Lane, Report, Task};
 use crate::{backups, health, operation};
 
 /// A change of usage below this fraction is not worth a write.
@@ -24,7 +25,7 @@ pub enum Step {
     Place(String, Option<&'static str>),
     /// Evict the volume's pods, except those on the given node. Delete those on unreachable nodes by force.
     StopPods(Option<String>),
-    /// Run a task once none of its volumes has another, and pass its result to [`Cluster::apply`].
+    /// Run a task once no conflicting one is running, and pass its result to [`Cluster::apply`].
     Run(Box<Assignment>),
 }
 
@@ -35,9 +36,17 @@ impl From<Assignment> for Step {
 }
 
 impl Cluster {
-    /// Returns the next step for a volume.
+    /// Returns the next step for a volume in one lane. The leader plans each of [`Lane::ALL`] in turn.
     #[must_use]
-    pub fn next(&self, name: &str, placement: &dyn Placement) -> Step {
+    pub fn next(&self, name: &str, lane: Lane, placement: &dyn Placement) -> Step {
+        match lane {
+            Lane::Fence => fence::next(self, name).unwrap_or(Step::Wait),
+            Lane::Replica => replica::next(self, name, placement).unwrap_or(Step::Wait),
+            Lane::Main => self.next_main(name, placement),
+        }
+    }
+
+    fn next_main(&self, name: &str, placement: &dyn Placement) -> Step {
         let record = &self.records[name];
 
         // A long first backup must not leave the volume recorded as missing.
@@ -53,6 +62,7 @@ impl Cluster {
         // A node that has left keeps its directory. Only members can set it aside.
         let is_obsolete = !self.volumes.contains_key(name)
             && record.targets.is_empty()
+            && record.replica.is_none()
             && record.cleanups.iter().all(|cleanup| self.node(&cleanup.node).is_none());
 
         step.unwrap_or(if is_obsolete { Step::Forget } else { Step::Wait })
@@ -79,8 +89,26 @@ impl Cluster {
 
             match &assignment.task {
                 // These are short, and their results matter.
-                Task::Clean(..) | Task::List | Task::Forget(_) | Task::Destroy(_) | Task::Survey => true,
-                Task::Send { .. } | Task::Restore(..) | Task::Install(_) | Task::InstallDump(..) | Task::Adopt(..) => {
+                Task::Clean(..)
+                | Task::RemoveReplica
+                | Task::List
+                | Task::Forget(_)
+                | Task::Destroy(_)
+                | Task::Survey => true,
+                Task::AcceptLease(_) | Task::StopWitnessing { .. } => {
+                    fence::task(self, part.name()).as_ref() == Some(&assignment.task)
+                }
+                Task::Replicate { to, last_of: None } => {
+                    let is_current = record.replica.as_ref().is_some_and(|replica| replica.node == *to);
+                    is_current && replica::may_refresh(self, part.name())
+                }
+                Task::Send { .. }
+                | Task::Replicate { .. }
+                | Task::Promote(_)
+                | Task::Restore(..)
+                | Task::Install(_)
+                | Task::InstallDump(..)
+                | Task::Adopt(..) => {
                     record.operation.as_ref().and_then(operation::task).as_ref() == Some(&assignment.task)
                 }
                 Task::Backup { .. } if location.is_some_and(|location| self.is_leaving(location)) => false,
@@ -117,20 +145,63 @@ impl Cluster {
             | Task::Destroy(_) => {
                 backups::results::apply(self, assignment, report, &mut changes);
             }
-            Task::Send { .. } | Task::Restore(..) | Task::Install(_) | Task::InstallDump(..) | Task::Adopt(..) => {
-                operation::apply(self, name, &assignment.task, report, &mut changes);
+            Task::Send { .. }
+            | Task::Replicate { .. }
+            | Task::Promote(_)
+            | Task::Restore(..)
+            | Task::Install(_)
+            | Task::InstallDump(..)
+            | Task::Adopt(..) => {
+                if let Task::Replicate { to, .. } = &assignment.task {
+                    replica::apply(self, assignment, to, report, &mut changes);
+                }
+                for part in &assignment.parts {
+                    operation::apply(self, part.name(), &assignment.task, report, &mut changes);
+                }
             }
-            Task::Clean(..) => operation::cleanup::apply(self, assignment, report, &mut changes),
+            Task::AcceptLease(_) | Task::StopWitnessing { .. } => {
+                fence::apply(self, name, &assignment.task, report, &mut changes)
+            }
+            Task::Clean(..) | Task::RemoveReplica => operation::cleanup::apply(self, assignment, report, &mut changes),
             Task::Measure => {
                 if let Some(usage) = report.usage {
-                    self.record_usage(name, Usage { after_loss: self.total_loss_at, ..usage }, &mut changes);
+                    let was_unused = !assignment.parts[0].subject.volume.is_initialized;
+                    self.record_usage(
+                        name,
+                        Usage { was_unused, after_loss: self.total_loss_at, ..usage },
+                        &mut changes,
+                    );
                 }
             }
             Task::Survey => {}
         }
 
+        if report.is_damaged {
+            backups::verification::record_damage(self, assignment, report, &mut changes);
+        }
+        self.record_generations(assignment, report, &mut changes);
+
         changes.records.retain(|name, record| *record != self.records[name]);
         changes
+    }
+
+    /// Raises the generations of current directories. That of a new copy counts only from its commit.
+    fn record_generations(&self, assignment: &Assignment, report: &Report, changes: &mut Changes) {
+        for part in &assignment.parts {
+            let name = part.name();
+            let Some(generation) = report.generations.get(name) else { continue };
+            let record = changes.edit(self, name);
+
+            let is_on_node = self.volumes.get(name).map(|volume| &volume.node) == assignment.node.as_ref();
+            let is_being_replaced =
+                record.operation.as_ref().is_some_and(|operation| operation.phase >= Phase::Installing);
+            // The operator has accepted another directory since the task was planned.
+            let was_reset = record.generation.is_none() && part.subject.volume.generation.is_some();
+
+            if is_on_node && !is_being_replaced && !was_reset && !self.has_older_member {
+                record.generation = record.generation.max(Some(*generation));
+            }
+        }
     }
 
     fn record_usage(&self, name: &str, usage: Usage, changes: &mut Changes) {

@@ -34,6 +34,12 @@ pub struct Item {
     pub is_empty: bool,
     /// The IDs of a repository's backups.
     pub backups: Vec<String>,
+    /// Whether it is a deleted volume that its node will erase. Its kind is [`Kind::SetAside`].
+    #[serde(default)]
+    pub is_deleted: bool,
+    /// Whether it is a replica for failover. Its kind is [`Kind::Detached`].
+    #[serde(default)]
+    pub is_replica: bool,
 }
 
 /// The kinds of [`Item`].
@@ -54,6 +60,7 @@ pub enum Kind {
 pub(crate) enum Explanation<'a> {
     Current(&'a str),
     InTransit(&'a str),
+    Replica(&'a str),
     Backups(&'a str, &'a Target),
 }
 
@@ -66,6 +73,12 @@ impl Cluster {
                 self.records
                     .iter()
                     .find_map(|(name, record)| Some(Explanation::Backups(name, record.target(&repository)?)))
+            }
+            Kind::Detached if item.is_replica => {
+                let mut records = self.records.iter();
+                let (name, _) =
+                    records.find(|(_, record)| record.handle == item.name && record.has_replica_on(node))?;
+                Some(Explanation::Replica(name))
             }
             Kind::Live | Kind::Detached => {
                 let mut records = self.records.iter().filter(|(_, record)| record.handle == item.name);
@@ -191,5 +204,5 @@ impl Cluster {
 /// Returns whether an operation, or the cleanup after one, concerns a node.
 fn involves(record: &Record, node: &str) -> bool {
     let is_endpoint = record.operation.as_ref().is_some_and(|operation| operation.from == node || operation.to == node);
-    is_endpoint || record.cleanups.iter().any(|cleanup| cleanup.node == node)
+    is_endpoint || record.cleanups.iter().any(|cleanup| cleanup.node == node && !cleanup.is_replica)
 }

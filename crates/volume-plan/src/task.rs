@@ -1,9 +1,13 @@
 //! Work for a node, and its result. The serializable types are a **stable wire format**: JSON that only gains fields.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
 use crate::deletion::Grounds;
+use crate::lease::Terms;
 use crate::record::{Backup, CleanupKind, Location, Origin, Repository, Usage};
 use crate::retention::Retention;
 use crate::survey::Survey;
@@ -32,6 +36,12 @@ pub enum Task {
         is_full: bool,
         /// The volume's count of requested verifications.
         requests: u64,
+        /// The slices of the data to read besides the sample.
+        #[serde(default)]
+        slices: Range<u32>,
+        /// Whether to leave out the prune.
+        #[serde(default)]
+        is_read_only: bool,
     },
     /// List a repository's backups.
     List,
@@ -64,6 +74,52 @@ pub enum Task {
     Adopt(u64, String),
     /// Finish an earlier operation.
     Clean(u64, CleanupKind),
+    /// Run the volume's pods only under a lease with these terms.
+    AcceptLease(Terms),
+    /// Stop renewing the lease of the volume's node.
+    StopWitnessing {
+        /// The number of the outage.
+        outage: u64,
+    },
+    /// Bring the replicas of all of the task's volumes to one new instant.
+    Replicate {
+        /// The node that has them.
+        to: String,
+        /// The move for which the volumes are detached first, so that the replicas are exact.
+        last_of: Option<u64>,
+    },
+    /// Make the replicas of all of the task's volumes their directories.
+    Promote(u64),
+    /// Delete a replica, or set it aside if the task has no permit.
+    RemoveReplica,
+}
+
+/// A volume has at most one task in each lane, and the lanes do not wait for each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// Messages about the lease.
+    Fence,
+    /// Refreshes of the replica.
+    Replica,
+    /// Backups, operations and all other work.
+    Main,
+}
+
+impl Lane {
+    /// The lanes, most urgent first.
+    pub const ALL: [Self; 3] = [Self::Fence, Self::Replica, Self::Main];
+}
+
+impl Task {
+    /// Returns the lane in which it runs.
+    #[must_use]
+    pub fn lane(&self) -> Lane {
+        match self {
+            Self::AcceptLease(_) | Self::StopWitnessing { .. } => Lane::Fence,
+            Self::Replicate { last_of: None, .. } => Lane::Replica,
+            _ => Lane::Main,
+        }
+    }
 }
 
 /// A task with its node and its volumes.
@@ -73,10 +129,19 @@ pub struct Assignment {
     pub node: Option<String>,
     /// What to do.
     pub task: Task,
-    /// What to do it with. There is at least one part, and only backups and handovers have more.
+    /// What to do it with. There is at least one part.
     pub parts: Vec<Part>,
     /// Why the task may delete data.
     pub grounds: Option<Grounds>,
+}
+
+impl Assignment {
+    /// Returns whether two tasks cannot run at the same time.
+    #[must_use]
+    pub fn conflicts_with(&self, other: &Self) -> bool {
+        let is_shared = |part: &Part| other.parts.iter().any(|other| other.name() == part.name());
+        self.task.lane() == other.task.lane() && self.parts.iter().any(is_shared)
+    }
 }
 
 /// One volume of an assignment.
@@ -125,6 +190,18 @@ pub struct VolumeRef {
     pub is_limited: bool,
     /// Whether it must have a directory.
     pub is_initialized: bool,
+    /// The store's revision when the task was planned. It orders tasks, and numbers generations and captures.
+    pub revision: u64,
+    /// The least generation of its directory, if it has one yet.
+    pub generation: Option<u64>,
+    /// Whether a measurement should give the directory its first generation.
+    pub needs_generation: bool,
+    /// Whether another copy takes over if its directory is lost.
+    pub has_failover: bool,
+    /// The number of the lease that its replica's node may renew.
+    pub witnessed_lease: Option<u64>,
+    /// The least number of the capture in its replica.
+    pub capture: u64,
 }
 
 /// How to take a backup.
@@ -153,6 +230,10 @@ pub struct BackupOptions {
     pub needs_hook: bool,
     /// Whether the last backup failed, perhaps for lack of space.
     pub is_failing: bool,
+    /// Whether the repository is damaged, and must be repaired first.
+    pub needs_repair: bool,
+    /// For an automatic backup, the bytes that it is expected to add. They must fit into the peer's share.
+    pub automatic_bytes: Option<u64>,
 }
 
 /// The result of a task.
@@ -179,6 +260,16 @@ pub struct Report {
     pub survey: Option<Survey>,
     /// The paths of the copies that were set aside.
     pub set_aside: Vec<String>,
+    /// Whether the error was caused by a damaged repository.
+    pub is_damaged: bool,
+    /// For each volume whose repository was repaired, the IDs of the backups that still lack data.
+    pub repaired: BTreeMap<String, Vec<String>>,
+    /// The new generation of each volume whose directory got one.
+    pub generations: BTreeMap<String, u64>,
+    /// Whether a refresh stored a new capture.
+    pub has_changed: bool,
+    /// The bytes of content that a refresh sent.
+    pub sent_bytes: u64,
 }
 
 impl Report {
@@ -201,11 +292,21 @@ impl Cluster {
         Assignment { node: node.map(str::to_owned), task, parts: vec![self.part(name, repository)], grounds: None }
     }
 
+    /// Assigns a task about several volumes and no repository.
+    pub(crate) fn assign_all<'a>(&self, node: &str, task: Task, names: impl Iterator<Item = &'a str>) -> Assignment {
+        let parts = names.map(|name| self.part(name, None)).collect();
+        Assignment { node: Some(node.to_owned()), task, parts, grounds: None }
+    }
+
     pub(crate) fn part(&self, name: &str, repository: Option<Repository>) -> Part {
         let record = &self.records[name];
         let policy = self.policy(name);
         let state = self.volumes.get(name);
         let target = repository.as_ref().and_then(|repository| record.target(repository));
+
+        let replica = record.replica.as_ref();
+        let terms = record.fence.as_ref().map(|fence| &fence.terms);
+        let witnessed = terms.filter(|terms| terms.witness.as_ref() == replica.map(|replica| &replica.node));
 
         let volume = VolumeRef {
             name: name.to_owned(),
@@ -215,6 +316,12 @@ impl Cluster {
             capacity: state.map_or(0, |volume| volume.capacity),
             is_limited: state.is_some_and(|volume| volume.is_limited),
             is_initialized: state.is_none_or(|volume| volume.is_initialized),
+            revision: self.revision,
+            generation: record.generation,
+            needs_generation: record.generation.is_none() && !self.has_older_member,
+            has_failover: self.failover(name).is_some(),
+            witnessed_lease: witnessed.map(|terms| terms.number),
+            capture: replica.map_or(0, |replica| replica.capture),
         };
         let backup = BackupOptions {
             time: self.now,
@@ -232,6 +339,8 @@ impl Cluster {
             is_interim: false,
             path: policy.path,
             is_failing: target.is_some_and(|target| target.failure.is_some()),
+            needs_repair: target.is_some_and(|target| target.damage.is_some()),
+            automatic_bytes: None,
         };
 
         Part { subject: Subject { volume, backup }, repository, backup_requests: record.backup_requests }

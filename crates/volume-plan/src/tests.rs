@@ -2,10 +2,12 @@
 //! covers operations and faults.
 
 mod expiry;
+mod failover;
+mod protection;
 mod restore;
 mod schedule;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::deletion::Grounds;
 use crate::settings::S3;
@@ -22,6 +24,8 @@ struct Fixture {
     bytes: u64,
     /// The tasks whose description contains this fail.
     failing: Option<&'static str>,
+    /// The slices that verifications have read.
+    slices: BTreeSet<u32>,
 }
 
 struct OnNodeB;
@@ -39,6 +43,7 @@ impl Fixture {
             name: name.into(),
             site: site.into(),
             stores_backups: true,
+            is_voter: true,
             ..Node::default()
         };
         let mut cluster = Cluster {
@@ -49,7 +54,8 @@ impl Fixture {
         };
         cluster.settings.s3 = S3::parse("https://h/b").ok();
 
-        let mut fixture = Self { cluster, repositories: BTreeMap::new(), bytes: 1 << 20, failing: None };
+        let mut fixture =
+            Self { cluster, repositories: BTreeMap::new(), bytes: 1 << 20, failing: None, slices: BTreeSet::new() };
         fixture.add("v", settings);
         fixture
     }
@@ -103,7 +109,8 @@ impl Fixture {
         (0..count).flat_map(|_| self.after(HOUR)).collect()
     }
 
-    /// Lets time pass and runs every step that is due. Describes each task that used a repository, except listings.
+    /// Lets time pass and runs every step that is due. Describes each task that used a repository, except listings
+    /// and the verifications of retired ones.
     fn after(&mut self, seconds: i64) -> Vec<String> {
         self.cluster.now += seconds;
         self.cluster.uptime += seconds;
@@ -111,8 +118,9 @@ impl Fixture {
 
         let mut done = Vec::new();
         for _ in 0..100 {
-            let mut steps = self.cluster.records.keys().map(|name| (name.clone(), self.cluster.next(name, &OnNodeB)));
-            let Some((name, step)) = steps.find(|(_, step)| *step != Step::Wait) else { return done };
+            let lanes = self.cluster.records.keys().flat_map(|name| Lane::ALL.map(|lane| (name, lane)));
+            let steps = lanes.map(|(name, lane)| (name.clone(), self.cluster.next(name, lane, &OnNodeB)));
+            let Some((name, step)) = steps.into_iter().find(|(_, step)| *step != Step::Wait) else { return done };
             let volume = self.cluster.volumes.get_mut(&name);
 
             match step {
@@ -122,10 +130,15 @@ impl Fixture {
                 Step::Place(node, hold) => {
                     let volume = volume.unwrap();
                     volume.node = node;
+                    volume.lost_for = None;
                     volume.hold = hold.map(str::to_owned);
                 }
                 Step::StopPods(_) | Step::Wait => self.stop_pod(),
                 Step::Run(assignment) => {
+                    if assignment.task.lane() == Lane::Replica {
+                        self.cluster.volumes.values_mut().for_each(|volume| volume.is_refresh_due = false);
+                    }
+
                     let report = self.run(&assignment, &mut done);
                     self.save(self.cluster.apply(&assignment, &report));
                 }
@@ -147,7 +160,8 @@ impl Fixture {
         };
         let kind: String = format!("{:?}", assignment.task).chars().take_while(char::is_ascii_alphabetic).collect();
         let description = format!("{kind} {}", first.location);
-        done.extend((kind != "List").then(|| description.clone()));
+        let is_routine = matches!(assignment.task, Task::List | Task::Verify { is_read_only: true, .. });
+        done.extend((!is_routine).then(|| description.clone()));
         if self.failing.is_some_and(|part| description.contains(part)) {
             return Report::failed("full");
         }
@@ -176,6 +190,7 @@ impl Fixture {
                     is_dump: Some(!options.path.is_empty()),
                     is_interim: assignment.parts[0].subject.backup.is_interim,
                 }),
+                Task::Verify { slices, .. } => self.slices.extend(slices.clone().map(|slice| slice % SLICES)),
                 Task::Forget(ids) => backups.retain(|backup| !ids.contains(&backup.id)),
                 Task::Destroy(_) => {
                     backups.clear();

@@ -30,7 +30,7 @@ pub enum SettingError {
     Count(RangeInclusive<usize>),
     #[error("must be true or false")]
     Boolean,
-    #[error(r#"must be "peer", "s3", "peer,s3" or "none""#)]
+    #[error(r#"must be "peer", "s3", "peer,s3", "auto" or "none""#)]
     Destinations,
     #[error("must be a path relative to the volume's root, without \"..\"")]
     RelativePath,
@@ -77,4 +77,9 @@ pub(crate) fn bytes(text: &str) -> Option<u64> {
 /// Formats seconds as kubectl prints an age.
 pub(crate) fn age(seconds: i64) -> String {
     api::kinds::columns::human_duration(seconds.max(0).saturating_mul(1000))
+}
+
+/// Converts Unix seconds for a message.
+pub(crate) fn timestamp(seconds: i64) -> jiff::Timestamp {
+    jiff::Timestamp::from_second(seconds).unwrap_or_default()
 }

@@ -8,7 +8,7 @@ use volume_data::repository::{Label, Snapshot};
 use volume_plan::{Backup, Report, Subject};
 
 use crate::host::{Capture, Hook, Host, PauseLimit};
-use crate::tags;
+use crate::{identity, tags};
 
 /// restic and release 0.2.0 order backups by time, so a time is raised past the previous one by up to this many seconds.
 const TIME_SLACK: i64 = 10;
@@ -19,6 +19,9 @@ pub(crate) fn back_up(
     pin: Option<&String>,
     report: &mut Report,
 ) -> io::Result<()> {
+    let damaged: Vec<usize> = (0..subjects.len()).filter(|part| subjects[*part].backup.needs_repair).collect();
+    damaged.iter().try_for_each(|part| host.repair(*part))?;
+
     let existing = (0..subjects.len()).map(|part| host.snapshots(part)).collect::<io::Result<Vec<_>>>()?;
     let labels = labels(host, subjects, &existing, pin);
 
@@ -28,11 +31,20 @@ pub(crate) fn back_up(
     } else if subjects[0].volume.handle.is_empty() {
         host.back_up_state(&labels[0])
     } else {
-        capture(host, subjects, labels).map(|pause| report.pause_millis = pause.as_millis() as u64)
+        capture(host, subjects, labels).map(|pause| {
+            report.pause_millis = pause.as_millis() as u64;
+            subjects.iter().for_each(|subject| identity::advance(host, &subject.volume, report));
+        })
     };
 
     // A failed backup may still have been saved for some volumes.
-    saved.and(list(host, subjects.len(), report))
+    saved.and(list(host, subjects.len(), report))?;
+
+    for part in damaged {
+        report.repaired.insert(subjects[part].volume.name.clone(), host.unrestorable(part)?);
+    }
+
+    Ok(())
 }
 
 /// Reports the backups in the repositories of the first `parts` parts.
@@ -99,7 +111,7 @@ fn capture(host: &dyn Host, subjects: &[Subject], labels: Vec<Label>) -> io::Res
     let mut captures = Vec::new();
     let mut needs_hook = false;
     for (subject, label) in subjects.iter().zip(labels) {
-        let dir = host.disk().volume(&subject.volume.handle)?;
+        let dir = identity::checked(host, &subject.volume)?;
         let dump = dump(subject, label.pin.as_ref());
 
         needs_hook |= dump.is_some() && subject.backup.needs_hook;
@@ -121,7 +133,7 @@ fn capture(host: &dyn Host, subjects: &[Subject], labels: Vec<Label>) -> io::Res
 }
 
 /// The shortest explicit limit binds all volumes, because they share their pods.
-fn pause_limit(subjects: &[Subject]) -> PauseLimit {
+pub(crate) fn pause_limit(subjects: &[Subject]) -> PauseLimit {
     let explicit = subjects
         .iter()
         .filter(|subject| !subject.backup.may_pause_longer)

@@ -10,8 +10,11 @@ use volume_data::store::Directory;
 use volume_data::volume_dir::{SET_ASIDE, VolumeDir, WORK};
 use volume_plan::survey::{Item, Kind, Survey};
 
+use crate::trash::Trash;
+
 const VOLUMES: &str = "volumes";
-const BACKUPS: &str = "backups";
+pub(crate) const BACKUPS: &str = "backups";
+const TRASH: &str = ".deleted";
 
 /// The entries of a data directory that only [`crate::erase`] may delete.
 pub const PROTECTED: [&str; 2] = [VOLUMES, BACKUPS];
@@ -33,6 +36,12 @@ impl Disk {
         Ok(VolumeDir::new(&self.0.join(VOLUMES), handle))
     }
 
+    /// Returns the deleted volumes.
+    #[must_use]
+    pub fn trash(&self) -> Trash {
+        Trash(self.0.join(VOLUMES).join(TRASH))
+    }
+
     /// Returns the repository at a path below the backups directory.
     ///
     /// # Errors
@@ -50,13 +59,20 @@ impl Disk {
         let volumes = self.0.join(VOLUMES);
         let mut items = Vec::new();
 
-        for path in entries(&volumes)?.iter().filter(|path| !path.ends_with(WORK) && !path.ends_with(SET_ASIDE)) {
+        let is_internal = |path: &Path| [WORK, SET_ASIDE, TRASH].iter().any(|name| path.ends_with(name));
+        for path in entries(&volumes)?.iter().filter(|path| !is_internal(path)) {
             items.push(self.directory(path, Kind::Live, &file_name(path))?);
         }
 
         for handle in entries(&volumes.join(WORK))?.iter().filter(|path| path.is_dir()).map(|path| file_name(path)) {
-            for path in VolumeDir::new(&volumes, &handle).detached()? {
+            let dir = VolumeDir::new(&volumes, &handle);
+            for path in dir.detached()?.into_iter().chain(received(&dir)?) {
                 items.push(self.directory(&path, Kind::Detached, &handle)?);
+            }
+
+            let replica = dir.replica().tree();
+            if replica.try_exists()? {
+                items.push(Item { is_replica: true, ..self.directory(&replica, Kind::Detached, &handle)? });
             }
         }
 
@@ -64,6 +80,12 @@ impl Disk {
             // The name is `<handle>.<operation>.<count>`.
             let name = file_name(&path);
             items.push(self.directory(&path, Kind::SetAside, name.rsplitn(3, '.').last().unwrap_or(&name))?);
+        }
+
+        for slot in self.trash().slots()? {
+            let Some(path) = slot.data()? else { continue };
+            let item = self.directory(&path, Kind::SetAside, &file_name(&path))?;
+            items.push(Item { claim: slot.claim(), is_deleted: true, ..item });
         }
 
         self.find_repositories(&self.0.join(BACKUPS), 0, &mut items)?;
@@ -85,6 +107,8 @@ impl Disk {
             set_aside_at,
             is_empty: is_empty(path)?,
             backups: Vec::new(),
+            is_deleted: false,
+            is_replica: false,
         })
     }
 
@@ -99,6 +123,8 @@ impl Disk {
                 set_aside_at: None,
                 is_empty: files.is_empty(),
                 backups: files.iter().map(|(path, _)| file_name(Path::new(path))).collect(),
+                is_deleted: false,
+                is_replica: false,
             });
         } else if depth < REPOSITORY_DEPTH_MAX {
             for child in entries(dir)?.iter().filter(|child| child.is_dir()) {
@@ -108,6 +134,22 @@ impl Disk {
 
         Ok(())
     }
+}
+
+/// Returns the complete copies that are not installed yet. One that was a replica may be the only copy.
+fn received(dir: &VolumeDir) -> io::Result<Vec<PathBuf>> {
+    let mut copies = Vec::new();
+
+    for path in entries(&dir.work())? {
+        let operation = file_name(&path).strip_prefix("incoming-").and_then(|digits| digits.parse().ok());
+        if let Some(operation) = operation
+            && dir.is_complete(operation)?
+        {
+            copies.push(path);
+        }
+    }
+
+    Ok(copies)
 }
 
 /// Rejects a name that is hidden or could lead out of its directory.
@@ -128,7 +170,7 @@ pub(crate) fn is_empty(path: &Path) -> io::Result<bool> {
     }
 }
 
-fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let listing = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut paths: Vec<PathBuf> = match listing {
         Ok(paths) => paths,
@@ -144,7 +186,7 @@ fn unreadable(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))
 }
 
-fn file_name(path: &Path) -> String {
+pub(crate) fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 

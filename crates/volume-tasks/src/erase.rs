@@ -1,10 +1,12 @@
-//! The only code that deletes volume data or backups.
+//! The only code that deletes volume data or backups. No deletion crosses a mount.
 
 use std::io;
+use std::path::Path;
 
 use tracing::info;
 use volume_data::Store;
-use volume_data::volume_dir::{VolumeDir, remove};
+use volume_data::remove::{find_mount, remove, remove_around_mounts};
+use volume_data::volume_dir::VolumeDir;
 use volume_plan::deletion::{Order, Permit};
 use volume_plan::survey::Item;
 
@@ -17,29 +19,49 @@ pub enum Data<'a> {
     Volume(&'a VolumeDir),
     /// The copy that the move with this number has left behind.
     MovedCopy(&'a VolumeDir, u64),
+    /// The replica of a volume that is on another node.
+    Replica(&'a VolumeDir),
+    /// A directory in the trash.
+    Deleted(&'a Path),
     /// The backups with these IDs. A later prune frees their space.
     Backups(&'a dyn Store, &'a [String]),
     /// A repository.
     Repository(&'a dyn Store),
-    /// All volumes and repositories on a node.
+    /// All volumes and repositories on a node, except for what is mounted there.
     Node(&'a Disk),
 }
 
 /// Deletes data, and logs why.
 ///
 /// # Errors
-/// Fails on an I/O error. The call can be repeated.
+/// Fails at a mount point or on an I/O error. The call can be repeated.
 pub fn erase(data: Data<'_>, permit: &Permit) -> io::Result<()> {
     match data {
         Data::Volume(dir) => {
+            ensure_unmounted(&dir.live())?;
+            ensure_unmounted(&dir.work())?;
+
             info!(path = %dir.live().display(), reason = %permit, "deleting a volume");
             remove(&dir.live())?;
             remove(&dir.work())
         }
         Data::MovedCopy(dir, operation) => {
             let path = dir.outgoing(operation);
+            ensure_unmounted(&path)?;
+
             info!(path = %path.display(), reason = %permit, "deleting the copy that a move left");
             remove(&path)
+        }
+        Data::Replica(dir) => {
+            let path = dir.replica().0;
+            ensure_unmounted(&path)?;
+
+            info!(path = %path.display(), reason = %permit, "deleting a replica");
+            remove(&path)
+        }
+        Data::Deleted(path) => {
+            info!(path = %path.display(), reason = %permit, "erasing a deleted volume");
+            remove(path)
         }
         Data::Backups(store, ids) => {
             info!(count = ids.len(), reason = %permit, "deleting expired backups");
@@ -54,6 +76,14 @@ pub fn erase(data: Data<'_>, permit: &Permit) -> io::Result<()> {
             remove_directories(disk)
         }
     }
+}
+
+/// Fails if something is mounted at or below a path, so that a deletion that cannot finish does not begin.
+pub(crate) fn ensure_unmounted(path: &Path) -> io::Result<()> {
+    let Some(mount) = find_mount(path)? else { return Ok(()) };
+
+    let message = format!("the data was not deleted, because {} is a mount point; unmount it", mount.display());
+    Err(io::Error::new(io::ErrorKind::CrossesDevices, message))
 }
 
 /// What a node may delete once it has left its cluster.
@@ -80,7 +110,11 @@ pub fn vacate(disk: &Disk, disposal: &Disposal) -> io::Result<Vec<Item>> {
         Disposal::Everything => erase(Data::Node(disk), &Order::DeleteNodeData.into())?,
         Disposal::Discarded(handles) => {
             for handle in handles {
-                erase(Data::Volume(&disk.volume(handle)?), &Order::DeleteClaim.into())?;
+                match erase(Data::Volume(&disk.volume(handle)?), &Order::DeleteClaim.into()) {
+                    // A volume with a mount stays, and is reported below.
+                    Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {}
+                    erased => erased?,
+                }
             }
         }
     }
@@ -96,7 +130,7 @@ pub fn vacate(disk: &Disk, disposal: &Disposal) -> io::Result<Vec<Item>> {
 }
 
 fn remove_directories(disk: &Disk) -> io::Result<()> {
-    PROTECTED.iter().try_for_each(|name| remove(&disk.0.join(name)))
+    PROTECTED.iter().try_for_each(|name| remove_around_mounts(&disk.0.join(name)).map(drop))
 }
 
 #[cfg(test)]
@@ -104,6 +138,23 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn leaving_keeps_a_received_copy_only_if_it_is_complete() {
+        for is_complete in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let disk = Disk(root.path().to_owned());
+            let dir = disk.volume("v").unwrap();
+            let file = dir.incoming(3, false).unwrap().join("file");
+            fs::write(&file, "data").unwrap();
+            if is_complete {
+                dir.mark_complete(3).unwrap();
+            }
+
+            vacate(&disk, &Disposal::default()).unwrap();
+            assert_eq!(file.exists(), is_complete);
+        }
+    }
 
     #[test]
     fn leaving_keeps_all_data_that_was_not_given_up() {
@@ -114,6 +165,8 @@ mod tests {
             ("volumes/.saved/file", true),
             ("volumes/.set-aside/scratch.1.1/file", true),
             ("volumes/.work/v/outgoing-3/file", true),
+            ("volumes/.deleted/1-60/v/file", true),
+            ("volumes/.work/v/replica/data/file", true),
             (&snapshot, true),
             ("volumes/scratch/file", false),
             ("volumes/.work/v/finished", false),

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use volume_data::Store;
 use volume_data::job::Job;
-use volume_data::repository::{Label, Snapshot};
+use volume_data::replica::{Original, Sent};
+use volume_data::repository::{Coverage, Label, Snapshot};
 use volume_data::transfer::Pass;
+use volume_plan::lease::Terms;
 
 use crate::disk::Disk;
 
@@ -37,8 +39,17 @@ pub trait Host {
     /// Saves the cluster's state in the first repository.
     fn back_up_state(&self, label: &Label) -> io::Result<()>;
 
-    /// Verifies the first repository, and prunes it.
-    fn verify(&self, is_full: bool, may_repack: bool) -> io::Result<()>;
+    /// Reads back part of the first repository.
+    fn verify(&self, coverage: Coverage) -> io::Result<()>;
+
+    /// Removes unused data from the first repository.
+    fn prune(&self, may_repack: bool) -> io::Result<()>;
+
+    /// Makes the next backup store a repository's damaged data again.
+    fn repair(&self, part: usize) -> io::Result<()>;
+
+    /// Returns the IDs of a repository's backups that lack data.
+    fn unrestorable(&self, part: usize) -> io::Result<Vec<String>>;
 
     /// Makes a directory equal to a backup in the first repository.
     fn restore(&self, id: &str, into: &Path) -> io::Result<()>;
@@ -51,6 +62,12 @@ pub trait Host {
 
     /// Sends one pass of a move, and returns the bytes of content that it sent.
     fn send(&self, operation: u64, pass: Pass<'_>) -> io::Result<u64>;
+
+    /// Sends one instant of all parts to their replicas.
+    fn replicate(&self, originals: &[Original<'_>], limit: PauseLimit) -> io::Result<Sent>;
+
+    /// Stores the terms of the volume's lease, and enforces them from now on.
+    fn accept_lease(&self, terms: &Terms) -> io::Result<()>;
 }
 
 /// One volume of a backup.

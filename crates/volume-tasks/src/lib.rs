@@ -7,8 +7,14 @@ mod backup;
 pub mod disk;
 pub mod erase;
 mod host;
+mod identity;
+mod replica;
 mod run;
+mod share;
 pub mod tags;
+pub mod trash;
 
 pub use host::{Capture, Hook, Host, PauseLimit};
+pub use replica::open_replicas;
 pub use run::{Request, run};
+pub use share::Share;

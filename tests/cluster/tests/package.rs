@@ -114,10 +114,26 @@ fn deb_installs_upgrades_and_purges_cleanly() {
         Ok(())
     });
     step("after removal, pods keep running and the data remains", || is_removed(&machine));
-    step("after a purge, nothing is left", || {
+    step("after a purge, only volume data is left", || {
+        let volume = "/var/lib/mesh/volumes/pvc-1";
+        let prepare =
+            format!("mkdir -p {volume} && echo tea > {volume}/orders && cp /var/lib/mesh-nodes/uninstall /root/saved");
+        machine.run(&prepare)?.run()?.prints(&[])?;
+
         // Run in the machine's network namespace, which holds what the purge removes.
         let purge = machine.run("DEBIAN_FRONTEND=noninteractive apt-get -qq purge -y mesh")?;
-        println!("{}", purge.limit(SOON).run()?.prints(&["removed network"])?);
+        println!("{}", purge.limit(SOON).run()?.prints(&["removed network", volume, "--delete-volume-data"])?);
+        machine.run(&format!("cat {volume}/orders"))?.run()?.prints(&["tea"])?;
+        let kept = traces()?;
+        ensure!(kept.replacen("/var/lib/mesh\n", "", 1) == before, "before: {before}\nafter: {kept}");
+        Ok(())
+    });
+    step("after deleting the volume data, nothing is left", || {
+        machine
+            .run("/root/saved uninstall --yes --delete-volume-data")?
+            .limit(SOON)
+            .run()?
+            .prints(&["removed data"])?;
         let after = traces()?;
         ensure!(before == after, "before: {before}\nafter: {after}");
         Ok(())

@@ -41,6 +41,7 @@ const DESTRUCTIVE_COMMANDS: &[&str] = &[
     "pod-range add 10.77.0.0/16",
     "volume move a",
     "volume restore a --force",
+    "volume failover a",
     "volume cancel a",
     "volume accept a",
     "volume adopt n1:volumes/a",

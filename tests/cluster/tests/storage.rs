@@ -105,7 +105,7 @@ fn dirs(sandbox: &Sandbox) -> Vec<String> {
         let entries = [volumes.join(".work"), volumes].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
 
         let names: BTreeSet<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-        handles.extend(names.into_iter().filter(|name| name != ".work"));
+        handles.extend(names.into_iter().filter(|name| name != ".work" && name != ".deleted"));
     }
 
     handles

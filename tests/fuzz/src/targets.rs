@@ -14,6 +14,7 @@ mod monitoring;
 mod names;
 mod nodes;
 mod outgoing;
+mod replica;
 mod routes;
 mod s3;
 mod settings;
@@ -66,6 +67,7 @@ pub const TARGETS: &[Target] = &[
     settings::RECOVERY_KEY,
     s3::RESPONSE,
     backups::LABELS,
+    replica::ROUND,
     ingress_requests::HOST,
     ingress_requests::PATH,
     ingress_requests::REWRITE,

@@ -113,7 +113,10 @@ impl Dispatcher {
         let mut grants = self.grant(node, task, &parts).await?;
 
         // The pods are down during these tasks.
-        let is_unthrottled = matches!(task, Task::Send { is_last: true, .. } | Task::InstallDump(..));
+        let is_unthrottled = matches!(
+            task,
+            Task::Send { is_last: true, .. } | Task::Replicate { last_of: Some(_), .. } | Task::InstallDump(..)
+        );
         let bytes_per_second = if is_unthrottled { 0 } else { settings.rate_limit };
         let request =
             TaskRequest { task: task.clone(), first: parts.remove(0), others: parts, permit, bytes_per_second };
@@ -127,17 +130,21 @@ impl Dispatcher {
     /// Lets `node` use the repositories and receivers of a task's parts.
     async fn grant(&self, node: NodeId, task: &Task, parts: &[PartRef]) -> Result<Grants, Error> {
         let mut grants = Grants::default();
-        for part in parts {
-            let Some(peer) = part.peer else { continue };
-            let Some(access) = access(task, part) else { continue };
+        // One stream refreshes all replicas.
+        let count = if matches!(task, Task::Replicate { .. }) { 1 } else { parts.len() };
 
-            let grant = Grant { member: node, access };
+        for part in &parts[..count] {
+            let Some(peer) = part.peer else { continue };
+            let Some(access) = access(task, part, parts) else { continue };
+            let grant = Grant { member: node, access, automatic_bytes: part.subject.backup.automatic_bytes };
             if peer == self.members.local_id {
                 grants.local.push(self.task_runner.grant(grant).await?);
             } else {
                 let mut stream = self.endpoint.open(peer, Protocol::Rpc, GRANT).await?;
                 wire::send(&mut stream, &grant).await?;
-                wire::receive::<()>(&mut stream).await?;
+                if let Some(rejection) = wire::receive::<Option<String>>(&mut stream).await? {
+                    return Err(rejection.into());
+                }
                 grants.remote.push(stream);
             }
         }
@@ -146,7 +153,7 @@ impl Dispatcher {
 
     async fn resolve(&self, task: &Task, part: &Part, settings: &Settings) -> Result<PartRef, Error> {
         let mut resolved = PartRef { subject: part.subject.clone(), peer: None, repository: None };
-        if let Task::Send { to, .. } = task {
+        if let Task::Send { to, .. } | Task::Replicate { to, .. } = task {
             resolved.peer = Some(member_id(&self.members, to)?);
         }
         let Some(repository) = &part.repository else { return Ok(resolved) };
@@ -177,7 +184,11 @@ impl Dispatcher {
     }
 }
 
-fn access(task: &Task, part: &PartRef) -> Option<Access> {
+fn access(task: &Task, part: &PartRef, parts: &[PartRef]) -> Option<Access> {
+    if let Task::Replicate { .. } = task {
+        return Some(Access::Replicas(parts.iter().map(|part| part.subject.volume.clone()).collect()));
+    }
+
     let volume = &part.subject.volume;
     if let Task::Send { operation, .. } = task {
         return Some(Access::Volume {
@@ -187,6 +198,6 @@ fn access(task: &Task, part: &PartRef) -> Option<Access> {
         });
     }
 
-    let is_writable = !matches!(task, Task::Restore(..) | Task::List);
+    let is_writable = !matches!(task, Task::Restore(..) | Task::List | Task::Verify { is_read_only: true, .. });
     Some(Access::Repository { path: part.repository.as_ref()?.path.clone(), is_writable })
 }

@@ -16,6 +16,9 @@ use crate::volumes::survey::{SurveyClient, Surveys};
 /// The least time between measurements of a volume, and between surveys of the nodes that store backups.
 const PERIOD: Duration = Duration::from_secs(60);
 
+/// The same during an outage, so that a disk that is mounted late prevents the failover.
+const OUTAGE_PERIOD: Duration = Duration::from_secs(3);
+
 /// Measuring a volume takes at most this fraction of the time.
 const MEASURE_DIVISOR: u32 = 200;
 
@@ -27,15 +30,25 @@ struct Conditions {
     capacity: u64,
     is_initialized: bool,
     last_operation: Option<u64>,
+    has_generation: bool,
+    has_outage: bool,
+    /// A copy that fails is often the first sign of a lost directory.
+    failures: Vec<String>,
 }
 
 impl Conditions {
     fn of(members: &Members, volume: &Volume, record: &Record) -> Self {
+        let of_backups = record.active_targets().map(|target| &target.failure);
+        let of_replica = record.replica.iter().map(|replica| &replica.failure);
+
         Self {
             node: member_id(members, &volume.node).ok(),
             capacity: volume.capacity,
             is_initialized: volume.is_initialized,
             last_operation: record.outcome.as_ref().map(|outcome| outcome.number),
+            has_generation: record.generation.is_some(),
+            has_outage: record.outage.is_some(),
+            failures: of_backups.chain(of_replica).flatten().cloned().collect(),
         }
     }
 }
@@ -68,7 +81,8 @@ impl Measurements {
 
     pub(super) fn on_end(&mut self, name: &str, duration: Duration) {
         if let Some(measurement) = self.0.get_mut(name) {
-            measurement.next_due = Instant::now() + PERIOD.max(duration * MEASURE_DIVISOR);
+            let period = if measurement.conditions.has_outage { OUTAGE_PERIOD } else { PERIOD };
+            measurement.next_due = Instant::now() + period.max(duration * MEASURE_DIVISOR);
         }
     }
 }

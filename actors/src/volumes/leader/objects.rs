@@ -4,8 +4,8 @@ use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
 use api::kinds::storage_class::{
-    HOLD_MOVING, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LAST_BACKUP, LOCAL_LAST_VERIFIED, LOCAL_NODE,
-    LOCAL_PROBLEM, LOCAL_SOURCE, LOCAL_USED_BYTES,
+    HOLD_MOVING, LOCAL_DRAINING, LOCAL_GENERATION, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LAST_BACKUP,
+    LOCAL_LAST_VERIFIED, LOCAL_NODE, LOCAL_PROBLEM, LOCAL_REPLICA, LOCAL_SOURCE, LOCAL_UNPROTECTED, LOCAL_USED_BYTES,
 };
 use api::meta;
 use api_client::events::{self, Recorder};
@@ -101,6 +101,9 @@ impl Objects {
         let operation = inventory.cluster.records[name].operation.as_ref();
         let is_move = operation.is_some_and(|operation| operation.origin.is_none());
 
+        // The fence has killed the pods, also on a node that has only lost the data.
+        let is_promotion = operation.is_some_and(|operation| operation.uses_replica && operation.is_failover);
+
         let mut obstacle = None;
         for pod in inventory.pods(name) {
             let node = pod.spec().node_name();
@@ -109,7 +112,7 @@ impl Objects {
             }
 
             // A move waits for the kubelet, which alone knows that the pod has stopped writing.
-            let is_forced = except.is_some() || (!is_move && !inventory.cluster.is_up(node));
+            let is_forced = except.is_some() || is_promotion || (!is_move && !inventory.cluster.is_up(node));
             let result = if is_forced { self.force_delete(&pod).await } else { self.evict(&pod).await };
             let Err(error) = result else { continue };
 
@@ -143,7 +146,7 @@ impl Objects {
         self.client.create_subresource(&POD, pod.namespace(), pod.name(), "eviction", &eviction).await.map(drop)
     }
 
-    /// Updates the annotations that the dashboard and metrics read, and follows a claim's expansion.
+    /// Updates the annotations that kubelets, evictions, the dashboard and metrics read, and follows a claim's expansion.
     pub(super) async fn publish(&self, inventory: &Inventory<'_>, name: &str) -> Result<(), Error> {
         let Some(volume) = inventory.volumes.get(name) else { return Ok(()) };
         let mut patch = annotations_patch(&inventory.cluster, name, volume);
@@ -230,7 +233,7 @@ fn involved(view: &View, name: &str) -> Value {
     }
 }
 
-/// Returns the patch that brings a volume's informational annotations up to date, or null if they are.
+/// Returns the patch that brings a volume's derived annotations up to date, or null if they are.
 fn annotations_patch(cluster: &Cluster, name: &str, volume: &PersistentVolume) -> Value {
     let record = &cluster.records[name];
     let time = |seconds: i64| Timestamp::from_second(seconds).ok().map(meta::time);
@@ -238,6 +241,9 @@ fn annotations_patch(cluster: &Cluster, name: &str, volume: &PersistentVolume) -
         (LOCAL_USED_BYTES, record.usage.filter(|usage| !usage.is_missing).map(|usage| usage.bytes.to_string())),
         (LOCAL_LAST_BACKUP, record.last_backup().and_then(time)),
         (LOCAL_LAST_VERIFIED, record.last_verified().and_then(time)),
+        (LOCAL_GENERATION, record.generation.map(|generation| generation.to_string())),
+        (LOCAL_REPLICA, cluster.standby_node(name).map(str::to_owned)),
+        (LOCAL_UNPROTECTED, cluster.unprotected(name)),
         (LOCAL_PROBLEM, Some(cluster.problems(name).join("; ")).filter(|text| !text.is_empty())),
     ];
 

@@ -67,6 +67,8 @@ enum TaskClass {
     Backup,
     Measurement,
     Copy,
+    /// Separate from first copies, so that a large new volume does not let the other replicas fall behind.
+    Refresh,
     PeerUpkeep,
     /// Separate from the peers', so that an outage of S3 does not hold those up.
     BucketUpkeep,
@@ -85,6 +87,8 @@ impl TaskClass {
         match assignment.task {
             Task::Backup { .. } | Task::Verify { .. } => Self::Backup,
             Task::Measure => Self::Measurement,
+            Task::Replicate { last_of: None, .. } if first.subject.volume.capture == 0 => Self::Copy,
+            Task::Replicate { last_of: None, .. } => Self::Refresh,
             Task::Send { is_last: false, .. } | Task::Restore(..) | Task::HandOver => Self::Copy,
             Task::List | Task::Forget(_) | Task::Destroy(_) if is_on_peer => Self::PeerUpkeep,
             Task::List | Task::Forget(_) | Task::Destroy(_) => Self::BucketUpkeep,
@@ -96,7 +100,7 @@ impl TaskClass {
         match self {
             Self::Measurement => 1,
             Self::Copy => 2,
-            Self::Backup | Self::PeerUpkeep | Self::BucketUpkeep => 4,
+            Self::Backup | Self::Refresh | Self::PeerUpkeep | Self::BucketUpkeep => 4,
             Self::Unlimited => usize::MAX,
         }
     }
@@ -104,8 +108,7 @@ impl TaskClass {
 
 /// Returns whether a task may start beside those that are running.
 pub(super) fn has_capacity(running: &[Running], new: &Assignment) -> bool {
-    let mut busy = running.iter().flat_map(|task| &task.assignment.parts);
-    if busy.any(|busy| new.parts.iter().any(|part| part.name() == busy.name())) {
+    if running.iter().any(|task| task.assignment.conflicts_with(new)) {
         return false;
     }
 
@@ -140,6 +143,7 @@ mod tests {
             "backup" => Task::Backup { location: Location::Peer("peer".into()), pin: None, requests: 0 },
             "measure" => Task::Measure,
             "copy" => Task::HandOver,
+            "refresh" => Task::Replicate { to: "peer".into(), last_of: None },
             other => panic!("unknown task {other}"),
         };
 
@@ -167,6 +171,8 @@ mod tests {
             ("backup n1 a v", Duration::ZERO, "backup n2 a new", true),
             ("backup n1 a v", Duration::ZERO, "copy n1 a new", true),
             ("backup n1 a v", Duration::ZERO, &state, true),
+            ("backup n1 a v", Duration::ZERO, "refresh n1 a v", true),
+            ("refresh n1 a data wal", Duration::ZERO, "refresh n1 a wal", false),
             ("backup n1 a v", Duration::ZERO, "backup n1 b new", false),
             ("backup n1 a v", SLOW_BACKUP, "backup n1 b new", true),
             ("backup n1 a v", SLOW_BACKUP, "backup n1 a new", false),

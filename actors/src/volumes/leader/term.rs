@@ -1,6 +1,6 @@
 //! One pass of the leader: stores the results of tasks, and carries out each volume's next step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::kinds::namespace::NAMESPACE;
 use api::meta;
@@ -9,11 +9,12 @@ use supervisor::Error;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{Instrument, debug, warn};
-use volume_plan::{Assignment, Changes, Record, STATE, Step, Task};
+use volume_plan::{Assignment, Changes, Lane, Record, STATE, Step, Task};
 
 use super::dispatch::Dispatcher;
 use super::monitor::{Measurements, Surveyor};
 use super::objects::Objects;
+use super::refreshes::Refreshes;
 use super::tasks::{self, Background, Running};
 use crate::handles::WriteRejected;
 use crate::volumes::inventory::Inventory;
@@ -38,6 +39,7 @@ pub(super) struct Term {
     has_stored_uptime: bool,
     running: Vec<Running>,
     measurements: Measurements,
+    refreshes: Refreshes,
     surveyor: Surveyor,
 }
 
@@ -64,6 +66,7 @@ impl Term {
             has_stored_uptime: false,
             running: Vec::new(),
             measurements: Measurements::default(),
+            refreshes: Refreshes::default(),
             surveyor: Surveyor::new(surveys, task_ended),
         }
     }
@@ -73,6 +76,7 @@ impl Term {
             return Ok(Progress::Reload);
         }
         self.measurements.mark_due(&inventory.reader.members, &mut inventory.cluster);
+        self.refreshes.mark_due(&self.running, &mut inventory.cluster);
 
         let inventory = &*inventory;
         let cluster = &inventory.cluster;
@@ -102,7 +106,8 @@ impl Term {
 
     async fn advance_uptime(&mut self, inventory: &mut Inventory<'_>) -> Result<Progress, Error> {
         let stored = inventory.cluster.uptime;
-        let uptime = *self.initial_uptime.get_or_insert(stored) + self.started.elapsed().as_secs().cast_signed();
+        let initial = *self.initial_uptime.get_or_insert_with(|| inventory.cluster.latest_uptime());
+        let uptime = initial + self.started.elapsed().as_secs().cast_signed();
         inventory.cluster.uptime = uptime;
 
         let has_repositories = inventory.cluster.records.values().any(|record| !record.targets.is_empty());
@@ -118,17 +123,26 @@ impl Term {
         Ok(Progress::Reload)
     }
 
-    /// Stores the results of the tasks that have ended. No two of them share a record.
+    /// Stores the results of the tasks that have ended. One whose record was just changed waits for the next pass.
     async fn collect(&mut self, inventory: &Inventory<'_>, objects: &Objects) -> Result<Progress, Error> {
         let mut progress = Progress::Continue;
+        let mut changed = BTreeSet::new();
 
         for index in (0..self.running.len()).rev() {
             let Some(report) = self.running[index].report() else { continue };
-            self.save(inventory, objects, inventory.cluster.apply(&self.running[index].assignment, &report)).await?;
+            let changes = inventory.cluster.apply(&self.running[index].assignment, &report);
+            if changes.records.keys().any(|name| changed.contains(name)) {
+                continue;
+            }
+            changed.extend(changes.records.keys().cloned());
+            self.save(inventory, objects, changes).await?;
 
             let ended = self.running.swap_remove(index);
             if ended.assignment.task == Task::Measure {
                 self.measurements.on_end(ended.assignment.parts[0].name(), ended.started.elapsed());
+            }
+            if ended.assignment.task.lane() == Lane::Replica {
+                self.refreshes.on_end(&ended.assignment, ended.started, &report);
             }
             progress = Progress::Reload;
         }
@@ -166,35 +180,57 @@ impl Term {
         }
 
         // After a write to the record or the PersistentVolume, the next pass publishes the state.
-        match inventory.cluster.next(name, inventory) {
-            Step::Save(changes) => {
-                // The next volume's placement must take a new operation into account.
-                let affects_others =
-                    changes.records.len() > 1 || changes.records.values().any(|new| new.operation.is_some());
-                self.save(inventory, objects, changes).await?;
-                return Ok(if affects_others { Progress::Reload } else { Progress::Continue });
+        for lane in Lane::ALL {
+            let step = inventory.cluster.next(name, lane, inventory);
+            if let Some(progress) = self.execute(inventory, objects, name, step).await? {
+                return Ok(progress);
             }
-            Step::Forget => return self.writer(inventory).delete(name).await.map(|()| Progress::Continue),
-            Step::Hold(hold) => return objects.hold(inventory, name, hold).await.map(|()| Progress::Continue),
-            Step::Place(node, hold) => {
-                return objects.place(inventory, name, &node, hold).await.map(|()| Progress::Continue);
-            }
-            Step::StopPods(except) => {
-                let obstacle = objects.stop_pods(inventory, name, except.as_deref()).await;
-                let mut new = record.clone();
-                if let Some(operation) = new.operation.as_mut().filter(|operation| operation.failure != obstacle) {
-                    operation.failure = obstacle;
-                    self.replace(inventory, name, new).await?;
-                }
-            }
-            Step::Run(assignment) if tasks::has_capacity(&self.running, &assignment) => {
-                self.start(inventory, *assignment)
-            }
-            Step::Run(_) | Step::Wait => {}
         }
 
         objects.publish(inventory, name).await?;
         Ok(if objects.start_drain(inventory, name).await? { Progress::Reload } else { Progress::Continue })
+    }
+
+    /// Carries out a step. Returns `None` if the volume's further steps can be planned from the same inventory.
+    async fn execute(
+        &mut self,
+        inventory: &Inventory<'_>,
+        objects: &Objects,
+        name: &str,
+        step: Step,
+    ) -> Result<Option<Progress>, Error> {
+        match step {
+            Step::Save(changes) => {
+                // The next volume's placement must take a new operation or replica into account.
+                let affects_others = changes.records.len() > 1
+                    || changes.records.values().any(|new| new.operation.is_some() || new.replica.is_some());
+                self.save(inventory, objects, changes).await?;
+                if affects_others {
+                    return Ok(Some(Progress::Reload));
+                }
+            }
+            Step::Forget => self.writer(inventory).delete(name).await?,
+            Step::Hold(hold) => objects.hold(inventory, name, hold).await?,
+            Step::Place(node, hold) => objects.place(inventory, name, &node, hold).await?,
+            Step::StopPods(except) => {
+                let obstacle = objects.stop_pods(inventory, name, except.as_deref()).await;
+                let mut new = inventory.cluster.records[name].clone();
+                if let Some(operation) = new.operation.as_mut().filter(|operation| operation.failure != obstacle) {
+                    operation.failure = obstacle;
+                    self.replace(inventory, name, new).await?;
+                }
+                return Ok(None);
+            }
+            Step::Run(assignment) => {
+                if tasks::has_capacity(&self.running, &assignment) {
+                    self.start(inventory, *assignment);
+                }
+                return Ok(None);
+            }
+            Step::Wait => return Ok(None),
+        }
+
+        Ok(Some(Progress::Continue))
     }
 
     fn start(&mut self, inventory: &Inventory<'_>, assignment: Assignment) {

@@ -1,4 +1,4 @@
-//! Freezes the pods of a backup's volumes while it copies the blocks that they have changed.
+//! Freezes the pods of a task's volumes while a backup or a refresh copies the blocks that they have changed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use container_runtime::freezer::{self, Frozen};
 use kubelet_core::resources::cgroup_parent;
-use tracing::info;
+use tracing::debug;
 use volume_data::Pause;
 
 use super::{KubeletHandles, Worker};
@@ -69,7 +69,7 @@ impl Freezer<'_> {
         let pause = started.elapsed();
 
         if !self.is_binding && pause > self.limit {
-            info!(?pause, default = ?self.limit, "a backup paused its pods for longer than the default");
+            debug!(?pause, default = ?self.limit, "a capture paused its pods for longer than the default");
         }
 
         fs::remove_file(marker)?;

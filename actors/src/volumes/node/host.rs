@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use volume_data::job::Job;
-use volume_data::repository::{self, Chunking, Label, Part, Repository, Snapshot};
+use volume_data::replica::{Original, Sent};
+use volume_data::repository::{self, Chunking, Coverage, Label, Part, Repository, Snapshot};
 use volume_data::s3::Outage;
 use volume_data::transfer::Pass;
 use volume_data::{Source, Store};
+use volume_plan::lease::Terms;
 use volume_tasks::disk::Disk;
 use volume_tasks::{Capture, Hook, Host, PauseLimit};
 
@@ -113,13 +115,22 @@ impl Host for Worker {
         })
     }
 
-    fn verify(&self, is_full: bool, may_repack: bool) -> io::Result<()> {
-        let repository = self.open(0, Outage::Long)?;
-        repository.verify(is_full)?;
+    fn verify(&self, coverage: Coverage) -> io::Result<()> {
+        self.open(0, Outage::Long)?.verify(coverage)
+    }
 
-        repository
+    fn prune(&self, may_repack: bool) -> io::Result<()> {
+        self.open(0, Outage::Long)?
             .prune(may_repack)
             .map_err(|error| io::Error::other(format!("the data is intact, but pruning failed: {error}")))
+    }
+
+    fn repair(&self, part: usize) -> io::Result<()> {
+        Repository::repair(self.open_store(part, Outage::Long)?, &self.repository(part)?.key, &self.job)
+    }
+
+    fn unrestorable(&self, part: usize) -> io::Result<Vec<String>> {
+        self.open(part, Outage::Long)?.unrestorable()
     }
 
     fn restore(&self, id: &str, into: &Path) -> io::Result<()> {
@@ -136,5 +147,13 @@ impl Host for Worker {
 
     fn send(&self, operation: u64, pass: Pass<'_>) -> io::Result<u64> {
         self.send_pass(operation, pass)
+    }
+
+    fn replicate(&self, originals: &[Original<'_>], limit: PauseLimit) -> io::Result<Sent> {
+        self.send_refresh(originals, &Freezer { worker: self, limit: limit.duration, is_binding: limit.is_binding })
+    }
+
+    fn accept_lease(&self, terms: &Terms) -> io::Result<()> {
+        self.runner.leases.accept(self.volume(), terms.clone())
     }
 }

@@ -16,12 +16,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use volume_data::Store;
 use volume_data::store::FILE_BYTES_MAX;
+use volume_tasks::Share;
 
 use super::{Worker, disk};
 use crate::handles::LocalNode;
-use crate::handles::local_volumes::{Access, LocalVolumes};
+use crate::handles::local_volumes::{Access, Granted, LocalVolumes};
 use crate::volumes::s3::Bridge;
-use crate::volumes::wire;
+use crate::volumes::wire::{self, Grant};
 
 const FRAME_BYTES: usize = 256 << 10;
 
@@ -48,11 +49,23 @@ enum Response {
     Failed(String),
 }
 
-/// Removes what earlier writers left, before a new one starts.
-pub(super) async fn prepare(node: &LocalNode, access: &Access) -> Result<(), Error> {
-    let Access::Repository { path, is_writable: true } = access else { return Ok(()) };
-    let directory = disk(node).repository(path)?;
-    Ok(spawn_blocking(move || directory.remove_unfinished()).await??)
+/// Removes what earlier writers left, before a new one starts. Returns the limit if that is an automatic backup.
+pub(super) async fn prepare(node: &LocalNode, grant: &Grant) -> Result<Option<Share>, Error> {
+    let Access::Repository { path, is_writable: true } = &grant.access else { return Ok(None) };
+    let disk = disk(node);
+    let directory = disk.repository(path)?;
+    let automatic_bytes = grant.automatic_bytes;
+
+    let preparing = move || -> io::Result<Option<Share>> {
+        directory.remove_unfinished()?;
+
+        // A volume that cannot fit must not use up the share of the others with a partial upload.
+        let Some(bytes) = automatic_bytes else { return Ok(None) };
+        let share = Share::of(&disk)?;
+        share.check(&disk, bytes)?;
+        Ok(Some(share))
+    };
+    Ok(spawn_blocking(preparing).await??)
 }
 
 pub(in crate::volumes) async fn serve(
@@ -62,19 +75,25 @@ pub(in crate::volumes) async fn serve(
     mut channel: Channel,
 ) -> Result<(), Error> {
     let (path, call): (String, Call) = wire::receive(&mut channel).await?;
-    if !is_granted(volumes, caller, &path, &call) {
+    let Some(Granted { share, .. }) = granted(volumes, caller, &path, &call) else {
         wire::send(&mut channel, &Response::Failed("it restarted, or the leader changed".into())).await?;
         return Ok(channel.finish().await?);
-    }
+    };
 
     let length = if let Call::Write(_, length) = call { length } else { 0 };
     let content = timeout(CALL_TIMEOUT, receive_content(&mut channel, length)).await??;
-    let store = disk(node).repository(&path)?;
+    let disk = disk(node);
+    let store = disk.repository(&path)?;
 
     let result = spawn_blocking(move || match call {
         Call::List(directory) => Ok(serde_json::to_vec(&store.list(&directory)?)?.into()),
         Call::Read(path, range) => store.read(&path, range),
-        Call::Write(path, _) => store.write(&path, content).map(|()| Bytes::new()),
+        Call::Write(path, _) => {
+            if let Some(share) = share {
+                share.check(&disk, content.len() as u64)?;
+            }
+            store.write(&path, content).map(|()| Bytes::new())
+        }
         Call::Remove(path) => store.remove(&path).map(|()| Bytes::new()),
         Call::Destroy => store.destroy().map(|()| Bytes::new()),
     });
@@ -87,14 +106,12 @@ pub(in crate::volumes) async fn serve(
     timeout(CALL_TIMEOUT, send(&mut channel, &response, &content)).await?
 }
 
-fn is_granted(volumes: &LocalVolumes, caller: NodeId, path: &str, call: &Call) -> bool {
-    let has_access =
-        |is_writable| volumes.granted(caller, &Access::Repository { path: path.to_owned(), is_writable }).is_some();
+fn granted(volumes: &LocalVolumes, caller: NodeId, path: &str, call: &Call) -> Option<Granted> {
+    let find = |is_writable| volumes.granted(caller, &Access::Repository { path: path.to_owned(), is_writable });
 
-    let may_write = has_access(true);
     match call {
-        Call::List(_) | Call::Read(..) => may_write || has_access(false),
-        Call::Write(..) | Call::Remove(_) | Call::Destroy => may_write,
+        Call::List(_) | Call::Read(..) => find(true).or_else(|| find(false)),
+        Call::Write(..) | Call::Remove(_) | Call::Destroy => find(true),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Sends and receives the passes of a move.
+//! Sends and receives the passes of a move, and the refreshes of replicas.
 
 use std::io::{self, Read, Write};
 
@@ -6,9 +6,13 @@ use net_cluster::calls::RECEIVE_VOLUME;
 use net_cluster::{Channel, Dial, NodeId, Protocol};
 use supervisor::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
+use volume_data::Pause;
 use volume_data::job::Job;
+use volume_data::replica::{self, Original, Sent};
 use volume_data::transfer::{self, Pass};
+use volume_plan::{Lane, Subject, VolumeRef};
 
 use super::{TaskRunner, Worker};
 use crate::handles::local_volumes::Access;
@@ -19,25 +23,39 @@ use crate::volumes::wire::{self, PartRef};
 impl Worker {
     /// Returns the bytes of content that the pass sent.
     pub(super) fn send_pass(&self, operation: u64, pass: Pass<'_>) -> io::Result<u64> {
-        let receiver = self.parts[0].peer.ok_or_else(|| io::Error::other("the task names no receiver"))?;
         let access =
             Access::Volume { handle: self.volume().handle.clone(), operation, is_limited: self.volume().is_limited };
+
+        let (from, to) = streams(self.connect(&access)?, &self.bridge);
+        transfer::send(pass, from, to, &self.job)
+    }
+
+    pub(super) fn send_refresh(&self, originals: &[Original<'_>], pause: &dyn Pause) -> io::Result<Sent> {
+        let access = Access::Replicas(self.parts.iter().map(|part| part.subject.volume.clone()).collect());
+
+        let (from, to) = streams(self.connect(&access)?, &self.bridge);
+        replica::send(originals, pause, from, to, &self.job)
+    }
+
+    fn connect(&self, access: &Access) -> io::Result<Channel> {
+        let receiver = self.parts[0].peer.ok_or_else(|| io::Error::other("the task names no receiver"))?;
 
         let opening = async {
             let mut channel = self.runner.endpoint.open(receiver, Protocol::Rpc, RECEIVE_VOLUME).await?;
             wire::send(&mut channel, &access).await.map(|()| channel)
         };
-        let channel = self.bridge.block_on(async { opening.await.map_err(io::Error::other) })?;
-
-        let (from, to) = streams(channel, &self.bridge);
-        transfer::send(pass, from, to, &self.job)
+        self.bridge.block_on(async { opening.await.map_err(io::Error::other) })
     }
 }
 
-/// Receives one pass from a member that the leader has named.
+/// Receives one pass or refresh from a member that the leader has named.
 pub(in crate::volumes) async fn serve(runner: &TaskRunner, caller: NodeId, mut channel: Channel) -> Result<(), Error> {
     let access = wire::receive(&mut channel).await?;
-    let revoked = runner.volumes.granted(caller, &access).ok_or("the leader has not granted this transfer")?;
+    let revoked = runner.volumes.granted(caller, &access).ok_or("the leader has not granted this transfer")?.revoked;
+    if let Access::Replicas(volumes) = access {
+        return receive_refresh(runner, volumes, revoked, channel).await;
+    }
+
     let Access::Volume { handle, operation, is_limited } = access else { return Err("not a volume".into()) };
 
     let dir = super::disk(&runner.node).volume(&handle)?;
@@ -49,7 +67,32 @@ pub(in crate::volumes) async fn serve(runner: &TaskRunner, caller: NodeId, mut c
     let mut part = PartRef::default();
     part.subject.volume.handle = handle;
     let span = span::named("receive", &part.subject.volume);
-    Ok(Worker::spawn(runner.clone(), vec![part], Job::default(), revoked, receive).instrument(span).await?)
+    Ok(Worker::spawn(runner.clone(), vec![part], &[Lane::Main], Job::default(), revoked, receive)
+        .instrument(span)
+        .await?)
+}
+
+async fn receive_refresh(
+    runner: &TaskRunner,
+    volumes: Vec<VolumeRef>,
+    revoked: CancellationToken,
+    channel: Channel,
+) -> Result<(), Error> {
+    let first = volumes.first().ok_or("the refresh names no volume")?;
+    let capture = first.revision;
+    let span = span::named("receive-replica", first);
+
+    let subjects = volumes.iter().map(|volume| Subject { volume: volume.clone(), ..Subject::default() });
+    let parts = subjects.map(|subject| PartRef { subject, ..PartRef::default() }).collect();
+
+    let receive = move |worker: &Worker| {
+        let replicas = volume_tasks::open_replicas(&super::disk(&worker.runner.node), &volumes);
+        let (from, to) = streams(channel, &worker.bridge);
+        replica::receive(replicas, capture, from, to)
+    };
+    Ok(Worker::spawn(runner.clone(), parts, &[Lane::Replica], Job::default(), revoked, receive)
+        .instrument(span)
+        .await?)
 }
 
 fn streams(channel: Channel, bridge: &Bridge) -> (impl Read + use<>, impl Write + use<>) {

@@ -1,5 +1,7 @@
 //! Reports the state of volumes, of their backups, and of data that no record explains.
 
+pub(super) mod unmanaged;
+
 use serde::{Deserialize, Serialize};
 use store::View;
 use supervisor::Error;
@@ -20,12 +22,16 @@ use crate::volumes::survey::SurveyClient;
 pub struct VolumeStatus {
     /// The PersistentVolume's name, or `NODE:PATH` for unclaimed data.
     pub name: String,
-    /// Its node, or `None` if it was deleted.
+    /// Its node, or `None` if it was deleted. It is empty if the PersistentVolume names no node.
     pub node: Option<String>,
     /// Its size in bytes.
     pub capacity: u64,
     /// What is wrong with it.
     pub problems: Vec<String>,
+    /// Why Mesh could not recover it after the loss of its node.
+    pub unprotected: Option<String>,
+    /// Whether it would fail over if its node died now.
+    pub has_failover: bool,
     /// Why a requested backup cannot run now.
     pub obstacle: Option<String>,
     /// Why a requested verification cannot run now.
@@ -49,7 +55,7 @@ pub struct VolumeStatus {
 /// The result of `mesh volume list`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Listing {
-    /// The volumes, followed by the unclaimed data.
+    /// The local volumes, followed by the unclaimed data and the other bound volumes.
     pub volumes: Vec<VolumeStatus>,
     /// A line for each reachable node whose disk could not be checked.
     pub warnings: Vec<String>,
@@ -65,6 +71,9 @@ pub struct Summary {
     pub volumes: usize,
     /// The number of those that have a backup.
     pub volumes_with_backup: usize,
+    /// The number of claims, on any kind of volume, that Mesh could not recover.
+    #[serde(default)]
+    pub unprotected_claims: usize,
     /// What is wrong.
     pub problems: Vec<String>,
 }
@@ -88,6 +97,15 @@ pub async fn summary(reader: &InventoryReader) -> Result<Option<Summary>, Error>
         problems.extend(cluster.problems(name).iter().map(|problem| format!("{subject}: {problem}")));
     }
 
+    let unmanaged = unmanaged::all(&inventory);
+    for volume in &unmanaged {
+        let subject = describe(&volume.name, &volume.record);
+        problems.extend(volume.problems.iter().map(|problem| format!("{subject}: {problem}")));
+    }
+
+    let claimed = cluster.volumes.iter().filter(|(_, volume)| volume.claim.is_some());
+    let unprotected = claimed.filter(|(name, _)| cluster.unprotected(name).is_some());
+
     Ok(Some(Summary {
         last_state_backup: cluster.records[STATE].last_backup(),
         volumes: inventory.volumes.len(),
@@ -96,6 +114,7 @@ pub async fn summary(reader: &InventoryReader) -> Result<Option<Summary>, Error>
             .keys()
             .filter(|name| cluster.records[*name].last_backup().is_some())
             .count(),
+        unprotected_claims: unprotected.count() + unmanaged.len(),
         problems,
     }))
 }
@@ -134,6 +153,12 @@ pub(crate) fn problems_by_volume(
         let subject = describe(name, record);
         let message = format!("{subject}: {}", messages.join("; "));
         problems.push(Problem::warn("backups", message, FIX).about(subject).on(node));
+    }
+
+    for volume in unmanaged::all(&inventory).iter().filter(|volume| !volume.problems.is_empty()) {
+        let subject = describe(&volume.name, &volume.record);
+        let message = format!("{subject}: {}", volume.problems.join("; "));
+        problems.push(Problem::warn("backups", message, FIX).about(subject).on(CLUSTER));
     }
     Ok(problems)
 }
@@ -181,6 +206,7 @@ pub async fn list(reader: &InventoryReader, surveys: &SurveyClient) -> Result<Li
         }
     }
 
+    listing.volumes.extend(unmanaged::all(&inventory));
     Ok(listing)
 }
 
@@ -221,6 +247,8 @@ fn of(inventory: &Inventory<'_>, name: &str) -> Option<VolumeStatus> {
         node: volume.map(|volume| volume.node.clone()),
         capacity: volume.map_or(0, |volume| volume.capacity),
         problems: cluster.problems(name),
+        unprotected: cluster.unprotected(name),
+        has_failover: cluster.has_failover(name),
         obstacle: cluster.check_backup(name).err().map(|why| why.to_string()),
         verify_obstacle: cluster.check_locations(name).err().map(|why| why.to_string()),
         rejection: None,

@@ -28,6 +28,7 @@ mod claims;
 mod first_use;
 mod local;
 mod provision;
+mod reapplied;
 mod reclaim;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,5 @@
-//! Graceful node shutdown: holds a systemd inhibitor lock until the pods have terminated. `kubelet-core` decides their
-//! order.
+//! Graceful node shutdown: holds a systemd inhibitor lock until the pods have terminated, and the volumes with a
+//! replica have moved. `kubelet-core` decides the pods' order.
 //!
 //! Without logind, as in a container, this does nothing. If `mesh` exits, the lock is released and the pods keep
 //! running.
@@ -19,7 +19,7 @@ use kubelet_core::Config;
 use kubelet_core::observed::{ContainerState, Observed};
 use kubelet_core::shutdown::{self, Connectivity, GracePeriods, ShutdownGroup};
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 use zbus::{Connection, OwnedFd, fdo};
 
@@ -33,6 +33,7 @@ use crate::pods::pod_queue::PodQueue;
 use crate::pods::{checkpoint, reboot};
 use crate::resources::eviction::Evictions;
 use crate::runtime::runtime_cache::RuntimeCache;
+use crate::volumes::gate::VolumeGate;
 
 /// The delay before reconnecting to the system bus.
 const RETRY: Duration = Duration::from_secs(30);
@@ -111,6 +112,7 @@ pub(crate) struct Handles {
     pub(crate) pods: Arc<PodManager>,
     pub(crate) cache: Arc<RuntimeCache>,
     pub(crate) csi: Arc<Csi>,
+    pub(crate) volume_gate: Arc<dyn VolumeGate>,
     pub(crate) network: NetworkHandle,
     pub(crate) evictions: Evictions,
     pub(crate) queue: PodQueue,
@@ -163,7 +165,8 @@ async fn inhibit_loop(handles: &Handles, desired: &GracePeriods) {
 /// Holds the lock and terminates the pods on shutdown. Returns only on failure.
 pub(crate) async fn watch(handles: &Handles, bus: &Connection, desired: &GracePeriods) -> Result<Infallible, Error> {
     let logind = LogindProxy::new(bus).await?;
-    let periods = desired.within(raise_max_delay(bus, &logind, desired.total()).await?);
+    let max_delay = raise_max_delay(bus, &logind, desired.total()).await?;
+    let periods = desired.within(max_delay);
 
     let mut signals = logind.receive_prepare_for_shutdown().await?;
     let mut lock = Some(hold(&logind).await?);
@@ -177,7 +180,14 @@ pub(crate) async fn watch(handles: &Handles, bus: &Connection, desired: &GracePe
         handles.shutting_down_sender.send_replace(is_shutting_down);
 
         if is_shutting_down {
+            let started = Instant::now();
             terminate_pods(handles, &periods).await;
+
+            let time_left = max_delay.saturating_sub(started.elapsed());
+            if timeout(time_left, handles.volume_gate.wait_for_handover()).await.is_err() {
+                warn!("volumes did not move to other nodes within the shutdown grace period");
+            }
+
             // Dropping the lock lets the shutdown proceed.
             lock = None;
         } else {

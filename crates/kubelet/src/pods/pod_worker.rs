@@ -25,6 +25,7 @@ use crate::Uid;
 use crate::context::KubeletContext;
 use crate::pods::checkpoint;
 use crate::pods::removed_pods::LastSeen;
+use crate::volumes::gate::VolumeUser;
 
 /// Maximum results queued for the next plan, far more than a pod has sequences.
 const RESULTS_MAX: usize = 1024;
@@ -61,6 +62,8 @@ pub(crate) struct Inner {
     pub(crate) last_seen: Option<LastSeen>,
     pub(crate) network: Option<Network>,
     pub(crate) volumes: Volumes,
+    /// The built-in local volumes, as of the latest plan.
+    pub(crate) volume_user: Option<VolumeUser>,
     pub(crate) tokens: BTreeMap<String, Token>,
     /// The response to the latest status write, which may be newer than the informer's object.
     written: Option<Arc<Value>>,

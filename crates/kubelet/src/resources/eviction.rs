@@ -173,7 +173,8 @@ impl EvictionManager {
         self.handles.queue.wake(&uid);
     }
 
-    /// Relieves node pressure. Archived logs and unused images are removed first, then pods are evicted one at a time.
+    /// Relieves node pressure. Archived logs, unused images and deleted volumes are removed first, then pods are evicted
+    /// one at a time.
     async fn reclaim(&self) -> Result<(), Error> {
         let host = self.handles.host.info().await;
         let Some(shortage) = host.eviction_thresholds.shortages(&host).into_iter().next() else {
@@ -186,6 +187,9 @@ impl EvictionManager {
         if shortage.is_disk() && self.images.collect(&self.handles.images, &host, true).await? > 0 {
             return Ok(());
         }
+        if shortage.is_disk() && self.reclaim_deleted_volumes(&shortage).await {
+            return Ok(());
+        }
 
         if self.handles.evictions.lock().is_empty() {
             let loads = self.loads(&shortage).await;
@@ -196,6 +200,18 @@ impl EvictionManager {
         }
 
         Ok(())
+    }
+
+    /// Returns whether space was freed on the starved file system.
+    async fn reclaim_deleted_volumes(&self, shortage: &Shortage) -> bool {
+        let dir = match shortage.signal {
+            Signal::ImageDisk | Signal::ImageInodes => self.handles.runtime.images_dir().await.ok().flatten(),
+            _ => Some(self.handles.paths.pods.clone()),
+        };
+        let Some(dir) = dir else { return false };
+
+        // A failure must not prevent the eviction.
+        blocking(move || Ok(host_fs::reclaim::request(fs::File::open(dir)?, 0))).await.unwrap_or(false)
     }
 
     /// Returns each running pod's usage of the starved resource. A pod that cannot be measured counts as zero.

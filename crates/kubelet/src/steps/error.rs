@@ -60,6 +60,8 @@ pub(super) enum StepError {
     VolumeSetUp { volume: String, cause: Box<StepError> },
     #[error("volume {volume:?} works, but node agents cannot see it in {dir:?}: {cause}")]
     VolumeExport { volume: String, dir: PathBuf, cause: io::Error },
+    #[error("{reason}")]
+    Fenced { reason: String },
     #[error(transparent)]
     Token(#[from] TokenError),
     #[error(transparent)]

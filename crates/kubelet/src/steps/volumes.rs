@@ -57,6 +57,8 @@ impl StepExecutor<'_> {
             &Source::Empty { medium } => blocking(move || empty_dir::create(&path, medium, fs_group)).await?,
             &Source::Host { check } => blocking(move || host_path::check(&path, check)).await?,
             &Source::Persistent { create, size_limit, on_root_mismatch } => {
+                self.pass_volume_gate().await?;
+
                 let marker = self.kubelet.pod_dir(&self.worker.uid).join(VOLUMES).join(&volume.name);
                 let prepared = blocking(move || {
                     persistent::prepare(&path, &marker, create, on_root_mismatch, fs_group)?;
@@ -72,6 +74,21 @@ impl StepExecutor<'_> {
         }
 
         Ok(Freshness::Current)
+    }
+
+    /// Fails unless the pod may use its built-in local volumes now.
+    pub(super) async fn pass_volume_gate(&self) -> Result<(), StepError> {
+        let user = self.worker.inner.lock().volume_user.clone();
+        if let Some(user) = user {
+            let gate = self.kubelet.volume_gate.clone();
+            blocking(move || gate.admit(&user)).await?;
+        }
+
+        // The admission may have been slow, and it omits a volume whose claim the latest plan could not resolve.
+        match self.kubelet.volume_gate.fence(&self.worker.uid) {
+            Some(reason) => Err(StepError::Fenced { reason }),
+            None => Ok(()),
+        }
     }
 
     async fn write_files(
@@ -138,6 +155,9 @@ impl StepExecutor<'_> {
     }
 
     pub(super) async fn prepare_container(&self, prerequisites: &[Prepare]) -> Result<(), StepError> {
+        // A subPath is created inside its volume.
+        self.pass_volume_gate().await?;
+
         let node = self.kubelet.node_info();
         let uid = self.worker.uid.clone();
         let prerequisites = prerequisites.to_vec();

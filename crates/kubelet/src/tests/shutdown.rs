@@ -64,6 +64,13 @@ async fn shutdown_waits_for_pods() {
     };
     let bare = node.until("bare", |pod| !has(pod, "running")).await;
     assert_eq!(phase(bare.as_ref()), "Running");
+
+    node.until("web", |_| *node.gate.handover.borrow()).await;
+    lock.set_nonblocking(true).unwrap();
+    assert!(lock.read(&mut [0]).is_err(), "the inhibitor lock is held until the volumes have moved");
+    lock.set_nonblocking(false).unwrap();
+    node.gate.handover.send_replace(false);
+
     let released = tokio::task::spawn_blocking(move || lock.read(&mut [0]));
     assert_eq!(released.await.unwrap().unwrap(), 0, "the inhibitor lock is released");
 

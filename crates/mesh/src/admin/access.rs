@@ -44,6 +44,7 @@ impl Access {
             | Request::Leave
             | Request::LeaveDeletingVolumes
             | Request::AdoptData(_)
+            | Request::UnfenceVolume { .. }
             | Request::ImportImages { .. }
             | Request::ListImages
             | Request::RemoveImage { .. }
@@ -71,6 +72,7 @@ impl Access {
             Request::ListVolumes | Request::Volumes(_, Action::List) => Cluster(Operation::LIST_VOLUMES, Reads),
             Request::Volumes(_, Action::BackUp | Action::Verify) => Cluster(Operation::BACK_UP_VOLUMES, Adds),
             Request::Volumes(_, Action::Accept | Action::Cancel | Action::Move { .. } | Action::Restore(_))
+            | Request::Volumes(_, Action::Failover { .. })
             | Request::AdoptBackups
             | Request::AdoptReportedData(_) => Cluster(Operation::CHANGE_VOLUMES, Disrupts),
 

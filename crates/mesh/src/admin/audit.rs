@@ -54,6 +54,9 @@ pub(super) fn describe(request: &Request, response: &Value, here: &str) -> Optio
         Request::Backup => AuditAction::new("export", "backups", ""),
         Request::Snapshot => AuditAction::new("create", "raftsnapshots", ""),
         Request::Volumes(selector, action) => volume_action(selector, action)?,
+        Request::UnfenceVolume { namespace, name } => {
+            AuditAction::new("unfence", "volumes", name).in_namespace(namespace)
+        }
         Request::AdoptBackups => AuditAction::new("adopt", "backups", ""),
         Request::AdoptData(adoption) => volumes("adopt", adoption.into.as_ref().unwrap_or(&Selector::All))
             .with("from", format_args!("{}:{}", adoption.node, adoption.path)),
@@ -114,6 +117,7 @@ fn volume_action(selector: &Selector, action: &Action) -> Option<AuditAction> {
         Action::Restore(options) => volumes("restore", selector)
             .with("backup", &options.backup)
             .with("from", options.from.as_deref().unwrap_or_default()),
+        Action::Failover { force } => volumes("failover", selector).with("force", force),
         Action::Cancel => volumes("cancel", selector),
         Action::Accept => volumes("accept", selector),
     })

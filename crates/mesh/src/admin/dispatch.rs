@@ -105,6 +105,7 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::AdoptReportedData(adoption) => volumes::adopt_reported_data(node, adoption).await,
         Request::AdoptBackups => volumes::adopt_backups(node).await,
         Request::Volumes(selector, action) => volumes::handle(node, &selector, &action).await,
+        Request::UnfenceVolume { namespace, name } => volumes::unfence(node, namespace, name).await,
         Request::RecoveryKey => volumes::recovery_key(node).await,
         Request::BackupKey(request) => super::backup_key::handle(node, request).await,
         Request::Drain { options } => {

@@ -27,7 +27,7 @@ pub(super) fn others(node: &Node) -> Result<Vec<Arc<net_cluster::Peer>>> {
     if others.is_empty() {
         bail!(
             "node {} is the only member and cannot leave: add another node first, or stop this one with `mesh down`. \
-             `mesh uninstall` deletes the cluster together with its volumes, backups and recovery key",
+             `mesh uninstall` deletes the cluster, and keeps only its volumes, backups and recovery key",
             node.local.name
         );
     }

@@ -61,6 +61,11 @@ pub(super) async fn handle(node: &Node, selector: &Selector, action: &Action) ->
     Ok(api_json::to_value(requests::handle(&node.inventory, selector, action).await.map_err(|error| anyhow!(error))?)?)
 }
 
+pub(super) async fn unfence(node: &Node, namespace: String, name: String) -> Result<Value> {
+    node.leases.unfence(namespace, name).await.map_err(|error| anyhow!(error))?;
+    Ok(Value::Null)
+}
+
 pub(super) async fn recovery_key(node: &Node) -> Result<Value> {
     super::secrets::voter_secrets(node).await?;
     Ok(recovery_key::load(&node.recovery_keys, true).await.map_err(|error| anyhow!(error))?.expose().into())

@@ -21,10 +21,22 @@ pub(super) fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
 
 /// Summarizes the backups in one line. Returns `None` while there are neither backups nor volumes.
 pub(crate) fn describe(status: &Status) -> Option<String> {
-    let summary =
-        status.backups.as_ref().filter(|summary| summary.volumes > 0 || summary.last_state_backup.is_some())?;
+    let summary = status.backups.as_ref()?;
+    if summary.volumes == 0 && summary.unprotected_claims == 0 && summary.last_state_backup.is_none() {
+        return None;
+    }
+
     let state = summary
         .last_state_backup
         .map_or("not yet".into(), |time| format!("{} ago", crate::text::age(clock::unix_seconds() - time)));
-    Some(format!("cluster state {state}, {} of {} local volumes", summary.volumes_with_backup, summary.volumes))
+    let unprotected = match summary.unprotected_claims {
+        0 => String::new(),
+        1 => "; 1 unprotected claim, see `mesh volume list`".into(),
+        count => format!("; {count} unprotected claims, see `mesh volume list`"),
+    };
+
+    Some(format!(
+        "cluster state {state}, {} of {} local volumes{unprotected}",
+        summary.volumes_with_backup, summary.volumes
+    ))
 }

@@ -1,11 +1,13 @@
 //! `mesh uninstall`: removes the node from its cluster and everything it created from this machine.
 //!
 //! The node first leaves the cluster, as with `mesh leave`. Each kind of resource is then removed independently,
-//! whether or not the node is running, so that one failure does not block the rest.
+//! whether or not the node is running, so that one failure does not block the rest. Volume data that exists nowhere
+//! else stays, unless the user passes `--delete-volume-data`.
 
 mod machine;
 mod report;
 mod resources;
+mod volumes;
 
 use std::io::{BufRead, IsTerminal, Write as _};
 use std::path::Path;
@@ -16,7 +18,6 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use report::UninstallReport;
 use resources::NodeResources;
-use volume_tasks::disk::Disk;
 use volume_tasks::erase::Disposal;
 
 use super::{down, leave};
@@ -38,7 +39,7 @@ pub(crate) struct UninstallArgs {
     /// Do not leave the cluster, for example if it is unreachable. The node stays a member until you run `mesh remove`
     #[arg(long, conflicts_with_all = ["timeout", "force", "delete_emptydir_data", "no_drain"])]
     pub(crate) keep_member: bool,
-    /// Do not move volumes and stored backups to other nodes first. --no-drain implies this
+    /// Delete this node's volumes, stored backups and recovery keys, instead of moving or keeping them
     #[arg(long)]
     pub(crate) delete_volume_data: bool,
     #[command(flatten)]
@@ -75,24 +76,23 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
         return args.output.print(&UninstallReport::default(), "there is nothing to uninstall on this machine");
     }
     resources.check()?;
-    eprint!("{}", warning(&state, &data_dir, args.keep_member));
 
-    let is_leaving = matches!(state, MemberState::Running { others: 1.., .. }) && !args.keep_member;
-    let deletes_data = !is_leaving || args.delete_volume_data || args.drain.no_drain;
-    if deletes_data {
-        eprint!("{}", data_warning(&data_dir));
-    }
+    // A node cannot leave with its volumes, and cannot move them without a drain.
+    let cannot_leave = args.drain.no_drain && !args.delete_volume_data && volumes::has_volumes(&data_dir);
+    let keeps_member = args.keep_member || cannot_leave;
+    let disposal = if args.delete_volume_data { Disposal::Everything } else { Disposal::default() };
+
+    eprint!("{}{}", warning(&state, &data_dir, keeps_member), volumes::warning(&data_dir, &disposal));
     if !args.yes {
         confirm()?;
     }
     let mut report = UninstallReport::new(args.output);
     match &state {
-        MemberState::Running { others: 1.., .. } if !args.keep_member => {
+        MemberState::Running { others: 1.., .. } if !keeps_member => {
             let pid = client::process(&data_dir).await?;
-            let left = leave::leave(&args.drain, deletes_data, &data_dir).await;
-            let name = left.context(
-                "nothing was removed (--keep-member uninstalls without leaving, and deletes this node's data)",
-            )?;
+            let left = leave::leave(&args.drain, args.delete_volume_data, &data_dir).await;
+            let name = left
+                .context("nothing was removed (--keep-member uninstalls without leaving, and keeps the volume data)")?;
             report.note(format!("node {name} has left the cluster"));
             if let Some(pid) = pid {
                 down::wait_for_exit(pid).await?;
@@ -105,11 +105,10 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
         down::stop_dataplane(dir).await?;
     }
 
-    let disposal = if deletes_data { Disposal::Everything } else { Disposal::default() };
     let failed = resources.remove(&disposal, &mut report).await;
     machine::remove_units(&data_dir, &mut report)?;
     if let MemberState::Running { name, others: 1.. } | MemberState::Stopped { name, others: 1.. } = &state
-        && (args.keep_member || matches!(state, MemberState::Stopped { .. }))
+        && (keeps_member || matches!(state, MemberState::Stopped { .. }))
     {
         report
             .note(format!("node {name} is still a member of the cluster: run `mesh remove {name}` on another machine"));
@@ -150,20 +149,22 @@ fn find_host_paths(data_dir: &Path, state_dir: std::path::PathBuf, state: &Membe
     if let MemberState::Running { name, .. } | MemberState::Stopped { name, .. } = state {
         paths.name.clone_from(name);
     }
+    if resources::is_only_kept_data(data_dir) {
+        paths.containerd = None;
+    }
     paths
 }
 
 /// Describes what will be removed.
 fn warning(state: &MemberState, data_dir: &Path, keep: bool) -> String {
     let mut text = format!(
-        "This permanently removes mesh's pods, images, network and data from this machine, including {} and \
-         the volumes in it.\n",
+        "This permanently removes mesh's pods, images and network from this machine, and the node's state in {}.\n",
         data_dir.display()
     );
     text += &match state {
         MemberState::NotMember => String::new(),
         MemberState::Running { name, others: 0 } | MemberState::Stopped { name, others: 0 } => format!(
-            "Node {name} is the ONLY member, so the cluster and all of its data will be LOST. Run `mesh \
+            "Node {name} is the ONLY member, so the cluster and all of its objects will be LOST. Run `mesh \
              backup` first to save its state.\n"
         ),
         MemberState::Running { name, others } if !keep => {
@@ -181,22 +182,6 @@ fn warning(state: &MemberState, data_dir: &Path, keep: bool) -> String {
         ),
     };
     text
-}
-
-/// Lists the data that is really on the disk, so that the confirmation covers it.
-fn data_warning(data_dir: &Path) -> String {
-    let survey = match Disk(data_dir.to_owned()).survey() {
-        Ok(survey) => survey,
-        Err(error) => return format!("The volumes and backups cannot be listed: {error}\n"),
-    };
-
-    let mut list = String::new();
-    for item in survey.items.iter().filter(|item| !item.is_empty) {
-        let claim = item.claim.as_ref().map(|claim| format!(" ({claim})")).unwrap_or_default();
-        list += &format!("- {}\n", crate::text::printable(&format!("{}{claim}", item.path)));
-    }
-
-    if list.is_empty() { list } else { format!("This data is DELETED without being moved to another node:\n{list}") }
 }
 
 fn confirm() -> Result<()> {

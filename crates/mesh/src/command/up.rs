@@ -167,6 +167,9 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
     };
     let _ = std::fs::remove_file(&socket);
     info!("stopping");
+    if matches!(end, StopReason::Signal | StopReason::Down) {
+        node.leases.suspend().await;
+    }
     let is_permanent = matches!(end, StopReason::Removed(_) | StopReason::Left);
     if is_permanent || matches!(end, StopReason::Down) {
         node.close_port().await;

@@ -12,9 +12,9 @@ use api_json::json;
 use clap::{Args, Subcommand};
 use volume_plan::{Action, RestoreOptions};
 
-use crate::admin::Request;
 use crate::admin::target::Target;
-use crate::cli::ClusterArgs;
+use crate::admin::{Request, client};
+use crate::cli::{ClientArgs, ClusterArgs};
 use crate::text::printable;
 
 /// Names a volume.
@@ -53,12 +53,37 @@ pub(crate) enum VolumeCommand {
     },
     /// Restore a volume with the others of its pods, or all volumes of a dead node, from the latest backup
     Restore(RestoreArgs),
+    /// Promote the replica of a volume whose node is lost, even if it is older than max-loss. Later writes are lost
+    Failover {
+        #[command(flatten)]
+        volume: VolumeArgs,
+        /// Do not wait for the lost node's lease to expire. Use it only if that machine is powered off
+        #[arg(long)]
+        force: bool,
+    },
+    /// Let a fenced volume's pods run on this node without a quorum. If it has failed over, it then has two writers
+    Unfence(UnfenceArgs),
     /// Abandon a move or restore, for all of its volumes. They stay as they were
     Cancel(VolumeArgs),
     /// Use data that `mesh volume list` shows as unclaimed: a directory as a volume, or a repository as its backups
     Adopt(AdoptArgs),
-    /// Start the pods after a dump was restored, or dismiss a warning about a nearly empty volume or vanished backups
+    /// Accept a volume's current content
+    ///
+    /// Starts the pods after a dump was restored, or on a directory with the wrong identity. Dismisses a warning about
+    /// writes lost in a failover, a nearly empty volume or vanished backups.
     Accept(VolumeArgs),
+}
+
+/// The flags of `mesh volume unfence`.
+#[derive(Debug, Args)]
+pub(crate) struct UnfenceArgs {
+    /// A claim, as NAME or NAMESPACE/NAME, or a PersistentVolume's name
+    claim: String,
+    /// The claim's namespace
+    #[arg(short, long, default_value = "default")]
+    namespace: String,
+    #[command(flatten)]
+    client_args: ClientArgs,
 }
 
 /// The flags of `mesh volume adopt`.
@@ -121,6 +146,7 @@ pub(crate) async fn run(command: VolumeCommand) -> Result<()> {
     let (args, action) = match command {
         VolumeCommand::List(args) => return list(&args).await,
         VolumeCommand::Adopt(args) => return adopt(args).await,
+        VolumeCommand::Unfence(args) => return unfence(&args).await,
         VolumeCommand::Backups(args) => {
             return list_backups(&args.client_args, claim(&args.namespace, &args.claim)).await;
         }
@@ -139,6 +165,7 @@ pub(crate) async fn run(command: VolumeCommand) -> Result<()> {
         VolumeCommand::Backup(args) => (args, Action::BackUp),
         VolumeCommand::Verify(args) => (args, Action::Verify),
         VolumeCommand::Move { volume, to, force } => (volume, Action::Move { to, force }),
+        VolumeCommand::Failover { volume, force } => (volume, Action::Failover { force }),
         VolumeCommand::Cancel(args) => (args, Action::Cancel),
         VolumeCommand::Accept(args) => (args, Action::Accept),
     };
@@ -206,6 +233,20 @@ async fn adopt(args: AdoptArgs) -> Result<()> {
     }
 
     progress::wait(&target, client_args.output, &volumes, &Action::Restore(RestoreOptions::default())).await
+}
+
+async fn unfence(args: &UnfenceArgs) -> Result<()> {
+    let (namespace, name) = args.claim.split_once('/').unwrap_or((&args.namespace, &args.claim));
+    let request = Request::UnfenceVolume { namespace: namespace.to_owned(), name: name.to_owned() };
+    client::call::<()>(&args.client_args.at.data_dir, &request).await?;
+
+    eprintln!(
+        "warning: if the other nodes fail this volume over, it has two writers, and this node's copy is set aside when \
+         it reconnects"
+    );
+    let message =
+        format!("{namespace}/{name}: its pods run without a lease until this node reaches a quorum or reboots");
+    args.client_args.output.print(&json!({ "namespace": namespace, "claim": name }), printable(&message))
 }
 
 async fn call(target: &Target, selector: Selector, action: Action) -> Result<Vec<VolumeStatus>> {

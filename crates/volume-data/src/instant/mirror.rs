@@ -109,7 +109,7 @@ impl FilePair<'_> {
 }
 
 /// Returns the first offset from `offset` on that is not in a hole, or `u64::MAX` if there is none.
-fn next_data(file: &File, offset: u64) -> u64 {
+pub(crate) fn next_data(file: &File, offset: u64) -> u64 {
     match rustix::fs::seek(file, SeekFrom::Data(offset)) {
         Ok(start) => start,
         Err(Errno::NXIO) => u64::MAX,

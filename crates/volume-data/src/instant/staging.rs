@@ -20,16 +20,16 @@ const LARGE_FILE_BYTES: u64 = 256 << 20;
 
 /// The conditions of one pass. The default is for a pass while the writers run.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     /// Whether the writers are stopped, so that any change is an error.
-    pub(super) is_paused: bool,
-    pub(super) deadline: Option<Instant>,
+    pub(crate) is_paused: bool,
+    pub(crate) deadline: Option<Instant>,
     /// Whether to fail at a large file that was not copied ahead.
-    pub(super) defers_large_files: bool,
+    pub(crate) defers_large_files: bool,
 }
 
 impl Limits {
-    pub(super) fn check_deadline(&self) -> io::Result<()> {
+    pub(crate) fn check_deadline(&self) -> io::Result<()> {
         match self.deadline {
             Some(deadline) if Instant::now() >= deadline => Err(CaptureError::DeadlineMissed.into()),
             _ => Ok(()),
@@ -49,21 +49,21 @@ pub(super) struct StagedFile {
 }
 
 /// A scratch directory that is removed on drop.
-pub(super) struct Staging {
-    pub(super) path: PathBuf,
+pub(crate) struct Staging {
+    pub(crate) path: PathBuf,
     job: Job,
 }
 
 impl Staging {
     /// Creates the directory, and removes what an interrupted backup left in it.
-    pub(super) fn create(path: &Path, job: &Job) -> io::Result<Self> {
+    pub(crate) fn create(path: &Path, job: &Job) -> io::Result<Self> {
         crate::volume_dir::remove(path)?;
         fs::create_dir_all(path)?;
         Ok(Self { path: path.to_owned(), job: job.clone() })
     }
 
     /// Returns whether copies can share their blocks with the originals, as on XFS and btrfs.
-    pub(super) fn has_reflinks(&self) -> io::Result<bool> {
+    pub(crate) fn has_reflinks(&self) -> io::Result<bool> {
         let mut probe = tempfile::tempfile_in(&self.path)?;
         probe.write_all(b"probe")?;
         Ok(ioctl_ficlone(tempfile::tempfile_in(&self.path)?, &probe).is_ok())
@@ -114,6 +114,6 @@ impl Staging {
 impl Drop for Staging {
     fn drop(&mut self) {
         // The next backup removes it otherwise.
-        let _ = fs::remove_dir_all(&self.path);
+        let _ = crate::remove::remove(&self.path);
     }
 }

@@ -206,19 +206,19 @@ pub(super) fn ensure_space(volumes: &[Volume<'_>]) -> io::Result<()> {
 }
 
 /// The time of a file system, and when it was read.
-struct ClockReading {
+pub(crate) struct ClockReading {
     seconds: i64,
     taken_at: Instant,
 }
 
 impl ClockReading {
-    fn take(directory: &Path) -> io::Result<Self> {
+    pub(crate) fn take(directory: &Path) -> io::Result<Self> {
         let seconds = file_system_time(directory)?.seconds;
         Ok(Self { seconds, taken_at: Instant::now() })
     }
 
     /// Fails if the clock has been set back, because new changes would then look as if they had settled.
-    fn check(&self, directory: &Path) -> io::Result<()> {
+    pub(crate) fn check(&self, directory: &Path) -> io::Result<()> {
         let expected = self.seconds + self.taken_at.elapsed().as_secs().cast_signed();
         let seconds = file_system_time(directory)?.seconds;
         if seconds <= expected - SETTLE_SECONDS {

@@ -75,10 +75,6 @@ impl Backend {
         }
     }
 
-    pub(super) fn write(&self, kind: FileType, id: &Id, content: Bytes) -> RusticResult<()> {
-        self.call(content.len(), || self.store.write(&path(kind, id), content))
-    }
-
     pub(super) fn has_failed(&self) -> bool {
         self.failure.lock().is_some()
     }
@@ -137,7 +133,7 @@ pub(super) fn damaged(cause: impl Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the repository is damaged: {cause:.400}"))
 }
 
-fn path(kind: FileType, id: &Id) -> String {
+pub(super) fn path(kind: FileType, id: &Id) -> String {
     let id = id.to_hex();
     match kind {
         FileType::Config => CONFIG.to_owned(),
@@ -211,7 +207,7 @@ impl WriteBackend for Backend {
             return Ok(());
         }
 
-        self.write(kind, id, content)
+        self.call(content.len(), || self.store.write(&path(kind, id), content))
     }
 
     fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {

@@ -76,10 +76,10 @@ impl<'a> Blobs<'a> {
     pub(super) fn store_again(&self, blobs: &BTreeSet<Blob>) -> io::Result<()> {
         let mut index = IndexFile::default();
         for blob in blobs {
-            index.packs.push(self.repository.write_pack(*blob, &self.read(*blob)?)?);
+            index.packs.push(self.repository.raw.write_blob(*blob, &self.read(*blob)?)?);
         }
 
-        self.repository.write_index(&index)
+        self.repository.raw.write_index(&index)
     }
 }
 

@@ -75,18 +75,14 @@ impl Snapshot {
 #[derive(Default)]
 pub(super) struct SnapshotFiles {
     /// Sorted by time.
-    intact: Vec<SnapshotFile>,
+    pub(super) intact: Vec<SnapshotFile>,
     damaged: Vec<SnapshotId>,
 }
 
 impl SnapshotFiles {
     pub(super) fn ensure_intact(&self) -> io::Result<()> {
         let Some(id) = self.damaged.first() else { return Ok(()) };
-        Err(damaged(format_args!(
-            "snapshots/{} cannot be decoded; nothing is pruned until you replace that file, or move it out of the \
-             repository to give up that one backup",
-            id.to_hex().as_str()
-        )))
+        Err(damaged(format_args!("snapshots/{} cannot be decoded", id.to_hex().as_str())))
     }
 }
 

@@ -77,7 +77,7 @@ impl Repository {
             index.packs.retain(|pack| !lost.expected_sizes.contains_key(&pack.id));
             index.packs_to_delete.retain(|pack| !lost.expected_sizes.contains_key(&pack.id));
 
-            self.write_index(&index)?;
+            self.raw.write_index(&index)?;
             self.run(self.backend.remove(FileType::Index, id, false))?;
         }
 

@@ -2,6 +2,7 @@
 
 mod capture;
 mod damage;
+mod repair;
 mod traffic;
 
 use std::fs::{self, File};
@@ -12,6 +13,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::*;
@@ -219,7 +221,7 @@ fn store_that_fails_at_any_request_never_loses_a_backup() {
             fixture.back_up(&repository)?;
             repository.forget(std::slice::from_ref(&old))?;
             (0..2).try_for_each(|_| repository.prune_after(Span::new(), true))?;
-            repository.verify(true)
+            repository.verify(Coverage::All)
         });
         let snapshots = fixture.open().snapshots().unwrap();
         assert!(!snapshots.is_empty());
@@ -233,7 +235,7 @@ fn store_that_fails_at_any_request_never_loses_a_backup() {
         }
         fixture.back_up(&fixture.open()).unwrap();
         fixture.open().prune_after(Span::new(), true).unwrap();
-        fixture.open().verify(true).unwrap();
+        fixture.open().verify(Coverage::All).unwrap();
     }
 }
 
@@ -256,7 +258,7 @@ fn wrong_key_and_damage_are_reported() {
         [&|file| file.write_all_at(b"rot", 500), &|file| file.set_len(500), &|_| fs::remove_file(&pack)];
     for damage in damages {
         damage(&File::options().write(true).open(&pack).unwrap()).unwrap();
-        for error in [fixture.open().verify(false).unwrap_err(), fixture.restore("").unwrap_err()] {
+        for error in [fixture.open().verify(Coverage::Sample).unwrap_err(), fixture.restore("").unwrap_err()] {
             assert!(
                 error.kind() == io::ErrorKind::InvalidData
                     && error.to_string().starts_with("the repository is damaged"),

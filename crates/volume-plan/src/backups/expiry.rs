@@ -74,7 +74,7 @@ pub(crate) fn grounds(cluster: &Cluster, name: &str, target: &Target) -> Option<
 
 /// Returns the grounds that an active repository has taken the place of a retired one.
 fn superseded(cluster: &Cluster, record: &Record, policy: &Policy, target: &Target) -> Option<Grounds> {
-    let is_sound = |other: &&Target| cluster.reaches(other) && other.verify_failure.is_none();
+    let is_sound = |other: &&Target| cluster.reaches(other) && other.verify_failure.is_none() && other.damage.is_none();
     let is_newer = |other: &&Target| other.backups.last().map(Backup::order) > target.backups.last().map(Backup::order);
     let successor = record.active_targets().filter(is_sound).find(is_newer)?;
 

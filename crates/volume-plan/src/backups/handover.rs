@@ -32,10 +32,15 @@ pub(crate) fn heir<'a>(cluster: &'a Cluster, name: &str, target: &Target) -> Opt
         node.stores_backups && !node.is_leaving && node.down_for.is_none() && target.location.peer() != Some(&node.name)
     };
 
+    // Automatic backups stay in their site if they can.
+    let holder = target.location.peer().and_then(|name| cluster.node(name));
+    let site = holder.filter(|_| cluster.policy(name).is_automatic).map(|holder| &holder.site);
+
     // A node that already gets the volume's new backups comes first.
     cluster.nodes.iter().filter(is_candidate).min_by_key(|node| {
         let successor = cluster.records[name].active_targets().find(|other| other.location.peer() == Some(&node.name));
         let is_home = cluster.volumes.get(name).is_some_and(|volume| volume.node == node.name);
-        (successor.map_or(usize::MAX, |successor| successor.backups.len()), is_home)
+        let leaves_site = site.is_some_and(|site| *site != node.site);
+        (leaves_site, successor.map_or(usize::MAX, |successor| successor.backups.len()), is_home)
     })
 }

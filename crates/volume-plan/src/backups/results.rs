@@ -1,6 +1,6 @@
 //! Records the results of the tasks that use repositories.
 
-use super::expiry;
+use super::{expiry, verification};
 use crate::changes::Changes;
 use crate::cluster::{Cluster, STATE};
 use crate::health;
@@ -60,12 +60,18 @@ fn record_upkeep(
     let Some(target) = record.target_mut(repository) else { return };
     let location = &repository.location;
     match (task, &report.error) {
-        (Task::Verify { requests, .. }, error) => {
+        (Task::Verify { requests, slices, is_full, .. }, error) => {
             target.checked_at = cluster.now;
             target.verify_requests = *requests;
             target.verify_failure.clone_from(error);
             match error {
-                None => target.verified_at = Some(cluster.now),
+                None => {
+                    target.verified_at = Some(cluster.now);
+                    target.next_slice = slices.end % verification::SLICES;
+                    if *is_full {
+                        verification::record_repair(target, &[]);
+                    }
+                }
                 Some(error) => {
                     let message = format!("Verifying the backups on {location} failed: {error}");
                     changes.warn(name, "BackupVerificationFailed", message);
@@ -129,6 +135,7 @@ fn record_listing(cluster: &Cluster, name: &str, repository: &Repository, listin
         target.expired.clear();
     }
     target.expired.retain(|id| is_listed(id));
+    target.incomplete.retain(|id| is_listed(id));
     target.backups = listing.iter().filter(|backup| !target.expired.contains(&backup.id)).cloned().collect();
     target.needs_listing = false;
     target.listing_failure = None;
@@ -225,6 +232,9 @@ fn record_backup(cluster: &Cluster, part: &Part, is_snapshot: bool, report: &Rep
 
     target.failures = 0;
     target.pause_millis = report.pause_millis;
+    if let Some(incomplete) = report.repaired.get(name) {
+        verification::record_repair(target, incomplete);
+    }
     if target.first_saved_at == 0 {
         target.first_saved_at = cluster.now;
     }

@@ -1,12 +1,14 @@
-//! Schedules backups and verifications. The volumes of a pod are backed up together whenever one of them is due.
+//! Schedules backups. The volumes of a pod are backed up together whenever one of them is due.
 
 use super::targets::may_store;
+use super::verification;
 use crate::cluster::{Cluster, Node, STATE, Volume};
 use crate::operation::cleanup;
+use crate::policy::Policy;
 use crate::record::{Location, Record, Target};
 use crate::rejection::Rejection;
-use crate::task::{Assignment, Task};
-use crate::values::{DAY, HOUR};
+use crate::task::{Assignment, Part, Task};
+use crate::values::MINUTE;
 
 /// Seconds before the first retry of a backup. It doubles with each failure, up to the backup interval.
 const RETRY_DELAY: i64 = 30;
@@ -16,6 +18,12 @@ const DOUBLINGS_MAX: u32 = 16;
 
 /// The least seconds between backups of the state that changes to volumes cause.
 const STATE_DELAY: i64 = 2;
+
+/// Seconds from a volume's first backup to its second. The gaps then double until they reach the interval.
+const YOUNG_INTERVAL: i64 = MINUTE;
+
+/// The bytes that a small volume can occupy beyond the size of its files.
+const OVERHEAD_BYTES: u64 = 1 << 20;
 
 pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Assignment> {
     let volume = cluster.volumes.get(name).filter(|volume| cluster.is_up(&volume.node))?;
@@ -27,7 +35,7 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Assignment> {
 
     snapshot(cluster, name, volume)
         .or_else(|| targets.iter().find_map(|target| backup(cluster, name, volume, target)))
-        .or_else(|| targets.iter().find_map(|target| verification(cluster, name, volume, target)))
+        .or_else(|| targets.iter().find_map(|target| verification::next(cluster, name, Some(&volume.node), target)))
 }
 
 pub(crate) fn pending_pin<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a String> {
@@ -75,7 +83,22 @@ fn backup(cluster: &Cluster, name: &str, volume: &Volume, target: &Target) -> Op
         assignment.parts.push(cluster.part(&companion, Some(alike.repository())));
     }
 
+    if cluster.policy(name).is_automatic {
+        assignment.parts.iter_mut().for_each(|part| limit_automatic(cluster, part));
+    }
+
     Some(assignment)
+}
+
+/// Keeps a backup that no user has requested from pausing the pods for long, and from filling its peer.
+fn limit_automatic(cluster: &Cluster, part: &mut Part) {
+    let record = &cluster.records[part.name()];
+    let target = part.repository.as_ref().and_then(|repository| record.target(repository));
+    let stored = target.and_then(|target| target.backups.last()).map_or(0, |backup| backup.bytes);
+    let used = record.usage.map_or(0, |usage| usage.bytes);
+
+    part.subject.backup.may_pause_longer = false;
+    part.subject.backup.automatic_bytes = Some(used.saturating_sub(stored));
 }
 
 fn is_due(cluster: &Cluster, name: &str, target: &Target) -> bool {
@@ -90,7 +113,23 @@ fn is_due(cluster: &Cluster, name: &str, target: &Target) -> bool {
         return may_retry(cluster, name, target);
     }
 
-    cluster.has_passed(target.attempted_at, policy.interval) || (name == STATE && is_state_outdated(cluster, target))
+    let interval = interval(&cluster.records[name], &policy, target);
+    cluster.has_passed(target.attempted_at, interval) || (name == STATE && is_state_outdated(cluster, target))
+}
+
+/// Returns the seconds between backups. A first backup precedes the application's data, so the next ones follow sooner.
+fn interval(record: &Record, policy: &Policy, target: &Target) -> i64 {
+    let saved = target.backups.last().map_or(0, |backup| backup.bytes);
+    let has_doubled = record.usage.is_some_and(|usage| usage.bytes / 2 > saved.saturating_add(OVERHEAD_BYTES));
+
+    // A user's own schedule is left alone unless its last backup is nearly useless.
+    let is_outgrown = policy.path.is_empty() && (saved == 0 || has_doubled);
+    if !policy.is_automatic && !is_outgrown {
+        return policy.interval;
+    }
+
+    let age = target.attempted_at - target.first_saved_at;
+    age.abs().max(YOUNG_INTERVAL).min(policy.interval)
 }
 
 /// A recovery causes many backups in a short time. They must not push out those from before the accident.
@@ -115,22 +154,6 @@ fn is_state_outdated(cluster: &Cluster, target: &Target) -> bool {
 fn may_retry(cluster: &Cluster, name: &str, target: &Target) -> bool {
     let backoff = RETRY_DELAY << target.failures.saturating_sub(1).min(DOUBLINGS_MAX);
     cluster.has_passed(target.finished_at, backoff.min(cluster.policy(name).interval))
-}
-
-fn verification(cluster: &Cluster, name: &str, volume: &Volume, target: &Target) -> Option<Assignment> {
-    let requests = cluster.records[name].verify_requests;
-    let is_requested = target.verify_requests < requests;
-
-    // A failing backup may need the space that a prune frees.
-    let period = if target.failure.is_some() || target.verify_failure.is_some() { HOUR } else { DAY };
-    if target.backups.is_empty() || !(is_requested || cluster.has_passed(target.checked_at, period)) {
-        return None;
-    }
-
-    // Another sample could miss the damage.
-    let is_full = is_requested || target.verify_failure.is_some();
-    let task = Task::Verify { location: target.location.clone(), is_full, requests };
-    Some(cluster.assign(Some(&volume.node), task, name, Some(target.repository())))
 }
 
 fn has_content(volume: &Volume) -> bool {
@@ -214,9 +237,10 @@ impl Cluster {
             return Err(Rejection::NoBucket);
         }
 
-        let is_peer = |node: &Node| node.down_for.is_none() && may_store(self, name, volume, node);
+        let may_store = may_store(self, name, volume);
+        let is_peer = |node: &Node| node.down_for.is_none() && may_store(node);
         if policy.peers > 0 && !self.nodes.iter().any(is_peer) {
-            return Err(Rejection::NoPeer);
+            return Err(if policy.is_automatic { Rejection::NoPeerInSite } else { Rejection::NoPeer });
         }
         if !self.is_up(&volume.node) {
             return Err(Rejection::Unreachable(Location::Peer(volume.node.clone())));

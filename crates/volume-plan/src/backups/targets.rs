@@ -123,11 +123,20 @@ fn wanted_locations(cluster: &Cluster, name: &str) -> Vec<Location> {
     wanted
 }
 
-/// Returns whether a node may get a volume's new backups. Its own node may only if it is the only member.
-pub(crate) fn may_store(cluster: &Cluster, name: &str, volume: &Volume, node: &Node) -> bool {
+/// Returns a test for whether a node may get a volume's new backups.
+pub(crate) fn may_store(cluster: &Cluster, name: &str, volume: &Volume) -> impl Fn(&Node) -> bool {
+    // The line to another site may be slow or metered, so only backups that a user has requested take it.
+    let is_automatic = cluster.policy(name).is_automatic && schedule::pending_pin(cluster, name).is_none();
+    let site = cluster.node(&volume.node).filter(|_| is_automatic).map(|home| home.site.clone());
+
     // The cluster's state is on every voter, so the leader is as good a place for a backup as any.
-    let is_elsewhere = node.name != volume.node || name == STATE || cluster.nodes.len() == 1;
-    node.stores_backups && !node.is_leaving && is_elsewhere
+    let allows_own_node = name == STATE || (cluster.nodes.len() == 1 && !is_automatic);
+
+    move |node: &Node| {
+        let is_elsewhere = node.name != volume.node || allows_own_node;
+        let is_in_reach = site.as_ref().is_none_or(|site| *site == node.site);
+        node.stores_backups && !node.is_leaving && is_elsewhere && is_in_reach
+    }
 }
 
 /// Keeps the current peers while they are suitable, and otherwise prefers other sites.
@@ -150,9 +159,10 @@ fn choose_peers(cluster: &Cluster, name: &str, volume: &Volume, count: usize) ->
     };
 
     let home = if name == STATE { None } else { cluster.node(&volume.node) };
+    let may_store = may_store(cluster, name, volume);
     let mut chosen: Vec<&Node> = Vec::new();
     for _ in 0..count {
-        let candidates = cluster.nodes.iter().filter(|node| may_store(cluster, name, volume, node) && is_alive(node));
+        let candidates = cluster.nodes.iter().filter(|node| may_store(node) && is_alive(node));
         let best = candidates.filter(|node| !chosen.contains(node)).min_by_key(|node| {
             let shares_site = home.iter().chain(&chosen).any(|other| other.site == node.site);
             let is_new = record.targets.iter().all(|target| !is_on(target, node));

@@ -1,9 +1,11 @@
-//! Starts a restore into a new volume, after a total loss, or after the volume's node has died.
+//! Starts the operations that no user requests: a restore into a new volume or after a total loss, a failover, and
+//! the move of a volume whose node is going down.
 
 use super::start;
 use crate::backups;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement, STATE, Volume};
+use crate::failover::promotion;
 use crate::record::{Outcome, Target};
 use crate::rejection::Rejection;
 use crate::requests::RestoreOptions;
@@ -11,6 +13,9 @@ use crate::step::Step;
 
 /// Seconds between automatic restores that fail.
 const RETRY_DELAY: i64 = 60;
+
+/// The same for the promotion of a replica, which copies nothing.
+const PROMOTION_RETRY_DELAY: i64 = 10;
 
 /// What a total loss means for a volume.
 #[derive(PartialEq, Eq)]
@@ -32,23 +37,27 @@ pub(super) fn next(cluster: &Cluster, name: &str, volume: &Volume, placement: &d
         return Some(Step::Save(changes));
     }
 
-    let has_timed_out =
-        volume.lost_for.is_some_and(|lost| cluster.policy(name).restore_after.is_some_and(|after| lost >= after));
-    let is_needed = recovery == Recovery::Necessary || has_timed_out || volume.source.is_some();
-    let may_start =
-        record.outcome.as_ref().is_none_or(|last| last.is_success || cluster.has_passed(last.at, RETRY_DELAY));
-    if !is_needed || !may_start {
+    if !may_start(cluster, name) {
         return None;
     }
 
+    let needs_failover = promotion::is_due(cluster, name);
+    if recovery != Recovery::Necessary && !needs_failover && volume.source.is_none() {
+        return leave_for_maintenance(cluster, name, placement);
+    }
+
     // The listings show which volumes belong together.
-    if cluster.group(name).iter().any(|name| backups::requested_listing(cluster, name).is_some()) {
+    let is_promotion = needs_failover && record.replica.is_some();
+    if !is_promotion && cluster.group(name).iter().any(|name| backups::requested_listing(cluster, name).is_some()) {
         return None;
     }
 
     let started = match &volume.source {
         Some(Ok(origin)) => start::fill(cluster, name, origin, placement),
         Some(Err(why)) => Err(Rejection::Snapshot(why.clone())),
+        None if needs_failover && recovery != Recovery::Necessary => {
+            promotion::start_automatic(cluster, name, placement)
+        }
         None => {
             let options = RestoreOptions { force: true, ..RestoreOptions::default() };
             start::restore(cluster, name, &options, !cluster.is_up(&volume.node), placement)
@@ -56,6 +65,26 @@ pub(super) fn next(cluster: &Cluster, name: &str, volume: &Volume, placement: &d
     };
 
     Some(Step::Save(started.unwrap_or_else(|why| record_failure(cluster, name, &why))))
+}
+
+/// Spaces out attempts that fail. One from before an outage does not delay the failover.
+fn may_start(cluster: &Cluster, name: &str) -> bool {
+    let record = &cluster.records[name];
+    let Some(last) = record.outcome.as_ref().filter(|last| !last.is_success) else { return true };
+
+    let precedes_outage = record.outage.as_ref().is_some_and(|outage| last.number < outage.number);
+    let delay = if record.outage.is_some() && record.replica.is_some() { PROMOTION_RETRY_DELAY } else { RETRY_DELAY };
+    precedes_outage || cluster.has_passed(last.at, delay)
+}
+
+/// Moves a volume to its replica once a drain or a shutdown has stopped its pods. If it cannot move, it waits.
+fn leave_for_maintenance(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Option<Step> {
+    if !cluster.records[name].is_in_maintenance || cluster.has_bound_pods(name) || cluster.is_lost(name) {
+        return None;
+    }
+
+    let to = cluster.standby_node(name)?;
+    start::relocate(cluster, name, Some(to), true, placement).ok().map(Step::Save)
 }
 
 fn record_failure(cluster: &Cluster, name: &str, why: &Rejection) -> Changes {

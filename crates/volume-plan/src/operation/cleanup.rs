@@ -2,7 +2,7 @@
 
 use crate::changes::Changes;
 use crate::cluster::Cluster;
-use crate::deletion::{Grounds, Witness};
+use crate::deletion::{Grounds, Order, Witness};
 use crate::record::{Cleanup, CleanupKind, Operation, Record};
 use crate::step::Step;
 use crate::task::{Assignment, Report, Task};
@@ -13,10 +13,20 @@ const RETRY_DELAY: i64 = 10;
 /// Maximum pending cleanups. Each operation adds up to two, which stay for as long as their node is away.
 const CLEANUPS_MAX: usize = 64;
 
+/// Where a node keeps the copies that it has set aside, relative to its data directory.
+pub(super) const SET_ASIDE: &str = "volumes/.set-aside";
+
 pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
     let cleanup = ready(cluster, name).find(|cleanup| cluster.may_retry(cleanup.retry_at))?;
-    let assign = |kind| cluster.assign(Some(&cleanup.node), Task::Clean(cleanup.operation, kind), name, None);
+    let assign = |kind| {
+        let task = if cleanup.is_replica { Task::RemoveReplica } else { Task::Clean(cleanup.operation, kind) };
+        cluster.assign(Some(&cleanup.node), task, name, None)
+    };
+
     let is_unwanted = cleanup.kind == CleanupKind::Discard && !cluster.volumes.contains_key(name);
+    if is_unwanted && cleanup.is_replica {
+        return Some(Assignment { grounds: Some(Grounds::Ordered(Order::DeleteClaim)), ..assign(cleanup.kind) }.into());
+    }
     if is_unwanted || !cleanup.needs_witness() {
         return Some(assign(cleanup.kind).into());
     }
@@ -53,17 +63,18 @@ fn ready<'a>(cluster: &'a Cluster, name: &'a str) -> impl Iterator<Item = &'a Cl
 
 pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report, changes: &mut Changes) {
     let Some(node) = &assignment.node else { return };
-    let Task::Clean(operation, _) = &assignment.task else { return };
+    let operation = if let Task::Clean(operation, _) = assignment.task { operation } else { 0 };
     let name = assignment.parts[0].name();
 
     let cleanups = &mut changes.edit(cluster, name).cleanups;
-    let Some(index) = cleanups.iter().position(|cleanup| cleanup.node == *node && cleanup.operation == *operation)
+    let Some(index) = cleanups.iter().position(|cleanup| cleanup.node == *node && cleanup.operation == operation)
     else {
         return;
     };
 
     let Some(error) = &report.error else {
         cleanups.remove(index);
+        locate_old_copy(changes.edit(cluster, name), node, operation, report);
         return;
     };
     if report.is_copy_missing {
@@ -74,10 +85,22 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, report: &Report,
     changes.warn(name, "VolumeCleanupFailed", format!("Node {node} cannot finish a move or restore: {error}"));
 }
 
+/// Notes where a node has put the copy that the failover with this number replaced.
+fn locate_old_copy(record: &mut Record, node: &str, operation: u64, report: &Report) {
+    let Some(loss) = record.losses.iter_mut().find(|loss| loss.operation == operation && loss.node == node) else {
+        return;
+    };
+
+    // A repeated cleanup reports no path, although the first attempt has renamed the copy.
+    let likely = loss.path.as_ref().map(|_| SET_ASIDE.to_owned());
+    loss.path = report.set_aside.last().cloned().or(likely);
+}
+
 impl Cleanup {
     /// Returns whether it deletes a copy that is redundant only if the volume still exists.
     fn needs_witness(&self) -> bool {
-        self.kind == CleanupKind::Moved || (self.kind == CleanupKind::Discard && self.is_after_move)
+        self.kind == CleanupKind::Moved
+            || (self.kind == CleanupKind::Discard && (self.is_after_move || self.is_replica))
     }
 }
 
@@ -89,6 +112,7 @@ impl Record {
         let last = self.cleanups.iter_mut().rfind(|cleanup| cleanup.node == node);
         if let Some(last) = last
             && last.kind == kind
+            && !last.is_replica
             && kind != CleanupKind::Moved
         {
             last.operation = operation.number;
@@ -96,16 +120,38 @@ impl Record {
             return;
         }
 
-        if self.cleanups.len() >= CLEANUPS_MAX {
-            self.cleanups.remove(0);
-        }
-        self.cleanups.push(Cleanup {
-            node: node.to_owned(),
+        let node = node.to_owned();
+        self.push_cleanup(Cleanup {
+            node,
             operation: operation.number,
             kind,
             is_after_move,
+            is_replica: false,
             retry_at: 0,
         });
+    }
+
+    /// Has the replica removed. It is only set aside if the volume is lost, because no other copy may be as recent.
+    pub(crate) fn retire_replica(&mut self) {
+        self.unschedulable = None;
+        let Some(replica) = self.replica.take() else { return };
+
+        let kind = if self.outage.is_some() { CleanupKind::SetAside } else { CleanupKind::Discard };
+        self.push_cleanup(Cleanup {
+            node: replica.node,
+            operation: 0,
+            kind,
+            is_after_move: false,
+            is_replica: true,
+            retry_at: 0,
+        });
+    }
+
+    fn push_cleanup(&mut self, cleanup: Cleanup) {
+        if self.cleanups.len() >= CLEANUPS_MAX {
+            self.cleanups.remove(0);
+        }
+        self.cleanups.push(cleanup);
     }
 
     /// Keeps the copies that moves have left behind, because the current copy may no longer descend from them.

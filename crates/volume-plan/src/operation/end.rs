@@ -1,11 +1,14 @@
 //! Commits, finishes and abandons operations.
 
-use super::Member;
+use super::{Member, cleanup};
 use crate::changes::{Changes, Event};
 use crate::cluster::Cluster;
 use crate::health;
-use crate::record::{Block, CleanupKind, Operation, Origin, Outcome, Phase};
-use crate::values::age;
+use crate::record::{Block, CleanupKind, Loss, Operation, Origin, Outcome, Phase, Record};
+use crate::values::{age, timestamp};
+
+/// Maximum losses that are listed for one volume. The old copies of earlier ones still appear as unclaimed data.
+const LOSSES_MAX: usize = 5;
 
 /// Makes the new copies the current ones.
 pub(super) fn commit(cluster: &Cluster, members: &[Member<'_>]) -> Changes {
@@ -14,6 +17,17 @@ pub(super) fn commit(cluster: &Cluster, members: &[Member<'_>]) -> Changes {
     for Member { name, operation } in members {
         let record = changes.edit(cluster, name);
         record.operation = Some(Operation { phase: Phase::Finishing, ..(*operation).clone() });
+        record.generation = operation.generation;
+        record_loss(cluster, record, operation);
+
+        // The new copy starts without a replica and without a lease.
+        if operation.uses_replica {
+            record.replica = None;
+        }
+        record.retire_replica();
+        record.fence = None;
+        record.outage = None;
+        record.is_in_maintenance = false;
 
         let Some(origin) = &operation.origin else { continue };
         let was_only_dump = matches!(record.block, Some(Block::Dump(_)));
@@ -24,6 +38,29 @@ pub(super) fn commit(cluster: &Cluster, members: &[Member<'_>]) -> Changes {
     changes
 }
 
+fn record_loss(cluster: &Cluster, record: &mut Record, operation: &Operation) {
+    let Some(origin) = operation.origin.as_ref().filter(|_| operation.is_failover) else { return };
+    let to = match &record.outage {
+        Some(outage) => outage.time,
+        None if operation.uses_replica => cluster.now,
+        // It is a restore after a total loss, which the operator has ordered.
+        None => return,
+    };
+
+    let path = if record.usage.is_some_and(|usage| usage.is_missing && !usage.is_mismatched) {
+        None
+    } else if operation.from == operation.to {
+        Some(cleanup::SET_ASIDE.to_owned())
+    } else {
+        Some(format!("volumes/{}", record.handle))
+    };
+
+    if record.losses.len() >= LOSSES_MAX {
+        record.losses.remove(0);
+    }
+    record.losses.push(Loss { operation: operation.number, from: origin.time, to, node: operation.from.clone(), path });
+}
+
 pub(super) fn finish(cluster: &Cluster, name: &str, operation: &Operation) -> Changes {
     let Operation { number, from, to, .. } = operation;
     let mut changes = Changes::default();
@@ -32,6 +69,10 @@ pub(super) fn finish(cluster: &Cluster, name: &str, operation: &Operation) -> Ch
     let (reason, mut message) = match (&operation.adopts, &operation.origin) {
         (Some(path), _) => ("VolumeAdopted", format!("Adopted {path} on node {to}")),
         (None, None) => ("VolumeMoved", format!("Moved the volume from node {from} to node {to}")),
+        (None, Some(origin)) if operation.uses_replica => {
+            let time = timestamp(origin.time);
+            ("VolumeFailedOver", format!("The replica of {time} on node {to} took over from node {from}"))
+        }
         (None, Some(origin)) => {
             ("VolumeRestored", format!("Restored the volume on node {to} from {}", describe(origin, cluster.now)))
         }
@@ -49,6 +90,7 @@ pub(super) fn finish(cluster: &Cluster, name: &str, operation: &Operation) -> Ch
     // If the newest backup no longer has the volume's content, the next one is due at once.
     if let Some(origin) = &operation.origin
         && !origin.is_dump
+        && !operation.uses_replica
         && record.newest().is_some_and(|newest| newest.id != origin.id)
     {
         record.is_replaced = true;
@@ -90,6 +132,15 @@ pub(crate) fn abort(cluster: &Cluster, members: &[Member<'_>], why: &str) -> Cha
             record.block.get_or_insert(Block::Interrupted);
         }
 
+        // The move may have used the replica up. After a failed failover it stays listed, so that there is another try.
+        if operation.uses_replica
+            && may_be_installed
+            && origin.is_none()
+            && let Some(replica) = &mut record.replica
+        {
+            replica.time = None;
+        }
+
         let (reason, message) = match origin {
             None => ("VolumeMoveFailed", format!("The volume stays on node {from}, and was not moved to {to}: {why}")),
             Some(_) => ("VolumeRestoreFailed", format!("The volume was not restored on node {to}: {why}")),
@@ -104,6 +155,6 @@ pub(crate) fn abort(cluster: &Cluster, members: &[Member<'_>], why: &str) -> Cha
 }
 
 pub(super) fn describe(origin: &Origin, now: i64) -> String {
-    let time = jiff::Timestamp::from_second(origin.time).unwrap_or_default();
+    let time = timestamp(origin.time);
     format!("the backup of {time} ({} old) on {}", age(now - origin.time), origin.location)
 }

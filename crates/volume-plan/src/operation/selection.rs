@@ -7,6 +7,7 @@ use super::{Member, end};
 use crate::backups;
 use crate::changes::Changes;
 use crate::cluster::Cluster;
+use crate::failover::promotion;
 use crate::record::{Backup, Operation, Origin, Phase, Search, Target};
 use crate::rejection::Rejection;
 use crate::step::Step;
@@ -54,12 +55,30 @@ pub(super) fn next(cluster: &Cluster, name: &str, members: &[Member<'_>]) -> Opt
         return Some(Step::Wait);
     }
 
-    match select(cluster, &searches) {
+    match select(cluster, &searches).and_then(|selection| check_loss(cluster, &searches, selection)) {
         Ok(selection) => Some(Step::Save(record(cluster, members, &searches, &selection))),
         // The last location gets the remaining attempts.
         Err(_) if has_failed => None,
         Err(why) => Some(Step::Save(end::abort(cluster, members, &why.to_string()))),
     }
+}
+
+/// Rejects a selection that would lose more than an automatic restore may.
+fn check_loss<'a>(
+    cluster: &Cluster,
+    searches: &[Search],
+    selection: Selection<'a>,
+) -> Result<Selection<'a>, Rejection> {
+    for search in searches {
+        if let Some(max_loss) = search.max_loss
+            && let Some(outage) = &cluster.records[&search.volume].outage
+        {
+            let backup = selection[&search.volume].backup;
+            promotion::check_age(outage, backup.time, backup.uptime, max_loss)?;
+        }
+    }
+
+    Ok(selection)
 }
 
 /// Starts copying from the selected backups.
@@ -220,7 +239,12 @@ fn candidates<'a>(cluster: &'a Cluster, search: &Search, is_in_group: bool) -> R
     let (mut usable, unusable): (Vec<_>, Vec<_>) = matching.partition(|candidate| is_usable(candidate.target));
 
     // A failed verification may concern other backups, and a restore checks all data that it reads.
-    usable.sort_by_key(|candidate| Reverse((candidate.backup.order(), candidate.target.verify_failure.is_none())));
+    usable.sort_by_key(|candidate| {
+        Reverse((
+            candidate.backup.order(),
+            candidate.target.damage.is_none() && candidate.target.verify_failure.is_none(),
+        ))
+    });
     if !usable.is_empty() {
         return Ok(usable);
     }

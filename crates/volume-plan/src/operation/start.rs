@@ -6,7 +6,8 @@ use super::{end, members};
 use crate::backups::targets::search_new_bucket;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement, Volume};
-use crate::record::{Backup, Operation, Origin, Phase, Search, Target};
+use crate::failover::replica;
+use crate::record::{Backup, Location, Operation, Origin, Phase, Search, Target};
 use crate::rejection::Rejection;
 use crate::requests::RestoreOptions;
 
@@ -32,6 +33,38 @@ pub(crate) fn relocate(
         if member == name || !is_there {
             add_move(cluster, member, &to, &mut changes).map_err(|why| blame(cluster, name, member, why))?;
         }
+    }
+
+    if !cluster.has_older_member && replica::ready_node(cluster, name) == Some(&to) {
+        // Copying ahead only shortens the downtime of pods that are running.
+        let phase = if cluster.has_bound_pods(name) { Phase::Copying } else { Phase::Stopping };
+        for operation in changes.records.values_mut().filter_map(|record| record.operation.as_mut()) {
+            operation.uses_replica = true;
+            operation.phase = phase;
+        }
+    }
+
+    Ok(changes)
+}
+
+/// Replaces a lost volume, and those that belong with it, with their replicas on the node `to`.
+pub(crate) fn promote(cluster: &Cluster, name: &str, to: &str) -> Result<Changes, Rejection> {
+    let mut changes = Changes::default();
+
+    for member in &cluster.group(name) {
+        let time =
+            cluster.records[member].replica.as_ref().and_then(|replica| replica.time).ok_or(Rejection::NoReplica)?;
+
+        // It continues as a restore whose copy is ready. A leader of release 0.3.0 finds no such copy, and gives up.
+        let operation = Operation {
+            to: to.to_owned(),
+            origin: Some(Origin { location: Location::Peer(to.to_owned()), time, ..Origin::default() }),
+            phase: Phase::Stopping,
+            is_failover: true,
+            uses_replica: true,
+            ..Operation::default()
+        };
+        add(cluster, member, operation, &mut changes).map_err(|why| blame(cluster, name, member, why))?;
     }
 
     Ok(changes)

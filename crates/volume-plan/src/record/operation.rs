@@ -16,7 +16,7 @@ pub struct Operation {
     pub to: String,
     /// The backup to restore, or `None` for a move.
     pub origin: Option<Origin>,
-    /// Whether it is a restore that ends if the volume's node returns.
+    /// Whether it replaces a lost volume, and ends if that volume returns.
     pub is_failover: bool,
     /// How far it is.
     pub phase: Phase,
@@ -36,6 +36,10 @@ pub struct Operation {
     pub is_installed: bool,
     /// What the operator should know about the result.
     pub caveat: Option<String>,
+    /// Whether the new copy is the replica. A move brings it up to date first, and a failover has its time as `origin`.
+    pub uses_replica: bool,
+    /// The generation of the new copy, once it is installed.
+    pub generation: Option<u64>,
 }
 
 /// The state of a restore's search for its backup.
@@ -50,6 +54,8 @@ pub struct Search {
     pub is_done: bool,
     /// The repositories from which the restore has failed.
     pub failed: Vec<Repository>,
+    /// For an automatic restore, the greatest age of the backup at the start of the outage, in seconds.
+    pub max_loss: Option<i64>,
 }
 
 impl std::fmt::Display for Operation {
@@ -145,6 +151,9 @@ pub struct Cleanup {
     /// Whether the operation was a move, whose unfinished copy may be all that is left of the volume.
     #[serde(default)]
     pub is_after_move: bool,
+    /// Whether it is about a replica. Its operation is then 0, which makes it harmless under a leader of release 0.3.0.
+    #[serde(default)]
+    pub is_replica: bool,
     /// The earliest time for the next attempt.
     pub retry_at: i64,
 }

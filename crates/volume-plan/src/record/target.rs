@@ -83,6 +83,12 @@ pub struct Target {
     pub verified_at: Option<i64>,
     /// Why the last verification failed.
     pub verify_failure: Option<String>,
+    /// The slice of its data that the next verification reads.
+    pub next_slice: u32,
+    /// The damage that was found, until a backup has repaired it.
+    pub damage: Option<String>,
+    /// The IDs of the backups that lack data even after that repair.
+    pub incomplete: Vec<String>,
     /// The value of the record's `backup_requests` that the last backup served.
     pub backup_requests: u64,
     /// The value of the record's `verify_requests` that the last verification served.

@@ -14,6 +14,10 @@ use crate::checks::Scope;
 use crate::leader::Anywhere;
 use crate::world::{MACHINES, State, World, node};
 
+/// The numbers of the actions that take machines away and bring them back, and one that stands for no action.
+const OUTAGES: std::ops::Range<u32> = 145..172;
+const NOTHING: u32 = 199;
+
 const APPS_MAX: usize = 2;
 const DRILL_STEPS: usize = 15;
 const CLOCK_JUMP: i64 = 20 * 24 * 3600;
@@ -24,7 +28,12 @@ impl World {
         let machine = *MACHINES.choose(&mut self.rng).unwrap();
         let restore = |to| Action::Restore(RestoreOptions { to, force: true, ..RestoreOptions::default() });
 
-        match self.rng.random_range(0..200) {
+        let mut action = self.rng.random_range(0..200);
+        if self.favors_failovers && !OUTAGES.contains(&action) && self.rng.random_bool(0.8) {
+            action = NOTHING;
+        }
+
+        match action {
             0..6 if self.state.apps.len() < APPS_MAX => self.create_app(),
             6..8 => self.delete_app(),
             8..14 => self.scale(),
@@ -53,6 +62,14 @@ impl World {
             130..145 if self.state.cluster.is_up(machine) => {
                 self.save(self.state.cluster.observe(machine, &self.disk(machine).survey().unwrap()));
             }
+            145..149 => self.cut_off(machine),
+            149..152 => self.drain(machine),
+            152..158 => self.swap_disk(machine),
+            158 => self.uninstall(machine),
+            159 => self.lose_quorum(),
+            160..163 => self.request(&Action::Failover { force: false }),
+            163 => self.request(&Action::Failover { force: true }),
+            164..172 => self.bring_back(machine),
             _ => {}
         }
 
@@ -65,8 +82,14 @@ impl World {
         let cluster = &self.state.cluster;
         let Ok(changes) = cluster.request(name, action, &Anywhere(cluster)) else { return };
 
-        if matches!(action, Action::Accept) && cluster.records[name].block.is_some() {
-            self.truth.excused.insert(app.name);
+        let record = &cluster.records[name];
+        match action {
+            Action::Accept if record.block.is_some() || record.usage.is_some_and(|usage| usage.is_mismatched) => {
+                self.truth.excused.insert(app.name);
+            }
+            Action::Accept => drop(self.truth.accepted.insert(app.name)),
+            Action::Failover { force } => drop(self.truth.ordered_failovers.insert(cluster.revision, *force)),
+            _ => {}
         }
         self.note("request", format_args!("{action:?} {name}"));
         self.save(changes);
@@ -158,20 +181,18 @@ impl World {
         }
     }
 
-    /// The machine may be dead, or only cut off with its pods still writing.
-    fn cut_off(&mut self, machine: &str) {
-        for node in self.state.cluster.nodes.iter_mut().filter(|node| node.name == machine) {
-            node.down_for.get_or_insert(0);
-        }
-        if self.rng.random_bool(0.5) {
-            self.containers.retain(|container| container.node != machine);
-        }
-
-        self.has_changed = true;
-        self.note("cut off", machine);
-    }
-
     fn bring_back(&mut self, machine: &str) {
+        // A machine that resumes may still be cut off.
+        if self.frozen.remove(machine) {
+            return self.note("resume", machine);
+        }
+
+        self.reaching_witness.remove(machine);
+        for node in self.state.cluster.nodes.iter_mut().filter(|node| node.name == machine && node.is_cordoned) {
+            node.is_cordoned = false;
+            self.truth.drained.clear();
+        }
+
         if !self.state.cluster.is_up(machine) {
             self.state.cluster.nodes.retain(|node| node.name != machine);
             self.state.cluster.nodes.push(node(machine));
@@ -179,7 +200,7 @@ impl World {
         }
     }
 
-    fn remove(&mut self, machine: &str) {
+    pub(crate) fn remove(&mut self, machine: &str) {
         if self.state.cluster.nodes.len() > 1 {
             self.state.cluster.nodes.retain(|node| node.name != machine);
             self.forget_member(machine);
@@ -193,14 +214,6 @@ impl World {
         self.wipe(machine);
         self.forget_member(machine);
         self.note("reinstall", machine);
-    }
-
-    /// Requests are addressed to a member's ID, so none reaches the next member of the same name.
-    fn forget_member(&mut self, machine: &str) {
-        self.containers.retain(|container| container.node != machine);
-        self.sent.clear();
-        self.running.clear();
-        self.has_changed = true;
     }
 
     fn restore_state(&mut self) {
@@ -221,6 +234,8 @@ impl World {
         let production = self.state.clone();
         let truth = self.truth.clone();
         let containers = mem::take(&mut self.containers);
+        let leases = self.leases.take();
+        let member_ids = self.member_ids.clone();
 
         self.note("drill", "");
         self.reincarnate(production.clone(), &["spare"]);
@@ -234,6 +249,8 @@ impl World {
         self.state = production;
         self.truth = truth;
         self.containers = containers;
+        self.leases.replace(leases);
+        self.member_ids = member_ids;
     }
 
     fn reincarnate(&mut self, state: State, machines: &[&str]) {
@@ -245,6 +262,8 @@ impl World {
 
         self.truth.owned = vec![incarnation];
         self.truth.latest.clear();
+        self.truth.writes.clear();
+        self.image = None;
         MACHINES.iter().for_each(|machine| self.forget_member(machine));
         self.refresh();
     }

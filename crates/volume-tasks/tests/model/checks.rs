@@ -5,7 +5,7 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
-use volume_plan::{Action, Cluster, Repository, RestoreOptions, Step, Task};
+use volume_plan::{Action, Cluster, Lane, Repository, RestoreOptions, Step, Task};
 
 use crate::host::Saved;
 use crate::leader::Anywhere;
@@ -43,9 +43,9 @@ fn collect_copies(dir: &Path, copies: &mut Vec<String>) {
     match fs::read_to_string(dir.join(ROWS)) {
         Ok(rows) => copies.push(rows),
         Err(_) => {
-            // Dumps and unfinished transfers are derived from data elsewhere, and the rest are markers.
+            // Dumps, replicas and unfinished transfers are derived from data elsewhere, and the rest are markers.
             let is_skipped = |name: &str| {
-                ["dump", "restored", "incoming", "complete", "finished", "claim"]
+                ["dump", "restored", "incoming", "complete", "finished", "claim", "replica", "witness", "identity"]
                     .iter()
                     .any(|start| name.starts_with(start))
             };
@@ -84,6 +84,7 @@ impl World {
     /// Runs an explicit order to destroy data.
     pub(crate) fn allow_loss(&mut self, order: impl FnOnce(&mut Self)) {
         order(self);
+        self.truth.drained.clear();
         self.count_backups();
         self.census.is_outdated = true;
         self.has_changed = true;
@@ -124,7 +125,11 @@ impl World {
 
     /// An application starts with its latest content, or after a restore, with one that it once had.
     pub(crate) fn check_start(&mut self, app: &App, content: &Content) {
+        self.check_loss(app, content);
+
         let truth = &mut self.truth;
+        truth.drained.remove(&app.name);
+        truth.accepted.remove(&app.name);
 
         if truth.excused.contains(&app.name) {
             truth.tolerated.insert((app.name.clone(), content.clone()));
@@ -221,6 +226,10 @@ impl World {
         if app.volumes.iter().any(|name| cluster.records[name].operation.is_some()) {
             return None;
         }
+        // Without a pod so far, nothing says that the volumes belong together.
+        if cluster.group(name).len() < app.volumes.len() {
+            return None;
+        }
         cluster.records.values_mut().for_each(|record| record.cleanups.clear());
 
         let restore = Action::Restore(RestoreOptions { force: true, ..RestoreOptions::default() });
@@ -228,7 +237,7 @@ impl World {
         cluster.records.extend(started.records);
 
         for name in app.volumes.iter().cycle().take(SELECTION_PASSES) {
-            let changes = match cluster.next(name, &Anywhere(&cluster)) {
+            let changes = match cluster.next(name, Lane::Main, &Anywhere(&cluster)) {
                 Step::Save(changes) => changes,
                 Step::Run(assignment) if assignment.task == Task::List => {
                     cluster.apply(&assignment, &self.run(&assignment, None, 0, usize::MAX))

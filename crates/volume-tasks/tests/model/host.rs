@@ -1,21 +1,25 @@
 //! A node that can crash. Its repositories have restic's layout, but a snapshot file holds the rows themselves.
 
 use std::cell::Cell;
+use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
-use volume_data::Store;
 use volume_data::job::Job;
-use volume_data::repository::{Label, Snapshot};
+use volume_data::replica::{self, Original, Sent};
+use volume_data::repository::{Coverage, Label, Snapshot};
 use volume_data::store::{Directory, file_name};
 use volume_data::transfer::Pass;
+use volume_data::{Pause, Store};
+use volume_plan::lease::{Lease, Terms};
 use volume_plan::{Assignment, Task};
 use volume_tasks::disk::Disk;
 use volume_tasks::{Capture, Hook, Host, PauseLimit};
 
+use crate::leases::LeaseKey;
 use crate::pods::{Container, DUMP, ROWS};
 use crate::world::World;
 
@@ -38,6 +42,15 @@ pub(crate) struct Machine<'a> {
     /// How many calls succeed before the node crashes.
     pub(crate) calls_left: Cell<usize>,
     pub(crate) job: Job,
+}
+
+/// The model's containers write only between tasks.
+struct NoWriters;
+
+impl Pause for NoWriters {
+    fn while_paused(&self, work: &mut dyn FnMut(Option<Instant>) -> io::Result<()>) -> io::Result<Duration> {
+        work(None).map(|()| Duration::ZERO)
+    }
 }
 
 impl Machine<'_> {
@@ -146,8 +159,20 @@ impl Host for Machine<'_> {
         unreachable!("the model copies the state in memory")
     }
 
-    fn verify(&self, _: bool, _: bool) -> io::Result<()> {
+    fn verify(&self, _: Coverage) -> io::Result<()> {
         self.store(0)?.read("config", None).map(drop)
+    }
+
+    fn prune(&self, _: bool) -> io::Result<()> {
+        self.survive()
+    }
+
+    fn repair(&self, _: usize) -> io::Result<()> {
+        unreachable!("the model damages no repository")
+    }
+
+    fn unrestorable(&self, _: usize) -> io::Result<Vec<String>> {
+        unreachable!("the model damages no repository")
     }
 
     fn restore(&self, id: &str, into: &Path) -> io::Result<()> {
@@ -183,5 +208,32 @@ impl Host for Machine<'_> {
         let receiver = self.world.disk(to).volume(self.assignment.parts[0].name())?;
         self.copy_tree(pass.root, &receiver.incoming(operation, false)?)?;
         receiver.mark_complete(operation).map(|()| 0)
+    }
+
+    fn replicate(&self, originals: &[Original<'_>], _: PauseLimit) -> io::Result<Sent> {
+        let Task::Replicate { to, .. } = &self.assignment.task else { unreachable!("only a refresh replicates") };
+        self.reach(to)?;
+
+        let volumes: Vec<_> = self.assignment.parts.iter().map(|part| part.subject.volume.clone()).collect();
+        let replicas = volume_tasks::open_replicas(&self.world.disk(to), &volumes);
+
+        // A crash cuts the stream somewhere in its few hundred bytes.
+        let limit = (self.calls_left.get() as u64).saturating_mul(self.serial % 200);
+        let (changes_in, changes_out) = io::pipe()?;
+        let (replies_in, replies_out) = io::pipe()?;
+
+        std::thread::scope(|scope| {
+            scope.spawn(|| replica::receive(replicas, volumes[0].revision, changes_in.take(limit), replies_out));
+            replica::send(originals, &NoWriters, replies_in, changes_out, &self.job)
+        })
+    }
+
+    fn accept_lease(&self, terms: &Terms) -> io::Result<()> {
+        let key = LeaseKey { machine: self.name().to_owned(), volume: self.assignment.parts[0].name().to_owned() };
+        let mut leases = self.world.leases.borrow_mut();
+
+        let lease = Lease::accept(leases.remove(&key), terms.clone(), self.world.monotonic_time());
+        leases.insert(key, lease);
+        self.survive()
     }
 }

@@ -5,19 +5,20 @@ use std::cell::Cell;
 use rand::RngExt;
 use volume_data::job::Job;
 use volume_plan::deletion::{Grounds, Permit};
-use volume_plan::{Assignment, Changes, Cluster, Phase, Placement, Report, Step, Task};
+use volume_plan::{Assignment, Changes, Cluster, Lane, Phase, Placement, Report, Step, Task};
 use volume_tasks::Request;
 
 use crate::checks::Scope;
 use crate::host::Machine;
 use crate::world::World;
 
-/// Pods can run on any reachable member that is not leaving.
+/// Pods can run on any reachable member that is neither leaving nor cordoned.
 pub(crate) struct Anywhere<'a>(pub(crate) &'a Cluster);
 
 impl Placement for Anywhere<'_> {
     fn choose_node(&self, volume: &str, requested: Option<&str>) -> Result<String, String> {
-        let mut usable = self.0.nodes.iter().filter(|node| node.down_for.is_none() && !node.is_leaving);
+        let mut usable =
+            self.0.nodes.iter().filter(|node| node.down_for.is_none() && !node.is_leaving && !node.is_cordoned);
         let chosen =
             usable.find(|node| requested.map_or(node.name != self.0.volumes[volume].node, |name| node.name == name));
         chosen.map(|node| node.name.clone()).ok_or_else(|| "no node fits".to_owned())
@@ -43,21 +44,36 @@ impl World {
                 self.state.cluster.revision += 1;
             } else {
                 self.save(self.state.cluster.apply(&assignment, &report));
+                self.note_backup(&assignment, &report);
             }
         }
 
         for name in self.state.cluster.records.keys().cloned().collect::<Vec<_>>() {
-            self.advance(&name);
+            for lane in Lane::ALL {
+                self.advance(&name, lane);
+            }
         }
     }
 
-    fn advance(&mut self, name: &str) {
+    fn note_backup(&mut self, assignment: &Assignment, report: &Report) {
+        if let Some(image) = &mut self.image
+            && matches!(assignment.task, Task::Backup { .. })
+            && report.error.is_none()
+        {
+            let later = assignment.parts.iter().filter(|part| part.subject.volume.revision > image.revision);
+            image.superseded.extend(later.map(|part| part.name().to_owned()));
+        }
+    }
+
+    fn advance(&mut self, name: &str, lane: Lane) {
         let cluster = &mut self.state.cluster;
         if let Some(volume) = cluster.volumes.get_mut(name) {
-            volume.is_measurement_due = self.rng.random_bool(0.05);
+            let is_missing = cluster.records[name].usage.is_some_and(|usage| usage.is_missing);
+            volume.is_measurement_due = self.rng.random_bool(if is_missing { 0.3 } else { 0.05 });
+            volume.is_refresh_due = self.rng.random_bool(0.12);
         }
 
-        match cluster.next(name, &Anywhere(cluster)) {
+        match cluster.next(name, lane, &Anywhere(cluster)) {
             Step::Wait => {}
             Step::Save(changes) => self.save(changes),
             Step::Forget => drop(cluster.records.remove(name)),
@@ -80,8 +96,7 @@ impl World {
                 self.refresh();
             }
             Step::Run(assignment) => {
-                let mut busy = self.running.iter().flat_map(|other| &other.parts);
-                if !busy.any(|busy| assignment.parts.iter().any(|part| part.name() == busy.name())) {
+                if !self.running.iter().any(|other| other.conflicts_with(&assignment)) {
                     self.running.push(*assignment);
                 }
             }
@@ -93,12 +108,13 @@ impl World {
             self.note(event.reason, format_args!("{}: {}", event.volume, event.message));
         }
 
-        for app in &self.state.apps {
+        for app in &self.state.apps.clone() {
             let operations = app.volumes.iter().filter_map(|name| changes.records.get(name)?.operation.as_ref());
             for operation in
                 operations.filter(|operation| operation.origin.is_some() && operation.phase >= Phase::Installing)
             {
                 self.truth.latest.remove(&app.name);
+                self.on_replacement(app, operation);
 
                 let is_warned = operation.caveat.as_ref().is_some_and(|caveat| caveat.contains("same instant"));
                 if is_warned || operation.adopts.is_some() {
@@ -125,7 +141,16 @@ impl World {
 
         let is_numbered = matches!(
             assignment.task,
-            Task::Send { .. } | Task::Restore(..) | Task::Install(_) | Task::Adopt(..) | Task::Clean(..)
+            Task::Send { .. }
+                | Task::Restore(..)
+                | Task::Install(_)
+                | Task::Adopt(..)
+                | Task::Clean(..)
+                | Task::AcceptLease(_)
+                | Task::StopWitnessing { .. }
+                | Task::Replicate { .. }
+                | Task::Promote(_)
+                | Task::RemoveReplica
         );
         if is_numbered {
             self.sent.push((assignment.clone(), permit.clone()));
@@ -164,7 +189,12 @@ impl World {
         };
 
         match assignment.task {
-            Task::List | Task::Measure | Task::Verify { .. } => run(self),
+            Task::List
+            | Task::Measure
+            | Task::AcceptLease(_)
+            | Task::StopWitnessing { .. }
+            | Task::Replicate { last_of: None, .. }
+            | Task::Verify { .. } => run(self),
             Task::Backup { .. } | Task::Forget(_) | Task::HandOver | Task::Destroy(_) => {
                 self.forbid_loss(Scope::Backups, run)
             }

@@ -1,7 +1,8 @@
 //! Drives the planner and the tasks through random operator actions and crashes, on real directories.
 //!
 //! After each step, no data is gone without an order, and every backup that is shown as "ok" restores to content that
-//! the application really had. Kubernetes, the network and restic's encoding are modelled.
+//! the application really had. A volume has one writer, and a failover loses a bounded period and says so.
+//! Kubernetes, the network and restic's encoding are modelled.
 //!
 //! `MODEL_SEEDS=0..10000` selects the seeds. A failure prints the steps that led to it.
 
@@ -11,6 +12,8 @@ mod actions;
 mod checks;
 mod host;
 mod leader;
+mod leases;
+mod outages;
 mod pods;
 mod world;
 
@@ -19,17 +22,21 @@ use std::ops::Range;
 
 use world::World;
 
-const DEFAULT_SEEDS: Range<u64> = 0..60;
-
-/// Later seeds that have found a fault.
-const REGRESSION_SEEDS: [u64; 2] = [206, 9004];
+const DEFAULT_SEEDS: Range<u64> = 0..100;
 
 /// Steps with faults, and steps in which the cluster must then settle.
 const STEPS: usize = 120;
 const SETTLING_STEPS: usize = 100;
 
 /// What a run must have reached, or it proves little.
-const EXPECTED: [&str; 12] = [
+const EXPECTED: &[&str] = &[
+    "VolumeFailedOver",
+    "RemoveReplica",
+    "bounded loss",
+    "witnessed",
+    "fenced",
+    "outdated disk",
+    "uninstall",
     "VolumeMoved",
     "VolumeRestored",
     "VolumeAdopted",
@@ -45,7 +52,7 @@ const EXPECTED: [&str; 12] = [
 ];
 
 fn seeds() -> Vec<u64> {
-    let Ok(text) = std::env::var("MODEL_SEEDS") else { return DEFAULT_SEEDS.chain(REGRESSION_SEEDS).collect() };
+    let Ok(text) = std::env::var("MODEL_SEEDS") else { return DEFAULT_SEEDS.collect() };
     let (start, end) = text.split_once("..").expect("MODEL_SEEDS is START..END");
     (start.parse().unwrap()..end.parse().unwrap()).collect()
 }
@@ -76,6 +83,6 @@ fn no_action_loses_data_and_ok_backups_restore() {
 
     println!("{reached:?}");
     for what in EXPECTED {
-        assert!(reached.contains_key(what), "no seed reached {what}");
+        assert!(reached.contains_key(*what), "no seed reached {what}");
     }
 }

@@ -1,13 +1,13 @@
 //! The applications, and the parts of Kubernetes that run them.
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::Write as _;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use volume_plan::{Parameters, Pod, Record, Volume};
 
-use crate::world::World;
+use crate::world::{World, Write};
 
 /// The file to which an application appends a line, in each of its volumes at once.
 pub(crate) const ROWS: &str = "rows";
@@ -16,6 +16,8 @@ pub(crate) const ROWS: &str = "rows";
 pub(crate) const DUMP: &str = "dump";
 
 pub(crate) const KEEP_LAST: usize = 2;
+pub(crate) const FAILOVER_DELAY: i64 = 30;
+pub(crate) const MAX_LOSS: i64 = 150;
 
 /// The rows of each volume of an application.
 pub(crate) type Content = Vec<String>;
@@ -30,10 +32,13 @@ pub(crate) struct App {
     pub(crate) node: Option<String>,
 }
 
-/// It keeps writing to its open files while its node is cut off, wherever they are renamed to.
+/// It keeps writing to its open files while its node is cut off, wherever they are renamed to. It counts as
+/// killed while a lease is expired, and as restarted afterwards.
 pub(crate) struct Container {
     pub(crate) app: App,
     pub(crate) node: String,
+    /// Whether an operator has replaced its volumes without waiting for a fence.
+    pub(crate) is_abandoned: bool,
     files: Vec<File>,
     content: Content,
 }
@@ -47,7 +52,12 @@ impl World {
         let claims: &[&str] = if kind >= 2 { &["data", "wal"] } else { &["data"] };
         let volumes: Vec<String> = claims.iter().map(|claim| format!("{name}-{claim}")).collect();
 
-        let restore_after = if !has_hook && self.rng.random_bool(0.3) { "30s" } else { "" };
+        let delay = format!("{FAILOVER_DELAY}s");
+        let failover = match self.rng.random_range(0..5) {
+            0 if !has_hook => ("restore-after", delay.as_str()),
+            choice if choice == 1 || self.favors_failovers => ("failover-after", delay.as_str()),
+            _ => ("failover-after", ""),
+        };
         for volume in &volumes {
             let claim = parameters(&[
                 ("backup", ["peer", "s3", "peer,s3"].choose(&mut self.rng).unwrap()),
@@ -57,7 +67,7 @@ impl World {
                 ("keep-daily", "0"),
                 ("keep-weekly", "0"),
             ]);
-            let class = parameters(&[("restore-after", restore_after)]);
+            let class = parameters(&[failover, ("max-loss", &format!("{MAX_LOSS}s"))]);
             let state = Volume {
                 node: node.clone(),
                 capacity: 1 << 30,
@@ -77,7 +87,7 @@ impl World {
             self.state.cluster.records.insert(volume.clone(), record);
         }
 
-        self.note("create", format_args!("{volumes:?} on {node}, hook {has_hook}"));
+        self.note("create", format_args!("{volumes:?} on {node}, hook {has_hook}, {failover:?}"));
         self.state.apps.push(App { name, volumes, has_hook, is_scaled_up: true, node: None });
         self.refresh();
     }
@@ -121,13 +131,24 @@ impl World {
             self.start_container(&self.state.apps[index].clone());
         }
 
+        self.run_containers();
+        self.refresh();
+    }
+
+    pub(crate) fn run_containers(&mut self) {
         for index in 0..self.containers.len() {
-            if self.containers[index].content[0].is_empty() || self.rng.random_bool(0.3) {
+            let container = &self.containers[index];
+            if !self.may_run(&container.node, &container.app) {
+                self.note("fenced", container.app.name.clone());
+                continue;
+            }
+
+            self.check_writer(index);
+            if !self.frozen.contains(&container.node) && (container.content[0].is_empty() || self.rng.random_bool(0.3))
+            {
                 self.write(index);
             }
         }
-
-        self.refresh();
     }
 
     fn schedule(&mut self, index: usize) {
@@ -143,13 +164,17 @@ impl World {
             .iter()
             .map(|name| &cluster.volumes[name])
             .all(|volume| volume.node == *node && (volume.hold.is_none() || is_stale));
-        if app.is_scaled_up && app.node.is_none() && fits && cluster.is_up(node) {
+        let is_schedulable = cluster.node(node).is_some_and(|node| node.down_for.is_none() && !node.is_cordoned);
+        if app.is_scaled_up && app.node.is_none() && fits && is_schedulable {
             app.node = Some(node.clone());
         }
     }
 
     fn start_container(&mut self, app: &App) {
-        let Some(node) = app.node.as_ref().filter(|node| self.state.cluster.is_up(node)) else { return };
+        let Some(node) = app.node.as_ref().filter(|node| self.state.cluster.is_up(node) && self.may_run(node, app))
+        else {
+            return;
+        };
         if self.containers.iter().any(|container| container.app.name == app.name && container.node == *node) {
             return;
         }
@@ -157,10 +182,12 @@ impl World {
         let mut paths = Vec::new();
         for name in &app.volumes {
             let volume = &self.state.cluster.volumes[name];
-            let live = self.disk(node).volume(name).unwrap().live();
+            let dir = self.disk(node).volume(name).unwrap();
+            let live = dir.live();
             if volume.node != *node
                 || volume.hold.as_deref() == Some("Restoring")
                 || volume.is_initialized && !live.exists()
+                || dir.check_identity(self.state.cluster.records[name].generation, false).is_err()
             {
                 return;
             }
@@ -177,12 +204,12 @@ impl World {
         for name in &app.volumes {
             self.state.cluster.volumes.get_mut(name).unwrap().is_initialized = true;
         }
-        self.containers.push(Container { app: app.clone(), node: node.clone(), files, content });
+        self.containers.push(Container { app: app.clone(), node: node.clone(), is_abandoned: false, files, content });
     }
 
     fn write(&mut self, index: usize) {
         let number = self.unique();
-        let Container { app, node, files, content } = &mut self.containers[index];
+        let Container { app, node, is_abandoned, files, content } = &mut self.containers[index];
 
         for ((file, rows), volume) in files.iter_mut().zip(content.iter_mut()).zip(&app.volumes) {
             let row = format!("{volume}:{number}\n");
@@ -191,6 +218,10 @@ impl World {
         }
 
         self.truth.history.insert(content.clone());
+        if !*is_abandoned {
+            let write = Write { row: format!(":{number}\n"), time: self.real_time };
+            self.truth.writes.entry(app.name.clone()).or_default().push(write);
+        }
         let is_current = self.state.cluster.volumes.get(&app.volumes[0]).is_some_and(|volume| volume.node == *node);
         if let Some(latest) = self.truth.latest.get_mut(&app.name).filter(|_| is_current) {
             latest.clone_from(content);

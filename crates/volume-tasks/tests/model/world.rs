@@ -1,5 +1,6 @@
 //! The machines, the bucket, a cluster on them, and what really happened.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
@@ -12,6 +13,8 @@ use volume_plan::{Assignment, Cluster, Keys, Location, Node, Repository};
 use volume_tasks::disk::Disk;
 
 use crate::checks::Census;
+use crate::leases::{Leases, Renewal};
+use crate::outages::DiskImage;
 use crate::pods::{App, Container, Content};
 
 pub(crate) const MACHINES: [&str; 3] = ["a", "b", "c"];
@@ -41,6 +44,21 @@ pub(crate) struct Truth {
     pub(crate) deleted_at: BTreeMap<String, i64>,
     /// The incarnations whose backups the cluster may remove. The last one is the current one.
     pub(crate) owned: Vec<u64>,
+    /// Each application's writes since an operator last replaced its content.
+    pub(crate) writes: BTreeMap<String, Vec<Write>>,
+    /// The applications that wait for a drained machine whose disk is intact.
+    pub(crate) drained: BTreeSet<String>,
+    /// The applications whose problems an operator has accepted since their last start.
+    pub(crate) accepted: BTreeSet<String>,
+    /// Whether each failover that an operator ordered was forced, by its number.
+    pub(crate) ordered_failovers: BTreeMap<u64, bool>,
+}
+
+/// A row in an application's first volume.
+#[derive(Clone)]
+pub(crate) struct Write {
+    pub(crate) row: String,
+    pub(crate) time: i64,
 }
 
 impl State {
@@ -76,6 +94,18 @@ pub(crate) struct World {
     pub(crate) running: Vec<Assignment>,
     /// The steps of operations that were sent. A deposed leader's request can arrive at any later time.
     pub(crate) sent: Vec<(Assignment, Option<Permit>)>,
+    pub(crate) leases: RefCell<Leases>,
+    pub(crate) renewals: Vec<Renewal>,
+    /// The unreachable machines that still reach their witnesses.
+    pub(crate) reaching_witness: BTreeSet<String>,
+    /// The machines on which nothing runs except the clock.
+    pub(crate) frozen: BTreeSet<String>,
+    pub(crate) has_quorum: bool,
+    pub(crate) image: Option<DiskImage>,
+    /// How often each machine has become a new member.
+    pub(crate) member_ids: BTreeMap<String, u64>,
+    /// Whether all applications fail over, and operators rarely get in before that.
+    pub(crate) favors_failovers: bool,
     pub(crate) real_time: i64,
     pub(crate) clock_error: i64,
     pub(crate) has_faults: bool,
@@ -87,7 +117,7 @@ pub(crate) struct World {
 }
 
 pub(crate) fn node(name: &str) -> Node {
-    Node { name: name.to_owned(), stores_backups: true, ..Node::default() }
+    Node { name: name.to_owned(), stores_backups: true, is_voter: true, ..Node::default() }
 }
 
 impl World {
@@ -117,6 +147,14 @@ impl World {
             containers: Vec::new(),
             running: Vec::new(),
             sent: Vec::new(),
+            leases: RefCell::default(),
+            renewals: Vec::new(),
+            reaching_witness: BTreeSet::new(),
+            frozen: BTreeSet::new(),
+            has_quorum: true,
+            image: None,
+            member_ids: BTreeMap::new(),
+            favors_failovers: seed % 2 == 1,
             real_time: 1_800_000_000,
             clock_error: 0,
             has_faults: true,
@@ -131,13 +169,8 @@ impl World {
 
     /// Lets time pass, the pods run and the leader work, and checks the result.
     pub(crate) fn step(&mut self) {
-        self.real_time += STEP_SECONDS;
-        let cluster = &mut self.state.cluster;
-        cluster.now = self.real_time + self.clock_error;
-        cluster.uptime += STEP_SECONDS;
-        for down in cluster.nodes.iter_mut().filter_map(|node| node.down_for.as_mut()) {
-            *down += STEP_SECONDS;
-        }
+        self.pass_time();
+        self.state.cluster.uptime += STEP_SECONDS;
 
         self.run_pods();
         for _ in 0..self.rng.random_range(1..4) {
@@ -150,9 +183,36 @@ impl World {
         }
     }
 
+    pub(crate) fn pass_time(&mut self) {
+        self.real_time += STEP_SECONDS;
+
+        let cluster = &mut self.state.cluster;
+        cluster.now = self.real_time + self.clock_error;
+        for node in &mut cluster.nodes {
+            node.id = self.member_ids.get(&node.name).copied().unwrap_or(0);
+            node.down_for = node.down_for.map(|down| down + STEP_SECONDS);
+        }
+
+        self.renew_leases();
+    }
+
+    /// Requests are addressed to a member's ID, so none reaches the next member of the same name.
+    pub(crate) fn forget_member(&mut self, machine: &str) {
+        *self.member_ids.entry(machine.to_owned()).or_default() += 1;
+        self.leases.get_mut().retain(|key, _| key.machine != machine);
+        self.containers.retain(|container| container.node != machine);
+        self.frozen.remove(machine);
+        self.truth.drained.clear();
+        self.sent.clear();
+        self.running.clear();
+        self.has_changed = true;
+    }
+
     /// Ends all faults.
     pub(crate) fn heal(&mut self) {
         self.has_faults = false;
+        self.frozen.clear();
+        self.truth.drained.clear();
         self.state.cluster.nodes = MACHINES.map(node).into();
     }
 

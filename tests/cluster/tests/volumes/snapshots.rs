@@ -83,7 +83,7 @@ fn snapshots_and_backups_outlive_their_volumes() {
         site.run("delete volumesnapshot s")?;
         site.becomes("get volumesnapshotcontents -o name", &["!snapcontent"])?;
         eventually("only the clone is left", LIMIT, || {
-            ensure!(site.volumes()?.len() == 1);
+            ensure!(site.volumes()?.iter().filter(|volume| volume["unclaimed"]["isDeleted"] != true).count() == 1);
             Ok(())
         })
     });
@@ -101,5 +101,13 @@ fn snapshots_and_backups_outlive_their_volumes() {
         site.run(r#"patch pvc data-b-0 -p '{"spec":{"resources":{"requests":{"storage":"101Mi"}}}}'"#)?;
         site.becomes("get pvc data-b-0 -o jsonpath={.status.capacity.storage}", &["101Mi"])?;
         site.becomes("get events --field-selector reason=VolumeSizeExceeded", &["but its size is 101 MiB"]).map(drop)
+    });
+    step("the directory of a deleted volume is adopted", || {
+        let is_first = |volume: &Value| volume["unclaimed"]["claim"] == "default/data-a-0";
+        let deleted = site.volumes()?.into_iter().find(is_first).context("the deleted volume is not listed")?;
+        let name = deleted["name"].as_str().context("no name")?;
+
+        site.mesh(&format!("volume adopt {name} --into data-b-0 --force")).run()?.prints(&["Adopted"])?;
+        site.becomes("exec b-0 -- cat /data/note", &["after"]).map(drop)
     });
 }

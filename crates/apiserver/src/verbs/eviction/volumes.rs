@@ -1,4 +1,4 @@
-//! Makes a drain wait while a pod's local volumes are copied, if their class asks for that.
+//! Makes a drain wait while a pod's local volumes are copied, if they have a replica or their class requests that.
 //!
 //! The eviction is rejected with 429, which `kubectl drain` retries. The leader evicts the pod once the copy is ready.
 
@@ -8,7 +8,7 @@ use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::{POD, claim_name};
 use api::kinds::read::{is_true, items, text};
-use api::kinds::storage_class::{LOCAL, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_MOVE_ON_DRAIN, STORAGE_CLASS};
+use api::kinds::storage_class::{LOCAL, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_MOVE_ON_DRAIN, LOCAL_REPLICA, STORAGE_CLASS};
 use api::meta;
 use api::status::Status;
 use api_json::Value;
@@ -84,6 +84,9 @@ fn to_move(view: &View, pod: &Value) -> Vec<Value> {
             meta::annotation(&class, LOCAL_MOVE_ON_DRAIN).or_else(|| class["parameters"][LOCAL_MOVE_ON_DRAIN].as_str());
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     };
-    bound.retain(|volume| get(view, &STORAGE_CLASS, "", text(volume, "/spec/storageClassName")).is_some_and(moves));
+    bound.retain(|volume| {
+        let has_replica = meta::annotation(volume, LOCAL_REPLICA).is_some();
+        has_replica || get(view, &STORAGE_CLASS, "", text(volume, "/spec/storageClassName")).is_some_and(moves)
+    });
     bound
 }

@@ -7,6 +7,7 @@ use api::meta;
 use api_json::{Value, json};
 use api_views::{PersistentVolume, PersistentVolumeClaim};
 
+use super::{local, reclaim};
 use crate::Action;
 use crate::resource_ext::ResourceExt;
 use crate::workload::write_status;
@@ -33,6 +34,9 @@ fn bind_volume(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Opti
     }
     if !fit::is_for(volume.as_value(), claim.as_value()) || volume.spec().claim_ref().uid() != claim.uid() {
         new.spec_mut().set_claim_ref(reference(claim));
+    }
+    if reclaim::is_local(volume) {
+        local::mark_bound(&mut new, claim);
     }
     changed(&PERSISTENT_VOLUME, volume.as_value(), new.into())
 }

@@ -12,7 +12,7 @@ use api::quantity::Quantity;
 use api_json::Map;
 use api_views::{PersistentVolume, PersistentVolumeClaim, Pod};
 
-use super::{Run, bind, normal, pending, plan, provision, warning};
+use super::{Run, bind, normal, pending, plan, provision, reapplied, reclaim, warning};
 use crate::resource_ext::ResourceExt;
 use crate::{Action, Plan};
 
@@ -141,7 +141,14 @@ impl Run<'_> {
             return lost(claim, "ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!");
         };
 
-        if volume.spec().claim_ref_opt().is_some_and(|reference| reference.uid() != claim.uid()) {
+        // A claim from exported YAML is already marked as bound.
+        let is_reserved = reclaim::is_local(&volume) && fit::is_for(volume.as_value(), claim.as_value());
+        if !is_reserved && volume.spec().claim_ref_opt().is_some_and(|reference| reference.uid() != claim.uid()) {
+            let is_namesake = index::claim(volume.as_value()) == Some((claim.namespace(), claim.name()));
+            if is_namesake && let Some(update) = reapplied::reserve(self.view, &volume) {
+                return vec![update];
+            }
+
             let message = "Two claims are bound to the same volume, this one is bound incorrectly";
             return lost(claim, "ClaimMisbound", message);
         }

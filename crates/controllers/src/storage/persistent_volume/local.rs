@@ -24,6 +24,20 @@ use crate::{Action, Plan, View};
 /// The label that a volume's node affinity matches.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
+/// Marks a volume from its provisioning until its binding. Any other new volume may already have data.
+pub(super) const UNUSED: &str = "local.mesh.dev/unused";
+
+/// Marks the volume of a claim that a pod controls. The claim is gone by the time that the volume is deleted.
+pub(super) const EPHEMERAL: &str = "local.mesh.dev/ephemeral";
+
+/// Updates the annotations of a volume that is bound to the claim.
+pub(super) fn mark_bound(volume: &mut PersistentVolume, claim: &PersistentVolumeClaim) {
+    let is_ephemeral = claim.controller_ref().is_some_and(|owner| owner.kind() == "Pod");
+
+    bind::annotate(volume.as_value_mut(), UNUSED, None);
+    bind::annotate(volume.as_value_mut(), EPHEMERAL, is_ephemeral.then_some("true"));
+}
+
 /// Provisions a volume for the claim.
 pub(super) fn provision(view: &dyn View, claim: &PersistentVolumeClaim, class: &StorageClass, now: Timestamp) -> Plan {
     if let Some(why) = unsupported(claim) {
@@ -136,7 +150,7 @@ fn volume(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> V
     let node_term = json!({ "matchExpressions": [{ "key": HOSTNAME, "operator": "In", "values": [host] }] });
     let policy = if class.reclaim_policy().is_empty() { "Delete" } else { class.reclaim_policy() };
 
-    let mut annotations = json!({ PROVISIONED_BY: LOCAL, LOCAL_LIMITED: "true" });
+    let mut annotations = json!({ PROVISIONED_BY: LOCAL, LOCAL_LIMITED: "true", UNUSED: "true" });
     if let Some(snapshot) = snapshot_source(claim) {
         // Marking it as initialized keeps a node on an older release from starting pods with an empty directory.
         annotations[LOCAL_INITIALIZED] = "true".into();

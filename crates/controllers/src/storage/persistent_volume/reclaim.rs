@@ -2,7 +2,7 @@
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#reclaiming>.
 //!
 //! A local volume with the Delete policy is deleted, and its finalizer holds it until its node has removed the data. If
-//! the node is no longer a member, the data counts as removed.
+//! the node is no longer a member, the data counts as removed. Data that another volume still names is not removed.
 
 use api::kinds::persistent_volume::{PERSISTENT_VOLUME, PROVISIONED_BY, REMOVE_DATA};
 use api::kinds::storage_class::LOCAL;
@@ -10,7 +10,7 @@ use api::meta;
 use api_json::Value;
 use api_views::PersistentVolume;
 
-use super::{bind, local, warning};
+use super::{bind, local, normal, warning};
 use crate::resource_ext::ResourceExt;
 use crate::{Action, View};
 
@@ -84,7 +84,24 @@ fn remove_data(view: &dyn View, volume: &PersistentVolume, then: Action) -> Vec<
         return failed(volume, FAILED, "nodeAffinity does not select a node by kubernetes.io/hostname");
     };
     let handle = volume.spec().csi().volume_handle().to_owned();
-    vec![Action::RemoveData { node: node.to_owned(), handle }.then(then)]
+    if let Some(other) = view.persistent_volumes().list("").find(|other| needs_data(other, volume)) {
+        let message = format!("the data is kept, because volume {} has the same volumeHandle", other.name());
+        return vec![then.then(normal(volume, "VolumeDataKept", message))];
+    }
+
+    let is_ephemeral = volume.annotation(local::EPHEMERAL).is_some();
+    vec![Action::RemoveData { node: node.to_owned(), handle, is_ephemeral }.then(then)]
+}
+
+/// Returns whether `other` names the directory of `volume`, and is not giving it up too.
+fn needs_data(other: &PersistentVolume, volume: &PersistentVolume) -> bool {
+    let is_same_directory = is_local(other)
+        && other.spec().csi().volume_handle() == volume.spec().csi().volume_handle()
+        && local::node_of(other).is_none_or(|node| Some(node) == local::node_of(volume));
+    let is_discarded = matches!(other.status().phase(), "Released" | "Failed")
+        && other.spec().persistent_volume_reclaim_policy() == "Delete";
+
+    other.name() != volume.name() && is_same_directory && !is_discarded
 }
 
 fn remove_finalizer(volume: &PersistentVolume) -> Option<Action> {

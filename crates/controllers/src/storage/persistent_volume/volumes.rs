@@ -4,7 +4,7 @@
 use api::kinds::persistent_volume::{PROVISIONED_BY, index};
 use api_views::{PersistentVolume, PersistentVolumeClaim};
 
-use super::{Run, bind, reclaim, warning};
+use super::{Run, bind, reapplied, reclaim, warning};
 use crate::Action;
 use crate::resource_ext::ResourceExt;
 
@@ -18,7 +18,9 @@ impl Run<'_> {
         }
 
         let claim = self.view.persistent_volume_claims().get(namespace, name).filter(|claim| claim.uid() == uid);
-        let Some(claim) = claim else { return self.released(volume) };
+        let Some(claim) = claim else {
+            return reapplied::reserve(self.view, volume).map_or_else(|| self.released(volume), |update| vec![update]);
+        };
 
         match claim.spec().volume_name() {
             // Reconciling the claim completes the binding.

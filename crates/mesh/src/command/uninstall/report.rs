@@ -1,5 +1,7 @@
 //! Reports what `mesh uninstall` did: line by line as text, or at the end as JSON.
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 use serde::Serialize;
 
@@ -18,6 +20,8 @@ struct RemovedResource {
 #[derive(Debug, Default, Serialize)]
 pub(super) struct UninstallReport {
     removed: Vec<RemovedResource>,
+    /// The paths of the data that was not deleted.
+    kept: Vec<String>,
     notes: Vec<String>,
     #[serde(skip)]
     for_programs: bool,
@@ -34,6 +38,12 @@ impl UninstallReport {
             println!("removed {what}: {detail}");
         }
         self.removed.push(RemovedResource { what: what.to_owned(), detail });
+    }
+
+    /// Records data that was not deleted, with a note that explains why.
+    pub(super) fn kept(&mut self, paths: &[PathBuf], note: String) {
+        self.kept.extend(paths.iter().map(|path| path.display().to_string()));
+        self.note(note);
     }
 
     /// Records a note for the user.

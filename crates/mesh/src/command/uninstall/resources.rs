@@ -1,12 +1,11 @@
 //! Removes each kind of resource that a node creates on its machine. Resources that are already gone are skipped.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use actors::Config;
 use actors::data_dir::marker::NodeMarker;
-use actors::data_dir::{DataDir, FEED, MEMBERSHIP};
+use actors::data_dir::{DataDir, FEED, MEMBERSHIP, STARTED_MARKER};
 use actors::dataplane::persist;
 use actors::handles::feed::Feed;
 use actors::kubelet::{LOGIND, remove_all_pods, unshare};
@@ -16,9 +15,12 @@ use ipnet::IpNet;
 use net_pod::cleanup;
 use net_pod::dataplane::DataplaneNode;
 use net_pod::pod::ADDRESSES;
+use volume_data::remove::remove;
+use volume_tasks::disk::PROTECTED;
 use volume_tasks::erase::Disposal;
 
 use super::report::UninstallReport;
+use super::volumes::kept_note;
 use crate::dev::{cgroups, mounts};
 use crate::host_paths::{HostPaths, stop_forwarding};
 use crate::telemetry::chain;
@@ -46,14 +48,28 @@ const DIRS: [&str; 3] = ["pods", "plugins", "plugins_registry"];
 const DATA_MARKERS: [&str; 2] = ["identity", MEMBERSHIP];
 
 /// What a node creates in its state directory, besides the files whose names start with `dataplane.`.
-const STATE_ENTRIES: [&str; 6] =
-    ["netns", "cri.sock", "ingress-metrics.json", CONTAINERS, ADDRESSES, net_pod::dataplane::handover::SOCKET];
+const STATE_ENTRIES: [&str; 7] = [
+    "netns",
+    "cri.sock",
+    "ingress-metrics.json",
+    CONTAINERS,
+    ADDRESSES,
+    net_pod::dataplane::handover::SOCKET,
+    container_runtime::watchdog::DIRECTORY,
+];
 const DATAPLANE_PREFIX: &str = "dataplane.";
 
 /// Reads the node's pod CIDRs from the persisted membership feed.
 fn pod_ranges(data_dir: &Path, name: &str) -> Option<Vec<IpNet>> {
     let feed: Feed = serde_json::from_slice(&fs::read(data_dir.join(FEED)).ok()?).ok()?;
     Some(feed.members.into_iter().find(|member| member.name == name)?.pod_ranges.clone())
+}
+
+/// Returns whether a custom data directory holds only what its former node has kept. The record of that node's other
+/// paths is gone, and the default ones may belong to another node.
+pub(super) fn is_only_kept_data(data_dir: &Path) -> bool {
+    let has = |name: &str| data_dir.join(name).exists();
+    data_dir != Config::default().data_dir && has(STARTED_MARKER) && !DATA_MARKERS.into_iter().any(has)
 }
 
 /// The locations of a node's resources, read before anything is removed.
@@ -64,13 +80,20 @@ pub(super) struct NodeResources {
     node: Option<DataplaneNode>,
     /// The node's pod CIDRs.
     ranges: Vec<IpNet>,
+    is_only_kept_data: bool,
 }
 
 impl NodeResources {
     /// Reads the locations. Must be called while the data directory still exists.
     pub(super) fn find(data_dir: &Path, host_paths: HostPaths) -> Self {
         let ranges = pod_ranges(data_dir, &host_paths.name).unwrap_or_default();
-        Self { node: persist::node(data_dir), ranges, data_dir: data_dir.to_owned(), host_paths }
+        Self {
+            node: persist::node(data_dir),
+            ranges,
+            data_dir: data_dir.to_owned(),
+            host_paths,
+            is_only_kept_data: is_only_kept_data(data_dir),
+        }
     }
 
     /// Returns the state directory. A node without pods does not use it, so its contents then belong to another node.
@@ -88,7 +111,7 @@ impl NodeResources {
     /// removed. The default directories are always accepted.
     pub(super) fn check(&self) -> Result<()> {
         let (defaults, data, state) = (Config::default(), &self.data_dir, &self.host_paths.state_dir);
-        let is_data = DATA_MARKERS.iter().any(|name| data.join(name).exists());
+        let is_data = DATA_MARKERS.iter().any(|name| data.join(name).exists()) || self.is_only_kept_data;
         ensure!(
             *data == defaults.data_dir || is_data,
             "{} is not a node's data directory, so nothing was removed: set --data-dir to the correct \
@@ -115,14 +138,19 @@ impl NodeResources {
             Ok(None) => {}
             Err(error) => failed.push(format!("{what} ({})", chain(&error))),
         };
-        note("containers", self.containers().await);
-        note("network", self.network().await);
-        note("control groups", self.groups());
-        note("mounts", self.mounts());
-        note("logs", self.logs());
-        note("sockets", self.sockets());
-        note("state", self.state());
-        note("data", self.data(disposal));
+        if !self.is_only_kept_data {
+            note("containers", self.containers().await);
+            note("network", self.network().await);
+            note("control groups", self.groups());
+            note("mounts", self.mounts());
+            note("logs", self.logs());
+            note("sockets", self.sockets());
+            note("state", self.state());
+        }
+
+        if let Err(error) = self.data(disposal, report) {
+            failed.push(format!("data ({})", chain(&error)));
+        }
         failed
     }
 
@@ -167,9 +195,10 @@ impl NodeResources {
         // The other mounts must go even if this fails, because their directories are deleted next.
         let pods_removed = remove_all_pods(&self.data_dir);
 
-        // The data directory may itself be a mount point, which must stay mounted.
+        // The data directory may itself be a mount point, which must stay mounted. So must the disks with volume data.
+        let has_volume_data = |path: &Path| PROTECTED.iter().any(|name| path.starts_with(self.data_dir.join(name)));
         let mut found = mounts::below(&self.data_dir)?;
-        found.retain(|path| *path != self.data_dir);
+        found.retain(|path| *path != self.data_dir && !has_volume_data(path));
         if let Some(dir) = self.state_dir() {
             found.extend(mounts::below(dir)?);
         }
@@ -240,8 +269,7 @@ impl NodeResources {
         }
         let (ours, others): (Vec<_>, Vec<_>) = entries(dir).into_iter().partition(|entry| is_state(entry));
         for path in &ours {
-            let gone = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-            gone.with_context(|| path.display().to_string())?;
+            remove(path)?;
         }
         remove_if_empty(dir);
         let names: Vec<_> = others.iter().filter_map(|path| Some(path.file_name()?.to_string_lossy())).collect();
@@ -256,24 +284,25 @@ impl NodeResources {
         })
     }
 
-    fn data(&self, disposal: &Disposal) -> Result<Option<String>> {
+    fn data(&self, disposal: &Disposal, report: &mut UninstallReport) -> Result<()> {
         NodeMarker::remove(&self.data_dir);
         if !self.data_dir.exists() {
-            return Ok(None);
+            return Ok(());
         }
 
         let kept = DataDir::open(&self.data_dir)?.clear(disposal).map_err(|error| anyhow!(error))?;
-        if !kept.is_empty() {
-            return Ok(Some(format!(
-                "{}, except for data without a confirmed copy: {kept:?}",
-                self.data_dir.display()
-            )));
-        }
 
         // If the directory is a mount point, it stays behind, empty.
         remove_if_empty(&self.data_dir);
         remove_if_empty(Path::new(NOTES));
-        Ok(Some(self.data_dir.display().to_string()))
+
+        if kept.is_empty() {
+            report.removed("data", self.data_dir.display().to_string());
+        } else {
+            report.removed("data", format!("the node's state in {}", self.data_dir.display()));
+            report.kept(&kept, kept_note(&self.data_dir, &kept, disposal));
+        }
+        Ok(())
     }
 }
 
@@ -288,11 +317,9 @@ fn is_state(entry: &Path) -> bool {
 }
 
 fn remove_tree(dir: &Path) -> Result<Option<String>> {
-    match fs::remove_dir_all(dir) {
-        Ok(()) => Ok(Some(dir.display().to_string())),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).with_context(|| dir.display().to_string()),
-    }
+    let existed = dir.exists();
+    remove(dir)?;
+    Ok(existed.then(|| dir.display().to_string()))
 }
 
 /// Removes a directory unless something else still has files in it.
@@ -320,6 +347,27 @@ mod tests {
         assert!(refuses(&state));
         fs::write(state.join("dataplane.lock"), "").expect("made");
         check().expect("a node's directory");
+    }
+
+    #[test]
+    fn a_second_run_deletes_the_data_that_the_first_has_kept() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("data");
+        for name in ["identity", "volumes/v/orders", "recovery.keys"] {
+            fs::create_dir_all(data.join(name)).expect("made");
+        }
+        let uninstall = |disposal: &Disposal| {
+            let resources = NodeResources::find(&data, HostPaths { containerd: None, ..HostPaths::default() });
+            resources.check().expect("a node's directory");
+            resources.data(disposal, &mut UninstallReport::default()).expect("removed");
+        };
+
+        uninstall(&Disposal::default());
+        assert!(data.join("volumes/v/orders").exists() && data.join("recovery.keys").exists());
+        assert!(is_only_kept_data(&data));
+
+        uninstall(&Disposal::Everything);
+        assert!(!data.exists());
     }
 
     #[test]

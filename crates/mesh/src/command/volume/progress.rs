@@ -120,7 +120,7 @@ fn ending(action: &Action, before: &VolumeStatus, current: &[VolumeStatus]) -> O
             }
             combine(endings).or_else(|| now.verify_obstacle.as_ref().map(Ending::failure))
         }
-        Action::Move { .. } | Action::Restore(_) => {
+        Action::Move { .. } | Action::Restore(_) | Action::Failover { .. } => {
             let number = before.record.operation.as_ref().map_or(0, |operation| operation.number);
             let outcome = now.record.outcome.as_ref().filter(|outcome| outcome.number >= number)?;
             Some(Ending { is_success: outcome.is_success, message: outcome.message.clone() })

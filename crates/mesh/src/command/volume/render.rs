@@ -11,12 +11,20 @@ use crate::text::{age, printable, table};
 pub(super) const ID_DIGITS: usize = 8;
 
 pub(super) fn volumes(all: &[VolumeStatus]) -> String {
-    let mut rows: Vec<Vec<String>> = all.iter().filter(|volume| volume.unclaimed.is_none()).map(volume_row).collect();
+    let shows_replicas = all.iter().any(|volume| volume.record.replica.is_some());
+    let mut header = vec!["CLAIM", "NODE", "SIZE", "USED", "BACKUP", "VERIFIED"];
+    if shows_replicas {
+        header.push("REPLICA");
+    }
+    header.push("STATUS");
+
+    let volumes = all.iter().filter(|volume| volume.unclaimed.is_none());
+    let mut rows: Vec<Vec<String>> = volumes.map(|volume| volume_row(volume, shows_replicas)).collect();
     rows.sort();
 
     let mut text = match rows.is_empty() {
         true => "There are no local volumes.".to_owned(),
-        false => table(&["CLAIM", "NODE", "SIZE", "USED", "BACKUP", "VERIFIED", "STATUS"], rows.into_iter()),
+        false => table(&header, rows.into_iter()),
     };
 
     let unclaimed: Vec<Vec<String>> =
@@ -29,20 +37,33 @@ pub(super) fn volumes(all: &[VolumeStatus]) -> String {
     text
 }
 
-fn volume_row(volume: &VolumeStatus) -> Vec<String> {
+fn volume_row(volume: &VolumeStatus, shows_replicas: bool) -> Vec<String> {
     let record = &volume.record;
     let usage = record.usage.filter(|_| volume.node.is_some());
     let enforced = if usage.is_some_and(|usage| usage.is_enforced) { " (enforced)" } else { "" };
 
-    vec![
+    let mut row = vec![
         describe(&volume.name, record),
-        or_dash(volume.node.clone()),
+        or_dash(volume.node.clone().filter(|node| !node.is_empty())),
         or_dash(volume.node.as_ref().map(|_| format!("{}{enforced}", HumanBytes(volume.capacity)))),
         or_dash(usage.map(|usage| HumanBytes(usage.bytes).to_string())),
         ago(record.last_backup()),
         ago(record.last_verified()),
-        state(volume),
-    ]
+    ];
+    if shows_replicas {
+        row.push(replica(volume));
+    }
+
+    row.push(state(volume));
+    row
+}
+
+fn replica(volume: &VolumeStatus) -> String {
+    match &volume.record.replica {
+        None => "-".into(),
+        Some(replica) if replica.time.is_none() => format!("{} (not ready)", replica.node),
+        Some(replica) => format!("{} ({})", replica.node, ago(replica.time)),
+    }
 }
 
 fn state(volume: &VolumeStatus) -> String {
@@ -56,10 +77,17 @@ fn state(volume: &VolumeStatus) -> String {
     if let Some(operation) = &record.operation {
         return operation.to_string();
     }
+    if let Some(reason) = volume.unprotected.as_ref().filter(|reason| !problems.contains(*reason)) {
+        let unprotected = format!("unprotected: {reason}");
+        return if problems.is_empty() { unprotected } else { format!("{problems}; {unprotected}") };
+    }
     if !problems.is_empty() {
         return problems;
     }
-    if record.has_all_first_backups() {
+
+    // Release 0.3.0 never sets `unprotected`, so the record must also show a copy.
+    let has_replica = record.replica.as_ref().is_some_and(|replica| replica.time.is_some());
+    if has_replica || record.has_all_first_backups() {
         return "ok".into();
     }
 
@@ -72,14 +100,17 @@ fn state(volume: &VolumeStatus) -> String {
 
 fn unclaimed_row(name: &str, item: &Item) -> Vec<String> {
     let content = match item.kind {
+        _ if item.is_replica => "a replica",
+        _ if item.is_deleted => "a volume that was deleted",
         Kind::Live => "a volume",
         Kind::Detached => "a volume that was being moved",
         Kind::SetAside => "a copy that was set aside",
         Kind::Repository => "backups",
     };
     let since = item.set_aside_at.map(|time| format!(" {}", ago(Some(time)))).unwrap_or_default();
+    let expiry = if item.is_deleted { " (kept for up to a day)" } else { "" };
 
-    vec![name.to_owned(), format!("{content}{since}"), or_dash(item.claim.clone())]
+    vec![name.to_owned(), format!("{content}{since}{expiry}"), or_dash(item.claim.clone())]
 }
 
 pub(super) fn backups(volume: &VolumeStatus) -> String {
@@ -128,4 +159,27 @@ fn ago(time: Option<i64>) -> String {
 
 fn or_dash(text: Option<String>) -> String {
     text.unwrap_or_else(|| "-".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_is_ok_only_if_the_claim_can_be_recovered() {
+        for (fields, expected) in [
+            (r#""problems": []"#, "no backups are set up"),
+            (r#""unprotected": "no peer""#, "unprotected: no peer"),
+            (r#""unprotected": "no peer", "problems": ["too large"]"#, "too large; unprotected: no peer"),
+            (r#""unprotected": "damaged", "problems": ["damaged"]"#, "damaged"),
+            (r#""replica": { "node": "b", "time": 1 }"#, "ok"),
+            (r#""replica": { "node": "b", "time": 1 }, "unprotected": "b is down""#, "unprotected: b is down"),
+        ] {
+            let volume = serde_json::from_str(&format!(r#"{{ "name": "v", "node": "a", {fields} }}"#)).unwrap();
+            let text = volumes(&[volume]);
+
+            assert!(text.trim_end().ends_with(&format!("  {expected}")), "{text}");
+            assert_eq!(text.contains("REPLICA"), fields.contains("replica"), "{text}");
+        }
+    }
 }

@@ -52,7 +52,9 @@ fn under_writes<T: Send>(lock: &Lock, mut write: impl FnMut(), work: impl FnOnce
 /// Backs up a volume whose root keeps changing, so that it needs a pause however slow the host is.
 fn back_up_busy(fixture: &Fixture, repository: &Repository, pause: &dyn Pause) -> io::Result<Saved> {
     let root = File::open(&fixture.volume)?;
-    let touch = || root.set_modified(std::time::UNIX_EPOCH).unwrap();
+    // The root counts as changed only if both of its times are recent.
+    let future = std::time::UNIX_EPOCH + Duration::from_secs(i32::MAX as u64);
+    let touch = || root.set_modified(future).unwrap();
     under_writes(&fixture.lock, touch, || back_up(&[fixture.part(repository)], false, pause))
 }
 

@@ -36,7 +36,7 @@ fn remove_blob(fixture: &Fixture, unwanted: Blob) {
 
 #[track_caller]
 fn assert_intact(fixture: &Fixture) {
-    fixture.open().verify(true).unwrap();
+    fixture.open().verify(Coverage::All).unwrap();
     fixture.restic(&["check", "--read-data"]);
     fixture.assert_restores("");
 }
@@ -61,7 +61,7 @@ fn backup_that_lacks_either_twin_restores_and_the_next_one_repairs_it() {
         fixture.back_up(&fixture.open()).unwrap();
 
         remove_blob(&fixture, twin(kind));
-        fixture.open().verify(true).unwrap_err();
+        fixture.open().verify(Coverage::All).unwrap_err();
         fixture.assert_restores("");
 
         fixture.back_up(&fixture.open()).unwrap();
@@ -98,7 +98,7 @@ fn prune_keeps_whichever_twins_are_in_use() {
 
         for round in 0..8 {
             fixture.open().prune_after(Span::new(), round % 2 == 0).unwrap();
-            fixture.open().verify(true).unwrap();
+            fixture.open().verify(Coverage::All).unwrap();
         }
 
         assert_intact(&fixture);
@@ -156,7 +156,7 @@ fn damaged_snapshot_file_affects_only_its_own_backup() {
 
         fixture.assert_restores(&intact.id);
         assert_eq!(fixture.open().snapshots().unwrap(), [intact]);
-        for error in [fixture.open().verify(false).unwrap_err(), fixture.restore(&broken.id).unwrap_err()] {
+        for error in [fixture.open().verify(Coverage::Sample).unwrap_err(), fixture.restore(&broken.id).unwrap_err()] {
             assert!(error.to_string().contains(&broken.id), "{error}");
         }
 

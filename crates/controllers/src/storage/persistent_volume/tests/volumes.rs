@@ -116,3 +116,59 @@ fn removes_local_data_before_volume() {
     let unbound = with(volume("1Gi", ours(&[REMOVE_DATA], true)), json!({}));
     check(World::default().volume(unbound), &[UPDATE_VOLUME]);
 }
+
+/// Returns a local volume with the Delete policy whose `claimRef` has the UID of an earlier claim.
+fn exported(phase: &str) -> Value {
+    let own = json!({ "spec": { "persistentVolumeReclaimPolicy": "Delete" }, "status": { "phase": phase } });
+    with(taken("earlier", own), ours(&[REMOVE_DATA], false))
+}
+
+#[test]
+fn binds_reapplied_local_volume_again() {
+    let keys = [of_claim(), Key::new("", "v")];
+    let mut volume_first = World::default().volume(exported("Pending"));
+    assert_eq!(volume_first.settle(&keys), [UPDATE_VOLUME, VOLUME_STATUS]);
+    let mut claim_first = World::default().claimed_as("v");
+    claim_first.settle(&keys);
+    let applied_twice = World::default().claimed_as("v").volume(exported("Bound"));
+
+    for mut world in [volume_first.claimed_as("v"), claim_first.volume(exported("Pending")), applied_twice] {
+        world.settle(&keys);
+        assert_eq!(text(&world.object(&PERSISTENT_VOLUME, "", "v"), "/spec/claimRef/uid"), "u-c");
+        assert_eq!(text(&world.object(&PERSISTENT_VOLUME_CLAIM, "n", C), "/status/phase"), "Bound");
+    }
+}
+
+#[test]
+fn releases_other_volumes_with_an_outdated_claim() {
+    let other_driver = with(exported("Pending"), json!({ "spec": { "csi": { "driver": "a.b" } } }));
+    let unused = with(exported("Pending"), json!({ "metadata": { "annotations": { (local::UNUSED): "true" } } }));
+
+    for volume in [other_driver, unused, exported("Bound")] {
+        check_volume(&World::default().volume(volume), &[VOLUME_STATUS]);
+    }
+}
+
+#[test]
+fn keeps_data_that_another_volume_names() {
+    let beside = |other| released("Delete", ours(&[REMOVE_DATA], true)).with(&PERSISTENT_VOLUME, "", "w", other);
+    let kept = "event VolumeDataKept: the data is kept, because volume w has the same volumeHandle";
+    check_volume(&beside(exported("Bound")), &[UPDATE_VOLUME, kept]);
+
+    let unrelated = with(exported("Bound"), json!({ "spec": { "csi": { "volumeHandle": "other" } } }));
+    for other in [unrelated, exported("Released")] {
+        check_volume(&beside(other), &["remove data n1 h", UPDATE_VOLUME]);
+    }
+}
+
+#[test]
+fn ephemeral_mark_follows_the_claim() {
+    let owner = json!({ "metadata": { "ownerReferences": [{ "kind": "Pod", "controller": true }] } });
+    let mut world = World::default().volume(taken("u-c", ours(&[], false)));
+
+    for (claim, mark) in [(with(bound("v"), owner), Some("true")), (bound("v"), None)] {
+        world = world.claimed(claim);
+        world.settle(&[of_claim()]);
+        assert_eq!(meta::annotation(&world.object(&PERSISTENT_VOLUME, "", "v"), local::EPHEMERAL), mark);
+    }
+}

@@ -12,8 +12,10 @@ pub struct MountEntry {
     device: Vec<u8>,
     /// The mounted directory, relative to the root of its file system.
     root: PathBuf,
-    pub(super) point: PathBuf,
-    pub(super) is_shared: bool,
+    /// The mount point.
+    pub point: PathBuf,
+    /// Whether mounts below it propagate to its peers.
+    pub is_shared: bool,
 }
 
 impl MountEntry {
@@ -30,19 +32,25 @@ impl MountEntry {
     }
 
     /// Returns whether this mount shows the same directory that `parent` has at its mount point.
-    pub(super) fn is_bound_onto_itself(&self, parent: &Self) -> bool {
+    #[must_use]
+    pub fn is_bound_onto_itself(&self, parent: &Self) -> bool {
         let covered = self.point.strip_prefix(&parent.point).map(|path| parent.root.join(path));
         self.device == parent.device && covered.is_ok_and(|covered| covered == self.root)
     }
 }
 
-pub(super) fn read() -> io::Result<Vec<MountEntry>> {
+/// Returns all mounts, oldest first.
+///
+/// # Errors
+/// Fails if `/proc` is not mounted.
+pub fn read() -> io::Result<Vec<MountEntry>> {
     let table = fs::read("/proc/self/mountinfo")?;
     Ok(table.split(|byte| *byte == b'\n').filter_map(MountEntry::parse).collect())
 }
 
 /// Returns the mount that holds a canonical path. Of several mounts at the same point, the last is visible.
-pub(super) fn containing<'a>(table: &'a [MountEntry], path: &Path) -> Option<&'a MountEntry> {
+#[must_use]
+pub fn containing<'a>(table: &'a [MountEntry], path: &Path) -> Option<&'a MountEntry> {
     table.iter().filter(|entry| path.starts_with(&entry.point)).max_by_key(|entry| entry.point.as_os_str().len())
 }
 

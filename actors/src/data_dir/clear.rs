@@ -1,0 +1,78 @@
+//! Empties the data directory of a node that has left its cluster or is uninstalled. No deletion crosses a mount.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use volume_data::remove::remove_around_mounts;
+use volume_tasks::disk::{Disk, PROTECTED};
+use volume_tasks::erase::{Disposal, vacate};
+
+use super::marker::NodeMarker;
+use super::{DataDir, DataDirError, LOG, RECOVERY_KEY, STARTED_MARKER};
+
+impl DataDir {
+    /// Deletes the directory's contents and the node marker outside it. Volumes, backups and recovery keys stay unless
+    /// `disposal` covers them, and mounts always do. Returns the paths of what stayed.
+    ///
+    /// # Errors
+    /// Fails on an I/O error. The call can be repeated.
+    pub fn clear(&self, disposal: &Disposal) -> Result<Vec<PathBuf>, DataDirError> {
+        clear(&self.0, disposal).map_err(|source| DataDirError::Io { path: self.0.clone(), source })
+    }
+}
+
+fn clear(dir: &Path, disposal: &Disposal) -> io::Result<Vec<PathBuf>> {
+    // A pod that did not stop in time still has persistent data mounted in its directory.
+    ::kubelet::volumes::cleanup::remove_all_pods(dir)?;
+
+    let mut kept = Vec::new();
+    let mut keys = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+
+        if name.starts_with(RECOVERY_KEY) {
+            keys.push(entry.path());
+        } else if !PROTECTED.contains(&name.as_str()) {
+            kept.extend(remove_entry(&entry.path())?);
+        }
+    }
+    NodeMarker::remove(dir);
+
+    // The marker lets a new node start beside the remaining data, and lets `mesh uninstall` recognize the directory.
+    File::create(dir.join(STARTED_MARKER))?;
+
+    let items = vacate(&Disk(dir.to_owned()), disposal)?;
+    kept.extend(items.iter().map(|item| dir.join(&item.path)));
+
+    // Backups on a mounted disk outlast even the order to delete everything, and are useless without their key.
+    let has_backups = items.iter().any(|item| !item.backups.is_empty());
+    if *disposal != Disposal::Everything || has_backups {
+        kept.append(&mut keys);
+    }
+    for key in keys {
+        kept.extend(remove_around_mounts(&key)?);
+    }
+
+    if fs::read_dir(dir)?.count() == 1 {
+        fs::remove_file(dir.join(STARTED_MARKER))?;
+    }
+    Ok(kept)
+}
+
+/// Deletes one file or directory of a data directory. Returns the mount points that stayed.
+fn remove_entry(path: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut kept = Vec::new();
+
+    // The log may be on another disk, and the next node cannot use it. Do not follow any other symlink.
+    if path.is_symlink()
+        && path.file_stem().is_some_and(|name| name == LOG)
+        && let Ok(target) = fs::canonicalize(path)
+    {
+        kept = remove_around_mounts(&target)?;
+    }
+
+    kept.extend(remove_around_mounts(path)?);
+    Ok(kept)
+}

@@ -1,0 +1,92 @@
+//! Sends this node's requests about leases to the voters and to witnesses.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{join_all, select_ok};
+use net_cluster::calls::{VOLUME_LEASE, WITNESS_LEASE};
+use net_cluster::{Dial, Endpoint, NodeId, Protocol};
+use supervisor::Error;
+use tokio::time::{sleep, timeout};
+
+use super::messages::{LeaseRefs, Purpose, Rulings, VoterRequest, WitnessGrants};
+use super::server;
+use crate::handles::{Members, Store};
+use crate::volumes::inventory::member_id;
+use crate::volumes::wire;
+
+/// The timeout for all voters together, and for a witness. The shortest lease has time for several rounds of both.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The delay after which the next voter is called too. A dead voter costs only this, and a slow one can still respond.
+const STAGGER: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub(crate) struct LeaseClient {
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) endpoint: Endpoint,
+}
+
+impl LeaseClient {
+    /// Returns the first response of a voter that has a quorum.
+    pub(super) async fn call_voters(&self, purpose: Purpose, leases: &LeaseRefs) -> Result<Rulings, Error> {
+        let mut voters = self.members.nearest_voters(&self.endpoint);
+        if self.members.peers.load().voters().any(|voter| voter.id == self.members.local_id) {
+            voters.insert(0, self.members.local_id);
+        }
+        if voters.is_empty() {
+            return Err("no voter is known".into());
+        }
+
+        let request = VoterRequest { purpose, leases: leases.clone() };
+        let mut calls = Vec::new();
+        for (position, voter) in (0..).zip(voters) {
+            calls.push(self.call_voter(voter, STAGGER * position, &request).boxed());
+        }
+
+        let (rulings, _) =
+            timeout(TIMEOUT, select_ok(calls)).await.map_err(|_| "no voter with a quorum responded")??;
+        Ok(rulings)
+    }
+
+    async fn call_voter(&self, voter: NodeId, delay: Duration, request: &VoterRequest) -> Result<Rulings, Error> {
+        sleep(delay).await;
+        if voter == self.members.local_id {
+            return server::decide(&self.store, voter, request).await;
+        }
+
+        let mut channel = self.endpoint.open(voter, Protocol::Rpc, VOLUME_LEASE).await?;
+        wire::send(&mut channel, request).await?;
+        Ok(wire::receive::<Result<Rulings, String>>(&mut channel).await??)
+    }
+
+    /// Calls each lease's witness. One that does not respond grants nothing.
+    pub(super) async fn call_witnesses(&self, leases: &LeaseRefs) -> WitnessGrants {
+        let mut by_witness: BTreeMap<&str, LeaseRefs> = BTreeMap::new();
+        for (handle, held) in leases {
+            if let Some(witness) = &held.terms.witness {
+                by_witness.entry(witness).or_default().insert(handle.clone(), held.clone());
+            }
+        }
+
+        let mut calls = Vec::new();
+        for (witness, leases) in &by_witness {
+            calls.push(timeout(TIMEOUT, self.call_witness(witness, leases)));
+        }
+
+        join_all(calls).await.into_iter().filter_map(|response| response.ok()?.ok()).flatten().collect()
+    }
+
+    async fn call_witness(&self, witness: &str, leases: &LeaseRefs) -> Result<WitnessGrants, Error> {
+        let id = member_id(&self.members, witness)?;
+        let mut channel = self.endpoint.open(id, Protocol::Rpc, WITNESS_LEASE).await?;
+        wire::send(&mut channel, leases).await?;
+
+        // A member cannot renew a lease that has another witness.
+        let mut grants: WitnessGrants = wire::receive(&mut channel).await?;
+        grants.retain(|handle| leases.contains_key(handle));
+        Ok(grants)
+    }
+}

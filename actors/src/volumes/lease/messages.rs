@@ -1,0 +1,59 @@
+//! The messages about leases between members. **Stable format**: JSON whose fields are only added.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use volume_plan::lease::{Terms, Verdict};
+
+/// A lease as its node had it when it sent a request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct LeaseRef {
+    /// The name of the PersistentVolume, or empty if the node's file is damaged.
+    pub(super) name: String,
+    pub(super) terms: Terms,
+}
+
+/// Leases by volume handle. This is the request to a witness.
+pub(super) type LeaseRefs = BTreeMap<String, LeaseRef>;
+
+/// The handles of the volumes whose leases a witness renews.
+pub(super) type WitnessGrants = BTreeSet<String>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Purpose {
+    Renew,
+    /// [`Verdict::Granted`] then means that the suspension is stored.
+    Suspend,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct VoterRequest {
+    pub(super) purpose: Purpose,
+    pub(super) leases: LeaseRefs,
+}
+
+/// A voter's response about one lease.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Ruling {
+    pub(super) verdict: Verdict,
+    /// The period in the volume's record, for a node whose file is damaged.
+    pub(super) seconds: u32,
+}
+
+/// Rulings by volume handle.
+pub(super) type Rulings = BTreeMap<String, Ruling>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_stored_messages() {
+        let request = r#"{"purpose":"suspend","leases":{"h":{"name":"v","terms":{"number":7}}},"more":1}"#;
+        assert_eq!(serde_json::from_str::<VoterRequest>(request).unwrap().leases["h"].terms.number, 7);
+
+        let response = r#"{"h":{"verdict":"denied","seconds":25}}"#;
+        assert_eq!(serde_json::from_str::<Rulings>(response).unwrap()["h"].verdict, Verdict::Denied);
+    }
+}

@@ -1,0 +1,163 @@
+//! Chooses the node for the replicas of a pod's volumes, and refreshes them together.
+
+use std::collections::BTreeSet;
+
+use super::Source;
+use crate::changes::Changes;
+use crate::cluster::{Cluster, Placement};
+use crate::record::{Phase, Replica, Unschedulable};
+use crate::step::Step;
+use crate::task::{Assignment, Report, Task};
+use crate::values::MINUTE;
+
+/// Seconds for which a replica's node may be unable to run the pods, as in a reboot, before another gets a full copy.
+const UNSCHEDULABLE_TIMEOUT: i64 = MINUTE;
+
+/// The time of an unchanged replica is stored once in this many seconds, to keep an idle cluster's disks quiet.
+const IDLE_WRITE_PERIOD: i64 = MINUTE;
+
+pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Option<Step> {
+    let record = &cluster.records[name];
+    let is_wanted = cluster.failover(name).is_some_and(|failover| failover.source == Source::Replica);
+    let has_state = record.replica.is_some() || record.unschedulable.is_some();
+
+    // While the volume is lost, the replica may be its only copy.
+    if !(is_wanted || has_state) || cluster.is_lost(name) || cluster.has_older_member {
+        return None;
+    }
+
+    if !is_wanted {
+        let mut changes = Changes::default();
+        changes.edit(cluster, name).retire_replica();
+        return record.operation.is_none().then_some(Step::Save(changes));
+    }
+
+    let volume = &cluster.volumes[name];
+    let group = cluster.group(name);
+    let is_ready = |other: &String| cluster.volumes[other].node == volume.node && may_refresh(cluster, other);
+    if !volume.is_refresh_due || !group.iter().all(is_ready) {
+        return None;
+    }
+
+    if group.iter().all(|name| cluster.records[name].operation.is_none()) {
+        let changes = place(cluster, &group, placement)?;
+        if !changes.records.is_empty() {
+            return Some(Step::Save(changes));
+        }
+    }
+
+    let to = common_node(cluster, name, |_| true).filter(|node| cluster.is_up(node))?;
+    let task = Task::Replicate { to: to.to_owned(), last_of: None };
+    Some(cluster.assign_all(&volume.node, task, group.iter().map(String::as_str)).into())
+}
+
+/// Returns whether the volume's directory holds the application's data, and no operation is about to rename it.
+pub(crate) fn may_refresh(cluster: &Cluster, name: &str) -> bool {
+    let record = &cluster.records[name];
+    let Some(volume) = cluster.volumes.get(name) else { return false };
+
+    let is_in_place = record.operation.as_ref().is_none_or(|operation| match operation.phase {
+        Phase::Copying => true,
+        // A PodDisruptionBudget can keep the pods running for a long time.
+        Phase::Stopping => cluster.has_bound_pods(name),
+        Phase::Installing | Phase::Finishing => false,
+    });
+    let has_content = volume.is_initialized && volume.source.is_none() && record.block.is_none();
+
+    // A refresh makes the replica's node a witness again, so there is none during an outage.
+    is_in_place && has_content && record.outage.is_none()
+}
+
+/// Returns the node that has a complete replica of a volume and of all that belong with it.
+pub(crate) fn ready_node<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a str> {
+    common_node(cluster, name, |replica| replica.time.is_some())
+}
+
+fn common_node<'a>(cluster: &'a Cluster, name: &str, is_suitable: fn(&Replica) -> bool) -> Option<&'a str> {
+    let node = &cluster.records[name].replica.as_ref()?.node;
+    let is_there = |name: &String| {
+        cluster.records[name].replica.as_ref().is_some_and(|replica| replica.node == *node && is_suitable(replica))
+    };
+
+    cluster.group(name).iter().all(is_there).then_some(node)
+}
+
+/// Gives all volumes of a group the same node for their replicas. Returns `None` if that has to wait.
+fn place(cluster: &Cluster, group: &BTreeSet<String>, placement: &dyn Placement) -> Option<Changes> {
+    // A volume that joins the group follows those that have a replica.
+    let first = group.iter().min_by_key(|name| cluster.records[*name].replica.is_none())?;
+    let Choice { node, unschedulable } = choose(cluster, first, placement);
+
+    let mut changes = Changes::default();
+    for name in group {
+        let record = changes.edit(cluster, name);
+        if record.replica.as_ref().map(|replica| &replica.node) != node.as_ref() {
+            // A pending cleanup would remove the new replica.
+            if record.cleanups.iter().any(|cleanup| Some(&cleanup.node) == node.as_ref()) {
+                return None;
+            }
+
+            record.retire_replica();
+            record.replica = node.clone().map(|node| Replica { node, ..Replica::default() });
+        }
+        record.unschedulable.clone_from(&unschedulable);
+    }
+
+    changes.records.retain(|name, record| *record != cluster.records[name]);
+    Some(changes)
+}
+
+struct Choice {
+    node: Option<String>,
+    unschedulable: Option<Unschedulable>,
+}
+
+fn choose(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Choice {
+    let record = &cluster.records[name];
+    let current = record.replica.as_ref().and_then(|replica| cluster.node(&replica.node));
+    let current = current.filter(|node| !node.is_leaving).map(|node| node.name.clone());
+
+    let reason = match placement.choose_node(name, current.as_deref()) {
+        Ok(node) => return Choice { node: Some(node), unschedulable: None },
+        Err(reason) => reason,
+    };
+
+    let uptime = record.unschedulable.as_ref().map_or(cluster.uptime, |unschedulable| unschedulable.uptime);
+    if current.is_some()
+        && cluster.uptime - uptime >= UNSCHEDULABLE_TIMEOUT
+        && let Ok(node) = placement.choose_node(name, None)
+    {
+        return Choice { node: Some(node), unschedulable: None };
+    }
+
+    Choice { node: current, unschedulable: Some(Unschedulable { reason, uptime }) }
+}
+
+pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, to: &str, report: &Report, changes: &mut Changes) {
+    for part in &assignment.parts {
+        let record = changes.edit(cluster, part.name());
+        let Some(replica) = record.replica.as_mut().filter(|replica| replica.node == to) else { continue };
+
+        replica.failure.clone_from(&report.error);
+        if report.error.is_some() {
+            continue;
+        }
+
+        // The capture is from some time after the task was planned.
+        let planned = &part.subject.backup;
+        let is_first = replica.time.is_none();
+        if report.has_changed || replica.time.is_none_or(|time| cluster.has_passed(time, IDLE_WRITE_PERIOD)) {
+            replica.time = Some(planned.time);
+            replica.uptime = planned.uptime.unwrap_or_default();
+        }
+        if report.has_changed {
+            replica.capture = part.subject.volume.revision;
+        }
+        replica.pause_millis = report.pause_millis;
+        replica.bytes = report.sent_bytes;
+
+        if is_first {
+            changes.note(part.name(), "ReplicaReady", format!("Node {to} has a replica of the volume"));
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The lease under which a node runs the pods of a volume that can fail over (ADR 153).
+//!
+//! Any voter renews it after a linearizable read, and so does the witness, which is the node with the replica. Before
+//! a failover the leader makes both stop, and then waits for longer than a lease lasts. Only durations cross the
+//! network, so no two clocks are ever compared. The serializable types are a **stable format**.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::record::{FenceState, Phase, Record};
+
+/// A node renews its lease this many times in each period, so that most of the period is left for a restart.
+const RENEWALS_PER_PERIOD: u32 = 8;
+
+/// The longest time between renewals. It bounds how long a node that returns takes to learn that it was replaced.
+const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(30);
+
+/// The terms of a lease, which the leader sends to the volume's node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Terms {
+    /// A store revision. Later terms have a higher one.
+    pub number: u64,
+    /// How long the pods may run after a renewal was requested.
+    pub seconds: u32,
+    /// The member that can renew the lease without a quorum.
+    pub witness: Option<String>,
+}
+
+impl Terms {
+    fn period(&self) -> Duration {
+        Duration::from_secs(self.seconds.into())
+    }
+
+    /// Returns the time between renewals.
+    #[must_use]
+    pub fn renewal_interval(&self) -> Duration {
+        (self.period() / RENEWALS_PER_PERIOD).min(RENEWAL_INTERVAL_MAX)
+    }
+}
+
+/// A voter's response to a renewal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Verdict {
+    /// The lease is renewed.
+    Granted,
+    /// A failover may follow, so the lease runs out.
+    Denied,
+    /// Another node has the volume.
+    Replaced,
+    /// The volume no longer fails over, so the node drops the lease.
+    Unneeded,
+}
+
+/// Decides a node's renewal. `owner` is the node in the PersistentVolume. It and the record must be from one
+/// linearizable read that began after the request arrived.
+#[must_use]
+pub fn verdict(record: &Record, owner: Option<&str>, node: &str) -> Verdict {
+    // The record changes hands before the PersistentVolume does.
+    let committed = record.operation.as_ref().filter(|operation| operation.phase == Phase::Finishing);
+    let owner = committed.map(|operation| operation.to.as_str()).or(owner);
+    if owner.is_some_and(|owner| owner != node) {
+        return Verdict::Replaced;
+    }
+
+    match &record.fence {
+        None => Verdict::Unneeded,
+        Some(_) if record.outage.is_some() => Verdict::Denied,
+        Some(_) => Verdict::Granted,
+    }
+}
+
+/// Rules out a failover until the node accepts new terms, because its control process is stopping on purpose. Returns
+/// `None` if it is too late for that. The node may [`Lease::lift`] its lease once the returned record is stored.
+#[must_use]
+pub fn suspend(record: &Record, owner: Option<&str>, node: &str, revision: u64) -> Option<Record> {
+    if verdict(record, owner, node) != Verdict::Granted {
+        return None;
+    }
+
+    let mut record = record.clone();
+    let fence = record.fence.as_mut()?;
+    fence.state = FenceState::Suspended;
+    // A late acknowledgement of the previous terms must not end the suspension.
+    fence.terms.number = revision + 1;
+
+    Some(record)
+}
+
+/// A lease as its node has it. Times count from the machine's boot, and include any time that it was suspended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lease {
+    /// Its terms. They must survive a reboot, and be on disk before the leader learns that they were accepted.
+    pub terms: Terms,
+    /// When the pods must have stopped, or `None` if the fence is lifted. It must not survive a reboot.
+    pub deadline: Option<Duration>,
+}
+
+impl Lease {
+    /// Returns a lease as it is after a reboot.
+    #[must_use]
+    pub fn expired(terms: Terms) -> Self {
+        Self { terms, deadline: Some(Duration::ZERO) }
+    }
+
+    /// Applies terms from the leader to the node's current lease, if it has one.
+    #[must_use]
+    pub fn accept(current: Option<Self>, terms: Terms, now: Duration) -> Self {
+        let latest = now + terms.period();
+
+        match current {
+            Some(current) if current.terms.number >= terms.number => current,
+            // The message may be arbitrarily old, so it never extends a lease.
+            Some(Self { deadline: Some(deadline), .. }) => Self { terms, deadline: Some(deadline.min(latest)) },
+            _ => Self { terms, deadline: Some(latest) },
+        }
+    }
+
+    /// Returns whether the pods may run.
+    #[must_use]
+    pub fn is_valid(&self, now: Duration) -> bool {
+        self.deadline.is_none_or(|deadline| now < deadline)
+    }
+
+    /// Lets the pods run until a voter next renews or ends the lease.
+    pub fn lift(&mut self) {
+        self.deadline = None;
+    }
+
+    /// Applies a voter's response to a request that was sent at `sent` under the terms `number`. Returns `None` if the
+    /// volume needs no lease any more.
+    #[must_use]
+    pub fn after_verdict(mut self, number: u64, sent: Duration, verdict: Verdict) -> Option<Self> {
+        if number != self.terms.number {
+            return Some(self);
+        }
+
+        match verdict {
+            Verdict::Granted => self.deadline = self.deadline.max(Some(sent + self.terms.period())),
+            Verdict::Denied => {}
+            Verdict::Replaced => self.deadline = Some(Duration::ZERO),
+            Verdict::Unneeded => return None,
+        }
+
+        Some(self)
+    }
+
+    /// Applies the witness's grant of a request that was sent at `sent` under the terms `number`.
+    pub fn renew_by_witness(&mut self, number: u64, sent: Duration) {
+        if number == self.terms.number {
+            self.deadline = self.deadline.map(|deadline| deadline.max(sent + self.terms.period()));
+        }
+    }
+}

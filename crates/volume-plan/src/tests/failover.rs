@@ -1,0 +1,182 @@
+//! When a volume fails over, and what its status says. The model test checks that this is safe under faults.
+
+use super::*;
+use crate::lease::{self, Verdict};
+
+type Change = fn(&mut Fixture);
+
+/// Returns a running application whose replica, if it has one, is on node `b`.
+fn running(class: &str) -> Fixture {
+    let mut fixture = Fixture::new("");
+    fixture.volume().class = Some(parameters(class));
+    fixture.start_pod(false);
+    fixture.refresh();
+    fixture
+}
+
+impl Fixture {
+    fn refresh(&mut self) {
+        self.cluster.volumes.values_mut().for_each(|volume| volume.is_refresh_due = true);
+        self.after(0);
+    }
+
+    fn lose_node(&mut self) {
+        self.cluster.nodes[0].down_for = Some(0);
+        self.volume().lost_for = Some(0);
+        self.after(0);
+    }
+
+    fn verdict(&self) -> Verdict {
+        lease::verdict(self.record(), Some(&self.cluster.volumes["v"].node), "a")
+    }
+}
+
+#[test]
+fn replica_takes_over_after_the_lease_and_within_the_delay() {
+    for delay in [30, 90, 3600] {
+        let mut fixture = running(&format!("failover-after={delay}s"));
+        let lease = i64::from(fixture.record().fence.as_ref().unwrap().terms.seconds);
+        assert!(fixture.cluster.has_failover("v"), "{}", fixture.problems());
+        assert_eq!(fixture.verdict(), Verdict::Granted);
+
+        fixture.lose_node();
+        fixture.after(lease + 3);
+        assert_eq!(fixture.verdict(), Verdict::Denied);
+
+        fixture.after(delay - lease - 3);
+        assert_eq!(fixture.verdict(), Verdict::Replaced);
+        assert_contains(&fixture.problems(), "the old copy is in volumes/v on that node");
+
+        fixture.request(&Action::Accept);
+        assert_eq!(fixture.record().losses, []);
+    }
+}
+
+#[test]
+fn node_that_returns_in_time_keeps_its_volume() {
+    let mut fixture = running("failover-after=30s");
+    fixture.lose_node();
+    fixture.after(20);
+
+    fixture.cluster.nodes[0].down_for = None;
+    fixture.after(1);
+    assert_eq!(fixture.verdict(), Verdict::Granted);
+
+    fixture.lose_node();
+    fixture.after(20);
+    assert_eq!(fixture.verdict(), Verdict::Denied, "the wait starts again");
+}
+
+#[test]
+fn unsafe_failover_waits_for_an_operator() {
+    let suspend: Change = |fixture| {
+        let record = lease::suspend(fixture.record(), Some("a"), "a", fixture.cluster.revision).unwrap();
+        fixture.cluster.records.insert("v".into(), record);
+    };
+    let cases: [(Change, &str); 6] = [
+        (|fixture| fixture.cluster.now += HOUR, "max-loss"),
+        (|fixture| fixture.cluster.now -= HOUR, "max-loss"),
+        (|fixture| fixture.cluster.uptime += HOUR, "max-loss"),
+        (|fixture| fixture.cluster.nodes[0].is_shutting_down = true, "on purpose"),
+        (suspend, "on purpose"),
+        (|fixture| fixture.cluster.ownership.incarnation += 1, "has not accepted a lease"),
+    ];
+
+    for (change, reason) in cases {
+        let mut fixture = running("failover-after=30s");
+        change(&mut fixture);
+        fixture.lose_node();
+
+        let early = fixture.cluster.request("v", &Action::Failover { force: false }, &OnNodeB);
+        assert_eq!(early, Err(Rejection::MayBeRunning("a".into())));
+
+        fixture.after(HOUR);
+        assert_contains(&fixture.problems(), reason);
+        assert_eq!(fixture.volume().node, "a");
+
+        fixture.request(&Action::Failover { force: true });
+        fixture.after(0);
+        assert_eq!(fixture.volume().node, "b");
+    }
+}
+
+#[test]
+fn time_in_a_minority_with_the_witness_counts_toward_the_loss() {
+    let mut fixture = running("failover-after=30s");
+    fixture.cluster.nodes[1].down_for = Some(0);
+    fixture.lose_node();
+    fixture.after(HOUR);
+
+    fixture.cluster.nodes[1].down_for = None;
+    fixture.hours(2);
+    assert_contains(&fixture.problems(), "max-loss");
+}
+
+#[test]
+fn claim_without_failover_says_why_and_is_not_fenced() {
+    let add_plain_volume: Change = |fixture| {
+        fixture.add("w", "");
+        fixture.start_pod(false);
+    };
+    let cases: [(Change, &str); 3] = [
+        (|fixture| fixture.cluster.nodes[2].is_voter = false, "three nodes"),
+        (|fixture| fixture.cluster.has_older_member = true, "0.3.0"),
+        (add_plain_volume, "its pod uses w"),
+    ];
+
+    for (change, reason) in cases {
+        let mut fixture = running("failover-after=30s");
+        change(&mut fixture);
+        fixture.refresh();
+
+        assert_contains(&fixture.problems(), reason);
+        assert_eq!(fixture.verdict(), Verdict::Unneeded);
+    }
+}
+
+#[test]
+fn drained_volume_follows_its_replica_without_a_loss() {
+    let mut fixture = running("failover-after=30s");
+    fixture.cluster.nodes[0].is_cordoned = true;
+    fixture.after(1);
+    assert_eq!(fixture.volume().node, "a", "a cordon alone stops no pod");
+
+    fixture.stop_pod();
+    fixture.after(1);
+    assert_eq!(fixture.volume().node, "b");
+    assert_eq!(fixture.record().losses, []);
+}
+
+#[test]
+fn restore_after_has_the_same_safety_rules() {
+    let drain: Change = |fixture| {
+        fixture.cluster.nodes[0].is_cordoned = true;
+        fixture.stop_pod();
+    };
+    let cases: [(Change, &str); 3] =
+        [(|_| (), "were lost"), (drain, "on purpose"), (|fixture| fixture.cluster.now += DAY, "max-loss")];
+
+    for (fence, verdict) in [(true, Verdict::Granted), (false, Verdict::Unneeded)] {
+        for (change, problem) in cases {
+            let mut fixture = running(&format!("backup=peer restore-after=1m fence={fence}"));
+            assert_eq!(fixture.verdict(), verdict);
+
+            change(&mut fixture);
+            fixture.lose_node();
+            fixture.volume().lost_for = Some(60);
+            fixture.after(60);
+            assert_contains(&fixture.problems(), problem);
+        }
+    }
+}
+
+#[test]
+fn reads_the_stored_state_of_a_failover() {
+    let stored = r#"{"generation":4,"fence":{"terms":{"number":5,"seconds":23,"witness":"b"},"state":"held"},
+        "outage":{"number":6,"stage":"expiring"},"replica":{"node":"b","time":7},"losses":[{"node":"c"}]}"#;
+    let record: Record = serde_json::from_str::<StoredRecord>(stored).unwrap().into();
+
+    assert_eq!(record.fence.unwrap().state, FenceState::Held);
+    assert_eq!(record.outage.unwrap().stage, Stage::Expiring);
+    assert_eq!(record.replica.unwrap().time, Some(7));
+}
