@@ -123,6 +123,8 @@ pub(crate) struct Options {
     /// Maximum number of Deployments that `fleet-roll` updates [default: all]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rolled: Option<u32>,
+    #[command(flatten)]
+    failover: volumes::failover::Options,
 }
 
 /// Builds the binaries, runs the benchmarks and prints the results.

@@ -67,6 +67,12 @@ const PREREQUISITES: &[Prerequisite] = &[
         tests: "binary(nodes) & test(/^volumes::s3::/)",
         is_met: || system::find("weed").is_some(),
     },
+    Prerequisite {
+        name: "Patroni",
+        advice: "install Debian's `patroni`",
+        tests: "binary(nodes) & test(/^volumes::patroni::/)",
+        is_met: || system::find("patroni").is_some(),
+    },
 ];
 
 fn has_upstream_kubernetes() -> bool {

@@ -43,6 +43,8 @@ const SLOW_PACKAGES: &[RequiredTool] = &[
     RequiredTool { program: "chromium", package: "chromium", reason: "opens the dashboard" },
     RequiredTool { program: "pg_ctlcluster", package: "postgresql", reason: "is the database in the backup tests" },
     RequiredTool { program: "sqlite3", package: "sqlite3", reason: "is the other database in the backup tests" },
+    RequiredTool { program: "patroni", package: "patroni", reason: "replicates PostgreSQL in examples/patroni" },
+    RequiredTool { program: "dbus-daemon", package: "dbus", reason: "announces a simulated shutdown" },
 ];
 
 /// The prefix of the tests that need the previous release.

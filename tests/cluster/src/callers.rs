@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use crate::{Kubectl, eventually};
 
@@ -154,8 +154,7 @@ fn call(line: &str) -> Option<Call> {
 /// # Errors
 /// Fails if `/proc/uptime` cannot be read.
 pub fn uptime() -> Result<f64> {
-    let text = std::fs::read_to_string("/proc/uptime")?;
-    Ok(text.split(' ').next().context("/proc/uptime is empty")?.parse()?)
+    Ok(testkit::ledger::uptime()?)
 }
 
 #[cfg(test)]

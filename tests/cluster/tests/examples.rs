@@ -27,8 +27,8 @@ fn names() -> Result<Vec<String>> {
         let is_code = ["Cargo.toml", "docker-compose.yml"].iter().any(|file| dir.join(file).is_file());
         let name = dir.file_name().context("the directory has no name")?.to_string_lossy().into_owned();
         ensure!(is_code || dir.join("README.md").is_file(), "examples/{name} has no README.md");
-        // The database example destroys a node, so `volumes.rs` runs it on its own cluster.
-        names.extend((!is_code && name != "database").then_some(name));
+        // The database examples destroy a node, so `volumes.rs` runs each on its own cluster.
+        names.extend((!is_code && name != "database" && name != "patroni").then_some(name));
     }
     names.sort();
     Ok(names)

@@ -3,8 +3,11 @@
 mod application;
 mod disk_pressure;
 mod distant;
+mod failover;
 mod faults;
+mod fence;
 mod manual;
+mod patroni;
 mod s3;
 mod snapshots;
 
@@ -115,9 +118,14 @@ impl Site {
         self.sandbox.names().into_iter().filter(|node| !nodes.contains(&node.as_str())).collect()
     }
 
+    /// Sends later commands to another node than this one.
+    fn avoid(&self, node: &str) {
+        self.via.replace(self.others(&[node]).remove(0));
+    }
+
     /// Cuts a node's power, after choosing another one to talk to.
     fn kill(&self, node: &str) -> Result<()> {
-        self.via.replace(self.others(&[node]).remove(0));
+        self.avoid(node);
         self.sandbox.dev(&format!("kill {node}")).map(drop)
     }
 

@@ -15,6 +15,7 @@ use super::row::Measurement;
 use super::sample::Sample;
 use super::sandbox::Sandbox;
 use super::traffic::ROUNDS;
+use super::volumes::failover;
 use super::{Options, output_of};
 
 /// Number of the first node, which determines its ports. Chosen so that a demo can keep running.
@@ -67,6 +68,9 @@ pub(crate) struct Lab {
     pub(crate) routes: u32,
     pub(crate) websockets: u32,
     pub(crate) node_pods: u32,
+    /// The parameters of the `volume-failover-` benchmarks, and their database once it has been loaded.
+    pub(crate) failover: failover::Options,
+    pub(crate) database: Option<failover::Database>,
     /// The outcomes of [`Lab::shared_run`], by name.
     shared_runs: BTreeMap<&'static str, Result<Vec<Measurement>>>,
     node: Option<Node>,
@@ -101,6 +105,8 @@ impl Lab {
             routes: options.routes,
             websockets: options.websockets,
             node_pods: options.node_pods,
+            failover: options.failover,
+            database: None,
             shared_runs: BTreeMap::new(),
             node: None,
             sandbox: None,
@@ -114,6 +120,7 @@ impl Lab {
     /// Fails if a node or its data cannot be removed.
     pub(crate) fn close(self) -> Result<()> {
         drop(self.fleet);
+        drop(self.database);
         if let Some(sandbox) = self.sandbox {
             sandbox.down()?;
         }

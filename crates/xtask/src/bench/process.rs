@@ -80,6 +80,18 @@ pub(super) fn executable(pid: u32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/exe")).ok()
 }
 
+/// Returns the number after a field such as `VmRSS:` in a file under `/proc/PID`.
+pub(super) fn counter(pid: u32, file: &str, field: &str) -> Result<f64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/{file}")).context("the process has exited")?;
+    let value = text.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next());
+    Ok(value.with_context(|| format!("the kernel does not report {field}"))?.parse()?)
+}
+
+/// Lowers `VmHWM` to the current resident memory.
+pub(super) fn reset_peak_memory(pid: u32) -> Result<()> {
+    Ok(fs::write(format!("/proc/{pid}/clear_refs"), "5")?)
+}
+
 /// Resident memory of a process, in MiB.
 pub(super) struct Memory {
     /// Anonymous memory.

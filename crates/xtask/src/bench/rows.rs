@@ -11,6 +11,7 @@ use super::overlay::{self, Link};
 use super::quiet::{self, Line};
 use super::row::{Benchmark, Measurement};
 use super::traffic::{self, NetworkPath};
+use super::volumes::failover;
 use super::whole_node::{self, Phase};
 use super::{churn, concurrency, costs, death, idle, lifecycle, nat, pods, times, volumes};
 
@@ -155,6 +156,10 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     unreferenced("volume-restic", "backup time / restic's, worst case", ["times", ""], volumes::against_restic),
     unreferenced("volume-move", "downtime when moving 5 GiB", ["s", ""], volumes::downtime),
     unreferenced("volume-memory", "extra RAM, backup of a million files", ["MiB", ""], volumes::memory),
+    unreferenced("volume-failover-load", "pgbench rate lost to replication", ["%", ""], failover::load),
+    unreferenced("volume-failover-idle", "pauses of an idle volume", ["pauses", ""], failover::idle),
+    unreferenced("volume-failover-drain", "a client's downtime in a drain", ["s", ""], failover::drain),
+    unreferenced("volume-failover-cut", "power cut to start on another node", ["s", ""], failover::power_cut),
 ];
 
 const fn request(

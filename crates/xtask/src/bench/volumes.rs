@@ -1,6 +1,7 @@
 //! Measures backups and moves of a local volume, on three nodes with SeaweedFS as the S3 server.
 
 mod databases;
+pub(super) mod failover;
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -15,12 +16,14 @@ use testkit::s3::{ACCESS_KEY_ID, S3Server, SECRET_ACCESS_KEY};
 pub(crate) use self::databases::run as databases;
 use super::lab::Lab;
 use super::node::{QUORUM_LIMIT, eventually, remove};
-use super::output_of;
 use super::row::Measurement;
 use super::sandbox::Sandbox;
+use super::{output_of, process};
 
 /// A Deployment that runs `SCRIPT` with a volume.
 const OBJECTS: &str = include_str!("volumes.yaml");
+
+const IMAGE: &str = "mesh.test/databases:1";
 
 const MIB: u64 = 1 << 20;
 
@@ -54,10 +57,7 @@ impl Setup {
     }
 
     fn deploy(&self, script: &str, rate_limit: &str) -> Result<()> {
-        let archive = self.dir.join("databases.tar");
-        testkit::databases::image("mesh.test/databases:1")?.write(&archive)?;
-        (1..=3)
-            .try_for_each(|node| self.sandbox.on(node, &["image", "import", &archive.to_string_lossy()]).map(drop))?;
+        import_databases(&self.sandbox)?;
         let settings = [
             ("s3-url", &*self.server.url()),
             ("s3-access-key-id", ACCESS_KEY_ID),
@@ -69,20 +69,9 @@ impl Setup {
         self.sandbox.kubectl(&create.into_iter().chain(settings.iter().map(String::as_str)).collect::<Vec<_>>())?;
         self.sandbox.deploy(&OBJECTS.replace("SCRIPT", script))?;
         eventually(QUORUM_LIMIT, || {
-            ensure!(self.volume()?["usage"]["isMissing"] == false, "the volume is not in use");
+            ensure!(volume(&self.sandbox)?["usage"]["isMissing"] == false, "the volume is not in use");
             Ok(())
         })
-    }
-
-    fn volume(&self) -> Result<Value> {
-        Ok(serde_json::from_str::<Value>(&self.sandbox.on(1, &["volume", "list", "-o", "json"])?)?[0].take())
-    }
-
-    /// Returns the number of the volume's node, and the volume's directory.
-    fn locate(&self) -> Result<(usize, PathBuf)> {
-        let volume = self.volume()?;
-        let node = volume["node"].as_str().and_then(|name| name.strip_prefix("node-")).context("no node")?.parse()?;
-        Ok((node, self.sandbox.data_dir(node).join("volumes").join(volume["handle"].as_str().context("no handle")?)))
     }
 
     /// Takes a backup, and returns its duration in seconds.
@@ -94,7 +83,7 @@ impl Setup {
     /// Waits for the verification that follows a first backup.
     fn wait_until_idle(&self) -> Result<()> {
         eventually(QUORUM_LIMIT * 10, || {
-            ensure!(self.volume()?["targets"][0]["verifiedAt"].is_i64(), "not verified");
+            ensure!(volume(&self.sandbox)?["targets"][0]["verifiedAt"].is_i64(), "not verified");
             Ok(())
         })
     }
@@ -119,6 +108,25 @@ impl Setup {
     }
 }
 
+fn import_databases(sandbox: &Sandbox) -> Result<()> {
+    let archive = sandbox.archive.with_file_name("databases.tar");
+    testkit::databases::image(IMAGE)?.write(&archive)?;
+    (1..=3).try_for_each(|node| sandbox.on(node, &["image", "import", &archive.to_string_lossy()]).map(drop))
+}
+
+/// Returns the status of the only claimed volume.
+fn volume(sandbox: &Sandbox) -> Result<Value> {
+    let volumes: Vec<Value> = serde_json::from_str(&sandbox.on(1, &["volume", "list", "-o", "json"])?)?;
+    volumes.into_iter().find(|volume| volume["unclaimed"].is_null()).context("there is no volume")
+}
+
+/// Returns the number of the volume's node, and the volume's directory.
+fn locate(sandbox: &Sandbox) -> Result<(usize, PathBuf)> {
+    let volume = volume(sandbox)?;
+    let node = volume["node"].as_str().and_then(|name| name.strip_prefix("node-")).context("no node")?.parse()?;
+    Ok((node, sandbox.data_dir(node).join("volumes").join(volume["handle"].as_str().context("no handle")?)))
+}
+
 fn seconds<T>(run: impl FnOnce() -> Result<T>) -> Result<f64> {
     let started = Instant::now();
     run().map(|_| started.elapsed().as_secs_f64())
@@ -138,7 +146,8 @@ fn fill(dir: &Path, prefix: &str, count: u64, bytes: u64) -> Result<()> {
 /// Backs up 1 GiB in 8,000 files with Mesh and with restic, and again after 5% has changed.
 pub(crate) fn against_restic(lab: &mut Lab) -> Result<Measurement> {
     Setup::with(lab, "sleep 1000000", "0", |setup| {
-        let (dir, term, repository) = (setup.locate()?.1, setup.term()?, format!("s3:{}/restic", setup.server.url()));
+        let (dir, term, repository) =
+            (locate(&setup.sandbox)?.1, setup.term()?, format!("s3:{}/restic", setup.server.url()));
         let restic = |arguments: &[&str]| seconds(|| output_of(setup.restic(&repository, "password").args(arguments)));
         restic(&["init"])?;
         let mut times = Vec::new();
@@ -164,12 +173,13 @@ pub(crate) fn downtime(lab: &mut Lab) -> Result<Measurement> {
     let script = "while usleep 50000; do cat /proc/uptime >> /data/times; dd if=/dev/urandom of=/data/f0 bs=4k count=1 \
                   seek=$RANDOM conv=notrunc 2> /dev/null; done";
     Setup::with(lab, script, "64Mi", |setup| {
-        fill(&setup.locate()?.1, "f", 40, 128 * MIB)?;
-        let (term, before) = (setup.term()?, fs::read_to_string(setup.locate()?.1.join("times"))?.lines().count());
+        fill(&locate(&setup.sandbox)?.1, "f", 40, 128 * MIB)?;
+        let (term, before) =
+            (setup.term()?, fs::read_to_string(locate(&setup.sandbox)?.1.join("times"))?.lines().count());
         let total = seconds(|| setup.sandbox.on(1, &["volume", "move", "data"]))?;
         setup.sandbox.kubectl(&["rollout", "status", "deployment/writer"])?;
         let read = |path: &Path| Ok::<_, anyhow::Error>(fs::read_to_string(path.join("times"))?);
-        let (dir, moved) = setup.locate().and_then(|(_, dir)| Ok((dir.clone(), read(&dir)?.len())))?;
+        let (dir, moved) = locate(&setup.sandbox).and_then(|(_, dir)| Ok((dir.clone(), read(&dir)?.len())))?;
         let text = eventually(QUORUM_LIMIT, || {
             read(&dir).and_then(|text| Some(text).filter(|text| text.len() > moved).context("no new write"))
         })?;
@@ -187,7 +197,7 @@ pub(crate) fn downtime(lab: &mut Lab) -> Result<Measurement> {
 /// Backs up a million distinct files twice, and reports the largest growth of the node's resident memory.
 pub(crate) fn memory(lab: &mut Lab) -> Result<Measurement> {
     Setup::with(lab, "sleep 1000000", "64Mi", |setup| {
-        let (node, dir) = setup.locate()?;
+        let (node, dir) = locate(&setup.sandbox)?;
         for outer in 0..1000 {
             fs::create_dir(dir.join(outer.to_string()))?;
             (0..1000)
@@ -196,18 +206,11 @@ pub(crate) fn memory(lab: &mut Lab) -> Result<Measurement> {
         output_of(&mut Command::new("sync"))?;
         // measured: a volume is quiet two seconds after its last write. A busy one this large needs a longer `max-pause`.
         std::thread::sleep(std::time::Duration::from_secs(3));
-        let process = PathBuf::from(format!("/proc/{}", setup.sandbox.pid(node, "mesh")?));
-        let mib = |field: &str| -> Result<f64> {
-            let status = fs::read_to_string(process.join("status"))?;
-            let kib = status
-                .lines()
-                .find_map(|line| line.strip_prefix(field)?.split_whitespace().next()?.parse::<f64>().ok());
-            Ok(kib.context("no such field")? / 1024.0)
-        };
+        let pid = setup.sandbox.pid(node, "mesh")?;
+        let mib = |field: &str| process::counter(pid, "status", field).map(|kib| kib / 1024.0);
         let (idle, mut peaks) = (mib("VmRSS:")?, Vec::new());
         for _ in 0..2 {
-            // This resets the peak.
-            fs::write(process.join("clear_refs"), "5")?;
+            process::reset_peak_memory(pid)?;
             let took = setup.back_up()?;
             peaks.push((mib("VmHWM:")? - idle, took));
             setup.wait_until_idle()?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use cluster::{Access, Connection};
 use serde_json::Value;
 
@@ -25,6 +25,23 @@ impl Api {
 
     pub(crate) fn create(&self, collection: &str, yaml: &str) -> Result<()> {
         self.request("POST", collection, yaml).map(drop)
+    }
+
+    /// Creates each object of a manifest.
+    pub(crate) fn create_all(&self, manifest: &str) -> Result<()> {
+        for document in manifest.split("\n---\n") {
+            let collection = match document.lines().find_map(|line| line.strip_prefix("kind: ")) {
+                Some("Namespace") => "/api/v1/namespaces",
+                Some("Deployment") => "/apis/apps/v1/namespaces/hello/deployments",
+                Some("StatefulSet") => "/apis/apps/v1/namespaces/hello/statefulsets",
+                Some("Service") => "/api/v1/namespaces/hello/services",
+                Some("StorageClass") => "/apis/storage.k8s.io/v1/storageclasses",
+                other => bail!("unexpected kind {other:?}"),
+            };
+            self.create(collection, document)?;
+        }
+
+        Ok(())
     }
 
     /// Waits until `count` pods with this `app` label are ready, and returns their nodes.

@@ -20,7 +20,7 @@ const CALLS: usize = 20;
 pub(crate) const NODE_PORT: u16 = 30080;
 
 /// Timeout per request.
-const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time allowed for all requests to succeed after a node dies or returns.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);

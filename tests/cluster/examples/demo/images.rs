@@ -1,12 +1,12 @@
-//! The demo's images: the example app, and a shell for the client pod.
+//! The demo's images: the example app, and a shell for the client pod and the notes app.
 
 use std::path::Path;
 
 use anyhow::Result;
 use testkit::image::Image;
 
-use crate::calls;
 use crate::sandbox::{NODES, Sandbox};
+use crate::{calls, notes};
 
 /// The image of the example app.
 const HELLO: &str = "example.local/hello:1";
@@ -21,7 +21,10 @@ pub(crate) fn import(program: &Path, sandbox: &Sandbox<'_>) -> Result<String> {
     let busybox = dir.path().join("busybox.tar");
 
     Image::program(HELLO, program)?.write(&hello)?;
-    Image::busybox(BUSYBOX)?.file("www/cgi-bin/call", calls::script().as_bytes(), 0o755)?.write(&busybox)?;
+    Image::busybox(BUSYBOX)?
+        .file("www/cgi-bin/call", calls::script().as_bytes(), 0o755)?
+        .file("www/cgi-bin/note", notes::SCRIPT.as_bytes(), 0o755)?
+        .write(&busybox)?;
 
     for node in NODES {
         sandbox.on(node, "image import").arg(&hello).arg(&busybox).run()?.prints(&[])?;

@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: three local nodes run a Deployment behind a Service and survive the loss of their leader.
+//! `cargo xtask demo`: three local nodes run a Deployment and an app with a volume, and survive the loss of their leader.
 //!
 //! The arguments are the paths of `mesh` and of the example app. The nodes are a `mesh dev` cluster, and keep running
 //! for the user to explore.
@@ -6,6 +6,7 @@
 mod api;
 mod calls;
 mod images;
+mod notes;
 mod progress;
 mod sandbox;
 
@@ -49,10 +50,14 @@ fn run() -> Result<()> {
     progress.step(&format!("Start a client pod on {survivor}"), || calls::start_caller(&api, survivor))?;
     progress.step("Call the Service by cluster IP, DNS name and NodePort", || calls::every_way(&sandbox, &api))?;
 
+    progress.step(&format!("Start an app with a volume on {leader}"), || notes::deploy(&api, &leader))?;
+    progress.step("Save a note, and wait until it is replicated", || notes::save(&sandbox, &api))?;
+
     let killed = Instant::now();
     progress.step(&format!("Power off the leader, {leader}"), || sandbox.kill(&leader))?;
     progress.step("Check that the API still accepts writes", || write(&api, killed))?;
     progress.step("Check that the Service still responds", || calls::settle(&api, killed, 2))?;
+    progress.step("Wait for the volume to fail over, which is set to 30 s", || notes::read(&api, killed))?;
 
     progress.step(&format!("Restart {leader}"), || sandbox.start(&leader))?;
     progress.step("Wait until three pods respond again", || calls::settle(&api, Instant::now(), 3))?;
@@ -65,15 +70,7 @@ fn run() -> Result<()> {
 }
 
 fn deploy(api: &Api) -> Result<String> {
-    for document in MANIFEST.split("\n---\n") {
-        let collection = match document.lines().find_map(|line| line.strip_prefix("kind: ")) {
-            Some("Namespace") => "/api/v1/namespaces",
-            Some("Deployment") => "/apis/apps/v1/namespaces/hello/deployments",
-            Some("Service") => "/api/v1/namespaces/hello/services",
-            other => bail!("unexpected kind {other:?}"),
-        };
-        api.create(collection, document)?;
-    }
+    api.create_all(MANIFEST)?;
 
     let nodes = api.wait_for_pods("hello", 3)?;
     Ok(format!("ready pods on {}", nodes.join(", ")))

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use testkit::databases::{PGBENCH_BALANCED, postgres_root};
 
-use super::Setup;
+use super::{Setup, locate, volume};
 use crate::bench::lab::Lab;
 use crate::bench::node::{QUORUM_LIMIT, eventually};
 use crate::bench::output_of;
@@ -23,12 +24,9 @@ const LOAD: &str = "initdb --data-checksums --locale=C --wal-segsize=1 --no-sync
     while usleep 10000; do echo BEGIN\\\\; UPDATE t SET n = n + 1 WHERE rowid = $((RANDOM % 5000 + 1))\\\\; \
     UPDATE t SET n = n - 1 WHERE rowid = $((RANDOM % 5000 + 1))\\\\; COMMIT\\\\;; done | sqlite3 /data/db";
 
-const BALANCED: &str = "SELECT (SELECT sum(abalance) FROM pgbench_accounts) = sum(delta) \
-    AND (SELECT sum(bbalance) FROM pgbench_branches) = sum(delta), count(*) FROM pgbench_history";
-
 pub(crate) fn run(lab: &mut Lab) -> Result<Measurement> {
     Setup::with(lab, LOAD, "64Mi", |setup| {
-        let (dir, term) = (setup.locate()?.1, setup.term()?);
+        let (dir, term) = (locate(&setup.sandbox)?.1, setup.term()?);
         eventually(QUORUM_LIMIT, || {
             ensure!(fs::metadata(dir.join("db"))?.len() > 2 << 20, "the load has not started");
             Ok(())
@@ -37,8 +35,10 @@ pub(crate) fn run(lab: &mut Lab) -> Result<Measurement> {
             (setup.sandbox.on(1, &["backup", "key"])?, Vec::new(), 0, Vec::new());
         for _ in 0..BACKUPS {
             let result = setup.back_up().and_then(|_| {
-                let (volume, into) =
-                    (setup.volume()?, std::env::temp_dir().join(format!("mesh-restored-{}", std::process::id())));
+                let (volume, into) = (
+                    volume(&setup.sandbox)?,
+                    std::env::temp_dir().join(format!("mesh-restored-{}", std::process::id())),
+                );
                 pauses.push(volume["targets"][0]["pauseMillis"].as_f64().context("no pause")?);
                 let mut restic = setup.restic(volume["repositories"][0].as_str().context("no repository")?, &key);
                 output_of(restic.args(["--no-lock", "restore", "latest", "--target"]).arg(&into))?;
@@ -69,14 +69,7 @@ fn check(dir: &Path) -> Result<u64> {
         Command::new("sqlite3").arg(dir.join("db")).arg("PRAGMA integrity_check; SELECT sum(n), max(n) > 0 FROM t"),
     )?;
     ensure!(sqlite.split_whitespace().eq(["ok", "0|1"]), "SQLite: {sqlite}");
-    let versions = fs::read_dir("/usr/lib/postgresql")?
-        .map(|entry| Ok(entry?.path().join("bin")))
-        .collect::<Result<Vec<PathBuf>>>()?;
-    let bin = versions
-        .into_iter()
-        .filter(|bin| bin.join("postgres").exists())
-        .max()
-        .context("PostgreSQL is not installed")?;
+    let bin = postgres_root()?.join("bin");
     let run = |program: &str, arguments: &[&str]| {
         let mut command = Command::new(bin.join(program));
         command
@@ -92,7 +85,7 @@ fn check(dir: &Path) -> Result<u64> {
     fs::remove_file(dir.join("postgres/postmaster.pid"))?;
     run("pg_ctl", &["start", "--log=log", "-o", &format!("-c fsync=off -c listen_addresses= -k {}", dir.display())])?;
     let result = run("pg_amcheck", &["--install-missing", "--heapallindexed", "--schema=public", "postgres"])
-        .and_then(|_| run("psql", &["-Atc", BALANCED]));
+        .and_then(|_| run("psql", &["-Atc", PGBENCH_BALANCED]));
     run("pg_ctl", &["stop", "--mode=immediate"])?;
     let result = result?;
     Ok(result.trim().strip_prefix("t|").with_context(|| format!("PostgreSQL's balances differ: {result}"))?.parse()?)

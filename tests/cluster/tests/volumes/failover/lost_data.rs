@@ -1,0 +1,57 @@
+//! Deletes and rolls back a volume's directory on a node that stays in the cluster.
+
+use std::fs;
+use std::io::read_to_string;
+use std::path::Path;
+
+use anyhow::ensure;
+use cluster::{Program, eventually, step};
+
+use super::{LIMIT, accept_loss, continues_on_replica, protect, start};
+
+#[test]
+fn deleted_directory_fails_over() {
+    let site = start("failover-deleted", 3).unwrap();
+    let before = step("the volume gets a replica", || protect(&site));
+
+    step("the pod continues on the replica", || {
+        let dir = site.dir("a")?;
+        // The pod can create a file in the middle of the removal.
+        eventually("the directory is deleted", LIMIT, || Ok(fs::remove_dir_all(&dir)?))?;
+        continues_on_replica(&site, &before)
+    });
+
+    step("the loss is reported until it is accepted", || accept_loss(&site));
+}
+
+#[test]
+fn outdated_copy_is_never_mounted() {
+    let site = start("failover-outdated", 3).unwrap();
+    let copy = site.sandbox.node_dir("node-1").with_file_name("outdated");
+
+    let dir = step("the directory is copied", || {
+        protect(&site)?;
+        let dir = site.dir("a")?;
+        Program::new(Path::new("cp"), "-a").arg(&dir).arg(&copy).run()?.prints(&[])?;
+        Ok(dir)
+    });
+
+    let before = step("the replica gets later writes", || protect(&site));
+
+    // A counter that mounted the copy would append to this file, wherever Mesh moves it afterwards.
+    let log = fs::File::open(copy.join("log")).unwrap();
+    read_to_string(&log).unwrap();
+
+    step("the owner reboots with the copy in place of the directory", || {
+        site.kill(&before.owner)?;
+        fs::remove_dir_all(&dir)?;
+        fs::rename(&copy, &dir)?;
+        site.revive(&before.owner)
+    });
+
+    step("the pod continues on the replica, and has not run on the copy", || {
+        let continued = continues_on_replica(&site, &before);
+        ensure!(read_to_string(&log)?.is_empty(), "the outdated copy was written to");
+        continued
+    });
+}
