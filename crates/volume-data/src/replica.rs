@@ -33,6 +33,8 @@ pub struct Original<'a> {
 pub struct Sent {
     /// The longest time for which the writers were stopped.
     pub pause: Duration,
+    /// The replica has every write from before this long after the round's start. A first copy can take hours.
+    pub captured_after: Duration,
     /// The bytes of file content that were sent.
     pub bytes: u64,
     /// Whether the receiver stored a new capture, with the number of this round.

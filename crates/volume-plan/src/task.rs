@@ -268,6 +268,8 @@ pub struct Report {
     pub generations: BTreeMap<String, u64>,
     /// Whether a refresh stored a new capture.
     pub has_changed: bool,
+    /// The seconds from the start of a refresh until its capture.
+    pub captured_after: u32,
     /// The bytes of content that a refresh sent.
     pub sent_bytes: u64,
 }

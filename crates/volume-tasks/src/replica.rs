@@ -38,6 +38,7 @@ pub(crate) fn refresh(
 
     let sent = host.replicate(&originals, backup::pause_limit(subjects))?;
     report.pause_millis = sent.pause.as_millis() as u64;
+    report.captured_after = sent.captured_after.as_secs().try_into().unwrap_or(0);
     report.sent_bytes = sent.bytes;
     report.has_changed = sent.has_changed;
 

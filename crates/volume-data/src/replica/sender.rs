@@ -8,7 +8,7 @@ mod tables;
 mod volume;
 
 use std::io::{self, Read, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use self::link::Link;
 use self::volume::{Listing, Mode, Volume};
@@ -33,6 +33,7 @@ pub(super) fn send(
     to: &mut dyn Write,
     job: &Job,
 ) -> io::Result<Sent> {
+    let started = Instant::now();
     originals.iter().try_for_each(|original| create_private(original.state))?;
     let _locks = lock_all(originals.iter().map(|original| original.state))?;
 
@@ -57,11 +58,12 @@ pub(super) fn send(
         volumes.push(Volume::open(*original, position, captures[position], &mut link, job)?);
     }
 
-    let mut round = Round { volumes, link, has_paused: false };
+    let mut round = Round { volumes, link, has_paused: false, pass_started: started };
     let mut capturer = Capturer::new(pause);
     let listings = capturer.run(&mut round)?;
     let has_changed = round.finish(listings, common)?;
-    Ok(Sent { pause: capturer.longest_pause, bytes: round.sent_bytes(), has_changed })
+    let captured_after = round.pass_started - started;
+    Ok(Sent { pause: capturer.longest_pause, captured_after, bytes: round.sent_bytes(), has_changed })
 }
 
 /// Returns the IDs if all replicas are of one instant.
@@ -84,6 +86,8 @@ struct Round<'a> {
     volumes: Vec<Volume<'a>>,
     link: Link<'a>,
     has_paused: bool,
+    /// When the latest pass began. The last one is the capture.
+    pass_started: Instant,
 }
 
 impl Round<'_> {
@@ -92,6 +96,7 @@ impl Round<'_> {
     }
 
     fn pass(&mut self, mode: Mode) -> io::Result<Vec<Listing>> {
+        self.pass_started = Instant::now();
         self.volumes.iter_mut().map(|volume| volume.pass(mode, &mut self.link)).collect()
     }
 

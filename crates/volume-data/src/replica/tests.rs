@@ -98,7 +98,8 @@ fn idle_round_only_reads_metadata_as_root() {
     let set_identity = |value| rustix::fs::setxattr(group.root(0), IDENTITY, value, XattrFlags::empty()).unwrap();
     wait_until_settled(group.dir.path());
     set_identity(b"1");
-    assert_eq!(group.round(2, &never_paused, NO_FAULTS).unwrap(), Sent::default());
+    let sent = group.round(2, &never_paused, NO_FAULTS).unwrap();
+    assert_eq!(sent, Sent { captured_after: sent.captured_after, ..Sent::default() });
     set_identity(b"2");
 
     let paths: Vec<_> = describe(group.dir.path()).keys().map(|path| group.dir.path().join(path)).collect();

@@ -29,12 +29,16 @@ pub(crate) fn next(cluster: &Cluster, name: &str) -> Option<Step> {
     }
 
     let volume = cluster.volumes.get(name)?;
-    let fence = wanted_fence(cluster, name, volume);
+    let mut fence = wanted_fence(cluster, name, volume);
     let mut outage = outage(cluster, name, volume);
     if fence != record.fence
         && let Some(outage) = &mut outage
     {
         outage.stage = Stage::Denied;
+    }
+
+    if let Some(fence) = &mut fence {
+        fence.needs_resending |= record.outage.is_some() && outage.is_none();
     }
 
     if fence == record.fence && outage == record.outage {
@@ -143,7 +147,7 @@ fn message(cluster: &Cluster, name: &str, volume: &Volume) -> Option<Step> {
     let fence = record.fence.as_ref().filter(|fence| cluster.may_retry(fence.retry_at))?;
 
     let task = task(cluster, name)?;
-    let node = if fence.state == FenceState::Held { fence.terms.witness.as_ref()? } else { &volume.node };
+    let node = if let Task::AcceptLease(_) = task { &volume.node } else { fence.terms.witness.as_ref()? };
     cluster.is_up(node).then(|| cluster.assign(Some(node), task, name, None).into())
 }
 
@@ -151,7 +155,7 @@ fn message(cluster: &Cluster, name: &str, volume: &Volume) -> Option<Step> {
 pub(crate) fn task(cluster: &Cluster, name: &str) -> Option<Task> {
     let record = &cluster.records[name];
     let fence = record.fence.as_ref()?;
-    if fence.state != FenceState::Held {
+    if fence.state != FenceState::Held || (fence.needs_resending && record.outage.is_none()) {
         return Some(Task::AcceptLease(fence.terms.clone()));
     }
 
@@ -170,7 +174,8 @@ pub(crate) fn apply(cluster: &Cluster, name: &str, done: &Task, report: &Report,
 
     if report.error.is_some() {
         fence.retry_at = cluster.now + RETRY_DELAY;
-    } else if fence.state != FenceState::Held {
+    } else if let Task::AcceptLease(_) = done {
+        fence.needs_resending = false;
         fence.state = FenceState::Held;
     } else if let Some(outage) = &mut record.outage {
         outage.stage = Stage::Withdrawn;

@@ -143,12 +143,15 @@ pub(crate) fn apply(cluster: &Cluster, assignment: &Assignment, to: &str, report
             continue;
         }
 
-        // The capture is from some time after the task was planned.
+        // The node's clock may run fast, and a stored uptime must never be ahead of the leader's.
         let planned = &part.subject.backup;
+        let planned_uptime = planned.uptime.unwrap_or_default();
+        let delay = i64::from(report.captured_after).min(cluster.uptime - planned_uptime);
+
         let is_first = replica.time.is_none();
         if report.has_changed || replica.time.is_none_or(|time| cluster.has_passed(time, IDLE_WRITE_PERIOD)) {
-            replica.time = Some(planned.time);
-            replica.uptime = planned.uptime.unwrap_or_default();
+            replica.time = Some(planned.time + delay);
+            replica.uptime = planned_uptime + delay;
         }
         if report.has_changed {
             replica.capture = part.subject.volume.revision;

@@ -13,6 +13,8 @@ pub struct Fence {
     pub terms: Terms,
     /// Whether the node obeys them.
     pub state: FenceState,
+    /// Whether the terms are sent again, because the node was away and may have returned with an older disk.
+    pub needs_resending: bool,
     /// The node's member ID. A reinstalled node keeps its name, but has forgotten the terms.
     pub member: u64,
     /// The cluster's incarnation. A restored record does not say which terms the node has now.

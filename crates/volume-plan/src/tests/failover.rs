@@ -59,12 +59,32 @@ fn node_that_returns_in_time_keeps_its_volume() {
     fixture.after(20);
 
     fixture.cluster.nodes[0].down_for = None;
+    let Step::Save(changes) = fixture.cluster.next("v", Lane::Fence, &OnNodeB) else { panic!("the outage continues") };
+    fixture.save(changes);
+
+    let step = fixture.cluster.next("v", Lane::Fence, &OnNodeB);
+    assert!(matches!(step, Step::Run(sent) if matches!(sent.task, Task::AcceptLease(_))), "its disk may be older");
     fixture.after(1);
     assert_eq!(fixture.verdict(), Verdict::Granted);
 
     fixture.lose_node();
     fixture.after(20);
     assert_eq!(fixture.verdict(), Verdict::Denied, "the wait starts again");
+}
+
+#[test]
+fn replica_is_as_old_as_its_capture_and_not_as_its_refresh() {
+    let mut fixture = running("failover-after=30s");
+    fixture.volume().is_refresh_due = true;
+    let Step::Run(refresh) = fixture.cluster.next("v", Lane::Replica, &OnNodeB) else { panic!("no refresh") };
+
+    fixture.cluster.now += HOUR;
+    fixture.cluster.uptime += HOUR;
+    let report = Report { has_changed: true, captured_after: 3590, ..Report::default() };
+    fixture.save(fixture.cluster.apply(&refresh, &report));
+
+    assert_eq!(fixture.record().replica.as_ref().unwrap().time, Some(fixture.cluster.now - 10));
+    assert!(fixture.cluster.has_failover("v"));
 }
 
 #[test]

@@ -52,14 +52,13 @@ impl PodVolumes {
         Ok(())
     }
 
-    /// Release 0.2.0 does not know about exports, and leaves them.
-    pub(super) fn delete_pod(&self, removes_exports: bool) -> Result<()> {
+    pub(super) fn delete_pod(&self) -> Result<()> {
         let export_dir = self.export_dir()?;
         self.kubectl.prints("delete pod keeper", "", &["deleted"])?;
 
         let file = self.node_dir.join("data/volumes").join(self.volume_name()?).join("sub/file");
         ensure!(fs::read_to_string(file)? == "kept\n", "the claim's data has changed");
-        ensure!(!removes_exports || !export_dir.exists(), "{} is left", export_dir.display());
+        ensure!(!export_dir.exists(), "{} is left", export_dir.display());
         Ok(())
     }
 

@@ -36,6 +36,7 @@ fn upgrade_and_rollback_keep_pods_volumes_backups_and_images() {
         let counted = step(&format!("{} backs up the volume", from.version), || from.back_up());
         step("a pod fills its volumes", || pod_volumes.start_pod());
 
+        let container = step("the counter runs", || from.counter_container());
         roll_under_load(&sandbox, &callers, to.binary);
         step("the API clients' objects are removed", || to.kubectl.prints("delete namespace workload", "", &[]));
 
@@ -43,8 +44,9 @@ fn upgrade_and_rollback_keep_pods_volumes_backups_and_images() {
         step("the volume has lost nothing", || to.check_volume(counted));
         step("the pod's volumes survive, also in its next container", || pod_volumes.check_survival(&to.version));
         step("node agents see the volumes", || pod_volumes.check_exports());
-        step("deleting the pod keeps its claim's data", || pod_volumes.delete_pod(to.binary == new.binary));
+        step("deleting the pod keeps its claim's data", || pod_volumes.delete_pod());
         step("every node pulls and runs the image", || to.run_image_of(from));
+        step("only the new release fences the volume", || to.check_fence(to.binary == new.binary, &container));
         step("the backup restores", || to.restore_backup_of(from, counted));
     }
 }
@@ -105,6 +107,8 @@ impl<'a> Release<'a> {
     }
 
     fn start_counter(&self) -> Result<()> {
+        self.kubectl.prints("annotate storageclass local local.mesh.dev/restore-after=30s", "", &["annotated"])?;
+
         let manifest = COUNTER.replace("NAME", "a").replace("ANNOTATIONS", "local.mesh.dev/backup: peer");
         self.kubectl.prints("apply -f -", &manifest, &["created"])?;
 
@@ -127,6 +131,25 @@ impl<'a> Release<'a> {
     fn check_volume(&self, counted: usize) -> Result<()> {
         ensure!(self.count()? > counted, "the counter has not advanced");
         ensure!(self.in_pod("cat /data/marker")?.trim() == "after-backup", "a write after the backup is lost");
+        Ok(())
+    }
+
+    fn counter_container(&self) -> Result<String> {
+        self.kubectl.prints("get pod a-0 -o jsonpath={.status.containerStatuses[0].containerID}", "", &["://"])
+    }
+
+    /// Checks whether a watchdog guards the counter, and that it has not restarted the container.
+    fn check_fence(&self, is_fenced: bool, container: &str) -> Result<()> {
+        let node = self.kubectl.prints("get pod a-0 -o jsonpath={.spec.nodeName}", "", &[])?;
+
+        let state_dir = Path::new("/run/mesh-dev").join(&self.sandbox.name).join(node.trim()).join("mesh");
+        eventually("the lease", LIMIT, || {
+            let deadlines = std::fs::read_to_string(state_dir.join("watchdog/deadlines.json"))?;
+            ensure!(deadlines.contains("secs") == is_fenced, "{deadlines}");
+            Ok(())
+        })?;
+
+        ensure!(self.counter_container()? == container, "the counter was restarted");
         Ok(())
     }
 

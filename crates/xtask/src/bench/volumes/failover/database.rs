@@ -107,7 +107,7 @@ impl Database {
         })
     }
 
-    /// Returns the Unix time at which the latest complete refresh started.
+    /// Returns the Unix time of the replica's capture.
     pub(super) fn replica_time(&self) -> Result<f64> {
         let volume = volume(&self.sandbox)?;
         volume["replica"]["time"].as_f64().with_context(|| format!("the volume has no replica: {volume}"))
