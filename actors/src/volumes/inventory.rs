@@ -127,11 +127,13 @@ impl<'a> Inventory<'a> {
         self.cluster.pins = self.cluster.records.keys().map(|name| (name.clone(), self.pins(name))).collect();
     }
 
-    /// Decodes only the Nodes that have volumes, which are few in a large cluster.
+    /// Decodes only the Nodes that have volumes or replicas, which are few in a large cluster.
     fn add_maintenance(&mut self) {
-        let owners: BTreeSet<&str> = self.volumes.values().map(node_of).collect();
+        let replicas = self.cluster.records.values().filter_map(|record| record.replica.as_ref());
+        let mut names: BTreeSet<&str> = self.volumes.values().map(node_of).collect();
+        names.extend(replicas.map(|replica| replica.node.as_str()));
 
-        for node in self.cluster.nodes.iter_mut().filter(|node| owners.contains(node.name.as_str())) {
+        for node in self.cluster.nodes.iter_mut().filter(|node| names.contains(node.name.as_str())) {
             let Some(record) = self.view.get(&object::key(&NODE, "", &node.name)) else { continue };
             let object = api_views::Node::from(object::decode(record));
             let message = condition::of(object.as_value(), "Ready").and_then(|ready| ready["message"].as_str());

@@ -65,10 +65,7 @@ impl Cluster {
     /// Returns whether a volume's node is unreachable, or lacks any of the volumes that its pods need.
     pub(crate) fn is_lost(&self, name: &str) -> bool {
         let Some(volume) = self.volumes.get(name) else { return false };
-        let is_missing =
-            |name: &String| self.records[name].usage.is_some_and(|usage| usage.is_missing && !usage.was_unused);
-
-        !self.is_up(&volume.node) || self.group(name).iter().any(is_missing)
+        !self.is_up(&volume.node) || self.group(name).iter().any(|name| self.records[name].is_missing())
     }
 
     /// Returns whether a node has any pod of a volume, or of those that belong with it.

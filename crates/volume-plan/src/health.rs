@@ -60,6 +60,11 @@ impl Cluster {
         let record = &self.records[name];
         let policy = self.policy(name);
 
+        // Its backups fail meanwhile, but it is about to be recovered.
+        if record.replica.is_some() && record.outage.is_some() && promotion::check(self, name).is_ok() {
+            return None;
+        }
+
         if volume.is_ephemeral {
             return Some("it is an ephemeral volume".to_owned());
         }

@@ -50,7 +50,7 @@ pub enum Verdict {
     Denied,
     /// Another node has the volume.
     Replaced,
-    /// The volume no longer fails over, so the node drops the lease.
+    /// The volume is deleted or no longer fails over, so the node drops the lease.
     Unneeded,
 }
 
@@ -60,8 +60,8 @@ pub enum Verdict {
 pub fn verdict(record: &Record, owner: Option<&str>, node: &str) -> Verdict {
     // The record changes hands before the PersistentVolume does.
     let committed = record.operation.as_ref().filter(|operation| operation.phase == Phase::Finishing);
-    let owner = committed.map(|operation| operation.to.as_str()).or(owner);
-    if owner.is_some_and(|owner| owner != node) {
+    let Some(owner) = committed.map(|operation| operation.to.as_str()).or(owner) else { return Verdict::Unneeded };
+    if owner != node {
         return Verdict::Replaced;
     }
 

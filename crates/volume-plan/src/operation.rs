@@ -217,6 +217,12 @@ fn obstacle(cluster: &Cluster, member: Member<'_>) -> Option<String> {
         return Some(format!("node {from} is back, and its copy stays current"));
     }
 
+    // A move that waits for a PodDisruptionBudget would otherwise hold up the backups indefinitely.
+    let is_uncordoned = cluster.node(from).is_some_and(|node| !node.is_cordoned);
+    if operation.is_drain && is_uncordoned && *phase < Phase::Installing && cluster.has_bound_pods(name) {
+        return Some(format!("node {from} is no longer being drained"));
+    }
+
     let timeout = match phase {
         Phase::Copying => COPYING_TIMEOUT,
         // There is no other copy to fall back to, and some of the volumes may already be replaced.

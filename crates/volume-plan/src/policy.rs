@@ -139,8 +139,8 @@ impl Policy {
             "backup-interval" => self.interval = seconds(value, MINUTE)?,
             "max-pause" => self.max_pause_millis = Some(millis(value, MAX_PAUSE_MILLIS)?),
             "backup-path" => self.path = relative_path(value)?,
-            "restore-after" => self.restore_after = Some(seconds(value, DELAY_MIN)?),
-            "failover-after" => self.failover_after = Some(seconds(value, DELAY_MIN)?),
+            "restore-after" => self.restore_after = delay(value)?,
+            "failover-after" => self.failover_after = delay(value)?,
             "max-loss" => self.max_loss = Some(seconds(value, MAX_LOSS_MIN)?),
             "fence" => self.is_fenced = boolean(value)?,
             // The API server reads it, when a pod is evicted.
@@ -173,6 +173,11 @@ impl Policy {
 
 const KEYS: &str = "backup, backup-interval, backup-path, failover-after, fence, keep-last, keep-daily, keep-weekly, \
                     max-loss, max-pause, move-on-drain and restore-after";
+
+/// A class's parameters cannot change, so only `never` in an annotation can turn one of them off.
+fn delay(text: &str) -> Result<Option<i64>, SettingError> {
+    if text.eq_ignore_ascii_case("never") { Ok(None) } else { seconds(text, DELAY_MIN).map(Some) }
+}
 
 fn relative_path(text: &str) -> Result<String, SettingError> {
     let stays_inside =

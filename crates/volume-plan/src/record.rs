@@ -234,9 +234,9 @@ impl Record {
         is_current || self.cleanups.iter().any(|cleanup| cleanup.is_replica && cleanup.node == node)
     }
 
-    /// Returns whether the last measurement found no directory.
+    /// Returns whether the last measurement found no directory where there must be one.
     pub(crate) fn is_missing(&self) -> bool {
-        self.usage.is_some_and(|usage| usage.is_missing)
+        self.usage.is_some_and(|usage| usage.is_missing && !usage.was_unused)
     }
 
     /// Returns when data was last read back from any location.

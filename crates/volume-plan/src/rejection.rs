@@ -40,7 +40,9 @@ pub enum Rejection {
     NoDestination(String),
     #[error("it is already on node {0}")]
     AlreadyThere(String),
-    #[error("node {0} is unreachable; use `mesh volume restore` instead")]
+    #[error(
+        "node {0} is unreachable; use `mesh volume restore` instead, or `mesh volume failover` if it has a replica"
+    )]
     NoSource(String),
     #[error("pod {0} has no controller to recreate it; pass --force to delete it")]
     BarePod(String),
@@ -70,6 +72,8 @@ pub enum Rejection {
 
     #[error("no other node in its site can store its backups")]
     NoPeerInSite,
+    #[error("its replica on node {0} is newer than its backups; use `mesh volume failover`, or pass --force")]
+    NewerReplica(String),
     #[error("it has no complete replica")]
     NoReplica,
     #[error("its replica is on node {0}, which is unreachable")]

@@ -87,6 +87,19 @@ impl Cluster {
         Ok(changes)
     }
 
+    /// Plans the move that the eviction of a volume's pod is waiting for.
+    ///
+    /// # Errors
+    /// Returns why the volume cannot move now.
+    pub fn drain(&self, name: &str, placement: &dyn Placement) -> Result<Changes, Rejection> {
+        let mut changes = start::relocate(self, name, None, true, placement)?;
+        for operation in changes.records.values_mut().filter_map(|record| record.operation.as_mut()) {
+            operation.is_drain = true;
+        }
+
+        Ok(changes)
+    }
+
     fn accept(&self, name: &str) -> Result<Changes, Rejection> {
         let mut changes = Changes::default();
         let record = changes.edit(self, name);

@@ -26,6 +26,7 @@ struct Fixture {
     failing: Option<&'static str>,
     /// The slices that verifications have read.
     slices: BTreeSet<u32>,
+    replica_removals: Vec<Option<Grounds>>,
 }
 
 struct OnNodeB;
@@ -54,8 +55,14 @@ impl Fixture {
         };
         cluster.settings.s3 = S3::parse("https://h/b").ok();
 
-        let mut fixture =
-            Self { cluster, repositories: BTreeMap::new(), bytes: 1 << 20, failing: None, slices: BTreeSet::new() };
+        let mut fixture = Self {
+            cluster,
+            repositories: BTreeMap::new(),
+            bytes: 1 << 20,
+            failing: None,
+            slices: BTreeSet::new(),
+            replica_removals: Vec::new(),
+        };
         fixture.add("v", settings);
         fixture
     }
@@ -153,6 +160,10 @@ impl Fixture {
             && let Err(unconfirmed) = witness.confirm(&self.run(&witness.query(assignment), done))
         {
             return unconfirmed.into();
+        }
+
+        if assignment.task == Task::RemoveReplica {
+            self.replica_removals.push(assignment.grounds.clone());
         }
 
         let Some(first) = &assignment.parts[0].repository else {

@@ -18,7 +18,7 @@ use jiff::Timestamp;
 use store::View;
 use supervisor::Error;
 use tracing::{info, warn};
-use volume_plan::{Action, Cluster, Event, STATE};
+use volume_plan::{Cluster, Event, STATE};
 
 use super::COMPONENT;
 use crate::volumes::inventory::{HOSTNAME, Inventory, node_of, storage_bytes};
@@ -201,7 +201,7 @@ impl Objects {
             return Ok(false);
         }
 
-        match inventory.cluster.request(name, &Action::Move { to: None, force: true }, inventory) {
+        match inventory.cluster.drain(name, inventory) {
             Ok(changes) => inventory.writer().save(&changes.records).await.map(|()| true),
             Err(why) => {
                 let message = format!("The drain of node {node} is waiting: {why}");

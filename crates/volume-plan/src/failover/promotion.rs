@@ -157,12 +157,12 @@ impl Cluster {
         is_refreshed && record.operation.is_none() && !self.is_lost(name) && check(self, name).is_ok()
     }
 
-    /// Returns the node to which a drain can move a volume by sending only its last changes.
+    /// Returns the node of a volume's replica if a drain can move the volume there.
     #[must_use]
     pub fn standby_node(&self, name: &str) -> Option<&str> {
         let record = &self.records[name];
         let is_usable =
             record.replica.as_ref()?.failure.is_none() && record.unschedulable.is_none() && !self.has_older_member;
-        replica::ready_node(self, name).filter(|node| is_usable && self.is_up(node))
+        replica::node(self, name).filter(|node| is_usable && self.is_up(node))
     }
 }

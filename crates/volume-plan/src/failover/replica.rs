@@ -46,7 +46,7 @@ pub(crate) fn next(cluster: &Cluster, name: &str, placement: &dyn Placement) -> 
         }
     }
 
-    let to = common_node(cluster, name, |_| true).filter(|node| cluster.is_up(node))?;
+    let to = node(cluster, name).filter(|node| cluster.is_up(node))?;
     let task = Task::Replicate { to: to.to_owned(), last_of: None };
     Some(cluster.assign_all(&volume.node, task, group.iter().map(String::as_str)).into())
 }
@@ -68,7 +68,12 @@ pub(crate) fn may_refresh(cluster: &Cluster, name: &str) -> bool {
     is_in_place && has_content && record.outage.is_none()
 }
 
-/// Returns the node that has a complete replica of a volume and of all that belong with it.
+/// Returns the node that has, or is getting, the replicas of a volume and of all that belong with it.
+pub(crate) fn node<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a str> {
+    common_node(cluster, name, |_| true)
+}
+
+/// Like [`node`], if all of those replicas are complete.
 pub(crate) fn ready_node<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a str> {
     common_node(cluster, name, |replica| replica.time.is_some())
 }
@@ -115,6 +120,8 @@ struct Choice {
 fn choose(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Choice {
     let record = &cluster.records[name];
     let current = record.replica.as_ref().and_then(|replica| cluster.node(&replica.node));
+    // Nodes are often drained one after the other, and the volume's own may be the next.
+    let timeout = if current.is_some_and(|node| node.is_cordoned) { 0 } else { UNSCHEDULABLE_TIMEOUT };
     let current = current.filter(|node| !node.is_leaving).map(|node| node.name.clone());
 
     let reason = match placement.choose_node(name, current.as_deref()) {
@@ -124,7 +131,7 @@ fn choose(cluster: &Cluster, name: &str, placement: &dyn Placement) -> Choice {
 
     let uptime = record.unschedulable.as_ref().map_or(cluster.uptime, |unschedulable| unschedulable.uptime);
     if current.is_some()
-        && cluster.uptime - uptime >= UNSCHEDULABLE_TIMEOUT
+        && cluster.uptime - uptime >= timeout
         && let Ok(node) = placement.choose_node(name, None)
     {
         return Choice { node: Some(node), unschedulable: None };

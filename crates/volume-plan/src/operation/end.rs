@@ -40,12 +40,10 @@ pub(super) fn commit(cluster: &Cluster, members: &[Member<'_>]) -> Changes {
 
 fn record_loss(cluster: &Cluster, record: &mut Record, operation: &Operation) {
     let Some(origin) = operation.origin.as_ref().filter(|_| operation.is_failover) else { return };
-    let to = match &record.outage {
-        Some(outage) => outage.time,
-        None if operation.uses_replica => cluster.now,
-        // It is a restore after a total loss, which the operator has ordered.
-        None => return,
-    };
+    // A restore after a total loss has no outage, and the operator has ordered it.
+    if record.outage.is_none() && !operation.uses_replica {
+        return;
+    }
 
     let path = if record.usage.is_some_and(|usage| usage.is_missing && !usage.is_mismatched) {
         None
@@ -58,7 +56,13 @@ fn record_loss(cluster: &Cluster, record: &mut Record, operation: &Operation) {
     if record.losses.len() >= LOSSES_MAX {
         record.losses.remove(0);
     }
-    record.losses.push(Loss { operation: operation.number, from: origin.time, to, node: operation.from.clone(), path });
+    record.losses.push(Loss {
+        operation: operation.number,
+        from: origin.time,
+        to: cluster.now,
+        node: operation.from.clone(),
+        path,
+    });
 }
 
 pub(super) fn finish(cluster: &Cluster, name: &str, operation: &Operation) -> Changes {

@@ -35,9 +35,11 @@ pub(crate) fn relocate(
         }
     }
 
-    if !cluster.has_older_member && replica::ready_node(cluster, name) == Some(&to) {
-        // Copying ahead only shortens the downtime of pods that are running.
-        let phase = if cluster.has_bound_pods(name) { Phase::Copying } else { Phase::Stopping };
+    let can_refresh = !cluster.has_older_member && group.iter().all(|member| replica::may_refresh(cluster, member));
+    if can_refresh && replica::node(cluster, name) == Some(&to) {
+        // Copying ahead shortens the downtime of running pods, and keeps a first copy within the rate limit.
+        let copies_ahead = cluster.has_bound_pods(name) || replica::ready_node(cluster, name).is_none();
+        let phase = if copies_ahead { Phase::Copying } else { Phase::Stopping };
         for operation in changes.records.values_mut().filter_map(|record| record.operation.as_mut()) {
             operation.uses_replica = true;
             operation.phase = phase;
@@ -83,6 +85,8 @@ pub(crate) fn restore(
     for member in sources.keys() {
         check_replaceable(cluster, member, options.force).map_err(|why| blame(cluster, name, member, why))?;
     }
+    check_replica(cluster, name, options)?;
+
     let to = destination(cluster, name, options.to.as_deref(), placement)?;
 
     // An operation that is waiting for a dead node would block its recovery.
@@ -230,6 +234,19 @@ fn check_replaceable(cluster: &Cluster, name: &str, force: bool) -> Result<(), R
     let has_data = volume.is_initialized && volume.lost_for.is_none() && !cluster.records[name].is_missing();
 
     if has_data && !force { Err(Rejection::InUse(volume.node.clone())) } else { Ok(()) }
+}
+
+/// Keeps a restore from losing more writes than a failover would.
+fn check_replica(cluster: &Cluster, name: &str, options: &RestoreOptions) -> Result<(), Rejection> {
+    let record = &cluster.records[name];
+    let wants_newest = !options.force && options.backup.is_empty() && options.from.is_none();
+
+    match &record.replica {
+        Some(replica) if wants_newest && cluster.is_up(&replica.node) && replica.time > record.last_backup() => {
+            Err(Rejection::NewerReplica(replica.node.clone()))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn add_move(cluster: &Cluster, name: &str, to: &str, changes: &mut Changes) -> Result<(), Rejection> {

@@ -107,7 +107,7 @@ pub struct Loss {
     pub operation: u64,
     /// When the copy that took over was captured.
     pub from: i64,
-    /// When the leader noticed the failure. Pods that were only cut off wrote until their lease ended.
+    /// When it took over. Pods that were only cut off wrote until shortly before.
     pub to: i64,
     /// The node that had the volume.
     pub node: String,
@@ -120,7 +120,7 @@ impl std::fmt::Display for Loss {
         let node = &self.node;
         let from = timestamp(self.from);
         let to = timestamp(self.to);
-        write!(f, "writes from {from} to {to} were lost in a failover, as were any later ones on node {node}; ")?;
+        write!(f, "any writes from {from} to {to} were lost in a failover from node {node}; ")?;
 
         match &self.path {
             Some(path) => write!(f, "the old copy is in {path} on that node"),

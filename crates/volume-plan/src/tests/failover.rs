@@ -168,6 +168,39 @@ fn drained_volume_follows_its_replica_without_a_loss() {
 }
 
 #[test]
+fn uncordon_ends_a_move_that_is_waiting_for_its_pods() {
+    let mut fixture = running("failover-after=30s");
+    fixture.cluster.nodes[0].is_cordoned = true;
+    fixture.save(fixture.cluster.drain("v", &OnNodeB).unwrap());
+
+    fixture.cluster.nodes[0].is_cordoned = false;
+    fixture.after(1);
+    assert_eq!(fixture.volume().node, "a");
+    assert!(fixture.cluster.has_failover("v"));
+}
+
+#[test]
+fn restore_needs_force_if_the_replica_is_newer_and_then_keeps_it() {
+    let mut fixture = running("failover-after=30s backup=peer");
+    fixture.after(100);
+    fixture.refresh();
+    fixture.lose_node();
+
+    let restore = |force| Action::Restore(RestoreOptions { force, ..RestoreOptions::default() });
+    assert_eq!(fixture.cluster.request("v", &restore(false), &OnNodeB), Err(Rejection::NewerReplica("b".into())));
+
+    fixture.request(&restore(true));
+    fixture.after(0);
+    assert_eq!(fixture.replica_removals, [None], "only a removal with grounds deletes");
+}
+
+#[test]
+fn deleted_volume_needs_no_lease() {
+    let fixture = running("failover-after=30s");
+    assert_eq!(lease::verdict(fixture.record(), None, "a"), Verdict::Unneeded);
+}
+
+#[test]
 fn restore_after_has_the_same_safety_rules() {
     let drain: Change = |fixture| {
         fixture.cluster.nodes[0].is_cordoned = true;
