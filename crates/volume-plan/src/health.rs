@@ -6,7 +6,7 @@ use crate::failover::promotion;
 use crate::operation::selection;
 use crate::record::{Backup, Block, Search, Target, Usage};
 use crate::rejection::Rejection;
-use crate::values::{DAY, MINUTE};
+use crate::values::{DAY, MINUTE, age};
 
 /// A backup is stale after two intervals and this many seconds.
 pub(crate) const STALE_SLACK: i64 = 10 * MINUTE;
@@ -147,7 +147,10 @@ impl Cluster {
 
         match record.outcome.as_ref().filter(|last| !last.is_success && last.number >= outage.number) {
             Some(failure) => format!("{}; {manual}", failure.message),
-            None => "it fails over after its class's delay".to_owned(),
+            None => {
+                let delay = self.failover(name).map_or(0, |failover| failover.delay);
+                format!("it fails over if that lasts for {}", age(delay))
+            }
         }
     }
 
@@ -166,6 +169,8 @@ impl Cluster {
                 ));
             } else if volume.is_initialized && record.is_missing() {
                 problems.push(format!("its directory is missing on node {node}; {}", self.remedy(name)));
+            } else if record.outage.is_some() && self.is_lost(name) {
+                problems.push(format!("node {node} has lost another volume of its pod; {}", self.remedy(name)));
             }
         }
 
@@ -193,8 +198,11 @@ impl Cluster {
         let is_elsewhere = |target: &Target| target.location.peer().is_some_and(|peer| peer != volume.node);
         let has_no_peer = || self.nodes.len() == 1 || self.check_locations(name) == Err(Rejection::NoPeer);
         if policy.is_automatic && record.active_targets().next().is_none() {
-            let advice = "add one, or set local.mesh.dev/backup to peer or s3 on the claim";
-            problems.push(format!("{}; {advice}", Rejection::NoPeerInSite));
+            let others = if self.nodes.len() > 1 { "peer or s3" } else { "s3" };
+            problems.push(format!(
+                "{}; add one, or set local.mesh.dev/backup to {others} on the claim",
+                Rejection::NoPeerInSite
+            ));
         } else if policy.peers > 0 && name != STATE && !record.active_targets().any(is_elsewhere) && has_no_peer() {
             problems.push(Rejection::NoPeer.to_string());
         }

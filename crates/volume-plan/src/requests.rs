@@ -131,6 +131,13 @@ impl Cluster {
         if *record == self.records[name] {
             return Err(Rejection::NothingToAccept);
         }
+
+        // A pod's volumes fail over together, and have lost the same period.
+        if record.losses.len() < self.records[name].losses.len() {
+            for companion in self.group(name) {
+                changes.edit(self, &companion).losses.clear();
+            }
+        }
         Ok(changes)
     }
 

@@ -195,6 +195,25 @@ fn restore_needs_force_if_the_replica_is_newer_and_then_keeps_it() {
 }
 
 #[test]
+fn volumes_of_a_pod_fail_over_together_if_one_is_lost() {
+    let mut fixture = running("failover-after=30s");
+    fixture.add("w", "");
+    fixture.cluster.volumes.get_mut("w").unwrap().class = fixture.volume().class.clone();
+    fixture.start_pod(false);
+    fixture.refresh();
+
+    fixture.cluster.records.get_mut("w").unwrap().usage = Some(Usage { is_missing: true, ..Usage::default() });
+    fixture.after(0);
+    assert_contains(&fixture.problems(), "another volume of its pod; it fails over if that lasts for 30s");
+
+    fixture.after(30);
+    assert!(fixture.cluster.records.values().all(|record| record.losses.len() == 1));
+
+    fixture.request(&Action::Accept);
+    assert!(fixture.cluster.records.values().all(|record| record.losses.is_empty()));
+}
+
+#[test]
 fn deleted_volume_needs_no_lease() {
     let fixture = running("failover-after=30s");
     assert_eq!(lease::verdict(fixture.record(), None, "a"), Verdict::Unneeded);
