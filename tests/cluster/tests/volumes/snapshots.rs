@@ -50,7 +50,8 @@ fn delete(site: &Site, name: &str) -> Result<()> {
 fn snapshots_and_backups_outlive_their_volumes() {
     let site = Site::start("snapshots", 2).unwrap();
     install_crds(&site).unwrap();
-    site.counter("a", "").unwrap();
+    // An automatic backup would keep the repository after the snapshot is deleted.
+    site.counter("a", "local.mesh.dev/backup: none").unwrap();
     step("a claim is filled from the snapshot of a deleted volume", || {
         site.run("exec a-0 -- sh -c 'echo before > /data/note'")?;
         create_snapshot(&site, "default", json!({ "persistentVolumeClaimName": "data-a-0" }))?;
