@@ -138,6 +138,9 @@ impl Status {
     }
 }
 
+/// How often a waiting request checks readiness if nothing wakes it.
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Returns the current status. With `wait_seconds`, first waits up to that long for the node to become ready.
 pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status> {
     let deadline = Instant::now() + Duration::from_secs(wait_seconds.unwrap_or(0));
@@ -163,8 +166,8 @@ pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status>
                 _ = live.changed() => {}
             }
         };
-        // Check again after a change or a timeout.
-        let _ = timeout_at(deadline, changed).await;
+        // No channel announces that a voter has regained contact with an unchanged leader, or has refilled its log.
+        let _ = timeout_at(deadline.min(Instant::now() + READY_POLL_INTERVAL), changed).await;
     }
 }
 
