@@ -17,6 +17,7 @@ use api_json::{Map, Value};
 use api_views::{PersistentVolume, PersistentVolumeClaim, StorageClass, Typed};
 use apiserver::object;
 use auth::backup_hook;
+use controllers::persistent_volume::{EPHEMERAL, is_ephemeral};
 use membership::{Role, features};
 use net_cluster::NodeId;
 use store::View;
@@ -187,9 +188,9 @@ impl<'a> Inventory<'a> {
     fn volume(&self, name: &str, object: &PersistentVolume) -> Volume {
         let node = node_of(object);
         let claim = self.claim(object);
-        let owner = claim.as_ref().and_then(|claim| controller_of(claim.metadata()));
         let capacity = storage_bytes(object.spec().capacity());
         let is_released = matches!(object.status().phase(), "Released" | "Failed");
+        let is_deleted_with_claim = object.spec().persistent_volume_reclaim_policy() == "Delete";
 
         let annotation = |key| meta::annotation(object.as_value(), key);
         let namespace = object.spec().claim_ref().namespace();
@@ -201,8 +202,8 @@ impl<'a> Inventory<'a> {
             capacity,
             is_limited: annotation(LOCAL_LIMITED) == Some("true"),
             is_initialized: annotation(LOCAL_INITIALIZED).is_some(),
-            is_ephemeral: owner.is_some_and(|owner| owner.kind() == "Pod"),
-            is_discarded: is_released && object.spec().persistent_volume_reclaim_policy() == "Delete",
+            is_ephemeral: claim.as_ref().map_or(is_deleted_with_claim && annotation(EPHEMERAL).is_some(), is_ephemeral),
+            is_discarded: is_released && is_deleted_with_claim,
             is_measurement_due: false,
             is_refresh_due: false,
             hold: annotation(LOCAL_HOLD).map(str::to_owned),
@@ -247,7 +248,7 @@ pub(super) fn member_id(members: &Members, name: &str) -> Result<NodeId, NotAMem
     id.ok_or_else(|| NotAMember(name.to_owned()))
 }
 
-pub(super) fn controller_of(metadata: &api_views::ObjectMeta) -> Option<&api_views::OwnerReference> {
+pub(crate) fn controller_of(metadata: &api_views::ObjectMeta) -> Option<&api_views::OwnerReference> {
     metadata.owner_references().iter().find(|owner| owner.controller())
 }
 
@@ -262,7 +263,7 @@ pub(super) fn storage_bytes(resources: &Map) -> u64 {
 }
 
 /// Returns the node that has a volume's current copy.
-pub(super) fn node_of(volume: &PersistentVolume) -> &str {
+pub(crate) fn node_of(volume: &PersistentVolume) -> &str {
     if let Some(node) = meta::annotation(volume.as_value(), LOCAL_NODE) {
         return node;
     }

@@ -112,6 +112,7 @@ fn capture(host: &dyn Host, subjects: &[Subject], labels: Vec<Label>) -> io::Res
     let mut needs_hook = false;
     for (subject, label) in subjects.iter().zip(labels) {
         let dir = identity::checked(host, &subject.volume)?;
+        identity::ensure_exists(&dir.live())?;
         let dump = dump(subject, label.pin.as_ref());
 
         needs_hook |= dump.is_some() && subject.backup.needs_hook;

@@ -1,6 +1,7 @@
 //! Keeps tasks from copying a directory that is not the current one.
 
 use std::io;
+use std::path::Path;
 
 use tracing::warn;
 use volume_data::remove::find_mount;
@@ -29,6 +30,14 @@ pub(crate) fn movable(host: &dyn Host, volume: &VolumeRef) -> io::Result<VolumeD
     }
 
     Ok(dir)
+}
+
+/// Fails before a copy creates its work files. Nothing would remove those of a volume that has just been deleted.
+pub(crate) fn ensure_exists(root: &Path) -> io::Result<()> {
+    match root.metadata() {
+        Ok(_) => Ok(()),
+        Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", root.display()))),
+    }
 }
 
 /// Starts a new generation, so that any earlier copy of the directory counts as outdated.

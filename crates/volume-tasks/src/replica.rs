@@ -32,6 +32,8 @@ pub(crate) fn refresh(
 
     let roots: Vec<PathBuf> =
         dirs.iter().map(|dir| last_of.map_or(dir.live(), |operation| dir.outgoing(operation))).collect();
+    roots.iter().try_for_each(|root| identity::ensure_exists(root))?;
+
     let states: Vec<PathBuf> = dirs.iter().map(VolumeDir::replicated).collect();
     let originals: Vec<Original<'_>> =
         roots.iter().zip(&states).map(|(root, state)| Original { root, state }).collect();

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use cluster::{Kubectl, KubectlCase, Sandbox, becomes, eventually, row, step, with};
 
 const CLAIMS: &str = include_str!("storage/claims.yaml");
@@ -169,7 +169,6 @@ fn retains(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     kubectl.prints(&format!("patch pv {volume} --type=merge -p '{change}'"), "", &["patched"])?;
     all(RETAINED, kubectl)?;
     let there = dirs(sandbox);
-    let only = there.first().filter(|_| there.len() == 1).context("exactly one directory")?;
-    ensure!(*only == volume.trim(), "{only} is left, not {volume}");
+    ensure!(there == [volume.trim()], "{there:?} are left, not {volume}");
     Ok(())
 }

@@ -34,7 +34,7 @@ mod reclaim;
 mod tests;
 mod volumes;
 
-pub use local::unsupported as unsupported_by_local;
+pub use local::{EPHEMERAL, is_ephemeral, unsupported as unsupported_by_local};
 
 /// The PersistentVolume controller.
 pub const CONTROLLER: Controller = Controller {

@@ -27,15 +27,21 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Marks a volume from its provisioning until its binding. Any other new volume may already have data.
 pub(super) const UNUSED: &str = "local.mesh.dev/unused";
 
-/// Marks the volume of a claim that a pod controls. The claim is gone by the time that the volume is deleted.
-pub(super) const EPHEMERAL: &str = "local.mesh.dev/ephemeral";
+/// Marks a generic ephemeral volume. Its claim is gone by the time that the volume is deleted.
+pub const EPHEMERAL: &str = "local.mesh.dev/ephemeral";
+
+/// Returns whether a claim is that of a generic ephemeral volume, which is named `POD-VOLUME`. A pod also controls the
+/// claims that its StatefulSet deletes on a scale-down, but those have lasting data, and are named `TEMPLATE-POD`.
+#[must_use]
+pub fn is_ephemeral(claim: &PersistentVolumeClaim) -> bool {
+    let pod = claim.controller_ref().filter(|owner| owner.kind() == "Pod");
+    pod.is_some_and(|pod| claim.name().starts_with(&format!("{}-", pod.name())))
+}
 
 /// Updates the annotations of a volume that is bound to the claim.
 pub(super) fn mark_bound(volume: &mut PersistentVolume, claim: &PersistentVolumeClaim) {
-    let is_ephemeral = claim.controller_ref().is_some_and(|owner| owner.kind() == "Pod");
-
     bind::annotate(volume.as_value_mut(), UNUSED, None);
-    bind::annotate(volume.as_value_mut(), EPHEMERAL, is_ephemeral.then_some("true"));
+    bind::annotate(volume.as_value_mut(), EPHEMERAL, is_ephemeral(claim).then_some("true"));
 }
 
 /// Provisions a volume for the claim.

@@ -163,12 +163,15 @@ fn keeps_data_that_another_volume_names() {
 
 #[test]
 fn ephemeral_mark_follows_the_claim() {
-    let owner = json!({ "metadata": { "ownerReferences": [{ "kind": "Pod", "controller": true }] } });
-    let mut world = World::default().volume(taken("u-c", ours(&[], false)));
+    let mut volume = api_views::PersistentVolume::from(json!({}));
 
-    for (claim, mark) in [(with(bound("v"), owner), Some("true")), (bound("v"), None)] {
-        world = world.claimed(claim);
-        world.settle(&[of_claim()]);
-        assert_eq!(meta::annotation(&world.object(&PERSISTENT_VOLUME, "", "v"), local::EPHEMERAL), mark);
+    for (name, kind, mark) in
+        [("db-0-data", "Pod", Some("true")), ("data-db-0", "Pod", None), ("db-0-data", "Job", None)]
+    {
+        let owner = json!({ "kind": kind, "name": "db-0", "controller": true });
+        let claim = json!({ "metadata": { "name": name, "ownerReferences": [owner] } });
+
+        local::mark_bound(&mut volume, &claim.into());
+        assert_eq!(meta::annotation(volume.as_value(), local::EPHEMERAL), mark, "{name} of a {kind}");
     }
 }
