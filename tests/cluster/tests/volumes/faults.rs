@@ -222,6 +222,8 @@ fn backups_survive_faults_and_restore_automatically() {
         let (from, saved) = (site.node_of("a")?, restore_with_restic(&site)?.0);
         site.mesh(&format!("volume restore --node {from}")).run()?.fails_with(&["still has the volume"])?;
         site.run("annotate sc local local.mesh.dev/restore-after=30s")?;
+        // A node without a lease might still be writing, so it is never replaced.
+        wait_for(&site, "the node holds a lease", |volume| volume["fence"]["state"] == "held")?;
         site.kill(&from)?;
         site.becomes("get events --field-selector reason=VolumeRestored", &["Warning", "old) on node"])?;
         site.revive(&from)?;
@@ -248,7 +250,7 @@ fn interrupt(site: &Site, command: &str, is_under_way: impl Fn(&Value) -> bool, 
 #[test]
 fn backups_and_restores_recover_from_dead_nodes_and_full_disks() {
     let site = Site::start("resume", 3).unwrap();
-    let home = site.counter("a", "").unwrap();
+    let home = site.counter("a", "local.mesh.dev/backup: none").unwrap();
     let [peer, third] = <[String; 2]>::try_from(site.others(&[&home])).unwrap();
     let repositories = site.sandbox.node_dir(&peer).join("data/backups");
     site.run(&format!("label node {peer} local.mesh.dev/backup-target=true")).unwrap();
@@ -256,7 +258,7 @@ fn backups_and_restores_recover_from_dead_nodes_and_full_disks() {
     step("a full peer is a clear error", || {
         fs::create_dir(&repositories)?;
         let disk = SmallDisk::mount(&repositories, 4 << 20)?;
-        site.run("annotate pvc data-a-0 local.mesh.dev/backup=peer")?;
+        site.run("annotate --overwrite pvc data-a-0 local.mesh.dev/backup=peer")?;
         site.mesh("volume backup data-a-0")
             .run()?
             .fails_with(&[&format!("backup to node {peer} failed"), "the disk is full"])?;

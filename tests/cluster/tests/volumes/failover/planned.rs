@@ -1,7 +1,7 @@
 //! Shuts down and removes the nodes of a volume with failover. No write may be lost.
 
 use anyhow::ensure;
-use cluster::step;
+use cluster::{eventually, step};
 
 use super::logind::Logind;
 use super::{LIMIT, lost_nothing, protect, start};
@@ -41,6 +41,27 @@ fn holder_and_owner_leave_without_loss() {
 
     step("the owner leaves, and the pod continues with its last write", || {
         leave(&second.owner)?;
+        lost_nothing(&site, &second)
+    });
+}
+
+#[test]
+fn consecutive_drains_lose_nothing() {
+    let site = start("failover-drains", 4).unwrap();
+    let drain = |node: &str| site.run(&format!("drain {node} --ignore-daemonsets"));
+    let first = step("the volume gets a replica", || protect(&site));
+
+    let second = step("the holder is drained, and the replica moves", || {
+        drain(&first.holder)?;
+        eventually("another holder", LIMIT, || {
+            let second = protect(&site)?;
+            ensure!(second.holder != first.holder);
+            Ok(second)
+        })
+    });
+
+    step("the owner is drained, and the pod continues with its last write", || {
+        drain(&second.owner)?;
         lost_nothing(&site, &second)
     });
 }
