@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use controllers::view::{Cluster, Member, Outage};
+use controllers::view::{Cluster, DefaultTolerations, Member, Outage};
 use futures::{FutureExt, StreamExt};
 use jiff::{SignedDuration, Timestamp};
 use membership::reachability::Layout;
@@ -58,6 +58,10 @@ impl ClusterReader {
                 .collect(),
             api_sites: api_sites(&members, layout),
             leader_started_at: Some(ago(self.node.started_at.elapsed())),
+            default_tolerations: DefaultTolerations {
+                replaceable: SignedDuration::from_secs(self.node.config.api.replaceable_toleration_seconds.into()),
+                ordinary: SignedDuration::from_secs(self.node.config.api.unreachable_toleration_seconds.into()),
+            },
         }
     }
 

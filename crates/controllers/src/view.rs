@@ -9,7 +9,7 @@ use api::kinds::Kind;
 use api::selector::Labels;
 use api_json::Value;
 use ingress_routes::gateway::GatewayEvaluator;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 /// A stored object, including `apiVersion`, `kind` and `resourceVersion`. It is decoded once, shared and immutable.
 pub type Object = Arc<Value>;
@@ -31,6 +31,17 @@ pub struct Cluster {
     pub api_sites: BTreeMap<IpAddr, String>,
     /// When the process that runs the controllers started. The whole cluster may have been off before that.
     pub leader_started_at: Option<Timestamp>,
+    /// The leader's settings for new pods.
+    pub default_tolerations: DefaultTolerations,
+}
+
+/// How long pods tolerate an unreachable node unless they say otherwise.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DefaultTolerations {
+    /// For a pod that a ReplicaSet can replace on another node.
+    pub replaceable: SignedDuration,
+    /// For any other pod.
+    pub ordinary: SignedDuration,
 }
 
 /// A member of the cluster.

@@ -28,10 +28,14 @@ pub(crate) struct World {
 
 impl Default for World {
     fn default() -> Self {
+        let default_tolerations = crate::view::DefaultTolerations {
+            replaceable: jiff::SignedDuration::from_secs(10),
+            ordinary: jiff::SignedDuration::from_secs(300),
+        };
         Self {
             catalog: Catalog::built_in(),
             objects: BTreeMap::new(),
-            cluster: Cluster { root_ca_pem: "PEM".into(), ..Cluster::default() },
+            cluster: Cluster { root_ca_pem: "PEM".into(), default_tolerations, ..Cluster::default() },
             failure: None,
             evaluator: GatewayEvaluator::default(),
             now: Timestamp::UNIX_EPOCH,

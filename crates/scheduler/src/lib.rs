@@ -34,7 +34,7 @@ pub use node::{Node, NodeError, Taint};
 pub use place::{Placement, place, reaches};
 pub use pod::{DeviceClaim, HostPort, PREEMPTED, Pod, PodError};
 pub use preempt::{Preemption, preempt};
-pub use relocation::{Relocation, RelocationError};
+pub use relocation::{Relocation, RelocationError, reserve_replacement};
 pub use snapshot::{Budget, ClusterSnapshot, NodeState};
 pub use storage::{Choice, Storage};
 pub use terms::{NodeTerm, PodTerm, Preference, Spread, Toleration};

@@ -1,4 +1,4 @@
-//! Predicts whether pods could be scheduled on a node if their local volumes moved there.
+//! Predicts whether pods could be scheduled on another node, after an eviction or a move of their local volumes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,10 +7,12 @@ use api_json::{Value, json};
 use api_views::ResourceClaim;
 
 use crate::devices::PodClaims;
-use crate::place::Cycle;
+use crate::place::{Cycle, place};
 use crate::pod::Pod;
+use crate::preempt::preempt;
 use crate::snapshot::ClusterSnapshot;
 use crate::storage::PodVolumes;
+use crate::unschedulable::Unschedulable;
 
 /// Pods that are deleted and recreated on the node that their volumes move to.
 #[derive(Debug)]
@@ -121,6 +123,46 @@ impl Relocation {
         }
         originals
     }
+}
+
+/// Counts the replacement of a pod on an unreachable node where the scheduler would put it, with preemption if needed.
+///
+/// # Errors
+/// Returns why no node can run the replacement. The snapshot is then left as it was.
+pub fn reserve_replacement(pod: &Pod, snapshot: &mut ClusterSnapshot) -> Result<(), Box<Unschedulable>> {
+    // The old pod terminates only when its node returns, so it keeps its claims and still repels other pods.
+    snapshot.set_pod(Pod { deleting: true, ..pod.clone() });
+
+    // No real pod has a slash in its name.
+    let mut new = replacement(pod, &BTreeSet::new());
+    new.name.push_str("/replacement");
+
+    let relocation = Relocation::new(vec![pod.clone()], &BTreeSet::new());
+    let allocated = relocation.deallocate_devices(snapshot);
+    let node = place_or_preempt(&new, snapshot);
+    for (key, claim) in allocated {
+        snapshot.devices.set_claim(&key, Some(claim));
+    }
+
+    match &node {
+        Ok(node) => snapshot.assume(Arc::new(new), node),
+        Err(_) => snapshot.set_pod(pod.clone()),
+    }
+    node.map(drop)
+}
+
+/// Returns a node for the pod, and removes the pods that it would preempt there.
+fn place_or_preempt(pod: &Pod, snapshot: &mut ClusterSnapshot) -> Result<String, Box<Unschedulable>> {
+    let mut reasons = match place(pod, snapshot) {
+        Ok(placement) => return Ok(placement.node),
+        Err(reasons) => reasons,
+    };
+
+    let preemption = preempt(pod, snapshot, &mut reasons).ok_or(reasons)?;
+    for victim in &preemption.victims {
+        snapshot.remove_pod(&victim.key());
+    }
+    Ok(preemption.node)
 }
 
 fn replaces(new: &Pod, old: &Pod) -> bool {

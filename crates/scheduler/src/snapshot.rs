@@ -16,6 +16,7 @@ use crate::storage::Storage;
 
 mod budget;
 mod classes;
+mod load;
 mod nomination;
 
 pub use budget::Budget;

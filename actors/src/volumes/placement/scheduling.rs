@@ -3,22 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use api::kinds::Kind;
-use api::kinds::csi_driver::CSI_DRIVER;
-use api::kinds::csi_node::CSI_NODE;
-use api::kinds::csi_storage_capacity::CSI_STORAGE_CAPACITY;
-use api::kinds::device_class::DEVICE_CLASS;
-use api::kinds::namespace::NAMESPACE;
-use api::kinds::node::NODE;
-use api::kinds::persistent_volume::PERSISTENT_VOLUME;
-use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::{NODE_INDEX, POD};
-use api::kinds::resource_claim::RESOURCE_CLAIM;
-use api::kinds::resource_slice::RESOURCE_SLICE;
-use api::kinds::storage_class::STORAGE_CLASS;
-use api::meta;
-use api_json::Value;
-use api_views::ObjectMeta;
 use apiserver::object;
 use memchr::memmem::Finder;
 use parking_lot::Mutex;
@@ -26,33 +11,6 @@ use scheduler::{ClusterSnapshot, Relocation, RelocationError};
 use store::{Key, Record, View};
 
 use crate::volumes::inventory::{Inventory, list};
-
-/// Adds an object to the snapshot, under its name or `namespace/name`.
-type Setter = fn(&mut ClusterSnapshot, &str, Value);
-
-/// The kinds that the filters read, except for pods.
-const KINDS: [(&Kind, Setter); 11] = [
-    (&NAMESPACE, |snapshot, name, object| {
-        let labels = meta::labels(&object).map(|(key, value)| (key.to_owned(), value.to_owned()));
-        snapshot.set_namespace(name, labels.collect());
-    }),
-    (&NODE, |snapshot, _, object| {
-        if let Ok(node) = scheduler::Node::read(&object) {
-            snapshot.set_node(node);
-        }
-    }),
-    (&CSI_NODE, |snapshot, key, object| snapshot.storage.set_driver("CSINode", key, Some(&object))),
-    (&CSI_DRIVER, |snapshot, key, object| snapshot.storage.set_driver("CSIDriver", key, Some(&object))),
-    (&CSI_STORAGE_CAPACITY, |snapshot, key, object| {
-        snapshot.storage.set_driver("CSIStorageCapacity", key, Some(&object));
-    }),
-    (&STORAGE_CLASS, |snapshot, key, object| snapshot.storage.set_class(key, Some(&object))),
-    (&PERSISTENT_VOLUME, |snapshot, key, object| snapshot.storage.set_volume(key, Some(object))),
-    (&PERSISTENT_VOLUME_CLAIM, |snapshot, key, object| snapshot.storage.set_claim(key, Some(object))),
-    (&DEVICE_CLASS, |snapshot, key, object| snapshot.devices.set_class(key, Some(&object))),
-    (&RESOURCE_SLICE, |snapshot, key, object| snapshot.devices.set_slice(key, Some(&object))),
-    (&RESOURCE_CLAIM, |snapshot, key, object| snapshot.devices.set_claim(key, Some(object))),
-];
 
 /// The scheduler's view of one inventory. It is built on first use.
 #[derive(Default)]
@@ -85,7 +43,6 @@ impl Inventory<'_> {
 }
 
 /// A snapshot that has only some of the pods.
-#[derive(Default)]
 struct PartialSnapshot {
     snapshot: ClusterSnapshot,
     loaded_pods: HashSet<Key>,
@@ -93,15 +50,8 @@ struct PartialSnapshot {
 
 impl PartialSnapshot {
     fn load(inventory: &Inventory<'_>) -> Self {
-        let mut partial = Self::default();
-        for (kind, set) in KINDS {
-            for object in list(&inventory.view, &object::prefix(kind, "")) {
-                let metadata = ObjectMeta::of(&object["metadata"]);
-                let name = metadata.name();
-                let key = if kind.namespaced { format!("{}/{name}", metadata.namespace()) } else { name.into() };
-                set(&mut partial.snapshot, &key, object);
-            }
-        }
+        let snapshot = ClusterSnapshot::load(|kind| list(&inventory.view, &object::prefix(kind, "")).collect());
+        let mut partial = Self { snapshot, loaded_pods: HashSet::new() };
 
         partial.add_pods_in_transit(inventory);
         partial.add_pods_with_anti_affinity(&inventory.view);

@@ -4,6 +4,7 @@
 //! A pod on an unreachable node is only marked for deletion; it is removed once its kubelet confirms. Evictions from
 //! unhealthy nodes are rate-limited as upstream (`rate_limit`).
 
+mod early;
 mod rate_limit;
 pub(crate) mod tolerance;
 
@@ -62,7 +63,11 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
     // Lazy, because this lists all nodes and every joining node is briefly tainted.
     let earliest = LazyCell::new(|| rate_limit::earliest(view, &node, &taints, now));
-    for pod in view.pods().by_index(NODE_INDEX, &key.name).filter(|pod| !pod.is_being_deleted()) {
+    let (deleted, pods): (Vec<Pod>, Vec<Pod>) =
+        view.pods().by_index(NODE_INDEX, &key.name).partition(Pod::is_being_deleted);
+
+    let mut early_pods = Vec::new();
+    for pod in pods {
         let Tolerance::Until(at) = Tolerance::of(view, &pod, &taints) else { continue };
         let at = at.max(local_deadline(view, key, &pod, &taints));
         if at > now {
@@ -74,7 +79,18 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
             // The limit applies to all of the node's pods.
             return Plan { actions: Vec::new(), wake_at: Some(*earliest) };
         }
-        plan.actions.extend(evict(&pod, now, &EVICTOR));
+
+        if early::is_early(view, &pod, &taints, at, now) {
+            early_pods.push(pod);
+        } else {
+            plan.actions.extend(evict(&pod, now, &EVICTOR));
+        }
+    }
+
+    if !early_pods.is_empty() {
+        let early_plan = early::evict_replaceable(view, early_pods, &deleted, now);
+        plan.actions.extend(early_plan.actions);
+        plan.wake_at = sooner(plan.wake_at, early_plan.wake_at);
     }
     plan
 }
