@@ -21,6 +21,7 @@ pub(crate) mod scheduler_metrics;
 mod serving;
 mod store;
 pub(crate) mod threads;
+pub(crate) mod timeline;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -18,6 +18,7 @@ mod release_0_2;
 mod summary;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timeline;
 pub(crate) mod webhook;
 
 use std::sync::Arc;

@@ -23,6 +23,7 @@ use net_cluster::{Channel, Method, NodeId};
 use supervisor::Error;
 
 pub use self::inventory::InventoryReader;
+pub(crate) use self::inventory::{controller_of, node_of};
 pub use self::lease::Leases;
 pub(crate) use self::node::TaskRunner;
 pub use self::requests::evacuation::Evacuator;

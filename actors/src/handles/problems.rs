@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::timeline::Timeline;
+
 /// The node of a problem that concerns the whole cluster. No member can have this name.
 pub const CLUSTER: &str = "(cluster)";
 
@@ -101,6 +103,10 @@ pub struct Problems {
     pub(crate) expected_members: watch::Sender<BTreeSet<NodeId>>,
     /// The cluster's list, as of the last round of checks.
     pub(crate) listed: watch::Sender<Arc<Vec<Problem>>>,
+    /// The workloads that are down or degraded. They are not part of the cluster's list.
+    pub(crate) applications: watch::Sender<Arc<Vec<Problem>>>,
+    /// When problems began and ended, and what else happened.
+    pub(crate) timeline: Timeline,
 }
 
 impl Problems {

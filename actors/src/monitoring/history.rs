@@ -123,6 +123,10 @@ impl MonitoringBackend for HistoryClient {
         serde_json::json!({ "problems": *listed }).to_string().into_bytes()
     }
 
+    fn timeline(&self) -> Vec<u8> {
+        self.handles.problems.timeline.to_json()
+    }
+
     async fn network_map(&self) -> Bytes {
         let Handles { local_history, store, members, endpoint, .. } = self.handles.clone();
         let handles = network_map::Handles { node: local_history.node, members, endpoint };

@@ -27,7 +27,7 @@ use crate::dataplane::address_survey::AddressSurveyor;
 use crate::dataplane::{self, Feeder, feeder};
 use crate::handles::Reader;
 use crate::handles::threads::urgent;
-use crate::health::{self, monitor, webhook};
+use crate::health::{self, monitor, timeline, webhook};
 use crate::images::{self, replication};
 use crate::kubelet::server::{self, KubeletServer};
 use crate::membership::feed_server::MembershipFeed;
@@ -441,6 +441,12 @@ fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<Kube
 
     let handles = (wiring.members.clone(), wiring.problems.clone());
     branch.service("expected-members", handles, |(members, problems)| monitor::expect_members(members, problems));
+
+    let handles = (wiring.health(), wiring.store.clone());
+    branch.service("timeline-cluster", handles, |(health, store)| timeline::follow_cluster(health, store));
+
+    let handles = (wiring.problems.clone(), wiring.store.clone());
+    branch.service("timeline-workloads", handles, |(problems, store)| timeline::follow_workloads(problems, store));
 }
 
 fn start_monitoring(

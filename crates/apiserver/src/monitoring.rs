@@ -90,6 +90,7 @@ pub(crate) async fn handle(
         }
         Endpoint::Network => network::handle(authorized).await,
         Endpoint::Problems => problems::handle(authorized).await,
+        Endpoint::Timeline => problems::handle_timeline(authorized).await,
         Endpoint::LokiTail => {
             let socket = Socket::negotiate(shared, head, upgrade)?;
             Ok(socket.send(loki::tail::messages(authorized).await?))

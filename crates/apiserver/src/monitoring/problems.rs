@@ -1,4 +1,4 @@
-//! `GET /mesh/v1/problems`: the cluster's list of problems.
+//! `GET /mesh/v1/problems` and `/mesh/v1/timeline`: the cluster's current problems and its recent failures.
 
 use http::Response;
 
@@ -10,10 +10,20 @@ use crate::status::ApiError;
 
 /// Serves the list.
 pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    // Like Events, the list names routes and volumes of every namespace.
+    authorize(&req).await?;
+    req.respond(200, "application/json", req.shared.monitoring.records()?.problems())
+}
+
+/// Serves the timeline.
+pub(super) async fn handle_timeline(req: MonitoringRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    authorize(&req).await?;
+    req.respond(200, "application/json", req.shared.monitoring.records()?.timeline())
+}
+
+/// Like Events, both name objects of every namespace.
+async fn authorize(req: &MonitoringRequest<'_>) -> Result<(), ApiError> {
     for permission in [NODES, EVENTS] {
         authorizer::request(req.shared, &permissions::within(&req.user, permission, "")).await?;
     }
-
-    req.respond(200, "application/json", req.shared.monitoring.records()?.problems())
+    Ok(())
 }

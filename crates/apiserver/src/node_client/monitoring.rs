@@ -56,6 +56,9 @@ pub trait MonitoringBackend: Send + Sync + 'static {
     /// Returns the cluster's problems, as JSON.
     fn problems(&self) -> Vec<u8>;
 
+    /// Returns the recent failures that this node has seen, as JSON.
+    fn timeline(&self) -> Vec<u8>;
+
     /// Returns the members and the paths between them, as JSON.
     async fn network_map(&self) -> Bytes;
 

@@ -34,6 +34,10 @@ impl MonitoringBackend for FakeNode {
         br#"{"problems":[]}"#.to_vec()
     }
 
+    fn timeline(&self) -> Vec<u8> {
+        br#"{"entries":[]}"#.to_vec()
+    }
+
     async fn network_map(&self) -> Bytes {
         Bytes::from_static(br#"{"members":[]}"#)
     }
@@ -132,6 +136,8 @@ async fn network_map_and_problems_need_a_cluster_wide_permission() {
     check(&mut admin, http_request("GET /mesh/v1/network"), 200, r#"{"members":[]}"#).await;
     check(&mut user, http_request("GET /mesh/v1/problems"), 403, "cannot list resource").await;
     check(&mut admin, http_request("GET /mesh/v1/problems"), 200, r#"{"problems":[]}"#).await;
+    check(&mut user, http_request("GET /mesh/v1/timeline"), 403, "cannot list resource").await;
+    check(&mut admin, http_request("GET /mesh/v1/timeline"), 200, r#"{"entries":[]}"#).await;
 }
 
 #[tokio::test]
