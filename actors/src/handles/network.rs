@@ -54,10 +54,7 @@ impl JoinedNetwork {
         members: impl Iterator<Item = (NodeId, &'a Reachability, &'a [SocketAddr])>,
         relay: &Relay,
     ) -> Topology {
-        let mut topology = Topology {
-            relay_rate: u64::from(relay.max_megabits_per_member) * BYTES_PER_MEGABIT,
-            ..Topology::default()
-        };
+        let mut topology = flat_topology(relay);
 
         for (id, reachability, addresses) in members {
             let mut mapped = reachability.public.clone();
@@ -84,7 +81,7 @@ impl JoinedNetwork {
 
     /// Returns the topology of the control endpoints, as the member `local` sees it.
     pub(crate) fn control(&self, feed: &Feed, local: NodeId, relay: &Relay) -> Topology {
-        let mut topology = Topology::default();
+        let mut topology = flat_topology(relay);
         if feed.layout() != Layout::Flat {
             let members = feed.members.iter().map(|member| (member.id, &member.reachability, &member.addresses[..]));
             topology = Topology { reserved: feed.reserved_ranges(), ..self.build(members, relay) };
@@ -121,6 +118,15 @@ impl JoinedNetwork {
         let quic_overlay = feed.cluster.as_ref().is_some_and(|cluster| cluster.quic_overlay);
         let network = Network { topology, remote, quic_overlay };
         if network == Network::default() { None } else { Some(network) }
+    }
+}
+
+/// Returns the topology of a plain network, which holds only this node's own settings.
+fn flat_topology(relay: &Relay) -> Topology {
+    Topology {
+        relay_rate: u64::from(relay.max_megabits_per_member) * BYTES_PER_MEGABIT,
+        relays_detours: relay.enabled,
+        ..Topology::default()
     }
 }
 

@@ -37,9 +37,12 @@ pub fn why_not_direct(local: &Member, peer: &Member, path: &Path) -> Option<Stri
         member.map(|member| format!("{} is behind {barrier}", member.name))
     };
 
+    let is_plain = |member: &Member| !member.is_closed() && member.reachability.public.is_empty();
+
     let reason = match path.via {
         Via::Direct(_) => return None,
         Via::Tcp(_) => behind(Barrier::UdpBlocked).unwrap_or_else(|| "UDP gets no response".into()),
+        Via::Relay(_) if is_plain(local) && is_plain(peer) => "the direct path gets no response".into(),
         Via::Relay(_) => match behind(Barrier::UdpBlocked).or_else(|| behind(Barrier::StrictNat)) {
             Some(reason) => reason,
             None if path.punch_failed => "hole punching failed; one of the NATs is probably strict".into(),

@@ -107,6 +107,9 @@ impl Monitor {
         protocol: Protocol,
         legacy_sealer: Option<Arc<Sealer>>,
     ) {
+        let dialed = connection.side().is_client().then(|| connection.remote_address());
+        self.router.on_connected(member, dialed);
+
         let is_legacy = legacy::is_legacy(connection);
         let monitored = MonitoredConnection {
             connection: connection.clone(),
@@ -168,6 +171,9 @@ impl Monitor {
         self.members.lock().retain(|member, state| {
             let intervals = self.intervals(&peers, *member, state.is_legacy());
             let is_responsive = state.poll(intervals, socket, now);
+            if state.is_stalled() {
+                self.router.suspect(*member);
+            }
             if is_responsive && state.is_serving {
                 responsive.insert(*member);
             }
@@ -199,6 +205,10 @@ impl MemberState {
 
     fn is_legacy(&self) -> bool {
         self.connections.iter().any(|monitored| monitored.is_legacy)
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.connections.iter().any(|monitored| monitored.progress.is_stalled(|| monitored.connection.rtt()))
     }
 
     /// Does what is due, and returns whether the member is responsive. Without a socket it sends no heartbeat.

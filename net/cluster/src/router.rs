@@ -5,9 +5,10 @@
 //! overlay each have their own router.
 //!
 //! A *link* holds the keys and paths of one peer. It comes up with the first datagram and goes idle when neither end
-//! uses it. Between two open members, and on a shared LAN, the router is involved only if plain UDP fails.
+//! uses it. Between two open members, and on a shared LAN, the router is involved only if plain UDP fails; see `detour`.
 
 mod address;
+mod detour;
 pub(crate) mod fuzz;
 mod handshake;
 mod last_direct;
@@ -36,6 +37,8 @@ use std::time::{Duration, Instant};
 
 pub use address::is_virtual;
 use arc_swap::ArcSwap;
+pub use detour::DetourFlag;
+use detour::Detours;
 use futures::FutureExt;
 use handshake::{HandshakeSocket, Handshakes};
 use ipnet::IpNet;
@@ -124,9 +127,10 @@ pub struct Router {
     topology: ArcSwap<Topology>,
     topology_changed: watch::Sender<()>,
     links: ArcSwap<Links>,
+    detours: Detours,
     last_direct: watch::Sender<DirectPaths>,
     moved_to_tcp: Notify,
-    /// Serializes updates of `links`.
+    /// Serializes updates of `links` and `detours`.
     updating: Mutex<()>,
     handshakes: Arc<Handshakes>,
     streams: Arc<Streams>,
@@ -160,6 +164,7 @@ impl Router {
             topology: ArcSwap::default(),
             topology_changed: watch::Sender::default(),
             links: ArcSwap::default(),
+            detours: Detours::default(),
             last_direct: watch::Sender::default(),
             moved_to_tcp: Notify::new(),
             updating: Mutex::default(),
@@ -216,9 +221,9 @@ impl Router {
             return addresses;
         }
 
-        // A peer that has set up a link knows of a barrier that this node has not learned of yet.
+        // Any other link is temporary, and a connection to its virtual address would never return to plain UDP.
         if let Some(link) = self.links.load().by_peer.get(&peer)
-            && link.route.load().is_some()
+            && link.suggests_barrier()
         {
             addresses.push(link.address);
         }

@@ -103,6 +103,16 @@ impl Sandbox {
         Ok(())
     }
 
+    /// Drops all requests to relay a datagram, until [`Sandbox::heal`]. A broken pair of nodes then stays broken.
+    ///
+    /// # Errors
+    /// Fails if nft fails.
+    pub fn block_relays(&self) -> Result<()> {
+        // The first byte after the UDP header is the kind of datagram.
+        let envelopes = "udp dport { 7443, 7444 } @th,64,8 { 10, 14 }";
+        self.names().iter().try_for_each(|node| self.drop_inbound(node, envelopes))
+    }
+
     /// Drops this percentage of a node's inbound packets.
     ///
     /// # Errors

@@ -130,8 +130,10 @@ fn cluster_follows_address_changes() {
         let leader = sandbox.leader("node-1")?;
         let node = sandbox.names().into_iter().find(|node| *node != leader).context("there is no follower")?;
         let kubectl = kubectl(&sandbox, &leader)?;
+        sandbox.block_relays()?;
         sandbox.chaos(&format!("partition {node} --from {leader}"))?;
         wait_for_readiness(&kubectl, &node, "Unknown")?;
+        sandbox.heal()?;
         sandbox.chaos("heal")?;
         wait_for_readiness(&self::kubectl(&sandbox, &leader)?, &node, "True")
     });

@@ -77,7 +77,7 @@ pub enum Kind {
     ProbeAck = 7,
     /// A member's heartbeat: 8 bytes on the control port, empty on the overlay port.
     Heartbeat = 8,
-    /// A message between two routers. 9 is a subnet announcement, and 10 to 12 are the router's other datagrams.
+    /// A message between two routers. 9 is a subnet announcement, and the router also uses 10 to 12, 14 and 15.
     Signal = 13,
 }
 

@@ -83,6 +83,17 @@ pub(super) async fn connect_member(
     router: &Arc<Router>,
     member: NodeId,
 ) -> Result<Connection, Unreachable> {
+    router.suspect_if_slow(member, try_addresses(endpoint, config, table, hints, router, member)).await
+}
+
+async fn try_addresses(
+    endpoint: &quinn::Endpoint,
+    config: &quinn::ClientConfig,
+    table: &PeerTable,
+    hints: &Hints,
+    router: &Arc<Router>,
+    member: NodeId,
+) -> Result<Connection, Unreachable> {
     let mut new_records = table.changes();
     let mut new_hints = hints.changes();
     let mut new_topology = router.changes();
@@ -120,7 +131,8 @@ pub(super) async fn connect_member(
 
         match outcome {
             Ok(connection) => {
-                if recorded.contains(&address) {
+                // A detour also reaches a member that has left its recorded address.
+                if recorded.contains(&address) && !router.is_diverted(address) {
                     hints.clear(member);
                 }
                 return Ok(connection);

@@ -81,6 +81,11 @@ impl DialBack {
     }
 
     async fn dial(&self, caller: &Peer, from: SocketAddr) -> Option<Outcome> {
+        // One broken path says nothing about a barrier in front of the caller.
+        if self.router.is_diverted(from) && matches!(self.router.paths().get(&caller.id)?.via, Via::Relay(_)) {
+            return None;
+        }
+
         let observed = match self.router.origin(from)? {
             Via::Direct(address) | Via::Tcp(address) => Some(address),
             Via::Relay(_) => None,

@@ -205,6 +205,11 @@ impl Progress {
         }
     }
 
+    /// Returns whether a packet and its retransmissions have had no response, so that a detour is worth a search.
+    pub(super) fn is_stalled(&self, round_trip: impl FnOnce() -> Duration) -> bool {
+        self.waiting.is_some_and(|waiting| waiting >= TICK.max(round_trip() * 3))
+    }
+
     pub(super) fn decide(&mut self, wants_probe: bool, round_trip: Duration) -> Verdict {
         let waiting = self.waiting.unwrap_or_default();
         if waiting >= ACK_TIMEOUT + round_trip * 3 {

@@ -65,9 +65,10 @@ impl Router {
         (is_usable && !standing.contains(&via)).then_some(via)
     }
 
-    /// A relay is dialed at its recorded address, so a link to or from one needs no remembered path.
+    /// A relay is dialed at its recorded address, as is a peer on a plain network, so those need no remembered path.
     fn needs_punching(&self, peer: NodeId) -> bool {
         let topology = self.topology.load();
-        !topology.relays.contains_key(&self.me) && !topology.relays.contains_key(&peer)
+        let involves_relay = topology.relays.contains_key(&self.me) || topology.relays.contains_key(&peer);
+        topology.separates(self.me, peer) && !involves_relay
     }
 }

@@ -37,6 +37,8 @@ pub(super) struct Link {
     pub(super) route: ArcSwapOption<Route>,
     /// Set by each use, and cleared by the link's task.
     used: AtomicBool,
+    /// Whether the peer has sent to this node's virtual address since the link came up.
+    pub(super) has_virtual_traffic: AtomicBool,
     /// Wakes the link's task.
     pub(super) wake: Notify,
     pub(super) state: Mutex<State>,
@@ -65,6 +67,12 @@ pub(super) struct State {
     pub(super) peer_used_at: Option<Instant>,
     /// Since when the link has been needed without a working path of one hop.
     pub(super) indirect_since: Option<Instant>,
+    /// Whether either end has seen plain UDP fail since the link came up.
+    pub(super) may_detour: bool,
+    /// The members that have offered a detour, newest first.
+    pub(super) offered_relays: Vec<NodeId>,
+    /// The plain address whose datagrams the link carries.
+    pub(super) diverted: Option<SocketAddr>,
 }
 
 impl State {
@@ -98,6 +106,7 @@ impl Link {
             session: ArcSwapOption::empty(),
             route: ArcSwapOption::empty(),
             used: AtomicBool::new(false),
+            has_virtual_traffic: AtomicBool::new(false),
             wake: Notify::new(),
             state: Mutex::default(),
             relay_budget: Mutex::default(),
@@ -107,6 +116,20 @@ impl Link {
     /// Returns the path in use, without locking.
     pub(super) fn active_route(&self) -> Option<Route> {
         self.route.load().as_deref().copied()
+    }
+
+    /// Returns whether the link is up because of a barrier, which this node's topology may not show yet.
+    pub(super) fn suggests_barrier(&self) -> bool {
+        let Some(route) = self.active_route() else { return false };
+        matches!(route.via, Via::Tcp(_)) || self.has_virtual_traffic.load(Ordering::Relaxed)
+    }
+
+    /// Lets the link carry a detour whenever it has no direct path.
+    pub(super) fn allow_detour(&self) {
+        let was_allowed = std::mem::replace(&mut self.state.lock().may_detour, true);
+        if !was_allowed {
+            self.wake.notify_one();
+        }
     }
 
     /// Records a use, which brings the link up and keeps it up.

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
@@ -119,6 +120,7 @@ impl Router {
                 self.update_links(|links| links.remove(link));
                 link.wake.notify_one();
             }
+            self.sweep_dialed();
 
             let has_relays = !self.use_relays_of(self.me, Instant::now()).is_empty();
             tokio::select! {
@@ -172,11 +174,14 @@ impl Router {
                 }
             }
         }
+
+        self.update_detour(&link, None);
     }
 
     /// Does what is due, and returns when to run again.
     fn step(self: &Arc<Self>, link: &Arc<Link>, peer: &Peer, attempts: &mut Attempts, now: Instant) -> Option<Instant> {
         if !self.check_needed(link, now) {
+            self.update_detour(link, None);
             *attempts = Attempts::default();
             return None;
         }
@@ -185,8 +190,9 @@ impl Router {
         let standing = self.standing_paths(link, peer, &topology, now);
         let ProbeOutcome { working, indirect_since, next_poll } = self.probe(link, &standing, now);
 
+        self.update_detour(link, working);
         self.remember_direct(peer.id, working);
-        if working.is_some_and(Via::is_relayed) {
+        if working.is_some_and(Via::is_relayed) && topology.separates(self.me, peer.id) {
             self.offer(link, now);
         }
 
@@ -219,7 +225,7 @@ impl Router {
         Some(if is_young { next_poll.min(now + FAST_TICK) } else { next_poll })
     }
 
-    /// Returns the paths that follow from the topology: the peer's addresses, and both ends' working relays.
+    /// Returns the paths to keep trying: the peer's addresses, both ends' working relays, and offered detours.
     fn standing_paths(self: &Arc<Self>, link: &Link, peer: &Peer, topology: &Topology, now: Instant) -> Vec<Via> {
         let mut standing = Vec::new();
         for address in topology.direct_addresses(peer.id, &peer.addresses, &self.local_networks()) {
@@ -236,6 +242,7 @@ impl Router {
             }
         }
 
+        standing.extend(link.state.lock().offered_relays.iter().copied().map(Via::Relay));
         standing.extend(self.last_direct_fallback(link, &standing, now));
         standing
     }
@@ -271,6 +278,9 @@ impl Router {
         state.punch = Punch::default();
         state.held = VecDeque::new();
         state.indirect_since = None;
+        state.may_detour = false;
+        state.offered_relays = Vec::new();
+        link.has_virtual_traffic.store(false, Ordering::Relaxed);
         link.route.store(None);
         false
     }

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quinn::udp::{RecvMeta, Transmit};
@@ -12,7 +13,7 @@ use tracing::warn;
 use super::link::{Link, Links};
 use super::paths::{Route, Via};
 use super::session::Session;
-use super::wire::{self, Direction, ENVELOPE, Envelope, HANDSHAKE, SIGNAL};
+use super::wire::{self, Addressing, Direction, ENVELOPE, Envelope, HANDSHAKE, SIGNAL};
 use super::{Router, address};
 use crate::NodeId;
 use crate::crypto::cipher::Header;
@@ -44,10 +45,12 @@ enum Action {
     Deliver {
         origin: NodeId,
         sender: NodeId,
+        addressing: Addressing,
     },
     Relay {
         from: NodeId,
         to: NodeId,
+        addressing: Addressing,
     },
     /// It has been handled or dropped.
     Done,
@@ -114,16 +117,20 @@ impl Router {
                 let meta = RecvMeta { len: run.len(), ..*meta };
                 deliver(run, meta);
             }
-            Action::Deliver { origin, sender } => {
+            Action::Deliver { origin, sender, addressing } => {
                 on_received(sender, route);
                 if origin != sender {
                     on_received(origin, Via::Relay(sender).into());
                 }
-                self.unwrap(origin, run, stride, deliver);
+                if let Some(link) = links.by_peer.get(&origin)
+                    && let Some(source) = self.on_delivery(link, addressing)
+                {
+                    self.unwrap(source, run, stride, deliver);
+                }
             }
-            Action::Relay { from, to } => {
+            Action::Relay { from, to, addressing } => {
                 on_received(from, route);
-                self.relay(links, from, to, run, stride);
+                self.relay(links, from, to, addressing, run, stride);
             }
             Action::Done => {}
         }
@@ -144,15 +151,16 @@ impl Router {
         }
 
         let origin = envelope.member;
+        let addressing = envelope.addressing;
         let enclosed = &mut datagram[ENVELOPE..];
         match envelope.direction {
-            Direction::To => Action::Relay { from: sender.peer, to: envelope.member },
+            Direction::To => Action::Relay { from: sender.peer, to: envelope.member, addressing },
             Direction::From if wire::is_routed(enclosed) => {
                 self.handle_own(links, Via::Relay(sender.peer).into(), Some(origin), enclosed);
                 Action::Done
             }
             // A relay can lie about the origin, but cannot forge what the origin encrypts.
-            Direction::From => Action::Deliver { origin, sender: sender.peer },
+            Direction::From => Action::Deliver { origin, sender: sender.peer, addressing },
         }
     }
 
@@ -169,10 +177,25 @@ impl Router {
         }
     }
 
-    /// Removes the envelopes in place.
-    fn unwrap(&self, from: NodeId, run: &mut [u8], stride: usize, deliver: &mut dyn FnMut(&mut [u8], RecvMeta)) {
-        let Some(link) = self.links.load().by_peer.get(&from).cloned() else { return };
+    /// Records how a peer addresses this node, and returns the source address that the endpoint expects from it.
+    fn on_delivery(&self, link: &Link, addressing: Addressing) -> Option<SocketAddr> {
+        match addressing {
+            Addressing::Virtual => {
+                link.has_virtual_traffic.store(true, Ordering::Relaxed);
+                Some(link.address)
+            }
+            // No voter has verified the address of a member behind a NAT, so no response may go there.
+            Addressing::Plain if self.separates(link.peer) => None,
+            Addressing::Plain => {
+                // If only one direction is broken, this node has not noticed anything itself.
+                link.allow_detour();
+                self.plain_address(link.peer)
+            }
+        }
+    }
 
+    /// Removes the envelopes in place.
+    fn unwrap(&self, source: SocketAddr, run: &mut [u8], stride: usize, deliver: &mut dyn FnMut(&mut [u8], RecvMeta)) {
         let mut len = 0;
         for start in (0..run.len()).step_by(stride) {
             let enclosed = start + ENVELOPE..run.len().min(start + stride);
@@ -180,15 +203,22 @@ impl Router {
             len += enclosed.len();
         }
 
-        let meta =
-            RecvMeta { addr: self.for_socket(link.address), len, stride: stride - ENVELOPE, ..RecvMeta::default() };
+        let meta = RecvMeta { addr: self.for_socket(source), len, stride: stride - ENVELOPE, ..RecvMeta::default() };
         deliver(&mut run[..len], meta);
     }
 
     /// Replaces the envelopes in place and sends the run on, for one hop only.
-    fn relay(self: &Arc<Self>, links: &Links, from: NodeId, to: NodeId, run: &mut [u8], stride: usize) {
+    fn relay(
+        self: &Arc<Self>,
+        links: &Links,
+        from: NodeId,
+        to: NodeId,
+        addressing: Addressing,
+        run: &mut [u8],
+        stride: usize,
+    ) {
         let topology = self.topology.load();
-        if !topology.relays.contains_key(&self.me) || !topology.separates(from, to) {
+        if !topology.may_relay(self.me, from, to) {
             return;
         }
 
@@ -202,7 +232,7 @@ impl Router {
         let Some((session, route)) = adjacent(&link) else { return };
 
         for datagram in run.chunks_mut(stride) {
-            session.stamp(Direction::From, from, datagram);
+            session.stamp(Direction::From, addressing, from, datagram);
         }
         link.on_sent();
         self.transmit(route, run, stride);
@@ -227,22 +257,27 @@ impl Router {
             return;
         };
 
+        self.send_on(link, route, Addressing::Virtual, datagrams, stride);
+    }
+
+    /// Sends the endpoint's datagrams on a link's path in use.
+    pub(super) fn send_on(&self, link: &Link, route: Route, addressing: Addressing, datagrams: &[u8], stride: usize) {
         // `send_wrapped` records only the first hop.
         if route.via.is_relayed() {
             link.on_sent();
         }
-        self.send_wrapped(link.peer, route.via, datagrams, stride);
+        self.send_wrapped(link.peer, route.via, addressing, datagrams, stride);
     }
 
     /// Sends a handshake packet or a signal on one particular path.
     pub(super) fn send_own(&self, peer: NodeId, route: Route, datagram: &[u8]) {
         match route.via {
-            Via::Relay(_) => self.send_wrapped(peer, route.via, datagram, datagram.len()),
+            Via::Relay(_) => self.send_wrapped(peer, route.via, Addressing::Virtual, datagram, datagram.len()),
             Via::Direct(_) | Via::Tcp(_) => self.transmit(route, datagram, datagram.len()),
         }
     }
 
-    fn send_wrapped(&self, peer: NodeId, via: Via, datagrams: &[u8], stride: usize) {
+    fn send_wrapped(&self, peer: NodeId, via: Via, addressing: Addressing, datagrams: &[u8], stride: usize) {
         let (next_hop, direction, member) = match via {
             Via::Relay(relay) => (relay, Direction::To, peer),
             Via::Direct(_) | Via::Tcp(_) => (peer, Direction::From, self.me),
@@ -259,7 +294,7 @@ impl Router {
                 let start = wrapped.len();
                 wrapped.extend_from_slice(&[0; ENVELOPE]);
                 wrapped.extend_from_slice(datagram);
-                session.stamp(direction, member, &mut wrapped[start..]);
+                session.stamp(direction, addressing, member, &mut wrapped[start..]);
             }
             self.transmit(route, wrapped, stride + ENVELOPE);
         });

@@ -395,7 +395,15 @@ impl Paths {
         LinkStatus { working: self.working(now), pace: self.pace, retry_pause: self.retry_pause(now) }
     }
 
-    fn recheck(&mut self) {
+    /// Probes the direct paths soon, even if they have failed for long.
+    pub(super) fn recheck_direct(&mut self) {
+        for path in &mut self.candidates {
+            path.needs_recheck |= matches!(path.route.via, Via::Direct(_));
+        }
+    }
+
+    /// Probes all paths soon, regardless of their traffic.
+    pub(super) fn recheck(&mut self) {
         self.sends_since_recheck = 0;
         for path in &mut self.candidates {
             path.needs_recheck = true;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use quinn::{Connection, Side};
 
-use super::wire::{AUTHENTICATED, Direction, ENVELOPE, Envelope, Signal, TAG};
+use super::wire::{AUTHENTICATED, Addressing, Direction, ENVELOPE, Envelope, Signal, TAG};
 use crate::NodeId;
 use crate::crypto::cipher::{HEADER, Header, Key, Kind, OVERHEAD};
 use crate::crypto::window::ReplayWindow;
@@ -60,9 +60,9 @@ impl Session {
     }
 
     /// Writes an envelope over the first [`ENVELOPE`] bytes of `datagram`.
-    pub(super) fn stamp(&self, direction: Direction, member: NodeId, datagram: &mut [u8]) {
+    pub(super) fn stamp(&self, direction: Direction, addressing: Addressing, member: NodeId, datagram: &mut [u8]) {
         let counter = self.next_counter();
-        let header = Envelope { direction, key: self.outgoing.id, counter, member }.to_bytes();
+        let header = Envelope { direction, addressing, key: self.outgoing.id, counter, member }.to_bytes();
         let tag = self.outgoing.key.tag(counter, &header);
 
         datagram[..AUTHENTICATED].copy_from_slice(&header);
@@ -112,7 +112,7 @@ mod tests {
             Envelope::read(datagram).is_some_and(|envelope| session.verify(envelope, datagram))
         };
         let mut datagram = [7; ENVELOPE + 1];
-        near.stamp(Direction::To, NodeId(9), &mut datagram);
+        near.stamp(Direction::To, Addressing::Virtual, NodeId(9), &mut datagram);
         for index in 0..ENVELOPE {
             let mut other = datagram;
             other[index] ^= 1;

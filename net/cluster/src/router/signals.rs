@@ -1,12 +1,14 @@
-//! Handles the signals that the two ends of a link exchange: probes, and the steps of hole punching.
+//! Handles the signals that the two ends of a link exchange: probes, the steps of hole punching, and detours.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use super::Router;
 use super::link::{Link, State};
 use super::paths::{Route, Via};
 use super::wire::{CANDIDATES_MAX, Signal, Step};
+use crate::NodeId;
 use crate::hints::canonical;
 
 /// Packets that open a NAT must pass this node's router, and should not reach the peer's.
@@ -47,7 +49,7 @@ impl Router {
     }
 
     /// Handles an authenticated signal that arrived on `route`.
-    pub(super) fn on_signal(&self, link: &Link, route: Route, signal: Signal) {
+    pub(super) fn on_signal(self: &Arc<Self>, link: &Link, route: Route, signal: Signal) {
         let now = Instant::now();
         let has_changed = match signal {
             Signal::Ping { nonce, in_use, .. } => {
@@ -60,6 +62,8 @@ impl Router {
                 self.on_punch(link, route, step, candidates, now);
                 true
             }
+            Signal::DetourQuery { to } => return self.on_detour_query(link, route, NodeId(to), now),
+            Signal::DetourOffer { to } => return self.on_detour_offer(link.peer, NodeId(to), now),
         };
 
         if has_changed {

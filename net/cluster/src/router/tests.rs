@@ -1,5 +1,6 @@
 //! Tests real endpoints behind simulated NATs.
 
+mod detours;
 mod internet;
 
 use internet::{Internet, Nat};

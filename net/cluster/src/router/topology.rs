@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NodeId, Pace};
 
-/// The replicated facts that a router needs. The default describes a plain network, where the router stays idle. It is
+/// The replicated facts that a router needs. The default describes a plain network, on which this node never relays. It is
 /// sent to the data plane as JSON, which may gain fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -25,6 +25,8 @@ pub struct Topology {
     pub reserved: Vec<IpNet>,
     /// The most that this node relays from one member, in bytes per second.
     pub relay_rate: u64,
+    /// Whether this node relays between open members that have lost each other.
+    pub relays_detours: bool,
     /// The members in other sites than this node's.
     pub distant: BTreeSet<NodeId>,
     /// The members on metered lines.
@@ -48,6 +50,18 @@ impl Topology {
     /// A member with a mapped address counts too: its address can change, and its router may admit only some hosts.
     pub(super) fn is_translated(&self, member: NodeId) -> bool {
         self.closed.contains(&member) || self.mapped.contains_key(&member)
+    }
+
+    /// Returns whether this node, `me`, forwards datagrams between two other members.
+    pub(super) fn may_relay(&self, me: NodeId, from: NodeId, to: NodeId) -> bool {
+        if self.separates(from, to) { self.relays.contains_key(&me) } else { self.relays_detours }
+    }
+
+    /// Returns the members to query for a detour. Each node has its own order, which spreads the queries after a death.
+    pub(super) fn detour_relays(&self, me: NodeId, members: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
+        let mut relays: Vec<NodeId> = members.filter(|id| *id != me && !self.metered.contains(id)).collect();
+        relays.sort_by_key(|relay| weight(me, *relay));
+        relays
     }
 
     /// Returns the relays of a member in order of preference, or none if it needs none. Rendezvous hashing lets

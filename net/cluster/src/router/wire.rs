@@ -6,6 +6,7 @@
 //! | 10, 11 | An [`Envelope`], followed by any other datagram |
 //! | 12 | A QUIC packet of a link's handshake |
 //! | 13 | A [`Signal`] in bincode, encrypted as in [`crate::crypto::cipher`] |
+//! | 14, 15 | Like 10 and 11, with [`Addressing::Plain`] |
 
 use std::net::SocketAddr;
 
@@ -20,6 +21,9 @@ pub(super) const HANDSHAKE: u8 = 12;
 
 /// The first byte of a [`Signal`].
 pub(super) const SIGNAL: u8 = Kind::Signal as u8;
+
+/// The highest first byte of the router's datagrams.
+const LAST_KIND: u8 = Direction::From as u8 + Addressing::Plain as u8;
 
 /// Size of an [`Envelope`] with its tag. QUIC's 1,200 bytes then fit the smallest IPv6 path.
 pub(super) const ENVELOPE: usize = AUTHENTICATED + TAG;
@@ -41,7 +45,16 @@ const PING_PADDING: usize = 24;
 
 /// Returns whether a datagram is for the router.
 pub(super) fn is_routed(datagram: &[u8]) -> bool {
-    datagram.first().is_some_and(|first| (Direction::To as u8..=SIGNAL).contains(first))
+    datagram.first().is_some_and(|first| (Direction::To as u8..=LAST_KIND).contains(first))
+}
+
+/// The address by which the endpoints at both ends know each other. Its value is added to an envelope's first byte.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Addressing {
+    /// The link's virtual address.
+    Virtual = 0,
+    /// The member's own address, for a datagram that takes a detour.
+    Plain = 4,
 }
 
 /// What the member in an envelope is to the enclosed datagram.
@@ -53,12 +66,13 @@ pub(super) enum Direction {
     From = 11,
 }
 
-/// The header for one hop: direction (1 byte), key ID (3), counter (8) and member (8), big-endian, then the tag.
+/// The header for one hop: kind (1 byte), key ID (3), counter (8) and member (8), big-endian, then the tag.
 ///
 /// The enclosed datagram is encrypted end to end, so the tag only proves that a member sent the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Envelope {
     pub(super) direction: Direction,
+    pub(super) addressing: Addressing,
     pub(super) key: u32,
     pub(super) counter: u64,
     pub(super) member: NodeId,
@@ -72,17 +86,19 @@ impl Envelope {
         }
 
         let (&[first, key_high, key_middle, key_low], rest) = datagram.split_first_chunk()?;
-        let direction = [Direction::To, Direction::From].into_iter().find(|direction| *direction as u8 == first)?;
+        let addressing = if first > SIGNAL { Addressing::Plain } else { Addressing::Virtual };
+        let kind = first - addressing as u8;
+        let direction = [Direction::To, Direction::From].into_iter().find(|direction| *direction as u8 == kind)?;
         let key = u32::from_be_bytes([0, key_high, key_middle, key_low]);
 
         let (counter, rest) = rest.split_first_chunk()?;
         let member = NodeId(u64::from_be_bytes(*rest.first_chunk()?));
-        Some(Self { direction, key, counter: u64::from_be_bytes(*counter), member })
+        Some(Self { direction, addressing, key, counter: u64::from_be_bytes(*counter), member })
     }
 
     pub(super) fn to_bytes(self) -> [u8; AUTHENTICATED] {
         let mut bytes = [0; AUTHENTICATED];
-        bytes[0] = self.direction as u8;
+        bytes[0] = self.direction as u8 + self.addressing as u8;
         bytes[1..4].copy_from_slice(&self.key.to_be_bytes()[1..]);
         bytes[4..12].copy_from_slice(&self.counter.to_be_bytes());
         bytes[12..].copy_from_slice(&self.member.0.to_be_bytes());
@@ -109,6 +125,10 @@ pub(super) enum Signal {
     },
     /// One step of hole punching, with the addresses at which the sender may be reachable.
     Punch { step: Step, candidates: Vec<SocketAddr> },
+    /// Asks whether the receiver can relay to the member with this ID. There is no response if it cannot.
+    DetourQuery { to: u64 },
+    /// The sender reaches that member in one hop, and relays to it.
+    DetourOffer { to: u64 },
 }
 
 /// The steps of hole punching, in order.
@@ -145,13 +165,24 @@ mod tests {
 
     #[test]
     fn stored_samples_stay_readable() {
-        let envelope = Envelope { direction: Direction::To, key: 0x01_0203, counter: 4, member: NodeId(5) };
+        let envelope = Envelope {
+            direction: Direction::To,
+            addressing: Addressing::Virtual,
+            key: 0x01_0203,
+            counter: 4,
+            member: NodeId(5),
+        };
         let bytes = [10, 1, 2, 3, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 5];
         assert_eq!(envelope.to_bytes(), bytes);
         assert_eq!(Envelope::read(&[&bytes[..], &[0; TAG + 1]].concat()), Some(envelope));
         assert_eq!(Envelope::read(&[&bytes[..], &[0; TAG]].concat()), None, "it encloses nothing");
         let punch = Signal::Punch { step: Step::Offer { hops: 2 }, candidates: vec!["192.0.2.1:80".parse().unwrap()] };
         assert_eq!(Signal::decode(&[2, 0, 2, 1, 0, 192, 0, 2, 1, 80]), Ok(punch));
+
+        let detour = Envelope { addressing: Addressing::Plain, ..envelope };
+        assert_eq!(Envelope::read(&[&[14], &bytes[1..], &[0; TAG + 1]].concat()), Some(detour));
+        assert_eq!(Signal::decode(&[3, 5]), Ok(Signal::DetourQuery { to: 5 }));
+        assert_eq!(Signal::decode(&[4, 5]), Ok(Signal::DetourOffer { to: 5 }));
     }
 
     #[test]

@@ -64,6 +64,7 @@ impl Engine {
     /// tunnel is read a little longer in case the peer sent on it.
     fn adopt(self: &Arc<Self>, slot: &Arc<Slot>, origin: Origin, tunnel: &Arc<Tunnel>) {
         debug!(peer = %slot.id, dialed_by = %origin.dialed_by, "tunnel up");
+        self.router.on_connected(slot.id, (origin.dialed_by == self.me).then(|| tunnel.address()));
         tokio::spawn(self.clone().remove_keys_when_closed(tunnel.clone()));
 
         if let Some(other) = slot.adopt(self.me, origin, tunnel.clone()) {
@@ -123,7 +124,7 @@ impl Engine {
             Caller::Member(id, _) if may_connect(Protocol::Pods, caller) => self.directory.slot(id),
             _ => None,
         };
-        let tunnel = Arc::new(Tunnel::new(connection, self.path_mtus.expected(address, false)));
+        let tunnel = Arc::new(Tunnel::new(connection, self.expected_mtu(address, false)));
         let Some(slot) = slot else {
             debug!(%address, ?caller, "caller rejected");
             return tunnel.close(code::REFUSED, "not a member");
@@ -135,6 +136,11 @@ impl Engine {
                 debug!(%address, %reason, "no greeting from caller");
             }
         }
+    }
+
+    /// A detour's envelope leaves less space than the route suggests.
+    fn expected_mtu(&self, address: SocketAddr, use_minimum: bool) -> usize {
+        self.path_mtus.expected(address, use_minimum || self.router.is_diverted(address))
     }
 
     /// A greeting is padded to full packet size, so losing one in either direction indicates a small path MTU.
@@ -295,10 +301,11 @@ impl Engine {
         let mut config = quinn::ClientConfig::new(Arc::new(client.map_err(|error| error.to_string())?));
         let addresses = self.router.addresses(peer.id, &peer.addresses, &[]);
         config.transport_config(transport::config(self.mtu));
-        let connected = race(&addresses, |address| self.endpoint.connect(config.clone(), address)).await;
+        let dial = race(&addresses, |address| self.endpoint.connect(config.clone(), address));
+        let connected = self.router.suspect_if_slow(peer.id, dial).await;
         let connection = connected.map_err(|error| error.to_string())?;
 
-        let expected_mtu = self.path_mtus.expected(connection.path().to, use_min_mtu);
+        let expected_mtu = self.expected_mtu(connection.path().to, use_min_mtu);
         let tunnel = Arc::new(Tunnel::new(connection, expected_mtu));
         let own = self.greeting(slot, &tunnel);
         tunnel.send_greeting(own, 1);

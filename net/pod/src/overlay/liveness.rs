@@ -4,11 +4,12 @@
 //! pod packet gets nothing in return, the peer is probed with packets that QUIC acknowledges. Packet loss alone therefore
 //! does not mark a peer dead, and the two sides need not agree on the interval.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use net_cluster::Pace;
 use net_cluster::cipher::{Kind, OVERHEAD};
 use net_cluster::liveness::legacy;
+use net_cluster::{Pace, Router};
 use tokio::time::{Instant, sleep};
 
 use super::engine::Engine;
@@ -25,6 +26,9 @@ const DISTANT_INTERVAL: Duration = Duration::from_secs(5);
 const PROBE_AFTER: Duration = Duration::from_millis(600);
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The router searches for a detour once probes have been unanswered for this long, plus one round trip.
+const DETOUR_AFTER: Duration = Duration::from_millis(150);
 
 /// Minimum number of unanswered probes. After this machine was paused, all peers appear idle.
 const MIN_PROBES: u32 = 12;
@@ -57,7 +61,7 @@ impl Engine {
             }
 
             if let Some(probes) = probes_needed(pace, slot.idle_time(), slot.awaits_response())
-                && !responds_to_probes(slot, &tunnel, probes).await
+                && !responds_to_probes(&self.router, slot, &tunnel, probes).await
             {
                 return;
             }
@@ -95,8 +99,10 @@ fn probes_needed(pace: Pace, idle: Duration, awaits_response: bool) -> Option<u3
     (awaits_response || is_late).then_some(MIN_PROBES_AFTER_IDLE)
 }
 
-async fn responds_to_probes(slot: &Slot, tunnel: &Tunnel, mut probes_left: u32) -> bool {
+async fn responds_to_probes(router: &Arc<Router>, slot: &Slot, tunnel: &Tunnel, mut probes_left: u32) -> bool {
     let acknowledgements = tunnel.acknowledgements();
+    let detour_at = Instant::now() + DETOUR_AFTER + tunnel.round_trip();
+
     while !is_dead(slot.idle_time(), probes_left, tunnel.round_trip()) {
         tunnel.send_liveness_probe();
         probes_left = probes_left.saturating_sub(1);
@@ -107,6 +113,9 @@ async fn responds_to_probes(slot: &Slot, tunnel: &Tunnel, mut probes_left: u32) 
         }
         if slot.idle_time() < PROBE_AFTER {
             return true;
+        }
+        if Instant::now() >= detour_at {
+            router.suspect(slot.id);
         }
     }
     false

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use net_cluster::router::{self, Router, is_virtual};
+use net_cluster::router::{self, DetourFlag, Router, is_virtual};
 use net_cluster::socket::udp::{SendState, register_fd};
 use nix::sys::socket::{setsockopt, sockopt};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
@@ -38,8 +38,11 @@ pub(super) struct Port {
     state: UdpSocketState,
     /// Whether to send with GSO.
     offload: AtomicBool,
-    /// Handles virtual addresses. It sends through this port in turn.
-    router: OnceLock<Weak<Router>>,
+    /// The kernel's limit for a GSO batch. Quinn permanently lowers its own copy to 1 after `EINVAL`, which older kernels
+    /// also return for a batch that merely exceeds the MTU.
+    gso_segments: usize,
+    /// Handles virtual addresses and detours. It sends through this port in turn.
+    router: OnceLock<(Weak<Router>, DetourFlag)>,
 }
 
 impl Port {
@@ -49,20 +52,32 @@ impl Port {
         if !offload {
             setsockopt(&socket, sockopt::UdpGroSegment, &false)?;
         }
-        Ok(Self { shared: SendState::of(socket), state, offload: offload.into(), router: OnceLock::new() })
+
+        let gso_segments = state.max_gso_segments();
+        Ok(Self {
+            shared: SendState::of(socket),
+            state,
+            offload: offload.into(),
+            gso_segments,
+            router: OnceLock::new(),
+        })
     }
 
     pub(super) fn set_router(&self, router: &Arc<Router>) {
-        let _ = self.router.set(Arc::downgrade(router));
+        let _ = self.router.set((Arc::downgrade(router), router.detour_flag()));
     }
 
-    /// Passes datagrams to the router if `to` is a virtual address, and returns whether it is.
+    /// Passes datagrams to the router if `to` is a virtual address or has a detour, and returns whether it did.
     fn reroute(&self, to: SocketAddr, datagrams: &[u8], step: usize) -> bool {
-        let is_virtual = is_virtual(to);
-        if is_virtual && let Some(router) = self.router.get().and_then(Weak::upgrade) {
+        let Some((router, has_detours)) = self.router.get() else { return is_virtual(to) };
+        if !is_virtual(to) {
+            return has_detours.is_set() && router.upgrade().is_some_and(|router| router.divert(to, datagrams, step));
+        }
+
+        if let Some(router) = router.upgrade() {
             router.send(to, datagrams, step);
         }
-        is_virtual
+        true
     }
 
     /// Returns a readiness handle. Call this on the runtime that awaits it.
@@ -102,10 +117,16 @@ impl Port {
             return Ok(());
         }
 
+        self.send_directly(path, rest, step)
+    }
+
+    fn send_directly(&self, path: UdpPath, rest: &mut &[u8], step: usize) -> io::Result<()> {
+        let mut lacks_gso = false;
         if rest.len() > step && router::Socket::max_segments(self) > 1 {
             match self.transmit(path, rest, Some(step)) {
-                // The device does not support GSO, which the kernel reports only on send.
-                Err(error) if error.kind() != ErrorKind::WouldBlock && !is_too_long(&error) => {}
+                Err(error) if error.kind() != ErrorKind::WouldBlock && !is_too_long(&error) => {
+                    lacks_gso = matches!(error.raw_os_error(), Some(nix::libc::EIO | nix::libc::EINVAL));
+                }
                 sent => return sent,
             }
         }
@@ -113,6 +134,11 @@ impl Port {
         for datagram in rest.chunks(step) {
             self.transmit(path, datagram, None)?;
             *rest = &rest[datagram.len()..];
+        }
+
+        // The same datagrams have passed singly, so the device rejects batches. The kernel reports that only on send.
+        if lacks_gso {
+            self.disable_gso();
         }
         Ok(())
     }
@@ -148,11 +174,14 @@ pub(super) fn is_too_long(error: &io::Error) -> bool {
 
 impl router::Socket for Port {
     fn send(&self, transmit: &Transmit<'_>) {
-        let _ = self.state.try_send((&self.shared.socket).into(), transmit);
+        let path = UdpPath { to: transmit.destination, from: transmit.src_ip };
+        let mut datagrams = transmit.contents;
+        let step = transmit.segment_size.unwrap_or(datagrams.len()).max(1);
+        let _ = self.send_directly(path, &mut datagrams, step);
     }
 
     fn max_segments(&self) -> usize {
-        if self.offload.load(Ordering::Relaxed) { self.state.max_gso_segments() } else { 1 }
+        if self.offload.load(Ordering::Relaxed) { self.gso_segments } else { 1 }
     }
 
     fn send_with_hop_limit(&self, to: SocketAddr, hops: u8) {

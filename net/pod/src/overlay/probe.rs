@@ -5,6 +5,9 @@
 //! is not acknowledged, the limit drops and a burst of probes of different sizes searches for the new one. Each
 //! acknowledgement takes effect immediately. A lost acknowledgement therefore costs one round trip with small packets,
 //! and a shrinking MTU stalls traffic for a few TCP retransmissions.
+//!
+//! Only single packets measure the MTU, because a virtual link passes a GSO batch whatever the size of its segments. A
+//! separate batch of small probes tests whether GSO works.
 
 use std::time::{Duration, Instant};
 
@@ -23,17 +26,25 @@ const BURST: usize = 16;
 /// The search stops at this resolution in bytes.
 const RESOLUTION: usize = 8;
 
-/// GSO is considered broken in the NIC or driver after this many consecutive losses of GSO probes whose size passed as
-/// single packets.
+/// GSO is considered broken in the NIC or driver after this many consecutive rounds in which only the batch was lost.
 const SEGMENTS_LOST: u32 = 3;
+
+/// The size of a probe in a batch. It is below every path's minimum, so its acknowledgement never raises the limit.
+pub(super) const BATCH_PROBE: usize = 768;
+
+/// Maximum probes in a batch.
+const BATCH_PROBES_MAX: usize = 16;
+
+/// While GSO works, one in this many confirmations tests it.
+const BATCH_EVERY: u32 = 8;
 
 /// The probes to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ProbeRequest {
-    /// Two packets of this size in one GSO batch, which is how most traffic is sent.
-    Confirm(usize),
-    /// One packet of each size.
-    Search(Vec<usize>),
+pub(super) struct ProbeRequest {
+    /// How many packets of [`BATCH_PROBE`] bytes to send first, in one GSO batch.
+    pub(super) batched: usize,
+    /// The sizes of the packets to send one at a time.
+    pub(super) lengths: Vec<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +72,9 @@ pub(super) struct Probe {
     /// When to poll again.
     due: Instant,
     raise_at: Instant,
+    confirmations: u32,
+    /// Whether the current round has a batch that is not acknowledged yet.
+    awaits_batch: bool,
     segments_lost: u32,
 }
 
@@ -69,7 +83,18 @@ impl Probe {
     pub(super) fn new(shortest: usize, limit: usize, target: usize, now: Instant) -> Self {
         let target = target.max(shortest);
         let limit = limit.clamp(shortest, target);
-        Self { shortest, target, limit, state: State::Idle, acked: 0, due: now, raise_at: now, segments_lost: 0 }
+        Self {
+            shortest,
+            target,
+            limit,
+            state: State::Idle,
+            acked: 0,
+            due: now,
+            raise_at: now,
+            confirmations: 0,
+            awaits_batch: false,
+            segments_lost: 0,
+        }
     }
 
     /// Returns the current path MTU.
@@ -87,8 +112,19 @@ impl Probe {
         self.segments_lost >= SEGMENTS_LOST
     }
 
+    /// Discards the evidence against GSO.
+    pub(super) fn forget_lost_batches(&mut self) {
+        self.segments_lost = 0;
+    }
+
     /// Handles the acknowledgement of a probe of this size.
     pub(super) fn acked(&mut self, length: usize) {
+        if length == BATCH_PROBE {
+            self.awaits_batch = false;
+            self.segments_lost = 0;
+            return;
+        }
+
         self.acked = self.acked.max(length);
         self.limit = self.limit.max(length.min(self.target));
     }
@@ -124,8 +160,18 @@ impl Probe {
             return Some(self.search(None, self.target, now));
         }
 
+        Some(self.confirm(now))
+    }
+
+    /// Probes the current limit twice, so that one lost packet does not lower it.
+    fn confirm(&mut self, now: Instant) -> ProbeRequest {
         self.start_round(State::Confirming, now);
-        Some(ProbeRequest::Confirm(self.limit))
+        self.awaits_batch = self.segments_lost > 0 || self.confirmations.is_multiple_of(BATCH_EVERY);
+        self.confirmations = self.confirmations.wrapping_add(1);
+
+        // The whole batch exceeds the MTU, so a device that fails to split it drops it.
+        let batched = if self.awaits_batch { (self.limit / BATCH_PROBE + 1).min(BATCH_PROBES_MAX) } else { 0 };
+        ProbeRequest { batched, lengths: vec![self.limit; 2] }
     }
 
     /// Evaluates a round's acknowledgements, and starts a search if the path MTU is not yet known.
@@ -139,14 +185,10 @@ impl Probe {
             return Some(self.search(before, self.target, now));
         }
 
-        let State::Searching { before, step } = self.state else {
-            self.segments_lost = 0;
+        let State::Searching { step, .. } = self.state else {
+            self.segments_lost = self.segments_lost.saturating_add(self.awaits_batch.into());
             return None;
         };
-
-        if let Some(before) = before {
-            self.segments_lost = if self.acked >= before { self.segments_lost + 1 } else { 0 };
-        }
 
         let is_coarse = step > RESOLUTION && self.limit < self.target;
         is_coarse.then(|| self.search(None, self.limit + step, now))
@@ -155,6 +197,7 @@ impl Probe {
     fn start_round(&mut self, state: State, now: Instant) {
         self.state = state;
         self.acked = 0;
+        self.awaits_batch = false;
         self.due = now + ACK_TIMEOUT;
     }
 
@@ -171,7 +214,7 @@ impl Probe {
         lengths.dedup();
 
         self.start_round(State::Searching { before, step }, now);
-        ProbeRequest::Search(lengths)
+        ProbeRequest { batched: 0, lengths }
     }
 }
 
@@ -187,13 +230,12 @@ mod tests {
     fn run(probe: &mut Probe, now: &mut Instant, millis: u64, path_mtu: usize, segments: bool) -> usize {
         for _ in 0..millis {
             *now += Duration::from_millis(1);
-            match probe.poll(*now) {
-                Some(ProbeRequest::Confirm(length)) if length <= path_mtu && segments => probe.acked(length),
-                Some(ProbeRequest::Search(lengths)) => {
-                    lengths.into_iter().filter(|length| *length <= path_mtu).for_each(|length| probe.acked(length));
-                }
-                _ => {}
+            let Some(request) = probe.poll(*now) else { continue };
+
+            if request.batched > 0 && segments {
+                probe.acked(BATCH_PROBE);
             }
+            request.lengths.into_iter().filter(|length| *length <= path_mtu).for_each(|length| probe.acked(length));
         }
         probe.limit()
     }
@@ -228,12 +270,8 @@ mod tests {
                 probe.acked(length);
             }
 
-            let lengths = match probe.poll(self.now) {
-                Some(ProbeRequest::Confirm(length)) => vec![length; 2],
-                Some(ProbeRequest::Search(lengths)) => lengths,
-                None => Vec::new(),
-            };
-            for length in lengths {
+            let Some(request) = probe.poll(self.now) else { return };
+            for length in std::iter::repeat_n(BATCH_PROBE, request.batched).chain(request.lengths) {
                 if length <= self.mtu && !self.rng.random_bool(self.loss) {
                     self.acks.push((self.now + self.round_trip, length));
                 }

@@ -1,5 +1,6 @@
 //! Tests overlays in real network namespaces connected by a veth pair. Requires root.
 
+mod detours;
 mod faults;
 mod flood;
 
@@ -256,12 +257,6 @@ fn discovers_mtu_of_path_that_drops_large_packets() {
         let [mut a, mut b] = pair_in(mode, [1414, 1414]);
         // A veth silently drops packets that exceed the other end's MTU.
         b.machine.set_mtu("up0", 1280);
-
-        // Unlike a real link, it passes GSO batches of any segment size, so a probe could confirm too large an MTU.
-        let disable_gso = ["link", "set", "up0", "gso_max_segs", "1"];
-        let status = a.machine.run(|| std::process::Command::new("ip").args(disable_gso).status());
-        assert!(status.unwrap().success());
-
         a.start();
         b.start();
         a.await_path(b.id(), PathState::Alive);

@@ -16,7 +16,7 @@ use super::offload::{self, Offload};
 use super::outbox::{DATAGRAMS_MAX, Layout, Outbox, PACKET_MAX};
 use super::packet::{destination, source};
 use super::port::{UdpPath, is_too_long};
-use super::probe::ProbeRequest;
+use super::probe::{BATCH_PROBE, Probe, ProbeRequest};
 use super::sealed::Sealer;
 use super::segment::{SegmentError, Segments};
 use super::too_big::too_big;
@@ -195,20 +195,20 @@ impl Engine {
             sealed.seal(Kind::Probe, &mut datagram);
             datagram
         };
+
         // Ignore send errors. A lost or rejected probe is itself the result.
-        match request {
-            ProbeRequest::Confirm(length) => {
-                let both = [probe_of(length), probe_of(length)].concat();
-                let _ = self.port.send(path, &both, length + OVERHEAD).await;
-            }
-            ProbeRequest::Search(lengths) => {
-                for length in lengths {
-                    let _ = self.port.send(path, &probe_of(length), length + OVERHEAD).await;
-                }
-            }
+        if request.batched > 0 {
+            let batch: Vec<u8> = (0..request.batched).flat_map(|_| probe_of(BATCH_PROBE)).collect();
+            let _ = self.port.send(path, &batch, BATCH_PROBE + OVERHEAD).await;
         }
-        // Losses behind a virtual address may be a relay's, or due to a change of path.
-        if !is_virtual(path.to) && sealed.probe(|probe| probe.loses_segments()) {
+        for length in request.lengths {
+            let _ = self.port.send(path, &probe_of(length), length + OVERHEAD).await;
+        }
+
+        // Losses behind the router may be a relay's, or due to a change of path.
+        if is_virtual(path.to) || self.router.is_diverted(path.to) {
+            sealed.probe(Probe::forget_lost_batches);
+        } else if sealed.probe(|probe| probe.loses_segments()) {
             self.port.disable_gso();
         }
     }

@@ -22,7 +22,7 @@ const BATCHES_PER_POLL: usize = 64;
 /// Handles a non-QUIC datagram and its source. Must not block.
 type OtherHandler = Box<dyn Fn(&[u8], SocketAddr) + Send + Sync>;
 
-/// A socket wrapper that passes only QUIC packets to quinn, and lets the router handle virtual addresses.
+/// A socket wrapper that passes only QUIC packets to quinn, and lets the router handle virtual addresses and detours.
 pub(crate) struct DemuxSocket {
     socket: Arc<dyn AsyncUdpSocket>,
     router: Arc<Router>,
@@ -100,13 +100,16 @@ impl AsyncUdpSocket for DemuxSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        if !is_virtual(transmit.destination) {
-            return self.socket.try_send(transmit);
+        let stride = transmit.segment_size.unwrap_or(transmit.contents.len());
+        if is_virtual(transmit.destination) {
+            self.router.send(transmit.destination, transmit.contents, stride);
+            return Ok(());
+        }
+        if self.router.divert(transmit.destination, transmit.contents, stride) {
+            return Ok(());
         }
 
-        let stride = transmit.segment_size.unwrap_or(transmit.contents.len());
-        self.router.send(transmit.destination, transmit.contents, stride);
-        Ok(())
+        self.socket.try_send(transmit)
     }
 
     fn poll_recv(

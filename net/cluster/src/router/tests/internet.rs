@@ -42,6 +42,8 @@ struct State {
     hosts: HashMap<Location, mpsc::Sender<(SocketAddr, Vec<u8>)>>,
     sites: HashMap<u8, Site>,
     last_port: u16,
+    /// The sources and destinations between which datagrams are lost.
+    cuts: HashSet<(SocketAddr, SocketAddr)>,
     /// Bytes delivered, by site.
     delivered: HashMap<Option<u8>, usize>,
 }
@@ -87,6 +89,15 @@ impl Internet {
         self.0.lock().hosts.remove(&(None, address));
     }
 
+    /// Drops the datagrams in one direction, until [`Self::repair`].
+    pub(super) fn cut(&self, from: SocketAddr, to: SocketAddr) {
+        self.0.lock().cuts.insert((from, to));
+    }
+
+    pub(super) fn repair(&self) {
+        self.0.lock().cuts.clear();
+    }
+
     /// Makes a site's router forget its mappings.
     pub(super) fn reset(&self, site: u8) {
         self.0.lock().sites.get_mut(&site).unwrap().flows.clear();
@@ -97,6 +108,9 @@ impl State {
     /// Returns where a datagram arrives, and from which address.
     fn route(&mut self, (site, mut from): Location, to: SocketAddr, hops: u8) -> Option<(Location, SocketAddr)> {
         self.hosts.get(&(site, from))?;
+        if self.cuts.contains(&(from, to)) {
+            return None;
+        }
         if membership::reachability::is_private(to.ip()) {
             return Some(((site, to), from));
         }

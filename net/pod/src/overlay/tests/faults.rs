@@ -251,19 +251,23 @@ fn shrinking_mtu_does_not_stall_quic() {
     check_shrinking_mtu(TransportMode::Quic);
 }
 
-/// The receiver's mode determines the format.
-fn check_shrinking_mtu(receiver: TransportMode) {
-    let [mut a, mut b] = pair([1414, 1414]);
-    // A veth drops oversized packets only if they are not GSO packets.
-    a.mode = TransportMode::Single;
-    b.mode = receiver;
-    let [a, b] = started([a, b]);
+#[test]
+fn shrinking_mtu_does_not_stall_gso_as_root() {
+    check_shrinking_mtu(TransportMode::Joined);
+}
+
+fn check_shrinking_mtu(mode: TransportMode) {
+    let [a, b] = started(pair_in(mode, [1414, 1414]));
     // First the far end silently drops large packets, then the local device rejects them, then the MTU is restored.
     for mtus in [[1500, 1300], [1300, 1300], [1500, 1500]] {
         a.machine.set_mtu("up0", mtus[0]);
         b.machine.set_mtu("up0", mtus[1]);
         let began = Instant::now();
-        assert_eq!(a.pod.stream(&b.pod, b.addresses()[0], 4 << 20).unwrap(), a.addresses()[0], "{mtus:?}");
+
+        // A veth drops an oversized packet only if it is not in a batch, as in the short transfer.
+        for length in [1300, 4 << 20] {
+            assert_eq!(a.pod.stream(&b.pod, b.addresses()[0], length).unwrap(), a.addresses()[0], "{mtus:?}");
+        }
         eprintln!("{mtus:?}: {:?}", began.elapsed());
     }
     assert!(count(&a.overlay().counters().too_long) > 0);
