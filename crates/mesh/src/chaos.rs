@@ -9,10 +9,11 @@ mod compose;
 pub(crate) mod flags;
 pub(crate) mod forwarder;
 mod hooks;
+mod host;
 mod links;
 mod node;
-pub(crate) mod random;
 mod rules;
+pub(crate) mod run;
 mod store;
 mod target;
 
@@ -63,6 +64,11 @@ pub(crate) enum Kind {
         /// Stop only this process. `None` stops every process of the node.
         only: Option<Component>,
     },
+    /// A process is stopped with SIGSTOP. Unlike in a pause, the node may replace it.
+    Hang {
+        /// The process.
+        only: Component,
+    },
     /// All packets between nodes are dropped.
     Partition(TrafficSelector),
     /// Some packets between nodes are dropped.
@@ -100,6 +106,15 @@ pub(crate) enum Kind {
         /// The offset from the host's clock in milliseconds. Negative means behind.
         ahead_millis: i64,
     },
+    /// The node's interface has another MTU.
+    Mtu {
+        /// The MTU.
+        bytes: u16,
+    },
+    /// The node's disk completes no writes.
+    HangDisk,
+    /// The node's firewall drops forwarded packets, and with them its pods' traffic.
+    BlockForwarding,
 }
 
 /// Selects traffic between a node and its peers.
@@ -141,14 +156,10 @@ struct FaultHandler {
 const HANDLERS: &[FaultHandler] = &[
     // Removes all processes and all state that a reboot would clear. Healing starts whatever is not running.
     FaultHandler { name: "kill", is: |kind| matches!(kind, Kind::Kill { .. }), begin: power_off, end: power_on },
-    FaultHandler {
-        name: "power-cut",
-        is: |kind| *kind == Kind::PowerCut,
-        begin: |target, fault| target.cut_power(&fault.node),
-        end: power_on,
-    },
+    FaultHandler { name: "power-cut", is: |kind| *kind == Kind::PowerCut, begin: cut_power, end: power_on },
     // Sends SIGSTOP, and SIGCONT to heal. Sockets stay open but nothing responds.
     FaultHandler { name: "pause", is: |kind| matches!(kind, Kind::Pause { .. }), begin: stop, end: resume },
+    FaultHandler { name: "hang", is: |kind| matches!(kind, Kind::Hang { .. }), begin: stop, end: resume },
     // Packet filter rules in the nodes' network namespaces. Healing rebuilds the rules from the remaining faults.
     FaultHandler { name: "partition", is: |kind| matches!(kind, Kind::Partition(_)), begin: no_op, end: no_op },
     FaultHandler { name: "loss", is: |kind| matches!(kind, Kind::Loss { .. }), begin: no_op, end: no_op },
@@ -174,6 +185,24 @@ const HANDLERS: &[FaultHandler] = &[
     // The node polls the hooks file every half second. A process that starts after the fault was injected ignores the
     // skew.
     FaultHandler { name: "clock", is: |kind| matches!(kind, Kind::Clock { .. }), begin: no_op, end: no_op },
+    FaultHandler {
+        name: "mtu",
+        is: |kind| matches!(kind, Kind::Mtu { .. }),
+        begin: host::set_mtu,
+        end: host::restore_mtu,
+    },
+    FaultHandler {
+        name: "hang-disk",
+        is: |kind| *kind == Kind::HangDisk,
+        begin: |target, fault| target.freeze_disk(&fault.node),
+        end: |target, fault| target.thaw_disk(&fault.node),
+    },
+    FaultHandler {
+        name: "block-forwarding",
+        is: |kind| *kind == Kind::BlockForwarding,
+        begin: host::block_forwarding,
+        end: host::allow_forwarding,
+    },
 ];
 
 fn no_op(_: &Target, _: &Fault) -> Result<()> {
@@ -182,7 +211,13 @@ fn no_op(_: &Target, _: &Fault) -> Result<()> {
 
 fn power_off(target: &Target, fault: &Fault) -> Result<()> {
     let Kind::Kill { only } = fault.kind else { return Ok(()) };
+    target.remember_binary(&fault.node)?;
     target.power_off(&fault.node, only)
+}
+
+fn cut_power(target: &Target, fault: &Fault) -> Result<()> {
+    target.remember_binary(&fault.node)?;
+    target.cut_power(&fault.node)
 }
 
 fn power_on(target: &Target, fault: &Fault) -> Result<()> {
@@ -190,7 +225,12 @@ fn power_on(target: &Target, fault: &Fault) -> Result<()> {
 }
 
 fn stop(target: &Target, fault: &Fault) -> Result<()> {
-    let Kind::Pause { only } = fault.kind else { return Ok(()) };
+    let only = match fault.kind {
+        Kind::Pause { only } => only,
+        Kind::Hang { only } => Some(only),
+        _ => return Ok(()),
+    };
+
     let reached = target.signal(&fault.node, only, Signal::SIGSTOP)?;
     ensure!(reached > 0, "{} has no running process to pause", fault.node);
     Ok(())
@@ -234,11 +274,13 @@ impl fmt::Display for Kind {
             |only: &Option<Component>| only.map_or(" of the whole node".into(), |part| format!(" of {}", part.name()));
         match self {
             Self::Kill { only } | Self::Pause { only } => f.write_str(&part(only)),
+            Self::Hang { only } => write!(f, " of {}", only.name()),
             Self::Partition(cut) => write!(f, "{cut}"),
             Self::Loss { cut, per_mille } => write!(f, " of {} %{cut}", f64::from(*per_mille) / 10.0),
             Self::Delay { cut, delay_millis } => write!(f, " of {delay_millis} ms{cut}"),
             Self::Bandwidth { cut, bits_per_second } => write!(f, " of {} kbit/s{cut}", bits_per_second / 1000),
-            Self::PowerCut | Self::Readdress | Self::ResetNat => Ok(()),
+            Self::PowerCut | Self::Readdress | Self::ResetNat | Self::HangDisk | Self::BlockForwarding => Ok(()),
+            Self::Mtu { bytes } => write!(f, " of {bytes} bytes"),
             Self::SlowDisk { delay_millis } => write!(f, " by {delay_millis} ms per sync"),
             Self::Clock { ahead_millis } => {
                 let direction = if *ahead_millis < 0 { "behind" } else { "ahead" };
@@ -312,7 +354,10 @@ impl Chaos {
     /// Fails if a fault cannot be reverted. That fault stays active.
     pub(crate) fn heal(&self, chosen: impl Fn(&Fault) -> bool) -> Result<Vec<Fault>> {
         let mut store = FaultStore::open(&self.target.dir())?;
-        let (healed, left): (Vec<_>, Vec<_>) = store.faults.iter().cloned().partition(chosen);
+        let (mut healed, left): (Vec<_>, Vec<_>) = store.faults.iter().cloned().partition(chosen);
+
+        // Starting a node writes to its disk.
+        healed.sort_by_key(|fault| fault.kind != Kind::HangDisk);
         for fault in &healed {
             (fault.kind.handler()?.end)(&self.target, fault)?;
         }

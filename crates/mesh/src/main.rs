@@ -25,7 +25,7 @@ use clap::Parser;
 static ALLOCATOR: malloc_tuning::Allocator = malloc_tuning::Allocator;
 
 fn main() -> std::process::ExitCode {
-    if let Some(code) = container_runtime::helper_main().or_else(import::agent_main) {
+    if let Some(code) = container_runtime::helper_main().or_else(import::agent_main).or_else(chaos_checker::agent_main) {
         return code;
     }
     malloc_tuning::tune_allocator();

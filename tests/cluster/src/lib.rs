@@ -30,7 +30,6 @@ mod row;
 mod sandbox;
 mod session;
 mod steps;
-pub mod verdict;
 mod wait;
 mod watch;
 mod workload;

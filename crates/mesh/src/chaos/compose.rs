@@ -3,14 +3,18 @@
 //! Containers are found by the project label and accessed through `docker` and `/proc`, so the engine must run on this
 //! machine. Containers without the label `mesh.chaos=allowed` require `--yes-break-it`.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail, ensure};
 use api_json::Value;
+use chaos_checker::Machine;
 
 use super::node::{NodeHandle, require_root};
+use crate::dev::processes::{self, NamespaceId};
 
 /// Where each project's active faults are stored. A reboot clears both the faults and this directory.
 const RUN: &str = "/run/mesh-chaos";
@@ -19,7 +23,7 @@ const RUN: &str = "/run/mesh-chaos";
 const OPT_IN_LABEL: (&str, &str) = ("mesh.chaos", "allowed");
 
 /// The data directory inside a container, which is the default of `mesh`.
-const DATA_DIR: &str = "var/lib/mesh";
+pub(super) const DATA_DIR: &str = "var/lib/mesh";
 
 /// The hooks file inside a container (`chaosHooks`).
 const HOOKS: &str = "run/mesh/chaos-hooks.json";
@@ -28,6 +32,8 @@ const HOOKS: &str = "run/mesh/chaos-hooks.json";
 pub(crate) struct Compose {
     /// The project name.
     pub(crate) project: String,
+    /// The paths of running containers, because a run polls them and `docker` is slow.
+    machines: Mutex<BTreeMap<String, (Machine, NamespaceId)>>,
 }
 
 struct Container {
@@ -43,7 +49,7 @@ impl Compose {
     /// Opens the project. Fails if a container has not opted in, unless `yes_break_it` is set.
     pub(super) fn open(project: &str, yes_break_it: bool) -> Result<Self> {
         require_root()?;
-        let compose = Self { project: project.to_owned() };
+        let compose = Self { project: project.to_owned(), machines: Mutex::default() };
         let containers = compose.containers()?;
         ensure!(!containers.is_empty(), "Compose project {project:?} not found: start it with `docker compose up`");
         let unlabeled: Vec<_> = containers.iter().filter(|one| !one.opted_in).map(|one| one.name.as_str()).collect();
@@ -87,9 +93,22 @@ impl Compose {
         Ok(self.container(node)?.handle())
     }
 
-    /// Returns the host path of the node's data directory.
-    pub(super) fn data_dir(&self, node: &str) -> Result<PathBuf> {
-        Ok(self.container(node)?.root().join(DATA_DIR))
+    pub(super) fn machine(&self, node: &str) -> Result<Machine> {
+        let machines = || self.machines.lock().unwrap_or_else(PoisonError::into_inner);
+
+        // The paths contain a process ID, which is valid while it leads to the same namespace.
+        if let Some((machine, id)) = machines().get(node)
+            && processes::namespace(&machine.namespace) == Some(*id)
+        {
+            return Ok(machine.clone());
+        }
+
+        let container = self.container(node)?;
+        let machine = Machine { namespace: container.handle().namespace, data_dir: container.root().join(DATA_DIR) };
+        if let Some(id) = processes::namespace(&machine.namespace) {
+            machines().insert(node.to_owned(), (machine.clone(), id));
+        }
+        Ok(machine)
     }
 
     pub(super) fn kill(&self, node: &str) -> Result<()> {

@@ -4,8 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
+use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::run::repertoire;
 use super::{Direction, Kind, TrafficSelector};
 use crate::dev::Component;
 use crate::text::Output;
@@ -47,17 +49,8 @@ pub(crate) enum ChaosCommand {
         #[command(flatten)]
         cluster: Cluster,
     },
-    /// Inject random faults one at a time and print a report. Exits with 1 if the cluster does not recover
-    Run {
-        /// How many minutes to run
-        #[arg(long, default_value_t = 5)]
-        minutes: u64,
-        /// Random seed; the same seed injects the same faults [default: random, and printed]
-        #[arg(long)]
-        seed: Option<u64>,
-        #[command(flatten)]
-        cluster: Cluster,
-    },
+    /// Inject faults one at a time and report what clients lost. Exits with 1 if a promise of the manual is broken
+    Run(RunArgs),
     /// Delay and rate-limit a node's packets. Started by `delay` and `bandwidth`
     #[command(hide = true)]
     Forward {
@@ -66,6 +59,25 @@ pub(crate) enum ChaosCommand {
         /// File that lists the node's shaped links
         links: PathBuf,
     },
+}
+
+/// The flags of `mesh chaos run`.
+#[derive(Debug, Args)]
+pub(crate) struct RunArgs {
+    /// Start new faults for this many minutes [default: 5]
+    #[arg(long)]
+    pub(crate) minutes: Option<u64>,
+    /// Random seed; the same seed injects the same faults [default: random, and printed]
+    #[arg(long)]
+    pub(crate) seed: Option<u64>,
+    /// Inject only these faults: once each and in this order, or repeatedly with --minutes
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(repertoire::names()))]
+    pub(crate) faults: Vec<String>,
+    /// Write every change of a client's result and of a node's problems to this file
+    #[arg(long, value_name = "FILE")]
+    pub(crate) timeline: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) cluster: Cluster,
 }
 
 /// The subcommands that inject a fault.
@@ -92,6 +104,14 @@ pub(crate) enum FaultCommand {
         /// Freeze every process on the node, including its pods, as if the machine hung
         #[arg(long)]
         all: bool,
+        #[command(flatten)]
+        at: FaultTarget,
+    },
+    /// Freeze a process like `pause`, but let the node replace it
+    Hang {
+        /// The process to freeze
+        #[arg(long, value_enum, default_value = "mesh")]
+        only: Component,
         #[command(flatten)]
         at: FaultTarget,
     },
@@ -134,6 +154,24 @@ pub(crate) enum FaultCommand {
     },
     /// Change the IP address of a `mesh dev` node, as a DHCP server might. Healing restores the old address
     Readdress {
+        #[command(flatten)]
+        at: FaultTarget,
+    },
+    /// Change the MTU of a node's interface. Its peers keep theirs
+    Mtu {
+        /// The new MTU
+        #[arg(long, default_value_t = 1280, value_parser = clap::value_parser!(u16).range(1280..))]
+        bytes: u16,
+        #[command(flatten)]
+        at: FaultTarget,
+    },
+    /// Drop the packets that a node forwards for its pods, as a strict host firewall does
+    BlockForwarding {
+        #[command(flatten)]
+        at: FaultTarget,
+    },
+    /// Block every write to a node's disk. Needs `mesh dev up --disks`
+    HangDisk {
         #[command(flatten)]
         at: FaultTarget,
     },
@@ -221,6 +259,7 @@ impl FaultCommand {
             Self::Kill { only, at } => (Kind::Kill { only }, at),
             Self::PowerCut { at } => (Kind::PowerCut, at),
             Self::Pause { only, all, at } => (Kind::Pause { only: (!all).then_some(only) }, at),
+            Self::Hang { only, at } => (Kind::Hang { only }, at),
             Self::Partition { cut, at } => (Kind::Partition(cut.into()), at),
             Self::Loss { percent, cut, at } => (Kind::Loss { cut: cut.into(), per_mille: percent }, at),
             Self::Delay { by, cut, at } => {
@@ -229,6 +268,9 @@ impl FaultCommand {
             }
             Self::Bandwidth { rate, cut, at } => (Kind::Bandwidth { cut: cut.into(), bits_per_second: rate }, at),
             Self::Readdress { at } => (Kind::Readdress, at),
+            Self::Mtu { bytes, at } => (Kind::Mtu { bytes }, at),
+            Self::BlockForwarding { at } => (Kind::BlockForwarding, at),
+            Self::HangDisk { at } => (Kind::HangDisk, at),
             Self::SlowDisk { delay, at } => {
                 let delay_millis = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
                 (Kind::SlowDisk { delay_millis }, at)

@@ -22,7 +22,7 @@ use crate::dev::Sandbox;
 pub(super) const TAP: &str = "mesh-chaos";
 
 /// The node's interface, in `mesh dev` and in containers.
-const UPLINK: &str = "eth0";
+pub(super) const UPLINK: &str = "eth0";
 
 /// Marks packets that come back from the forwarder, so that they are not diverted again.
 const FORWARDED_MARK: u32 = 0x6368_616f;

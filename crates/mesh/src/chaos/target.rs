@@ -2,23 +2,29 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use chaos_checker::Machine;
 use net_cluster::router::Via;
 use nix::sys::signal::Signal;
 use serde::de::DeserializeOwned;
 
-use super::compose::Compose;
+use super::compose::{Compose, DATA_DIR};
 use super::node::{NodeHandle, SiteHandle};
+use crate::admin::images::Image;
 use crate::admin::ping::PingResult;
 use crate::admin::status::Status;
 use crate::admin::{Request, client};
+use crate::dev::processes::Process;
 use crate::dev::{Component, Sandbox, processes};
 
 /// How long a node may take to return its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a busy node may take to import the test image.
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How long a node waits for the reply to a ping.
 const PING_TIMEOUT_MILLIS: u64 = 2000;
@@ -99,6 +105,49 @@ impl Target {
         }
     }
 
+    /// Returns the host's paths to a node.
+    pub(super) fn machine(&self, node: &str) -> Result<Machine> {
+        match self {
+            Self::Dev(sandbox) => {
+                sandbox.node(node).map(|node| Machine { namespace: node.namespace_file(), data_dir: node.data_dir() })
+            }
+            Self::Compose(compose) => compose.machine(node),
+        }
+    }
+
+    /// Imports an image archive of the host into a node.
+    pub(super) async fn import_image(&self, node: &str, archive: &Path) -> Result<Vec<Image>> {
+        let data_dir = self.machine(node)?.data_dir;
+        let import =
+            async |path| client::call_with_timeout(&data_dir, &Request::ImportImages { path }, IMPORT_TIMEOUT).await;
+        if matches!(self, Self::Dev(_)) {
+            return import(archive.to_owned()).await;
+        }
+
+        // The node opens the file itself, and a container does not see the host's files.
+        let copy = tempfile::NamedTempFile::new_in(&data_dir)?;
+        std::fs::copy(archive, &copy)?;
+        import(Path::new("/").join(DATA_DIR).join(copy.path().strip_prefix(&data_dir)?)).await
+    }
+
+    /// Blocks every write to a node's disk.
+    pub(super) fn freeze_disk(&self, node: &str) -> Result<()> {
+        match self {
+            Self::Dev(sandbox) => sandbox.node(node)?.freeze_disk(),
+            Self::Compose(_) => bail!("hang-disk works only with `mesh dev up --disks`"),
+        }
+    }
+
+    /// Reverts [`Self::freeze_disk`].
+    pub(super) fn thaw_disk(&self, node: &str) -> Result<()> {
+        if let Self::Dev(sandbox) = self { sandbox.node(node)?.thaw_disk() } else { Ok(()) }
+    }
+
+    /// Makes [`Self::power_on`] start the release that the node runs now. A container does that anyway.
+    pub(super) fn remember_binary(&self, node: &str) -> Result<()> {
+        if let Self::Dev(sandbox) = self { sandbox.node(node)?.remember_binary() } else { Ok(()) }
+    }
+
     /// Kills a node, or one of its processes.
     pub(super) fn power_off(&self, node: &str, only: Option<Component>) -> Result<()> {
         match (self, only) {
@@ -125,7 +174,7 @@ impl Target {
     /// Starts those of a node's processes that are not running.
     pub(super) fn power_on(&self, node: &str) -> Result<()> {
         match self {
-            Self::Dev(sandbox) => sandbox.node(node)?.start(None),
+            Self::Dev(sandbox) => sandbox.node(node)?.restart(),
             Self::Compose(compose) => compose.start(node),
         }
     }
@@ -163,16 +212,21 @@ impl Target {
 
     /// Sends a signal to one or all of a node's processes. Returns how many were signaled.
     pub(super) fn signal(&self, node: &str, only: Option<Component>, signal: Signal) -> Result<usize> {
+        let chosen = self.processes(node, only)?;
+        processes::signal(&chosen, signal);
+        Ok(chosen.len())
+    }
+
+    /// Returns the processes of a node, or of one of its components.
+    pub(super) fn processes(&self, node: &str, only: Option<Component>) -> Result<Vec<Process>> {
         let found = match self {
             Self::Dev(sandbox) => sandbox.node(node)?.processes()?,
             Self::Compose(compose) => {
-                let namespace = processes::namespace(&compose.handle(node)?.namespace);
+                let namespace = processes::namespace(&compose.machine(node)?.namespace);
                 processes::within(&BTreeSet::from_iter(namespace))?
             }
         };
-        let chosen: Vec<_> = found.into_iter().filter(|one| only.is_none_or(|part| part.is(one))).collect();
-        processes::signal(&chosen, signal);
-        Ok(chosen.len())
+        Ok(found.into_iter().filter(|one| only.is_none_or(|part| part.is(one))).collect())
     }
 
     /// Returns a node's health.
@@ -204,15 +258,12 @@ impl Target {
         relay.map(|relay| relay.name).with_context(|| format!("{node} reaches no relay"))
     }
 
-    async fn status(&self, node: &str) -> Result<Status> {
+    pub(super) async fn status(&self, node: &str) -> Result<Status> {
         self.call(node, &Request::Status { wait_seconds: None }).await
     }
 
-    async fn call<T: DeserializeOwned>(&self, node: &str, request: &Request) -> Result<T> {
-        let data_dir = match self {
-            Self::Dev(sandbox) => sandbox.node(node)?.data_dir(),
-            Self::Compose(compose) => compose.data_dir(node)?,
-        };
+    pub(super) async fn call<T: DeserializeOwned>(&self, node: &str, request: &Request) -> Result<T> {
+        let data_dir = self.machine(node)?.data_dir;
         client::call_with_timeout(&data_dir, request, STATUS_TIMEOUT).await
     }
 }

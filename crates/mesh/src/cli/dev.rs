@@ -24,7 +24,7 @@ pub(crate) enum DevCommand {
         /// Create a dual-stack cluster, with IPv4 and IPv6 for nodes, pods and Services
         #[arg(long, conflicts_with = "sites")]
         dual_stack: bool,
-        /// Give each node its own disk on a loop device, which `mesh chaos power-cut` needs
+        /// Give each node its own disk on a loop device, which `mesh chaos power-cut` and `hang-disk` need
         #[arg(long)]
         disks: bool,
         #[command(flatten)]

@@ -1,6 +1,4 @@
-//! `mesh chaos kill|pause|partition|loss|delay|bandwidth|readdress|reset-nat|kill-relay|slow-disk|clock|heal|status|run`.
-
-use std::time::Duration;
+//! `mesh chaos`: injects, lists and heals faults.
 
 use actors::handles::unix_now;
 use anyhow::Result;
@@ -8,7 +6,7 @@ use api_json::json;
 use tokio::time::sleep;
 
 use crate::chaos::flags::{ChaosCommand, Cluster, FaultTarget};
-use crate::chaos::random::{self, interruption};
+use crate::chaos::run::{self, interruption};
 use crate::chaos::{Chaos, Fault, Kind, Target, forwarder, same};
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::{Output, age, table};
@@ -38,10 +36,7 @@ pub(crate) async fn run(command: ChaosCommand) -> Result<()> {
         ChaosCommand::Heal { node, cluster } => heal(&open(&cluster)?, node.as_deref(), cluster.output),
         ChaosCommand::Status { cluster } => status(&open(&cluster)?, cluster.output),
         ChaosCommand::Forward { namespace, links } => forwarder::run(&namespace, &links).await,
-        ChaosCommand::Run { minutes, seed, cluster } => {
-            let period = Duration::from_secs(minutes.saturating_mul(60));
-            random::run(&open(&cluster)?, period, seed.unwrap_or_else(rand::random), cluster.output).await
-        }
+        ChaosCommand::Run(args) => run::run(open(&args.cluster)?, args).await,
     }
 }
 

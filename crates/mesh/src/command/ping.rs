@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::admin::Request;
 use crate::admin::ping::{PingPath, PingResult, RoundTrip};
 use crate::admin::target::Target;
-use crate::chaos::random::interruption;
+use crate::chaos::run::interruption;
 use crate::cli::ClusterArgs;
 use crate::text::Output;
 

@@ -30,7 +30,7 @@ pub(super) struct Disk {
 impl Disk {
     /// Creates and mounts the disk, unless that is already done.
     pub(super) fn mount(&self) -> Result<()> {
-        if mounts::below(&self.mount_point)?.contains(&self.mount_point) {
+        if self.is_mounted()? {
             return Ok(());
         }
 
@@ -44,6 +44,38 @@ impl Disk {
 
         fs::create_dir_all(&self.mount_point)?;
         run(Command::new("mount").args(["-o", "loop,noinit_itable"]).arg(&self.image).arg(&self.mount_point))
+    }
+
+    fn is_mounted(&self) -> Result<bool> {
+        Ok(mounts::below(&self.mount_point)?.contains(&self.mount_point))
+    }
+
+    /// Blocks every write until [`Self::thaw`].
+    pub(super) fn freeze(&self) -> Result<()> {
+        // On a plain directory, the command would freeze the host's file system.
+        ensure!(self.is_mounted()?, "{} is not mounted", self.mount_point.display());
+        self.thaw()?;
+
+        fs::write(self.frozen_marker(), "")?;
+        run(Command::new("fsfreeze").arg("--freeze").arg(&self.mount_point))
+    }
+
+    /// Does nothing unless [`Self::freeze`] was called.
+    pub(super) fn thaw(&self) -> Result<()> {
+        if !self.frozen_marker().exists() {
+            return Ok(());
+        }
+
+        if self.is_mounted()? {
+            // The command fails if the disk is not frozen. It has no exit code if Ctrl-C killed it.
+            let output = Command::new("fsfreeze").arg("--unfreeze").arg(&self.mount_point).output();
+            ensure!(output.context("cannot run fsfreeze")?.status.code().is_some(), "fsfreeze was interrupted");
+        }
+        Ok(fs::remove_file(self.frozen_marker())?)
+    }
+
+    fn frozen_marker(&self) -> PathBuf {
+        self.image.with_extension("frozen")
     }
 
     /// Copies what has reached the disk. The node's processes must be stopped.

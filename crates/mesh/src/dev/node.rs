@@ -217,6 +217,9 @@ impl Node<'_> {
 
     /// Simulates a power failure: kills all processes and removes all runtime state. Returns how many were killed.
     pub(crate) fn kill_all(&self) -> Result<usize> {
+        // A process that waits for a frozen disk cannot exit.
+        self.thaw_disk()?;
+
         if namespace_path(&self.namespace()).exists() {
             network::plug(self.sandbox, self, false)?;
         }
@@ -248,6 +251,16 @@ impl Node<'_> {
         disk.revert_to_capture()
     }
 
+    /// Blocks every write to the node's disk.
+    pub(crate) fn freeze_disk(&self) -> Result<()> {
+        self.disk().context("hang-disk needs a cluster that was created with `mesh dev up --disks`")?.freeze()
+    }
+
+    /// Reverts [`Self::freeze_disk`].
+    pub(crate) fn thaw_disk(&self) -> Result<()> {
+        self.disk().map_or(Ok(()), |disk| disk.thaw())
+    }
+
     fn disk(&self) -> Option<Disk> {
         let image = self.sandbox.disks_dir().join(self.name());
         self.sandbox.has_disks().then(|| Disk { image, mount_point: self.persistent_dir() })
@@ -266,6 +279,27 @@ impl Node<'_> {
 
     /// Starts whatever is not running: containerd, then `mesh up` or the given `mesh join` command line.
     pub(crate) fn start(&self, join: Option<&str>) -> Result<()> {
+        self.start_with(&std::env::current_exe()?, join)
+    }
+
+    /// Records the binary of the running control process for [`Self::restart`]. It may be another release than ours.
+    pub(crate) fn remember_binary(&self) -> Result<()> {
+        let binary = self.process(Component::Mesh)?.and_then(|pid| fs::read_link(format!("/proc/{pid}/exe")).ok());
+        let Some(binary) = binary else { return Ok(()) };
+        Ok(fs::write(self.binary_record(), binary.as_os_str().as_encoded_bytes())?)
+    }
+
+    /// Like [`Self::start`], with the remembered binary if that still exists.
+    pub(crate) fn restart(&self) -> Result<()> {
+        let binary = PathBuf::from(fs::read_to_string(self.binary_record()).unwrap_or_default());
+        if binary.is_file() { self.start_with(&binary, None) } else { self.start(None) }
+    }
+
+    fn binary_record(&self) -> PathBuf {
+        self.sandbox.run().join(format!("{}.binary", self.name()))
+    }
+
+    fn start_with(&self, binary: &Path, join: Option<&str>) -> Result<()> {
         self.mount_disk()?;
         network::plug(self.sandbox, self, true)?;
         for dir in [self.persistent_dir(), self.run()] {
@@ -275,7 +309,7 @@ impl Node<'_> {
             self.start_containerd()?;
         }
         if self.process(Component::Mesh)?.is_none() {
-            self.start_mesh(join)?;
+            self.start_mesh(binary, join)?;
         }
         Ok(())
     }
@@ -298,8 +332,8 @@ impl Node<'_> {
         Ok(())
     }
 
-    fn start_mesh(&self, join: Option<&str>) -> Result<()> {
-        let mut command = self.inside(&std::env::current_exe()?);
+    fn start_mesh(&self, binary: &Path, join: Option<&str>) -> Result<()> {
+        let mut command = self.inside(binary);
         match join {
             None => command.arg("up"),
             Some(line) => command.args(line.split_whitespace().skip_while(|word| *word == "mesh")),

@@ -137,6 +137,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("kubeconfig-client", &["api", "clock", "http-client", "tls-compat"]),
     ("import", &["api", "auth", "import-plan", "kubeconfig-client", "volume-data"]),
     ("actors", &["*"]),
+    ("chaos-checker", &["clock", "http-client", "kubeconfig-client"]),
     ("mesh", &["*"]),
     ("testkit", &[]),
     ("hello", &[]),

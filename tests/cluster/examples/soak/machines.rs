@@ -4,9 +4,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use chaos_checker::RECOVERY_LIMIT;
 use cluster::{BUSYBOX, Callers, Kubectl, Sandbox, Workload, eventually, pod_on, uptime};
 
-use crate::trial::{RECOVERY_LIMIT, WRITE_LIMIT, leader};
+use crate::trial::{WRITE_LIMIT, leader};
 
 /// How long calls may fail before it counts as an outage.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -4,23 +4,22 @@
 //! The run first measures failover and endpoint removal. It then injects one fault after another. The checks are listed
 //! in `docs/internals/testing.md`.
 
-mod apps;
-mod clients;
+mod checker;
 mod faults;
 mod machines;
-mod observer;
 mod options;
 mod outside;
 mod schedule;
 mod trial;
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cluster::{Load, Sandbox, SeededRng, Workload, mesh, percentile};
 
-use self::observer::Observer;
 use self::options::Options;
 use self::outside::UpstreamDns;
 use self::trial::{Trial, WRITE_LIMIT};
@@ -36,6 +35,7 @@ fn main() -> Result<()> {
 
     let logs = tempfile::Builder::new().prefix("mesh-soak-").tempdir()?;
     let sandbox = Sandbox::start_as(binary, &format!("soak{}", options.seed % 1000), &options.cluster_flags())?;
+    let sandbox = Arc::new(sandbox);
 
     soak(&sandbox, &options, logs.path()).with_context(|| {
         save_logs(&sandbox, logs.path());
@@ -43,7 +43,7 @@ fn main() -> Result<()> {
     })
 }
 
-fn soak(sandbox: &Sandbox, options: &Options, logs: &Path) -> Result<()> {
+fn soak(sandbox: &Arc<Sandbox>, options: &Options, logs: &Path) -> Result<()> {
     let workload = sandbox.start_workload(Load { pause: CLIENT_PAUSE, seed: options.seed, ..Load::default() })?;
     machines::wait_until_ready(sandbox, &workload)?;
     if options.faults.is_none() {
@@ -51,23 +51,20 @@ fn soak(sandbox: &Sandbox, options: &Options, logs: &Path) -> Result<()> {
     }
 
     let upstream = UpstreamDns::start()?;
-    let cluster_ips = apps::deploy(sandbox, &mut workload.api(0))?;
-    let observer = Observer::new(&logs.join("timeline.log"))?;
+    let checker = checker::start(sandbox, &mut workload.api(0), options.sites.is_some(), &logs.join("timeline.log"))?;
     let mut trial = Trial {
         sandbox,
         workload: &workload,
-        observer: &observer,
+        checker: &checker,
         upstream: &upstream,
         rng: SeededRng::new(options.seed),
         without_quorum: Vec::new(),
+        incident: None,
+        long_outages: BTreeMap::new(),
         violations: Vec::new(),
     };
 
-    std::thread::scope(|scope| {
-        let _observing = observer.start(scope, sandbox, &cluster_ips)?;
-        schedule::run(&mut trial, options);
-        anyhow::Ok(())
-    })?;
+    schedule::run(&mut trial, options);
 
     let Trial { without_quorum, mut violations, .. } = trial;
     for stall in workload.stalls(WRITE_LIMIT, &without_quorum) {

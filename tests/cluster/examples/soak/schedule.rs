@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use chaos_checker::{Backend, RECOVERY_LIMIT, Target};
 use cluster::SeededRng;
 
 use crate::faults::{self, Fault};
 use crate::machines::wait_until_ready;
 use crate::options::Options;
-use crate::trial::{RECOVERY_LIMIT, STEADY_PERIOD, Trial};
+use crate::trial::Trial;
 
 /// A run of this length must inject every fault and exercise every check.
 const FULL_RUN: Duration = Duration::from_secs(3600);
@@ -45,7 +46,7 @@ pub(crate) fn run(trial: &mut Trial<'_>, options: &Options) {
 fn run_fault(trial: &mut Trial<'_>, fault: &Fault, rng: &mut SeededRng) {
     // A generator of its own keeps a fault that ends early from changing the later ones.
     trial.rng = SeededRng::new(rng.below(u64::MAX));
-    let began = trial.observer.now();
+    let began = trial.checker.now();
 
     let injected = inject(trial, fault);
     trial.record(injected);
@@ -54,29 +55,35 @@ fn run_fault(trial: &mut Trial<'_>, fault: &Fault, rng: &mut SeededRng) {
 
     let healed = Instant::now();
     trial.expect_write();
-    trial.expect_healthy(RECOVERY_LIMIT);
+    let assessed = trial.assess(began);
+    trial.record(assessed);
     trial.record(wait_until_ready(trial.sandbox, trial.workload));
 
-    // Requests that were in flight at the previous check are recorded with their earlier start.
-    trial.check_observations(began.saturating_sub(STEADY_PERIOD));
     println!("     checked {:.0?} after the repair", healed.elapsed());
 }
 
 fn inject(trial: &mut Trial<'_>, fault: &Fault) -> Result<()> {
     let node = fault.victim.choose(trial)?;
-    println!("{:.0?} {} ({node})", trial.observer.now(), fault.name);
-    trial.observer.log(format_args!("== {} ({node})", fault.name));
+    println!("{:.0?} {} ({node})", trial.checker.now(), fault.name);
+    trial.checker.log(format_args!("== {} ({node})", fault.name));
 
     (fault.inject)(trial, &node)
 }
 
 /// Prints how many outages of each kind were compared with `mesh status`. With none, that check proved nothing.
 fn summarize_outages(trial: &mut Trial<'_>, is_full_run: bool) {
-    let counts = trial.observer.observations().outages_by_kind();
+    let counts = trial.long_outages.clone();
     println!("outages that needed a report: {counts:?}");
 
-    for (kind, count) in counts {
-        if is_full_run && count == 0 {
+    let targets = [
+        Target::Api,
+        Target::ClusterDns,
+        Target::UpstreamDns,
+        Target::Service(Backend::Everywhere),
+        Target::Ingress(Backend::Everywhere),
+    ];
+    for kind in targets.iter().map(Target::kind) {
+        if is_full_run && counts.get(kind).is_none_or(|count| *count == 0) {
             trial.record(Err(anyhow!("no {kind} client failed for long enough to check that it is reported")));
         }
     }

@@ -2,18 +2,15 @@
 //!
 //! A failed check is recorded instead of returned, so that the fault is still repaired.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::verdict::{Observations, PodClient, Problem, REPORT_LIMIT};
+use chaos_checker::{Checker, Client, Impact, Incident, Observations, Problem, REPORT_LIMIT, STEADY_PERIOD};
 use cluster::{Sandbox, SeededRng, Workload, eventually};
 
-use crate::observer::{Observer, SAMPLE_INTERVAL};
 use crate::outside::UpstreamDns;
-
-/// How long the cluster may take to recover from a fault on a busy machine.
-pub(crate) const RECOVERY_LIMIT: Duration = Duration::from_secs(120);
 
 /// The longest time without an acknowledged write while a quorum is connected.
 pub(crate) const WRITE_LIMIT: Duration = Duration::from_secs(30);
@@ -21,8 +18,8 @@ pub(crate) const WRITE_LIMIT: Duration = Duration::from_secs(30);
 /// How long the nodes may take to elect a leader.
 const LEADER_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long results must be good to count as steady. Each client finishes a request in this time.
-pub(crate) const STEADY_PERIOD: Duration = Duration::from_secs(10);
+/// The usual time between two results of `mesh status` on one node.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The duration of a fault whose effects must be reported.
 const LONG_FAULT: Duration = Duration::from_secs(45);
@@ -33,11 +30,15 @@ const SHOWN_DETAILS: usize = 6;
 pub(crate) struct Trial<'a> {
     pub(crate) sandbox: &'a Sandbox,
     pub(crate) workload: &'a Workload,
-    pub(crate) observer: &'a Observer,
+    pub(crate) checker: &'a Checker,
     pub(crate) upstream: &'a UpstreamDns,
     pub(crate) rng: SeededRng,
     /// The periods in which a fault removed the quorum on purpose.
     pub(crate) without_quorum: Vec<Range<Instant>>,
+    /// The current fault, if the manual makes specific promises about it.
+    pub(crate) incident: Option<Incident>,
+    /// For each kind of client, how many outages were long enough to need a report.
+    pub(crate) long_outages: BTreeMap<&'static str, usize>,
     pub(crate) violations: Vec<String>,
 }
 
@@ -54,13 +55,42 @@ impl Trial<'_> {
     }
 
     pub(crate) fn dev(&self, command: &str) -> Result<()> {
-        self.observer.log(format_args!("== mesh dev {command}"));
+        self.checker.log(format_args!("== mesh dev {command}"));
         self.sandbox.dev(command).map(drop)
     }
 
     pub(crate) fn chaos(&self, command: &str) -> Result<()> {
-        self.observer.log(format_args!("== mesh chaos {command}"));
+        self.checker.log(format_args!("== mesh chaos {command}"));
         self.sandbox.chaos(command).map(drop)
+    }
+
+    /// Injects a fault with `mesh chaos`, runs `hold`, and heals it. The checker then applies the promises of `impact`.
+    pub(crate) fn chaos_with(&mut self, impact: Impact, node: &str, command: &str, hold: fn(&mut Self)) -> Result<()> {
+        self.checker.prepare(&impact, node)?;
+        let began = self.checker.now();
+        self.chaos(command)?;
+
+        let injected = self.checker.now();
+        hold(self);
+        let active = injected..self.checker.now();
+
+        self.chaos("heal")?;
+        self.incident = Some(Incident { impact, node: node.into(), active, ..self.general_incident(began) });
+        Ok(())
+    }
+
+    /// The soak test's cluster has enough voters and relays to lose any one node.
+    fn general_incident(&self, began: Duration) -> Incident {
+        let ended = self.checker.now();
+        Incident {
+            impact: Impact::Other,
+            node: String::new(),
+            keeps_quorum: true,
+            keeps_paths: true,
+            began,
+            active: began..ended,
+            ended,
+        }
     }
 
     /// Keeps a fault active, and requires writes meanwhile. One in three lasts long enough to need a report.
@@ -87,9 +117,10 @@ impl Trial<'_> {
     }
 
     /// Requires the selected clients to work steadily within `limit`.
-    pub(crate) fn expect_working(&mut self, limit: Duration, selected: impl Fn(&PodClient) -> bool) {
+    pub(crate) fn expect_working(&mut self, limit: Duration, selected: impl Fn(&Client) -> bool) {
         self.expect_steady("clients work during the fault", limit, |observed, since| {
-            observed.failing_clients(since, &selected)
+            // TCP's backoff can stall an established connection for longer than the path was down.
+            observed.failing_clients(since, |client| selected(client) && !client.target.is_connection())
         });
     }
 
@@ -110,21 +141,21 @@ impl Trial<'_> {
         std::thread::sleep(STEADY_PERIOD);
 
         self.record(eventually(what, limit, || {
-            let since = self.observer.now().saturating_sub(STEADY_PERIOD);
-            ensure_none(&failures(&self.observer.observations(), since))
+            let since = self.checker.now().saturating_sub(STEADY_PERIOD);
+            ensure_none(&failures(&self.checker.observations(), since))
         }));
     }
 
     /// Requires each of `reporters` to list a problem of one of `checks` that names `node`.
     pub(crate) fn expect_problem(&mut self, reporters: &[String], checks: &[&str], node: &str) {
-        let since = self.observer.now();
+        let since = self.checker.now();
         let what = format!("`mesh status` reports {checks:?} for {node}");
         // The quorum belongs to no single node.
         let is_expected =
             |problem: &Problem| checks.contains(&&*problem.check) && (problem.names(node) || problem.check == "quorum");
 
         self.record(eventually(&what, REPORT_LIMIT + SAMPLE_INTERVAL, || {
-            let observed = self.observer.observations();
+            let observed = self.checker.observations();
             let mut missing = reporters.to_vec();
             missing.retain(|reporter| !observed.reports(reporter, since, is_expected));
 
@@ -133,26 +164,25 @@ impl Trial<'_> {
         }));
     }
 
-    /// Requires that no wrong pod has responded since `since`, and that every outage was reported.
-    pub(crate) fn check_observations(&mut self, since: Duration) {
-        let observed = self.observer.observations();
-        self.record(ensure_none(&observed.wrong_pods(since)).context("a wrong pod responded"));
+    /// Waits for the recovery from a healed fault, prints its effects, and records the broken promises.
+    pub(crate) fn assess(&mut self, began: Duration) -> Result<()> {
+        let incident = self.incident.take().unwrap_or_else(|| self.general_incident(began));
+        let assessment = self.checker.assess(&incident)?;
+        assessment.lines().iter().for_each(|line| println!("     {line}"));
 
-        let unreported: Vec<_> = observed
-            .outages()
-            .iter()
-            .filter(|outage| *outage.period.end() >= since && !outage.unreported_on.is_empty())
-            .map(|outage| {
-                format!("{} during {:.0?}, on {}", outage.client, outage.period, outage.unreported_on.join(", "))
-            })
-            .collect();
-        self.record(ensure_none(&unreported).context("failures were not reported"));
+        for loss in &assessment.losses {
+            *self.long_outages.entry(loss.kind).or_default() += loss.long_outages;
+        }
+
+        let broken = assessment.promises.iter().filter(|finding| finding.is_broken());
+        self.violations.extend(broken.map(|finding| format!("at {began:.0?}: {finding}")));
+        Ok(())
     }
 
     pub(crate) fn record(&mut self, result: Result<()>) {
         if let Err(error) = result {
             println!("     FAILED: {error:#}");
-            self.violations.push(format!("at {:.0?}: {error}", self.observer.now()));
+            self.violations.push(format!("at {:.0?}: {error}", self.checker.now()));
         }
     }
 }

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
+use chaos_checker::Impact;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 
@@ -25,6 +26,14 @@ pub(super) fn kill(trial: &mut Trial<'_>, node: &str, flags: &str) -> Result<()>
     trial.dev(&format!("kill {node} {flags}"))?;
     trial.hold();
     trial.dev(&format!("start {node}"))
+}
+
+pub(super) fn power_off(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    trial.chaos_with(Impact::NodeDead, node, &format!("kill {node}"), Trial::hold)
+}
+
+pub(super) fn hang_disk(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    trial.chaos_with(Impact::HungDisk, node, &format!("hang-disk {node}"), |trial| trial.hold_long(Trial::expect_write))
 }
 
 pub(super) fn pause(trial: &mut Trial<'_>, node: &str) -> Result<()> {
@@ -53,7 +62,7 @@ pub(super) fn reboot_all(trial: &mut Trial<'_>, first: Option<&str>) -> Result<(
     }
 
     // Start concurrently, because no node is ready until a majority runs.
-    trial.observer.log("== starting all nodes");
+    trial.checker.log("== starting all nodes");
     let started = thread::scope(|scope| {
         let starts: Vec<_> =
             nodes.iter().map(|node| scope.spawn(move || sandbox.dev(&format!("start {node}")))).collect();

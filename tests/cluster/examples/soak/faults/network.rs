@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
+use chaos_checker::{Impact, SHORT_DROP};
 use cluster::{Program, Sandbox};
 
 use super::chaos;
@@ -19,7 +20,23 @@ const ADAPT_LIMIT: Duration = Duration::from_secs(15);
 
 pub(super) fn cut_link(trial: &mut Trial<'_>, node: &str) -> Result<()> {
     let other = trial.other_node(node);
-    chaos(trial, &format!("partition {node} --from {other}"))
+    trial.chaos_with(Impact::BrokenPair, node, &format!("partition {node} --from {other}"), Trial::hold)
+}
+
+pub(super) fn cut_off(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    trial.chaos_with(Impact::NodeCutOff, node, &format!("partition {node}"), Trial::hold)
+}
+
+pub(super) fn drop_briefly(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    trial.chaos_with(Impact::ShortDrop, node, &format!("partition {node}"), |_| {
+        // awaited: the duration of the fault, less the time that the two commands take
+        std::thread::sleep(SHORT_DROP - Duration::from_secs(1));
+    })
+}
+
+pub(super) fn block_forwarding(trial: &mut Trial<'_>, node: &str) -> Result<()> {
+    let command = format!("block-forwarding {node}");
+    trial.chaos_with(Impact::BlockedForwarding, node, &command, |trial| trial.hold_long(Trial::expect_write))
 }
 
 pub(super) fn lose_packets(trial: &mut Trial<'_>) -> Result<()> {
@@ -47,6 +64,11 @@ pub(super) fn readdress_two(trial: &mut Trial<'_>, node: &str) -> Result<()> {
 /// Silently drops the large packets between all nodes.
 pub(super) fn shrink_path_mtu(trial: &mut Trial<'_>) -> Result<()> {
     let sandbox = trial.sandbox;
+    let set_all_links = |setting| sandbox.names().iter().try_for_each(|node| set_link(sandbox, node, setting));
+
+    // The filter would see a GSO batch as one packet, whatever the size of its segments.
+    set_all_links("gso_max_segs 1")?;
+
     shrink_mtu(trial, |mtu| {
         for node in sandbox.names() {
             for port in [API_PORT, CLUSTER_PORT, POD_PORT] {
@@ -54,7 +76,10 @@ pub(super) fn shrink_path_mtu(trial: &mut Trial<'_>) -> Result<()> {
             }
         }
         Ok(())
-    })
+    })?;
+
+    sandbox.heal()?;
+    set_all_links("gso_max_segs 65535")
 }
 
 /// Lowers the MTU of one node's interface. Its own sends fail, and its peers' packets are silently dropped.
@@ -65,21 +90,13 @@ pub(super) fn shrink_link_mtu(trial: &mut Trial<'_>, node: &str) -> Result<()> {
 }
 
 fn shrink_mtu(trial: &mut Trial<'_>, set_mtu: impl Fn(u64) -> Result<()>) -> Result<()> {
-    let sandbox = trial.sandbox;
-    let set_all_links = |setting| sandbox.names().iter().try_for_each(|node| set_link(sandbox, node, setting));
-
-    // A veth passes a GSO batch as one packet, whatever the size of its segments.
-    set_all_links("gso_max_segs 1")?;
-
     for mtu in [1400 + trial.rng.below(60), 1320 + trial.rng.below(60), 1280] {
-        trial.observer.log(format_args!("== MTU {mtu}"));
+        trial.checker.log(format_args!("== MTU {mtu}"));
         set_mtu(mtu)?;
         trial.expect_working(ADAPT_LIMIT, |_| true);
         trial.expect_write();
     }
-
-    sandbox.heal()?;
-    set_all_links("gso_max_segs 65535")
+    Ok(())
 }
 
 pub(super) fn block_pod_port(trial: &mut Trial<'_>, node: &str) -> Result<()> {
@@ -91,14 +108,14 @@ pub(super) fn block_pod_port(trial: &mut Trial<'_>, node: &str) -> Result<()> {
 /// Also replaces another node's pods. The blocked node still reaches them, but its endpoints are stale.
 pub(super) fn block_cluster_port(trial: &mut Trial<'_>, node: &str) -> Result<()> {
     let other = trial.other_node(node);
-    let delete = format!("delete pods --wait=false --field-selector spec.nodeName={other}");
+    let delete = format!("delete pods --namespace mesh-chaos --wait=false --field-selector spec.nodeName={other}");
 
     drop_on_port(trial.sandbox, node, CLUSTER_PORT, "")?;
     trial.hold_long(|trial| {
         trial.expect_problem(&trial.sandbox.names(), &["members", "voters", "quorum", "api", "ready"], node);
         trial.expect_write();
 
-        trial.observer.log(format_args!("== kubectl {delete}"));
+        trial.checker.log(format_args!("== kubectl {delete}"));
         trial.record(trial.sandbox.newest(&other).prints(&delete, "", &["deleted"]).map(drop));
     });
     Ok(())

@@ -1,0 +1,315 @@
+//! The faults of `mesh chaos run`, and how each chooses its nodes and its duration. Does no I/O.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use chaos_checker::{Impact, SHORT_DROP};
+use rand::RngExt;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+
+use crate::chaos::{Direction, Kind, TrafficSelector};
+use crate::dev::Component;
+
+/// The value of `--faults` that selects every fault.
+const ALL: &str = "all";
+
+/// The duration of a fault without a time limit to check: from a glitch to beyond every failure detection timeout.
+const RANDOM_SECONDS: RangeInclusive<u64> = 3..=40;
+
+/// A frozen machine cannot fence its volume, so it must resume before the failover.
+const FROZEN_SECONDS: RangeInclusive<u64> = 3..=20;
+
+/// The clock skew. It exceeds every allowed skew, but stays within the backdating of certificates.
+const CLOCK_SHIFT_MILLIS: i64 = 600_000;
+
+/// Every path must carry 1,280 bytes.
+const MTU_BYTES: RangeInclusive<u16> = 1280..=1400;
+
+/// A named kind of fault.
+pub(super) struct Scenario {
+    pub(super) name: &'static str,
+    plan: fn(&mut Planner<'_>) -> Planned,
+}
+
+const SCENARIOS: &[Scenario] = &[
+    Scenario { name: "short-drop", plan: |planner| planner.isolate(Impact::ShortDrop) },
+    Scenario { name: "node-death", plan: |planner| planner.kill_node() },
+    Scenario { name: "broken-pair", plan: |planner| planner.break_pair() },
+    Scenario { name: "majority-loss", plan: |planner| planner.kill_all_others() },
+    Scenario { name: "smaller-mtu", plan: |planner| planner.shrink_mtu() },
+    Scenario { name: "hung-control", plan: |planner| planner.hang(Component::Mesh) },
+    Scenario { name: "hung-dataplane", plan: |planner| planner.hang(Component::Dataplane) },
+    Scenario { name: "hung-disk", plan: |planner| planner.hang_disk() },
+    Scenario {
+        name: "blocked-forwarding",
+        plan: |planner| planner.plan(Kind::BlockForwarding, Impact::BlockedForwarding),
+    },
+    Scenario { name: "volume-node-death", plan: |planner| planner.at_volume()?.kill_node() },
+    Scenario { name: "volume-node-cut-off", plan: |planner| planner.at_volume()?.isolate(Impact::NodeCutOff) },
+    Scenario { name: "kill-control", plan: |planner| planner.kill(Component::Mesh) },
+    Scenario { name: "kill-dataplane", plan: |planner| planner.kill(Component::Dataplane) },
+    Scenario { name: "kill-containerd", plan: |planner| planner.kill(Component::Containerd) },
+    Scenario { name: "pause", plan: |planner| planner.plan(Kind::Pause { only: None }, Impact::Other) },
+    Scenario { name: "partition", plan: |planner| planner.degrade(Kind::Partition) },
+    Scenario { name: "loss", plan: |planner| planner.degrade(|cut| Kind::Loss { cut, per_mille: 50 }) },
+    Scenario { name: "delay", plan: |planner| planner.degrade(|cut| Kind::Delay { cut, delay_millis: 150 }) },
+    Scenario {
+        name: "bandwidth",
+        plan: |planner| planner.degrade(|cut| Kind::Bandwidth { cut, bits_per_second: 1_000_000 }),
+    },
+    Scenario { name: "slow-disk", plan: |planner| planner.plan(Kind::SlowDisk { delay_millis: 500 }, Impact::Other) },
+    Scenario { name: "clock", plan: |planner| planner.shift_clock() },
+    Scenario { name: "readdress", plan: |planner| planner.readdress() },
+    Scenario { name: "reset-nat", plan: |planner| planner.reset_nat() },
+    Scenario { name: "kill-relay", plan: |planner| planner.at_relay()?.kill_node() },
+];
+
+/// The cluster, as far as it decides which faults are possible.
+#[derive(Debug, Default)]
+pub(super) struct Topology {
+    pub(super) nodes: Vec<String>,
+    pub(super) voters: Vec<String>,
+    /// The nodes through which two others can talk.
+    pub(super) relays: Vec<String>,
+    /// A relay that a node behind a NAT uses.
+    pub(super) busy_relay: Option<String>,
+    pub(super) behind_nat: Vec<String>,
+    /// The node of the test volume, if it can fail over.
+    pub(super) volume_node: Option<String>,
+    pub(super) has_disks: bool,
+    pub(super) can_readdress: bool,
+    pub(super) is_compose: bool,
+}
+
+/// One fault to inject. See [`chaos_checker::Incident`] for the shared fields.
+#[derive(Debug, PartialEq)]
+pub(super) struct Plan {
+    pub(super) kind: Kind,
+    pub(super) victims: Vec<String>,
+    pub(super) duration: Duration,
+    pub(super) impact: Impact,
+    pub(super) node: String,
+    pub(super) keeps_quorum: bool,
+    pub(super) keeps_paths: bool,
+}
+
+/// What a cluster lacks for a fault.
+#[derive(Debug, PartialEq)]
+pub(super) struct Needs(pub(super) &'static str);
+
+type Planned = Result<Plan, Needs>;
+
+/// Returns the values of `--faults`.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    SCENARIOS.iter().map(|scenario| scenario.name).chain([ALL])
+}
+
+/// Returns the scenarios with these names, or all if there are no names.
+pub(super) fn select(names: &[String]) -> Vec<&'static Scenario> {
+    if names.is_empty() {
+        return SCENARIOS.iter().collect();
+    }
+    names.iter().flat_map(|name| SCENARIOS.iter().filter(move |one| name == one.name || name == ALL)).collect()
+}
+
+/// Orders one round. The first scenario stays first, so that even the shortest run has the most common fault.
+pub(super) fn shuffle(scenarios: &mut [&Scenario], rng: &mut StdRng) {
+    if let [_, rest @ ..] = scenarios {
+        rest.shuffle(rng);
+    }
+}
+
+impl Scenario {
+    pub(super) fn plan(&self, topology: &Topology, mut rng: StdRng) -> Planned {
+        let node = topology.nodes.choose(&mut rng).ok_or(Needs("a node"))?;
+        (self.plan)(&mut Planner { topology, node, rng })
+    }
+}
+
+struct Planner<'a> {
+    topology: &'a Topology,
+    /// A random node, unless the scenario needs a certain one.
+    node: &'a String,
+    rng: StdRng,
+}
+
+impl Planner<'_> {
+    fn plan(&mut self, kind: Kind, impact: Impact) -> Planned {
+        Ok(Plan {
+            duration: Duration::from_secs(self.seconds(&kind, &impact)),
+            kind,
+            victims: vec![self.node.clone()],
+            impact,
+            node: self.node.clone(),
+            keeps_quorum: self.topology.voters.len() > 2 || !self.topology.voters.contains(self.node),
+            keeps_paths: self.topology.relays.iter().any(|relay| relay != self.node),
+        })
+    }
+
+    /// A fault outlasts its longest promise by the time that every client needs for a few requests.
+    fn seconds(&mut self, kind: &Kind, impact: &Impact) -> u64 {
+        match impact {
+            Impact::ShortDrop => SHORT_DROP.as_secs(),
+            Impact::NodeDead | Impact::NodeCutOff if self.topology.volume_node.as_ref() == Some(self.node) => 70,
+            Impact::NodeDead | Impact::NodeCutOff | Impact::HungDisk | Impact::BlockedForwarding => 45,
+            Impact::BrokenPair | Impact::SoleSurvivor | Impact::SmallerMtu | Impact::ControlDown => 30,
+            Impact::HungProcess { .. } => 95,
+            Impact::Other if matches!(kind, Kind::Pause { .. }) => self.rng.random_range(FROZEN_SECONDS),
+            Impact::Other => self.rng.random_range(RANDOM_SECONDS),
+        }
+    }
+
+    fn others(&self) -> Result<Vec<String>, Needs> {
+        let others: Vec<String> = self.topology.nodes.iter().filter(|node| *node != self.node).cloned().collect();
+        if others.is_empty() { Err(Needs("two nodes")) } else { Ok(others) }
+    }
+
+    fn at_volume(&mut self) -> Result<&mut Self, Needs> {
+        self.node = self.topology.volume_node.as_ref().ok_or(Needs("a volume that can fail over"))?;
+        Ok(self)
+    }
+
+    fn at_relay(&mut self) -> Result<&mut Self, Needs> {
+        self.node = self.topology.busy_relay.as_ref().ok_or(Needs("a site behind a NAT"))?;
+        Ok(self)
+    }
+
+    fn isolate(&mut self, impact: Impact) -> Planned {
+        self.others()?;
+        self.plan(Kind::Partition(TrafficSelector { from: Vec::new(), direction: Direction::Both }), impact)
+    }
+
+    fn kill_node(&mut self) -> Planned {
+        let kind = if self.topology.has_disks { Kind::PowerCut } else { Kind::Kill { only: None } };
+        self.plan(kind, if self.others().is_ok() { Impact::NodeDead } else { Impact::Other })
+    }
+
+    /// Chooses neighbours in the list of nodes, because those have clients of each other in a cluster of any size.
+    fn break_pair(&mut self) -> Planned {
+        let Topology { nodes, relays, .. } = self.topology;
+        let has_detour = |pair: &&[String]| relays.iter().any(|relay| !pair.contains(relay));
+        let pairs: Vec<&[String]> = nodes.windows(2).filter(has_detour).collect();
+        let pair = *pairs.choose(&mut self.rng).ok_or(Needs("a third node that can relay"))?;
+
+        self.node = &pair[0];
+        let cut = TrafficSelector { from: vec![pair[1].clone()], direction: Direction::Both };
+        self.plan(Kind::Partition(cut), Impact::BrokenPair)
+    }
+
+    fn kill_all_others(&mut self) -> Planned {
+        let Topology { nodes, voters, .. } = self.topology;
+
+        // The only voter would keep its quorum.
+        if voters.iter().all(|voter| voter == self.node) {
+            self.node = nodes.iter().find(|node| !voters.contains(node)).ok_or(Needs("two nodes"))?;
+        }
+        Ok(Plan { victims: self.others()?, ..self.plan(Kind::Kill { only: None }, Impact::SoleSurvivor)? })
+    }
+
+    fn shrink_mtu(&mut self) -> Planned {
+        self.others()?;
+        let bytes = self.rng.random_range(MTU_BYTES);
+        self.plan(Kind::Mtu { bytes }, Impact::SmallerMtu)
+    }
+
+    fn hang(&mut self, component: Component) -> Planned {
+        self.plan(Kind::Hang { only: component }, Impact::HungProcess { was_replaced: false })
+    }
+
+    fn hang_disk(&mut self) -> Planned {
+        if !self.topology.has_disks {
+            return Err(Needs("`mesh dev up --disks`"));
+        }
+        self.plan(Kind::HangDisk, Impact::HungDisk)
+    }
+
+    fn kill(&mut self, component: Component) -> Planned {
+        let impact = match component {
+            Component::Containerd if self.topology.is_compose => {
+                return Err(Needs("`mesh dev`, because a container does not restart its containerd"));
+            }
+            Component::Mesh | Component::Containerd => Impact::ControlDown,
+            Component::Dataplane => Impact::Other,
+        };
+        self.plan(Kind::Kill { only: Some(component) }, impact)
+    }
+
+    /// Applies a network fault to a random part of the node's traffic.
+    fn degrade(&mut self, kind: fn(TrafficSelector) -> Kind) -> Planned {
+        let peer = self.others()?.choose(&mut self.rng).cloned();
+        let from = Vec::from_iter(peer.filter(|_| self.rng.random_bool(0.3)));
+
+        let directions = [Direction::Both, Direction::In, Direction::Out];
+        let direction = directions[self.rng.random_range(0..directions.len())];
+        self.plan(kind(TrafficSelector { from, direction }), Impact::Other)
+    }
+
+    fn shift_clock(&mut self) -> Planned {
+        let ahead_millis = if self.rng.random_bool(0.5) { CLOCK_SHIFT_MILLIS } else { -CLOCK_SHIFT_MILLIS };
+        self.plan(Kind::Clock { ahead_millis }, Impact::Other)
+    }
+
+    fn readdress(&mut self) -> Planned {
+        if !self.topology.can_readdress {
+            return Err(Needs("`mesh dev` without --dual-stack"));
+        }
+        self.plan(Kind::Readdress, Impact::Other)
+    }
+
+    fn reset_nat(&mut self) -> Planned {
+        self.node = self.topology.behind_nat.choose(&mut self.rng).ok_or(Needs("a site behind a NAT"))?;
+        self.plan(Kind::ResetNat, Impact::Other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+
+    use super::*;
+
+    /// Plans a fault. Each letter is a node.
+    fn plan(name: &str, [nodes, voters, relays]: [&str; 3], seed: u64) -> Planned {
+        let list = |letters: &str| letters.chars().map(String::from).collect();
+        let topology =
+            Topology { nodes: list(nodes), voters: list(voters), relays: list(relays), ..Topology::default() };
+        select(&[name.to_owned()])[0].plan(&topology, StdRng::seed_from_u64(seed))
+    }
+
+    #[test]
+    fn faults_fit_the_cluster() {
+        let cases = [
+            ("short-drop", ["a", "a", "a"], None),
+            ("node-death", ["a", "a", "a"], Some("a")),
+            ("majority-loss", ["a", "a", "a"], None),
+            ("majority-loss", ["ab", "a", "ab"], Some("a")),
+            ("broken-pair", ["ab", "a", "ab"], None),
+            ("broken-pair", ["abc", "abc", "a"], Some("b")),
+            ("hung-disk", ["abc", "abc", "abc"], None),
+        ];
+
+        for (name, cluster, expected) in cases {
+            for seed in 0..20 {
+                let victims = plan(name, cluster, seed).ok().map(|plan| plan.victims.concat());
+                assert_eq!(victims.as_deref(), expected, "{name} {cluster:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_voter_and_only_relay_are_not_expected_to_be_replaced() {
+        for seed in 0..20 {
+            let plan = plan("node-death", ["ab", "a", "b"], seed).unwrap();
+            assert_eq!([plan.keeps_quorum, plan.keeps_paths], [plan.node != "a", plan.node != "b"]);
+        }
+    }
+
+    #[test]
+    fn manual_lists_every_fault() {
+        let manual = include_str!("../../../../../docs/operate/chaos.md");
+        for name in names() {
+            assert!(manual.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+}
