@@ -32,6 +32,8 @@ struct Hooks {
     clock: Option<ClockShift>,
     /// The actor that should panic. It panics once each time that this changes.
     panic: Option<ActorName>,
+    /// Whether processes of the node are stopped on purpose.
+    paused: bool,
 }
 
 /// An actor of either process, as `mesh status --actors` names it.
@@ -91,6 +93,11 @@ pub(crate) async fn follow_panics(path: PathBuf, tree: Weak<ActorSystem>) {
         }
         previous = requested;
     }
+}
+
+/// Returns whether `mesh chaos pause` is active, so that no stopped process may be replaced.
+pub fn is_paused(hooks: &Path) -> bool {
+    read_hooks(hooks).paused
 }
 
 /// Reads the hooks file. A missing or unreadable file means no faults.

@@ -8,7 +8,7 @@ pub mod api;
 pub mod audit;
 pub mod boot;
 mod build_id;
-mod chaos;
+pub mod chaos;
 mod component_metrics;
 pub mod config;
 pub mod controllers;

@@ -75,7 +75,22 @@ containerd &
 await ctr version
 start &
 node=$!
-trap 'kill -TERM $node' TERM INT
-# The signal interrupts the first wait. The second waits for the node to exit.
-wait $node || true
-wait $node
+stopping=
+trap 'stopping=yes; kill -TERM $node' TERM INT
+
+# Mesh kills a control process that hangs. Restarting the whole container for that would restart every pod.
+killed=137
+while :; do
+    status=0
+    wait $node || status=$?
+    if [ -n "$stopping" ]; then
+        # The signal has interrupted the first wait. This one waits for the node to exit.
+        wait $node
+        exit
+    fi
+    [ $status -eq $killed ] || exit $status
+
+    sleep 1
+    start &
+    node=$!
+done

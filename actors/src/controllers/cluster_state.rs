@@ -90,9 +90,10 @@ impl ClusterReader {
             return Some(Outage { since: ago(unreachable_for), data_plane_reachable, is_site_cut_off });
         }
 
-        // A node that cannot use the API starts no new pods, but its existing pods keep running.
-        let without_api_since = *liveness.api_access.marked.borrow().get(&member)?;
-        Some(Outage { since: ago(without_api_since.elapsed()), data_plane_reachable: true, is_site_cut_off: false })
+        // A node that cannot use the API or its disk starts no new pods, but its existing pods keep running.
+        let without_api_since = liveness.api_access.marked.borrow().get(&member).copied();
+        let since = liveness.hung_disks.borrow().get(&member).copied().or(without_api_since)?;
+        Some(Outage { since: ago(since.elapsed()), data_plane_reachable: true, is_site_cut_off: false })
     }
 }
 
@@ -123,6 +124,7 @@ pub(super) async fn follow(store: &Store, cluster: &ClusterReader, queues: &Queu
     let mut liveness = cluster.members.liveness.live();
     let mut paths = cluster.paths.subscribe();
     let mut without_api = cluster.members.liveness.api_access.marked.subscribe();
+    let mut hung_disks = cluster.members.liveness.hung_disks.subscribe();
     let mut newest = store.view().await?.revision();
     let mut members = store.raft.watch(Scope { prefix: "mesh/".into(), index: None }, newest)?;
     // The secrets may become readable only once this node has the next cluster key.
@@ -154,6 +156,7 @@ pub(super) async fn follow(store: &Store, cluster: &ClusterReader, queues: &Queu
             changed = liveness.changed() => changed?,
             changed = paths.changed() => changed?,
             changed = without_api.changed() => changed?,
+            changed = hung_disks.changed() => changed?,
             changed = key.changed() => changed?,
             batch = members.next() => newest = newest.max(last_revision(batch.ok_or("the watch ended")??)),
         }

@@ -183,5 +183,8 @@ fn open_log(path: &Path) -> io::Result<File> {
     if std::fs::metadata(path).is_ok_and(|file| file.len() > LOG_LIMIT) {
         std::fs::rename(path, path.with_extension("log.1"))?;
     }
-    OpenOptions::new().append(true).create(true).mode(0o600).open(path)
+
+    // `O_CREAT` waits for a frozen file system even if the file exists.
+    let mut options = OpenOptions::new();
+    options.append(true).open(path).or_else(|_| options.create(true).mode(0o600).open(path))
 }

@@ -16,6 +16,8 @@ pub struct Liveness {
     live: watch::Sender<BTreeSet<NodeId>>,
     /// Which members are reachable but cannot use the API.
     pub(crate) api_access: ApiAccess,
+    /// The members that report a hung disk, and since when this node knows that.
+    pub(crate) hung_disks: watch::Sender<BTreeMap<NodeId, Instant>>,
 }
 
 impl Liveness {
@@ -29,6 +31,15 @@ impl Liveness {
         // The store can show a new member before the failure detector tracks it.
         let since = lost.entry(id).or_insert_with(Instant::now);
         Some(since.elapsed())
+    }
+
+    pub(crate) fn has_hung_disk(&self, id: NodeId) -> bool {
+        self.hung_disks.borrow().contains_key(&id)
+    }
+
+    /// Returns whether another member is reachable and its disks work.
+    pub(crate) fn is_working(&self, id: NodeId) -> bool {
+        self.unreachable_for(id).is_none() && !self.has_hung_disk(id)
     }
 
     /// Starts counting for those of `members` that this node has not reached yet.

@@ -35,7 +35,7 @@ impl Distance {
 }
 
 impl Members {
-    /// Returns the other voters, with the nearest reachable one first.
+    /// Returns the other voters, with the nearest working one first.
     pub fn nearest_voters(&self, endpoint: &Endpoint) -> Vec<NodeId> {
         let feed = self.feed.get();
         let site = |id| Some(feed.as_ref()?.member(id)?.site());
@@ -51,7 +51,7 @@ impl Members {
         voters.sort_by_cached_key(|voter| {
             let is_unreachable = self.liveness.unreachable_for(*voter).is_some();
             let is_at_other_site = site(*voter) != site(self.local_id);
-            Distance::new(is_unreachable, is_at_other_site, paths.get(voter))
+            (!self.liveness.is_working(*voter), Distance::new(is_unreachable, is_at_other_site, paths.get(voter)))
         });
         voters
     }

@@ -9,9 +9,9 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 type Threads = LazyLock<Option<Runtime>>;
 
-static URGENT: Threads = LazyLock::new(|| start(Builder::new_multi_thread().worker_threads(1).thread_name("urgent")));
+static URGENT: Threads = LazyLock::new(|| start("urgent", Builder::new_multi_thread().worker_threads(1)));
 
-static BULK: Threads = LazyLock::new(|| start(Builder::new_multi_thread().thread_name("bulk")));
+static BULK: Threads = LazyLock::new(|| start("bulk", &mut Builder::new_multi_thread()));
 
 /// Returns the runtime for heartbeats, which must be sent however busy the node is. Run only short tasks on it.
 pub(crate) fn urgent() -> Handle {
@@ -24,8 +24,10 @@ pub(crate) fn bulk() -> Handle {
     handle(&BULK)
 }
 
-fn start(builder: &mut Builder) -> Option<Runtime> {
-    builder.enable_all().build().ok()
+fn start(name: &'static str, builder: &mut Builder) -> Option<Runtime> {
+    let runtime = builder.thread_name(name).enable_all().build().ok()?;
+    runtime.spawn(progress::respond(name));
+    Some(runtime)
 }
 
 fn handle(threads: &Threads) -> Handle {

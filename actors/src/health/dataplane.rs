@@ -26,7 +26,11 @@ pub(super) async fn check(node: &str, config: &Config, members: &Members) -> Dat
 
     let Ok(Some((status, failures))) = timeout(PROBE_TIMEOUT, query(config)).await else {
         let message = "the data plane is not responding, so DNS, Ingresses and traffic with other nodes' pods fail";
-        let fix = format!("{}; resume a stopped `mesh dataplane` with `kill -CONT`", read_log(node));
+        let fix = format!(
+            "mesh replaces a hung data plane within a minute; if this lasts longer, {}, and resume a \
+             stopped `mesh dataplane` with `kill -CONT`",
+            read_log(node)
+        );
         return DataplaneHealth { problems: vec![Problem::fail("dataplane", message, fix)], ..Default::default() };
     };
 

@@ -1,16 +1,21 @@
 //! Checks the file systems that hold this node's data, Raft log and images.
 
+mod probe;
+mod stalls;
+
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
+use self::stalls::{Operation, Stalls, Wait};
 use super::{PROBE_TIMEOUT, host};
-use crate::handles::LocalNode;
 use crate::handles::problems::Problem;
+use crate::handles::{LocalNode, Store};
 
 pub(super) const CHECK: &str = "disk space";
 
@@ -35,43 +40,87 @@ pub(super) struct Usage {
 #[derive(Debug, Default)]
 pub(super) struct DiskChecker {
     /// A measurement that has not returned. A hung disk must not collect one blocked thread per round.
-    pending: Option<JoinHandle<Vec<Problem>>>,
+    pending: Option<JoinHandle<Measurement>>,
+    /// The directory that the measurement is at.
+    current_directory: watch::Sender<PathBuf>,
+    finished_measurements: u64,
+    /// The result of the last measurement that returned.
+    space: Vec<Problem>,
+    stalls: Stalls,
     /// Whether a measurement has explained the Node's DiskPressure, which can outlast its cause.
     is_pressure_explained: bool,
 }
 
+#[derive(Debug, Default)]
+struct Measurement {
+    space: Vec<Problem>,
+    waits: Vec<Wait>,
+}
+
 impl DiskChecker {
-    pub(super) async fn check(&mut self, node: &LocalNode, kubelet: Option<&host::KubeletHandles>) -> Vec<Problem> {
+    pub(super) async fn check(
+        &mut self,
+        node: &LocalNode,
+        store: &Store,
+        kubelet: Option<&host::KubeletHandles>,
+    ) -> Vec<Problem> {
+        let raft_sync = store.raft.sync_step().map(|step| Wait {
+            directory: node.config.log_dir.as_ref().unwrap_or(&node.config.data_dir).clone(),
+            operation: Operation::RaftSync(step),
+        });
+
+        let mut waits = self.measure(node, kubelet).await;
+        waits.extend(raft_sync);
+        self.stalls.update(waits);
+
+        // The eviction thresholds are configurable, so the kubelet can evict pods before the measurement warns.
+        let mut problems = self.space.clone();
+        let pressure = kubelet.into_iter().flat_map(host::own_conditions).find(|problem| problem.name == CHECK);
+        self.is_pressure_explained = !problems.is_empty() || (self.is_pressure_explained && pressure.is_some());
+        if !self.is_pressure_explained {
+            problems.extend(pressure);
+        }
+
+        problems.extend(self.stalls.hung().map(|directory| hung(&node.name, directory)));
+        problems
+    }
+
+    pub(super) fn is_hung(&self) -> bool {
+        self.stalls.hung().is_some()
+    }
+
+    /// Updates the free space, and returns what waits for a disk.
+    async fn measure(&mut self, node: &LocalNode, kubelet: Option<&host::KubeletHandles>) -> Vec<Wait> {
         let pending = self.pending.get_or_insert_with(|| {
             let mut directories = vec![node.config.data_dir.clone()];
             directories.extend(node.config.log_dir.clone());
             directories.extend(kubelet.and_then(|kubelet| kubelet.images_dir.get()?.clone()));
 
             let name = node.name.clone();
-            spawn_blocking(move || measure(&name, &directories))
+            let current_directory = self.current_directory.clone();
+            spawn_blocking(move || measure(&name, &directories, &current_directory))
         });
 
         let Ok(measured) = timeout(PROBE_TIMEOUT, pending).await else {
-            return vec![Problem::fail("disk latency", "a disk does not respond", repair_fix(&node.name))];
+            let directory = self.current_directory.borrow().clone();
+            return vec![Wait { directory, operation: Operation::Probe(self.finished_measurements) }];
         };
-        self.pending = None;
-        let mut problems = measured.unwrap_or_default();
 
-        // The eviction thresholds are configurable, so the kubelet can evict pods before the measurement warns.
-        let pressure = kubelet.into_iter().flat_map(host::own_conditions).find(|problem| problem.name == CHECK);
-        self.is_pressure_explained = !problems.is_empty() || (self.is_pressure_explained && pressure.is_some());
-        if !self.is_pressure_explained {
-            problems.extend(pressure);
-        }
-        problems
+        let measurement = measured.unwrap_or_default();
+        self.pending = None;
+        self.finished_measurements += 1;
+        self.space = measurement.space;
+        measurement.waits
     }
 }
 
-fn measure(node: &str, directories: &[PathBuf]) -> Vec<Problem> {
+fn measure(node: &str, directories: &[PathBuf], current_directory: &watch::Sender<PathBuf>) -> Measurement {
     let mut devices = BTreeSet::new();
-    let mut problems = Vec::new();
+    let mut measurement = Measurement::default();
 
     for directory in directories {
+        current_directory.send_replace(directory.clone());
+
         // containerd's directory is not visible if Mesh runs in another mount namespace.
         let (Ok(metadata), Ok(disk)) = (directory.metadata(), statvfs(directory)) else { continue };
         if !devices.insert(metadata.dev()) {
@@ -86,9 +135,18 @@ fn measure(node: &str, directories: &[PathBuf]) -> Vec<Problem> {
             free_inodes_percent: percent(disk.files_available(), disk.files()),
             is_read_only: disk.flags().contains(FsFlags::ST_RDONLY),
         };
-        problems.extend(evaluate(node, directory, usage));
+        measurement.space.extend(evaluate(node, directory, usage));
+
+        if let Some(completed) = probe::run(directory, metadata.dev()) {
+            measurement.waits.push(Wait { directory: directory.clone(), operation: Operation::DeviceWrite(completed) });
+        }
     }
-    problems
+    measurement
+}
+
+fn hung(node: &str, directory: &Path) -> Problem {
+    let message = format!("the disk of {} does not respond, so {node} gets no new pods", directory.display());
+    Problem::fail("disk latency", message, repair_fix(node))
 }
 
 pub(super) fn evaluate(node: &str, directory: &Path, usage: Usage) -> Option<Problem> {

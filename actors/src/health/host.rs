@@ -30,7 +30,7 @@ pub const CHECK_NAMES: [(HostPart, &str); 6] = [
 pub(crate) struct KubeletHandles {
     name: String,
     runtime: Arc<dyn ContainerRuntime>,
-    host_checks: Arc<HostChecks>,
+    pub(super) host_checks: Arc<HostChecks>,
     node: watch::Receiver<Option<Arc<Value>>>,
     pub(super) images_dir: Arc<OnceCell<Option<PathBuf>>>,
 }

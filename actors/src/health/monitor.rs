@@ -11,7 +11,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::debounce::Debounce;
-use super::disks::{self, DiskChecker};
+use super::disks::DiskChecker;
+use super::forwarding::ForwardingChecker;
 pub(crate) use super::host::KubeletHandles;
 use super::list::MemberHealth;
 use super::paths::PathChecker;
@@ -52,6 +53,7 @@ pub(crate) struct Monitor {
 struct History {
     debounce: Debounce,
     disks: DiskChecker,
+    forwarding: ForwardingChecker,
     paths: PathChecker,
 }
 
@@ -79,6 +81,7 @@ impl Monitor {
         summary::publish_own(health, |summary| {
             summary.has_started = uptime >= START_TIME;
             summary.overlay = overlay;
+            summary.has_hung_disk = history.disks.is_hung();
         });
 
         // The list costs a parse of every member's record. A worker serves neither the dashboard nor the metric, and
@@ -97,17 +100,18 @@ impl Monitor {
 
         let (port, disks, host, dataplane) = tokio::join!(
             readiness::check_port(node, members),
-            history.disks.check(node, kubelet),
+            history.disks.check(node, &self.handles.store, kubelet),
             host::check(kubelet),
             dataplane::check(&node.name, &node.config, members),
         );
 
-        // Free space does not come and go with a restart or an election, so it needs no debounce.
-        let (space, hung): (Vec<_>, Vec<_>) = disks.into_iter().partition(|problem| problem.name == disks::CHECK);
-        if hung.is_empty() {
-            health.problems.set("disks", space);
+        // A disk's problems do not come and go with a restart or an election, so they need no debounce.
+        health.problems.set("disks", disks);
+        if let Some(kubelet) = kubelet {
+            kubelet.host_checks.set_hung_disk(history.disks.is_hung());
         }
-        suspected.extend(port.into_iter().chain(hung).chain(host).chain(dataplane.problems));
+
+        suspected.extend(port.into_iter().chain(host).chain(dataplane.problems));
         suspected.extend(registries::check(&node.config));
 
         // The data plane has already waited for these to last.
@@ -116,6 +120,8 @@ impl Monitor {
         if !dataplane.is_up {
             return OverlayState::Off;
         }
+
+        suspected.extend(history.forwarding.check(health).await);
 
         let paths = self.handles.paths.get().unwrap_or_default();
         // The members' records only decide who reports a dead path.

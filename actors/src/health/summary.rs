@@ -33,6 +33,8 @@ pub(super) struct Summary {
     /// Whether the member has run for long enough to know its problems.
     pub(super) has_started: bool,
     pub(super) overlay: OverlayState,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_hung_disk: bool,
     pub(super) problems: Vec<Problem>,
 }
 

@@ -31,7 +31,7 @@ pub(super) fn cluster(letters: &str) -> Vec<MemberHealth> {
                 'A'..='Z' => Contact::Unreachable,
                 _ => Contact::Reachable,
             },
-            summary: Some(Summary { has_started: true, overlay: OverlayState::Up, problems: Vec::new() }),
+            summary: Some(Summary { has_started: true, overlay: OverlayState::Up, ..Summary::default() }),
             cluster_problems: Vec::new(),
         }
     };
@@ -134,7 +134,7 @@ fn reads_the_stored_sample_with_fields_of_a_later_release() {
         {"name":"new","state":"later","message":"","suggestedFix":""}]}"#;
 
     let problems = vec![broken("dns"), Problem::warn("new", "", "")];
-    let expected = Summary { has_started: true, overlay: OverlayState::Isolated, problems };
+    let expected = Summary { has_started: true, overlay: OverlayState::Isolated, problems, has_hung_disk: false };
     assert_eq!(serde_json::from_str::<Summary>(sample).unwrap(), expected);
 }
 

@@ -298,6 +298,20 @@ impl Peers {
             }
         }
 
+        // The node must keep following the membership, which is about to change because of this disk.
+        let members = &self.handles.members;
+        if members.liveness.has_hung_disk(members.local_id) {
+            return Ok(Some(SYNC_RETRY_DELAY));
+        }
+
+        // A disk that has only begun to hang must not block the runtime's other tasks.
+        tokio::task::block_in_place(|| self.save(feed))?;
+
+        *self.written.lock() = Some((Instant::now(), feed.revision));
+        Ok(None)
+    }
+
+    fn save(&self, feed: &Feed) -> Result<(), Error> {
         let data_dir = &self.handles.node.data_dir;
         data_dir.write(FEED, &serde_json::to_vec(feed)?)?;
         if let Some(mut membership) = data_dir.membership()? {
@@ -310,8 +324,7 @@ impl Peers {
             }
         }
 
-        *self.written.lock() = Some((Instant::now(), feed.revision));
-        Ok(None)
+        Ok(())
     }
 
     /// Updates this node's settings and its certificate. Returns whether both are current.

@@ -4,7 +4,9 @@
 //! [`membership::voters::plan`], [`membership::features::raise`] and [`membership::ranges::assign_missing_ranges`] make the
 //! decisions. Each run takes only one step, so that the next is based on its result.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod hung_disks;
+
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use apiserver::AuditAction;
@@ -18,6 +20,7 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::time::timeout;
 use tracing::info;
 
+use self::hung_disks::Failures;
 use crate::audit::Auditor;
 use crate::handles::{ClusterKey, LocalNode, Members, Store, request_id};
 use crate::requests;
@@ -78,12 +81,20 @@ impl Voters {
         let view = self.handles.store.view().await?;
         let members = member::members(&view);
         let status = self.handles.store.raft.status();
+        let quorum = quorum(&status, self.handles.node.config.voter_placement);
+        let failures = self.failures(&members);
+
+        if let Some(successor) = failures.successor(&quorum) {
+            info!(%successor, "transferring leadership, because a disk of this node hangs");
+            self.handles.store.raft.transfer_leader(successor).await?;
+            return Ok(Next::After(Duration::ZERO));
+        }
+
         if status.changing || members.is_empty() {
             return Ok(Next::After(CATCHING_UP));
         }
 
-        let quorum = quorum(&status, self.handles.node.config.voter_placement);
-        let dead = self.dead(&members);
+        let dead = failures.replaceable(&quorum);
         let step = plan(&members, &quorum, &dead, self.handles.node.config.max_voters);
         let Some(step) = step.filter(|step| !needs_another_leader(step, &quorum)) else {
             if let Some(successor) = successor(&quorum, &dead) {
@@ -142,8 +153,8 @@ impl Voters {
         self.handles.store.write(guards, ops).await
     }
 
-    /// Returns the members that have been unreachable for `voterFailureTimeout` while this node was the leader.
-    fn dead(&self, members: &[Member]) -> BTreeSet<NodeId> {
+    /// A member is dead once it has been unreachable for `voterFailureTimeout` while this node was the leader.
+    fn failures(&self, members: &[Member]) -> Failures {
         let dead_after = Duration::from_secs(self.handles.node.config.voter_dead_seconds);
         let live = self.handles.members.liveness.live().borrow().clone();
 
@@ -155,7 +166,11 @@ impl Voters {
             unreachable.entry(member.id).or_insert_with(Instant::now);
         }
 
-        unreachable.iter().filter(|(_, since)| since.elapsed() >= dead_after).map(|(id, _)| *id).collect()
+        Failures {
+            unreachable: unreachable.keys().copied().collect(),
+            dead: unreachable.iter().filter(|(_, since)| since.elapsed() >= dead_after).map(|(id, _)| *id).collect(),
+            hung: self.handles.members.liveness.hung_disks.borrow().keys().copied().collect(),
+        }
     }
 
     async fn execute(&self, step: Step, view: &View, members: &[Member], term: u64) -> Result<(), Error> {

@@ -265,7 +265,9 @@ fn start_membership(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) -
 
     let handles =
         wire!(wiring, voters::Handles { node, store, members, endpoint, cluster_key, auditor: wiring.auditor() });
-    wake.add(branch.reconciler(voters::RULES, handles, voters::Voters::new)).on_change(wiring.members.liveness.live());
+    wake.add(branch.reconciler(voters::RULES, handles, voters::Voters::new))
+        .on_change(wiring.members.liveness.live())
+        .on_change(wiring.members.liveness.hung_disks.subscribe());
 
     let handles = (wiring.members.clone(), wiring.endpoint.clone());
     branch.service("failure-detector", handles, |(members, endpoint)| failure_detector::follow(members, endpoint));
@@ -433,6 +435,7 @@ fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<Kube
         }
     );
     branch.reconciler(monitor::rules(), handles, monitor::Monitor::new);
+    branch.service("hung-disks", wiring.health(), health::hung_disks::follow);
 
     branch.reconciler(health::cluster::rules(), wiring.health_scanner(), identity);
 

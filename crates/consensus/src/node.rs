@@ -242,6 +242,11 @@ impl Node {
         &self.timings
     }
 
+    /// See [`wal::Log::sync_step`].
+    pub fn sync_step(&self) -> Option<u64> {
+        self.inner.log.sync_step()
+    }
+
     /// Returns the size of the stored objects and the storage quota, in bytes.
     pub fn usage(&self) -> (u64, u64) {
         (self.inner.published.view().bytes(), self.inner.config.state_limit_bytes)

@@ -93,6 +93,7 @@ impl Worker {
             }
 
             INDEX.set(index);
+            runtime.spawn(progress::respond("ingress"));
             let _ = runtime.block_on(stopped);
         })?;
 

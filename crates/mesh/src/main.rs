@@ -12,6 +12,7 @@ mod command;
 mod config;
 mod daemon;
 mod dev;
+mod guard;
 mod host_paths;
 mod legacy;
 mod memory;
@@ -25,15 +26,25 @@ use clap::Parser;
 static ALLOCATOR: malloc_tuning::Allocator = malloc_tuning::Allocator;
 
 fn main() -> std::process::ExitCode {
-    if let Some(code) = container_runtime::helper_main().or_else(import::agent_main).or_else(chaos_checker::agent_main) {
+    if let Some(code) = container_runtime::helper_main()
+        .or_else(import::agent_main)
+        .or_else(chaos_checker::agent_main)
+        .or_else(guard::guard_main)
+    {
         return code;
     }
     malloc_tuning::tune_allocator();
     let cli = cli::Cli::parse();
+    if matches!(cli.command, cli::Command::Up { .. } | cli::Command::Join { .. } | cli::Command::Dataplane { .. }) {
+        telemetry::start_queue();
+    }
     telemetry::install(&cli.log, matches!(cli.command, cli::Command::Test(_) | cli::Command::Check { .. }));
     let written =
         || out::failure().map_or(Ok(()), |error| Err(anyhow::anyhow!("failed to write to standard output: {error}")));
-    match command::run(cli).and_then(|()| written()) {
+    let result = command::run(cli).and_then(|()| written());
+
+    telemetry::flush();
+    match result {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {}", text::printable(&telemetry::chain(&error)));

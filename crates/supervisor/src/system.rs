@@ -212,6 +212,7 @@ impl Threads {
 
         let shared = runtime.clone();
         let arbiter = Arbiter::with_tokio_rt(move || shared);
+        arbiter.spawn(progress::respond("actors"));
         Ok(Self { system, arbiter, thread: Some(thread) })
     }
 }

@@ -98,6 +98,7 @@ impl Worker {
     fn run(self: &Arc<Self>) {
         let mut queries = Queries::new();
         let mut responses = Responses::new();
+        let mut watched = progress::WatchedThread::new("dns");
 
         while !self.is_stopping() {
             match queries.receive(&self.socket) {
@@ -108,6 +109,7 @@ impl Worker {
                 }
             }
 
+            let _busy = watched.busy();
             for (packet, client) in queries.iter() {
                 // The socket's shutdown reads as an empty packet.
                 if packet.is_empty() && self.is_stopping() {

@@ -7,6 +7,7 @@
 pub mod announce;
 pub mod cleanup;
 pub mod dataplane;
+pub mod forwarding;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod host_check;

@@ -19,7 +19,7 @@ mod gro;
 mod liveness;
 mod offload;
 mod outbox;
-mod packet;
+pub(crate) mod packet;
 mod packet_thread;
 mod path_mtu;
 mod peers;
@@ -290,6 +290,7 @@ fn run(
         Ok(runtime) => runtime,
         Err(error) => return report(Err(OverlayError::Thread(error))),
     };
+    runtime.spawn(progress::respond("overlay"));
     runtime.block_on(async {
         let engine = match Engine::open(config, packets_per_key) {
             Ok(engine) => engine,

@@ -22,11 +22,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io, thread};
 
+pub(crate) use addresses::probe_address;
 pub use addresses::{ingress_address, overlay_address};
 pub use ipam::{AddressHistory, Ipam, OLD_FILE as ADDRESSES, saved_fences};
 use ipnet::IpNet;
 pub use ledger::{Fences, PodAddresses};
-pub(crate) use link::enable_ipv6;
+pub(crate) use link::{enable_forwarding, enable_ipv6};
 pub use link::{Congestion, HOST_LINK_PREFIX, POD_LINK, enable_route_localnet, host_link, is_family_supported};
 pub use mtu::pod_mtu;
 use parking_lot::Mutex;

@@ -12,7 +12,7 @@ use crate::services::skeleton::TABLE;
 use crate::services::{Nft, NftError};
 
 /// The only chain of the Services table while the pod network is suspended.
-const CHAIN: &str = "suspended";
+pub(crate) const CHAIN: &str = "suspended";
 
 /// Replaces the Services table with one that forwards nothing for pods. Otherwise their packets for other pods would
 /// reach the LAN's machines, unencrypted.

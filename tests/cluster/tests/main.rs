@@ -49,6 +49,7 @@ mod partition;
 mod pods;
 mod policies;
 mod problems;
+mod progress;
 mod python;
 mod rbac;
 mod reboot;

@@ -67,6 +67,11 @@ impl LogStore {
         self.log.is_full()
     }
 
+    /// See [`Log::sync_step`].
+    pub(crate) fn sync_step(&self) -> Option<u64> {
+        self.log.sync_step()
+    }
+
     /// Returns whether the disk is too full even for replicated entries.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.log.is_exhausted()

@@ -106,6 +106,7 @@ impl Watchdog {
         // The helper inherits the lock as its input. Its own process group keeps a terminal's signals away.
         let mut command = Command::new(program);
         command.arg0("mesh").arg(process::SUBCOMMAND).arg(&self.dir).process_group(0);
+        progress::share_with(&mut command);
         let mut helper = command.stdin(lock).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
 
         let output = helper.stdout.take();

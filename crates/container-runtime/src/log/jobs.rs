@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::thread;
 use std::time::Duration;
 
@@ -37,11 +37,12 @@ pub(crate) struct LogJobs {
     root: PathBuf,
     /// The logger that takes new jobs. The lock also orders starting, resuming and finishing a job.
     logger: Mutex<Option<Connection>>,
+    inherited: Once,
 }
 
 impl LogJobs {
     pub(crate) fn new(program: PathBuf, root: PathBuf) -> Arc<Self> {
-        Arc::new(Self { program, root, logger: Mutex::default() })
+        Arc::new(Self { program, root, logger: Mutex::default(), inherited: Once::new() })
     }
 
     /// Returns once a logger has opened the container's FIFOs and log. It is safe to repeat.
@@ -63,13 +64,35 @@ impl LogJobs {
         let mut logger = self.logger.lock();
         let Ok(dirs) = fs::read_dir(&self.root) else { return };
 
-        for job in dirs.flatten().map(|dir| dir.path().join(JOB)) {
+        let jobs: Vec<PathBuf> = dirs.flatten().map(|dir| dir.path().join(JOB)).collect();
+
+        for job in &jobs {
             // Closing would not release the lock while another thread is between fork and exec.
-            let is_orphaned = File::open(&job).is_ok_and(|file| file.try_lock().is_ok() && file.unlock().is_ok());
-            if is_orphaned && let Err(error) = self.submit(&mut logger, &job) {
+            let is_orphaned = File::open(job).is_ok_and(|file| file.try_lock().is_ok() && file.unlock().is_ok());
+            if is_orphaned && let Err(error) = self.submit(&mut logger, job) {
                 tracing::warn!(%error, job = %job.display(), "cannot resume a container's log");
             }
         }
+
+        self.inherited.call_once(|| self.watch_inherited(jobs));
+    }
+
+    /// The logger of an earlier process is no child, so only the release of a job's lock shows that it has died.
+    fn watch_inherited(self: &Arc<Self>, paths: Vec<PathBuf>) {
+        let jobs = Arc::downgrade(self);
+
+        // Without the thread, the next listing of the containers resumes the jobs.
+        let _ = thread::Builder::new().name("logger".into()).spawn(move || {
+            for path in paths {
+                let released = File::open(&path).and_then(|job| job.lock().and_then(|()| job.unlock()));
+                if released.is_ok()
+                    && path.exists()
+                    && let Some(jobs) = jobs.upgrade()
+                {
+                    jobs.resume();
+                }
+            }
+        });
     }
 
     /// Ends the job of a container that has no task, and waits until its output is written.
@@ -112,13 +135,17 @@ impl LogJobs {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         let theirs = OwnedFd::from(theirs);
-        let mut child = Command::new(&self.program)
+        let mut command = Command::new(&self.program);
+        progress::share_with(&mut command);
+        let mut child = command
             .args([SUBCOMMAND, SHARED])
             .process_group(0)
             .stdin(theirs.try_clone()?)
             .stdout(theirs)
             .stderr(Stdio::null())
             .spawn()?;
+        // The command holds the logger's end, which would hide its exit.
+        drop(command);
 
         let mut connection = BufReader::new(ours);
         let response = request(&mut connection, job);

@@ -33,6 +33,7 @@ pub(crate) fn logger_main(argument: &str) -> io::Result<()> {
 
 fn serve_jobs() -> io::Result<()> {
     close_inherited()?;
+    progress::start_in_helper(progress::Role::Logger);
 
     // A container takes five descriptors.
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use progress::WatchedThread;
 use serde::{Deserialize, Serialize};
 
 use super::assemble::Assembler;
@@ -70,6 +71,7 @@ pub(super) struct Pump {
     sources: Vec<Source>,
     attach: Option<AttachServer>,
     log: RotatingFile,
+    watched: WatchedThread,
 }
 
 impl Pump {
@@ -94,7 +96,7 @@ impl Pump {
             sources.push(Source { pipe, stream, assembler: Assembler::new(stream) });
         }
 
-        Ok(Self { sources, attach, log })
+        Ok(Self { sources, attach, log, watched: WatchedThread::new("log") })
     }
 
     /// Copies until both streams have ended.
@@ -154,6 +156,9 @@ impl Pump {
             attach.broadcast(source.stream, chunk);
         }
         if !entries.is_empty() {
+            // Only this part is watched, so that a slow attach client cannot get the logger killed.
+            let _busy = self.watched.busy();
+
             // There is nowhere to report the error, because the log itself is what failed.
             let _ = self.log.write(&entries, now);
         }

@@ -6,6 +6,7 @@
 mod network;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api_json::Value;
@@ -45,6 +46,7 @@ pub struct HostChecks {
     latest: watch::Sender<Option<CheckState>>,
     requested: Notify,
     suspected: Notify,
+    has_hung_disk: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -66,6 +68,15 @@ impl HostChecks {
 
         // This cannot fail, because `self` holds the sender.
         let _ = changes.changed().await;
+    }
+
+    /// Records whether one of the node's disks hangs.
+    pub fn set_hung_disk(&self, has_hung_disk: bool) {
+        self.has_hung_disk.store(has_hung_disk, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_hung_disk(&self) -> bool {
+        self.has_hung_disk.load(Ordering::Relaxed)
     }
 
     /// Schedules a check if a step failed that the host could be responsible for.

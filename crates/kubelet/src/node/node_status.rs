@@ -148,6 +148,11 @@ impl NodeStatusManager {
             return Ok(Next::Done);
         }
 
+        // The leader marks such a Node as not ready, because the node may be unable to. A status would undo that.
+        if self.handles.host_checks.has_hung_disk() {
+            return Ok(Next::Done);
+        }
+
         let object = match self.informer.get("", &self.handles.name) {
             Some(object) => self.reconcile_metadata(&registration, &object).await?,
             None => self.create(&registration).await?,

@@ -21,6 +21,9 @@ pub(crate) struct Hooks {
     /// The clock skew.
     #[serde(skip_serializing_if = "Option::is_none")]
     clock: Option<ClockShift>,
+    /// Keeps the node from replacing its stopped processes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    paused: bool,
 }
 
 /// A clock skew.
@@ -41,6 +44,7 @@ impl Hooks {
             match fault.kind {
                 Kind::SlowDisk { delay_millis } => hooks.disk_delay_millis = delay_millis,
                 Kind::Clock { ahead_millis } => hooks.clock = Some(ClockShift { ahead_millis, since: fault.since }),
+                Kind::Pause { .. } => hooks.paused = true,
                 _ => {}
             }
         }

@@ -28,6 +28,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long probing all members' API addresses may take.
 const API_PROBES_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long measuring the disk may take. A hung disk must not hide the other results.
+const SYNCS_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// How many members are pinged concurrently.
 const PING_CONCURRENCY: usize = 32;
 
@@ -155,7 +158,8 @@ async fn containerd(node: &Node) -> Option<Result<String, String>> {
 async fn syncs(node: &Node) -> Result<Vec<u64>, String> {
     // Writes wait for the disk that holds the Raft log, so measure that one.
     let dir = node.local.config.log_dir.clone().unwrap_or_else(|| node.local.config.data_dir.clone());
-    spawn_blocking(move || sync::measure(&dir)).await.map_err(|error| error.to_string())?
+    let measured = timeout(SYNCS_TIMEOUT, spawn_blocking(move || sync::measure(&dir))).await;
+    measured.map_err(|_| format!("no response within {SYNCS_TIMEOUT:?}"))?.map_err(|error| error.to_string())?
 }
 
 async fn dns(node: &Node) -> Option<Result<u64, String>> {

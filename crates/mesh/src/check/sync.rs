@@ -3,12 +3,15 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{CheckResult, fail, high};
 
 /// The number of samples. Enough that one slow sync does not move the median.
 const SYNCS: usize = 9;
+
+/// A slow disk gets fewer samples: none starts after this time.
+const SAMPLING_TIME: Duration = Duration::from_secs(5);
 
 /// Bytes per write: one page, like a small Raft log entry.
 const SYNC_BYTES: usize = 4096;
@@ -28,7 +31,8 @@ pub(super) fn measure(dir: &Path) -> Result<Vec<u64>, String> {
 fn write(path: &Path) -> std::io::Result<Vec<u64>> {
     let mut file = File::create(path)?;
     let mut took = Vec::with_capacity(SYNCS);
-    for _ in 0..SYNCS {
+    let started = Instant::now();
+    while took.len() < SYNCS && started.elapsed() < SAMPLING_TIME {
         let began = Instant::now();
         file.write_all(&[0; SYNC_BYTES])?;
         file.sync_data()?;

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use actors::dataplane::{Process, Settings};
 use anyhow::Result;
 use net_pod::overlay::TransportMode;
+use progress::{HeartbeatFile, Role};
 use supervisor::ActorSystem;
 use tokio::signal::unix::{SignalKind, signal};
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::cli::DirArgs;
 
@@ -90,6 +91,7 @@ pub(crate) fn run(
     let system = ActorSystem::open(&runtime)?;
     let removed = runtime.block_on(serve(&system, here, by_node, chaos_hooks, packets.map(Into::into)))?;
     if removed {
+        crate::telemetry::flush();
         std::process::exit(REMOVED);
     }
     Ok(())
@@ -117,6 +119,13 @@ async fn serve(
         state_dir: std::path::absolute(here.state_dir)?,
         chaos_hooks,
     };
+
+    tokio::spawn(progress::respond("dataplane"));
+    let heartbeats = HeartbeatFile::in_directory(&settings.state_dir);
+    if let Err(error) = heartbeats.and_then(|file| progress::start(file, Role::Dataplane)) {
+        warn!(%error, "cannot send heartbeats; the data plane will not be replaced if it hangs");
+    }
+
     let process = Process::start(system, settings, by_node, carriage).await?;
     tokio::select! {
         () = process.stop_requested() => {}

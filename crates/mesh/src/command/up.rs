@@ -29,6 +29,7 @@ use crate::check::gather::firewall;
 use crate::check::machine::nearest;
 use crate::cli::NodeArgs;
 use crate::config;
+use crate::guard::{self, Guard};
 use crate::host_paths::HostPaths;
 use crate::text::Output;
 
@@ -57,6 +58,11 @@ pub(crate) fn join(
 ) -> Result<()> {
     let config = config::load(args)?;
     check_overlay_mode(&config, service)?;
+
+    // The node has joined, and its token could be read only once.
+    if guard::is_replacement() {
+        return serve(config, StartMode::Up, output);
+    }
 
     let token = join_token::take(token, file)?;
     let addresses = resolve::join_addresses(addresses, &config.data_dir)?;
@@ -135,11 +141,19 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
     let mut signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let socket = config.data_dir.join(admin::SOCKET);
     let paths = HostPaths::before(&config);
+    let guard = Guard::start(&config);
     let node = tokio::select! {
         node = start(system, config, start_mode) => Arc::new(node?),
         _ = signals.0.recv() => bail!("interrupted while the node was starting"),
         _ = signals.1.recv() => bail!("terminated while the node was starting"),
     };
+
+    // Only now, because a failed start has a better message, and loading a large state may occupy the runtime for long.
+    if let Err(error) = &guard {
+        warn!(%error, "cannot start the guard; processes that hang will not be replaced");
+    }
+    tokio::spawn(progress::respond("mesh"));
+
     record_paths(paths, &node);
     Welcome::of(&node).print(output)?;
     tokio::spawn(warn_about_firewall(node.clone()));
@@ -165,6 +179,7 @@ async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output
             ShutdownReason::Down => StopReason::Down,
         },
     };
+    drop(guard);
     let _ = std::fs::remove_file(&socket);
     info!("stopping");
     if matches!(end, StopReason::Signal | StopReason::Down) {

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,8 @@ pub struct Log {
     writer: Mutex<Writer>,
     pub(super) inner: Mutex<Inner>,
     observer: OnceLock<Observer>,
+    /// Counts the steps of all syncs.
+    sync_steps: AtomicU64,
 }
 
 impl std::fmt::Debug for Log {
@@ -83,7 +86,16 @@ impl Log {
         inner.space = space(&reserve);
         let writer = Writer { generation, witness_ready: false, reserve, attempted: None };
         let (writer, inner, observer) = (Mutex::new(writer), Mutex::new(inner), OnceLock::new());
-        Ok((Arc::new(Self { disk, config, writer, inner, observer }), report))
+        Ok((Arc::new(Self { disk, config, writer, inner, observer, sync_steps: AtomicU64::default() }), report))
+    }
+
+    /// Returns the number of the step that a running sync is at. It stays the same only while the disk does not respond.
+    pub fn sync_step(&self) -> Option<u64> {
+        self.writer.is_locked().then(|| self.sync_steps.load(Ordering::Relaxed))
+    }
+
+    fn next_sync_step(&self) {
+        self.sync_steps.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Registers an observer of sync durations. Only the first call has an effect.
@@ -246,7 +258,9 @@ impl Log {
     /// See [`SyncError`].
     pub fn sync(&self) -> Result<Position, SyncError> {
         let mut writer = self.writer.lock();
+        self.next_sync_step();
         let synced = self.sync_pending(&mut writer);
+        self.next_sync_step();
         writer.reserve.restore(self.disk.as_ref());
         let needed_for_snapshot = self.inner.lock().snapshot_bytes;
         if needed_for_snapshot > 0
@@ -276,6 +290,7 @@ impl Log {
             Err(DiskError::Full { .. }) if writer.reserve.lend(self.disk.as_ref(), needed) => self.write(&chunks),
             written => written,
         };
+        self.next_sync_step();
         match written {
             Ok(()) => self.finish_sync(writer, chunks, position, &dead),
             Err(error) => Err(self.inner.lock().requeue(chunks, &error)),
@@ -285,6 +300,7 @@ impl Log {
     /// Writes the chunks in order. A segment is durable before the next one's file appears. Safe to repeat.
     fn write(&self, chunks: &VecDeque<Chunk>) -> Result<(), DiskError> {
         for (at, chunk) in chunks.iter().enumerate() {
+            self.next_sync_step();
             let file = names::segment(chunk.segment);
             if chunk.offset == 0 {
                 create_atomically(self.disk.as_ref(), &file, &chunk.bytes)?;

@@ -114,7 +114,7 @@ pub(super) fn be16(packet: &[u8], at: usize) -> u16 {
 }
 
 /// Writes a big-endian `u16`.
-pub(super) fn put16(packet: &mut [u8], at: usize, value: u16) {
+pub(crate) fn put16(packet: &mut [u8], at: usize, value: u16) {
     packet[at..at + 2].copy_from_slice(&value.to_be_bytes());
 }
 
@@ -123,14 +123,14 @@ fn array<const N: usize>(packet: &[u8], at: usize) -> [u8; N] {
 }
 
 /// Returns the unfolded sum of 16-bit words. An odd last byte is padded with zero.
-pub(super) fn sum(bytes: &[u8]) -> u32 {
+pub(crate) fn sum(bytes: &[u8]) -> u32 {
     let pairs = bytes.chunks_exact(2);
     let odd = pairs.remainder().first().map_or(0, |last| u32::from(*last) << 8);
     pairs.map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum::<u32>() + odd
 }
 
 /// Folds a sum into a checksum.
-pub(super) fn fold(mut sum: u32) -> u16 {
+pub(crate) fn fold(mut sum: u32) -> u16 {
     while sum >> 16 != 0 {
         sum = (sum & 0xffff) + (sum >> 16);
     }
@@ -138,14 +138,14 @@ pub(super) fn fold(mut sum: u32) -> u16 {
 }
 
 /// Writes an IPv4 header's checksum.
-pub(super) fn set_v4_checksum(header: &mut [u8]) {
+pub(crate) fn set_v4_checksum(header: &mut [u8]) {
     put16(header, 10, 0);
     let checksum = fold(sum(header));
     put16(header, 10, checksum);
 }
 
 /// Returns the sum of the pseudo header for TCP, UDP and ICMPv6 (RFC 9293 §3.1, RFC 8200 §8.1).
-pub(super) fn pseudo(packet: &[u8], protocol: u8, length: usize) -> u32 {
+pub(crate) fn pseudo(packet: &[u8], protocol: u8, length: usize) -> u32 {
     let addresses = if packet[0] >> 4 == 4 { &packet[12..20] } else { &packet[8..40] };
     sum(addresses) + u32::from(protocol) + length as u32
 }

@@ -20,6 +20,7 @@ impl PacketThread {
         job: impl FnOnce() -> F + Send + 'static,
     ) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.spawn(progress::respond("packets"));
         let (stop, stopped) = oneshot::channel();
         let failed = failed.clone();
         let run = move || {

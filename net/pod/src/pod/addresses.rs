@@ -20,6 +20,11 @@ pub fn ingress_address(range: IpNet) -> IpAddr {
     range.network()
 }
 
+/// Returns the address of the forwarding probe, or `None` if a pod may get it, as in a small IPv6 range.
+pub(crate) fn probe_address(range: IpNet) -> Option<IpAddr> {
+    (range.addr().is_ipv4() || Pool::new(range).is_inexhaustible()).then(|| range.broadcast())
+}
+
 /// A pool with more addresses never hands one out twice. An IPv6 `/64` is such a pool.
 const EXHAUSTIBLE_MAX: u128 = 1 << 20;
 

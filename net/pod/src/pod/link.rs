@@ -179,6 +179,12 @@ pub(super) fn addresses(pod: &Namespace) -> io::Result<Vec<IpAddr>> {
 
 /// Enables forwarding in the calling thread's namespace, and adds unreachable routes for unallocated pod addresses.
 pub(super) fn prepare_node(ranges: &[IpNet]) -> io::Result<()> {
+    enable_forwarding(ranges)?;
+    reject_unallocated(ranges)
+}
+
+/// Enables forwarding for the IP families of these ranges.
+pub(crate) fn enable_forwarding(ranges: &[IpNet]) -> io::Result<()> {
     if ranges.iter().any(|range| matches!(range, IpNet::V4(_))) {
         set("ipv4/ip_forward", "1")?;
     }
@@ -186,7 +192,7 @@ pub(super) fn prepare_node(ranges: &[IpNet]) -> io::Result<()> {
         keep_router_advertisements()?;
         set("ipv6/conf/all/forwarding", "1")?;
     }
-    reject_unallocated(ranges)
+    Ok(())
 }
 
 /// Adds those routes of [`prepare_node`] that are missing.

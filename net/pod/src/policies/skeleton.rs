@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use net_cluster::key::sha256;
 
 use super::chain::Direction;
+use crate::forwarding::PROBE_LINK;
 use crate::pod::{HOST_LINK_PREFIX, ingress_address};
 use crate::services::chain::{digit, header};
 use crate::services::skeleton::ranges;
@@ -40,6 +41,9 @@ struct Hooks {
 pub(super) fn text(node_network: &NodeNetwork) -> String {
     let mut hooks = Hooks::default();
     hooks.forwarded.push(ESTABLISHED.to_owned());
+
+    // The forwarding probe would be dropped as an unknown pod.
+    hooks.forwarded.push(format!(r#"iifname "{PROBE_LINK}" oifname "{PROBE_LINK}" accept"#));
 
     // Accept loopback traffic, because the node's overlay address is inside its pod CIDR.
     hooks.received.extend([ESTABLISHED, "iifname lo accept", NEIGHBOUR_DISCOVERY].map(str::to_owned));

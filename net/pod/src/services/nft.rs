@@ -133,6 +133,11 @@ impl Nft {
         Ok(exists)
     }
 
+    /// Lists the chains of all tables as JSON, without their rules.
+    pub(crate) async fn list_chains(&self) -> Result<Vec<u8>, NftError> {
+        self.start(&["-j", "list", "chains"], "").await
+    }
+
     /// Returns whether the kernel can match on listening sockets. This needs a module that some kernels lack.
     pub async fn supports_socket_match(&self) -> bool {
         let rule = format!("type filter hook prerouting priority 0;\n{} accept", listener_match());
@@ -156,7 +161,7 @@ impl Nft {
     }
 
     /// Returns a chain's rules as text with their handles, or `None` if the chain does not exist.
-    pub(super) async fn list_chain(&self, path: &str) -> Result<Option<String>, NftError> {
+    pub(crate) async fn list_chain(&self, path: &str) -> Result<Option<String>, NftError> {
         let arguments: Vec<&str> = ["-n", "-a", "list", "chain"].into_iter().chain(path.split(' ')).collect();
         let listing = present(self.start(&arguments, "").await)?;
         Ok(listing.map(|listing| String::from_utf8_lossy(&listing).into_owned()))

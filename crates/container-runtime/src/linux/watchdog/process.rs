@@ -24,6 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) fn run(dir: &Path) -> io::Result<()> {
     SigSet::all().thread_block()?;
     close_inherited()?;
+    progress::start_in_helper(progress::Role::Watchdog);
 
     let termination = SignalFd::with_flags(&SigSet::from(Signal::SIGTERM), SfdFlags::SFD_NONBLOCK)?;
     let lock = File::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -32,8 +33,10 @@ pub(crate) fn run(dir: &Path) -> io::Result<()> {
     // If Mesh has died in the meantime, the deadlines matter all the more.
     let _ = writeln!(io::stdout());
 
+    let mut watched = progress::WatchedThread::new("watchdog");
     let mut is_terminating = false;
     loop {
+        let _busy = watched.busy();
         for group in groups.values().filter(|group| group.deadline.is_some_and(|deadline| deadline <= now())) {
             group.pods.values().for_each(|cgroup| cgroups::kill(cgroup));
         }

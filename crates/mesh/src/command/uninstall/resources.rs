@@ -48,7 +48,7 @@ const DIRS: [&str; 3] = ["pods", "plugins", "plugins_registry"];
 const DATA_MARKERS: [&str; 2] = ["identity", MEMBERSHIP];
 
 /// What a node creates in its state directory, besides the files whose names start with `dataplane.`.
-const STATE_ENTRIES: [&str; 7] = [
+const STATE_ENTRIES: [&str; 8] = [
     "netns",
     "cri.sock",
     "ingress-metrics.json",
@@ -56,6 +56,7 @@ const STATE_ENTRIES: [&str; 7] = [
     ADDRESSES,
     net_pod::dataplane::handover::SOCKET,
     container_runtime::watchdog::DIRECTORY,
+    progress::FILE,
 ];
 const DATAPLANE_PREFIX: &str = "dataplane.";
 

@@ -1,0 +1,128 @@
+//! Tests whether the host forwards a pod's packet (ADR 158).
+//!
+//! A TUN device stands in for a pod. It has a name like a pod's link, and the last address of the node's pod range,
+//! which no pod gets. A packet from that address to itself passes the routing table and every forward chain, and
+//! returns to the device. It never leaves the machine.
+
+mod chains;
+mod packet;
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
+use std::thread;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use membership::ranges::host::conflict;
+use tun_rs::DeviceBuilder;
+
+pub use self::chains::{ForwardChain, foreign_chains};
+use crate::host_networks;
+use crate::netlink::{Netlink, Route, Target};
+use crate::pod::{enable_forwarding, enable_ipv6, is_family_supported, probe_address};
+
+/// The device's name. Firewall rules for `pod*` apply to it.
+pub(crate) const PROBE_LINK: &str = "pod0";
+
+/// Maximum packets read after a probe. The kernel also sends ICMP errors and multicast reports.
+const READ_PACKETS_MAX: usize = 64;
+
+/// The kernel forwards a packet within the write, unless the link has just come up or a firewall queues the packet.
+const LATE_PACKET_DELAY: Duration = Duration::from_millis(100);
+
+/// What happened to a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeOutcome {
+    /// It was forwarded.
+    Forwarded,
+    /// Forwarding was off, and is now on again.
+    Enabled {
+        /// The name of the setting.
+        sysctl: &'static str,
+    },
+    /// Forwarding is off, and cannot be turned on.
+    Disabled {
+        /// The name of the setting.
+        sysctl: &'static str,
+    },
+    /// Forwarding is on, but the packet was dropped or rejected.
+    Blocked,
+    /// The range has no spare address, is in use on the LAN, or is of a family that the kernel lacks.
+    NotApplicable,
+}
+
+/// The device. Dropping it also removes its routes.
+#[derive(Debug)]
+pub struct ForwardingProbe(File);
+
+impl ForwardingProbe {
+    /// Creates the device in the calling thread's network namespace. Blocks.
+    ///
+    /// # Errors
+    /// Returns the kernel's error.
+    pub fn open() -> io::Result<Self> {
+        let device = DeviceBuilder::new().name(PROBE_LINK).enable(false).build_sync()?;
+        device.set_nonblocking(true)?;
+
+        Ok(Self(device.as_fd().try_clone_to_owned()?.into()))
+    }
+
+    /// Sends a packet in one of the node's pod ranges, and returns whether it came back. Never blocks.
+    pub fn is_forwarded(&self, range: IpNet) -> bool {
+        let Some(address) = probe_address(range) else { return false };
+        (&self.0).write_all(&packet::syn(address)).is_ok() && self.has_received(range)
+    }
+
+    fn has_received(&self, range: IpNet) -> bool {
+        let mut buffer = [0; packet::BYTES_MAX];
+        let mut has_received = false;
+
+        for _ in 0..READ_PACKETS_MAX {
+            let Ok(length) = (&self.0).read(&mut buffer) else { break };
+            has_received |= packet::is_syn(&buffer[..length], range.addr());
+        }
+        has_received
+    }
+
+    /// Restores what a packet needs from Mesh, and sends another. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the device cannot be configured, for example because another program has deleted it.
+    pub fn investigate(&self, range: IpNet) -> io::Result<ProbeOutcome> {
+        let Some(address) = probe_address(range).filter(|address| is_family_supported(*address)) else {
+            return Ok(ProbeOutcome::NotApplicable);
+        };
+
+        let mut netlink = Netlink::open()?;
+        let link = netlink.link(PROBE_LINK)?.ok_or(io::ErrorKind::NotFound)?;
+        let route = Route { target: Target::Link(link), ..Route::new(address.into()) };
+
+        // The route would hide a machine on the LAN.
+        if conflict(&[range], &host_networks::lans()?).is_some() {
+            netlink.delete_route(&route)?;
+            return Ok(ProbeOutcome::NotApplicable);
+        }
+
+        if address.is_ipv6() {
+            enable_ipv6(PROBE_LINK)?;
+        }
+        netlink.set_up(link, None)?;
+        netlink.add_route(&route)?;
+
+        let sysctl = if address.is_ipv4() { "net.ipv4.ip_forward" } else { "net.ipv6.conf.all.forwarding" };
+        if fs::read_to_string(format!("/proc/sys/{}", sysctl.replace('.', "/")))?.trim() == "0" {
+            return Ok(match enable_forwarding(&[range]) {
+                Ok(()) => ProbeOutcome::Enabled { sysctl },
+                Err(_) => ProbeOutcome::Disabled { sysctl },
+            });
+        }
+
+        if self.is_forwarded(range) {
+            return Ok(ProbeOutcome::Forwarded);
+        }
+
+        thread::sleep(LATE_PACKET_DELAY);
+        Ok(if self.is_forwarded(range) { ProbeOutcome::Forwarded } else { ProbeOutcome::Blocked })
+    }
+}
