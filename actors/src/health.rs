@@ -13,6 +13,7 @@ pub mod host;
 pub(crate) mod hung_disks;
 mod list;
 pub(crate) mod monitor;
+pub(crate) mod overflow;
 mod paths;
 pub mod readiness;
 mod registries;

@@ -5,6 +5,7 @@
 //! `node/tree.rs` and `dataplane/actors.rs`. Each actor is built from only the [`handles`] that it needs.
 
 pub mod api;
+pub mod applications;
 pub mod audit;
 pub mod boot;
 mod build_id;

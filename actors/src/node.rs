@@ -32,7 +32,7 @@ use crate::pki::recovery_key::RecoveryKeys;
 use crate::pki::rotation;
 use crate::store_lifecycle::{Close, Lifecycle};
 use crate::volumes::{Evacuator, InventoryReader, Leases, SurveyClient};
-use crate::{boot, health, kubelet};
+use crate::{applications, boot, health, kubelet};
 
 /// A running node. Dropping it aborts its services; [`Node::stop`] shuts it down gracefully.
 ///
@@ -66,6 +66,8 @@ pub struct Node {
     pub health: health::HealthList,
     /// Lists the problems of the whole cluster.
     pub scanner: health::Scanner,
+    /// The verdicts of the workloads.
+    pub applications: applications::Applications,
     /// The container runtime, or `None` if this node runs no pods. It may not be reachable yet.
     pub runtime: Option<Arc<dyn ContainerRuntime>>,
     /// Records of how this node's images were pulled.
@@ -133,6 +135,7 @@ impl Node {
             route_problems: Reader::of(&wiring.route_problems_sender),
             health: wiring.health(),
             scanner: wiring.health_scanner(),
+            applications: wiring.applications(),
             inventory: wiring.inventory(),
             surveys: wiring.surveys(),
             local: wiring.node,

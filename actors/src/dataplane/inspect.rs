@@ -1,6 +1,7 @@
 //! Traces a pod's connection through network policies, Services and the overlay, and reports what drops it. This module
 //! gathers the same inputs that the data plane receives; a submodule evaluates them.
 
+mod application;
 mod trace;
 
 use std::collections::BTreeMap;
@@ -17,10 +18,11 @@ use supervisor::Error;
 use tokio::time::timeout;
 pub use trace::{ConnectionTrace, Step, TracePath};
 
+use crate::applications::Applications;
 use crate::dataplane::feeder;
 use crate::dataplane::policy_source::cluster_policies;
 use crate::dataplane::pseudo_pods::{cluster_dns, node_services};
-use crate::handles::{Members, PodPaths, PublishedRoutes};
+use crate::handles::PublishedRoutes;
 use crate::proxy::routes::stand_ins;
 
 /// Timeout for listing each kind from the API.
@@ -32,9 +34,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Fails with a message for the user if the API is unavailable or either end does not exist.
 pub async fn inspect(
     client: &Api,
-    members: &Members,
+    applications: &Applications,
     routes: &PublishedRoutes,
-    paths: &PodPaths,
     from: &str,
     to: &str,
     protocol: &str,
@@ -47,6 +48,7 @@ pub async fn inspect(
         list(client, ApiIdentity::Proxy, &kinds::endpoint_slice::ENDPOINT_SLICE),
     )?;
 
+    let Applications { members, paths, .. } = applications;
     let feed = members.feed.get().ok_or("no members are known yet")?;
     let routes = routes.get();
     let node_services = node_services(&feed, routes.as_deref().and_then(stand_ins::decode));
@@ -76,7 +78,10 @@ pub async fn inspect(
         node_services.complete(policy, &system_labels);
     }
 
-    Ok(trace::trace(&inputs, from, to, protocol)?)
+    let mut trace = trace::trace(&inputs, from, to, protocol)?;
+    application::check_listeners(applications, &mut trace, protocol).await;
+    trace.applications = application::behind(&inputs, from, to, applications.failing().await.unwrap_or_default());
+    Ok(trace)
 }
 
 async fn list(client: &Api, identity: ApiIdentity, kind: &'static Kind) -> Result<Vec<Arc<Value>>, Error> {

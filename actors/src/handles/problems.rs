@@ -1,18 +1,25 @@
 //! The problems that this node has found. Any actor can set and clear its own, and the `health` module shares them
 //! with the cluster (ADR 140).
 
+mod redact;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use controllers::verdict::Evaluation;
 use net_cluster::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+pub(crate) use self::redact::without_secrets;
 use super::timeline::Timeline;
 
 /// The node of a problem that concerns the whole cluster. No member can have this name.
 pub const CLUSTER: &str = "(cluster)";
+
+/// The name of the problem of a fenced volume. Its subject is the claim, as `NAMESPACE/NAME`.
+pub(crate) const VOLUME_FENCE: &str = "volume fence";
 
 /// How serious a problem is. Failures sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -105,6 +112,12 @@ pub struct Problems {
     pub(crate) listed: watch::Sender<Arc<Vec<Problem>>>,
     /// The workloads that are down or degraded. They are not part of the cluster's list.
     pub(crate) applications: watch::Sender<Arc<Vec<Problem>>>,
+    /// The verdicts of all workloads, for the dashboard. Only voters keep this current.
+    pub(crate) verdicts: Mutex<Arc<Evaluation>>,
+    /// All problems that this voter has found in the replicated state. `None` before the first scan.
+    pub(crate) in_state: Mutex<Option<Vec<Problem>>>,
+    /// The webhook's complete ledger, as JSON.
+    pub(crate) webhook_ledger: Mutex<Vec<u8>>,
     /// When problems began and ended, and what else happened.
     pub(crate) timeline: Timeline,
 }

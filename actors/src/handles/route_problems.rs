@@ -1,6 +1,12 @@
 //! The part of `mesh status` about Ingresses, Gateways and routes.
 
+use std::collections::BTreeSet;
+
+use ingress_routes::Name;
 use serde::{Deserialize, Serialize};
+
+/// Maximum number of problems that `mesh status` prints.
+const LISTED_MAX: usize = 50;
 
 /// The routes that do not work as written.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -8,8 +14,16 @@ use serde::{Deserialize, Serialize};
 pub struct RouteProblems {
     /// The number of objects that have a problem.
     pub objects: usize,
-    /// The first few problems, sorted by object.
+    /// The problems, sorted by object.
     pub problems: Vec<RouteProblem>,
+}
+
+impl RouteProblems {
+    /// Returns a copy with only the first few problems.
+    #[must_use]
+    pub fn shortened(&self) -> Self {
+        Self { objects: self.objects, problems: self.problems.iter().take(LISTED_MAX).cloned().collect() }
+    }
 }
 
 /// One problem of one object.
@@ -22,4 +36,7 @@ pub struct RouteProblem {
     pub reason: String,
     /// The cause and the suggested fix.
     pub message: String,
+    /// The Services whose clients notice it.
+    #[serde(skip)]
+    pub services: BTreeSet<Name>,
 }

@@ -63,6 +63,7 @@ impl Scanner {
             vec![Problem::warn("state", format!("routes and backups cannot be checked: {error}"), fix).on(node)]
         });
 
+        *self.health.problems.in_state.lock() = Some(problems.clone());
         summary::publish(&self.health, CLUSTER_SECTION, &summary::fit(problems, CLUSTER));
     }
 
@@ -156,12 +157,5 @@ pub(super) fn of_routes(routes: &RouteProblems) -> Vec<Problem> {
     };
 
     let by_object = routes.problems.chunk_by(|left, right| left.object == right.object);
-    let mut problems: Vec<_> = by_object.filter_map(<[_]>::first).map(problem).collect();
-
-    if routes.objects > problems.len() {
-        let message = format!("{} objects have problems in total", routes.objects);
-        let fix = "see `kubectl get events -A --field-selector source=ingress-controller`";
-        problems.insert(0, Problem::warn("routes", message, fix).about(summary::OMITTED).on(CLUSTER));
-    }
-    problems
+    by_object.filter_map(<[_]>::first).map(problem).collect()
 }

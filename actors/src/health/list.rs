@@ -80,8 +80,8 @@ impl MemberHealth {
     }
 }
 
-/// Returns the cluster's problems, failures first.
-pub(super) fn combine(members: &[MemberHealth]) -> Vec<Problem> {
+/// Returns the cluster's problems, however many there are.
+pub(super) fn combine_all(members: &[MemberHealth]) -> Vec<Problem> {
     let lost_quorum = lost_quorum(members);
     let has_quorum = lost_quorum.is_none();
 
@@ -93,6 +93,12 @@ pub(super) fn combine(members: &[MemberHealth]) -> Vec<Problem> {
     // Several members can report one problem. The sort is stable, so every reader keeps the same text.
     problems.sort_by(|left, right| left.identity().cmp(&right.identity()).then(left.state.cmp(&right.state)));
     problems.dedup_by(|left, right| left.identity() == right.identity());
+    problems
+}
+
+/// Returns the cluster's list, failures first.
+pub(super) fn combine(members: &[MemberHealth]) -> Vec<Problem> {
+    let mut problems = combine_all(members);
 
     if problems.len() > LISTED_MAX {
         let omitted = summary::omitted(problems.len() - LISTED_MAX, CLUSTER);

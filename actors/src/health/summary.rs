@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::HealthList;
-use crate::handles::problems::{CLUSTER, Problem};
+use crate::handles::problems::{CLUSTER, Problem, without_secrets};
 
 /// The gossip section with a member's [`Summary`].
 pub(super) const OWN_SECTION: &str = "health";
@@ -116,9 +116,10 @@ pub(super) fn omitted(count: usize, node: &str) -> Problem {
     Problem::warn("problems", format!("{count} more problems do not fit into the list"), fix).about(OMITTED).on(node)
 }
 
-/// Bounds the texts and makes each one line. The name becomes safe as the value of a metric's label.
+/// Removes secrets, bounds the texts and makes each one line. The name becomes safe as the value of a metric's label.
 pub(super) fn sanitized(mut problem: Problem) -> Problem {
     problem.name.retain(|character| character.is_ascii_alphanumeric() || matches!(character, ' ' | '-'));
+    problem.message = without_secrets(&problem.message);
 
     for text in [&mut problem.name, &mut problem.subject, &mut problem.message, &mut problem.suggested_fix] {
         *text = text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace(char::is_control, " ");

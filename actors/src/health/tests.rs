@@ -213,6 +213,7 @@ fn lists_each_route_with_its_fix() {
     let route = |index| RouteProblem {
         object: format!("Ingress shop/web-{index}"),
         reason: String::new(),
+        services: Default::default(),
         message: "Service shop/web does not exist; create it".to_owned(),
     };
 

@@ -14,7 +14,8 @@ use std::time::Duration;
 use api::kinds::secret::{SECRET, decoded};
 use apiserver::object;
 use futures::future::BoxFuture;
-use membership::Role;
+use membership::{NodeId, Role};
+use net_cluster::Endpoint;
 use serde::{Deserialize, Serialize};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
@@ -22,10 +23,12 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use self::delivery::DeliveryError;
-use self::ledger::Ledger;
+use self::ledger::{Excerpt, Ledger};
 use self::plan::{Planner, Turn};
 use super::list::{self, MemberHealth};
+use super::overflow::{Fetcher, Section};
 use super::{HealthList, PERIOD, summary};
+use crate::applications::{self, Applications};
 use crate::handles::Store;
 use crate::handles::problems::Problem;
 
@@ -45,7 +48,8 @@ const LEDGER_VALIDITY: Duration = Duration::from_secs(60);
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct SenderState {
-    ledger: Ledger,
+    #[serde(flatten)]
+    excerpt: Excerpt,
     is_failing: bool,
 }
 
@@ -53,17 +57,31 @@ pub(crate) fn rules() -> Rules<()> {
     Rules { name: "health-webhook", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
 }
 
+/// The handles of [`Notifier`].
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) health: HealthList,
+    pub(crate) store: Store,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) applications: Applications,
+}
+
 /// The actor that calls the webhook.
 pub(crate) struct Notifier {
     health: HealthList,
     store: Store,
+    endpoint: Endpoint,
+    applications: Applications,
     planner: Mutex<Planner>,
 }
 
 impl Notifier {
-    pub(crate) fn new(health: HealthList, store: Store) -> Self {
+    pub(crate) fn new(Handles { health, store, endpoint, applications }: Handles) -> Self {
         let state: SenderState = summary::published(&health, SECTION).unwrap_or_default();
-        Self { health, store, planner: Mutex::new(Planner::new(state.ledger)) }
+        let mut ledger = state.excerpt.ledger;
+        ledger.merge(&[state.excerpt.applications]);
+
+        Self { health, store, endpoint, applications, planner: Mutex::new(Planner::new(ledger)) }
     }
 
     async fn notify(&self) -> Result<Next, Error> {
@@ -76,13 +94,21 @@ impl Notifier {
             return Ok(Next::Done);
         };
 
-        let members = MemberHealth::of_all(health);
-        let problems = list::combine(&members);
-        let turn = self.read_senders(&members, &mut planner.ledger);
+        let mut members = MemberHealth::of_all(health);
+        let turn = self.read_senders(&members, &mut planner.ledger).await;
+
+        // A member that only stands by causes no traffic.
+        let may_call = turn.is_some_and(Turn::is_active);
+        Fetcher { health, endpoint: &self.endpoint, may_call }.complete(&mut members).await;
+
+        let mut problems = list::combine_all(&members);
+        let listed = problems.len();
+        problems.extend(self.failing_applications(may_call).await);
+
         let events = planner.plan(&problems, &members, turn, Instant::now());
 
         if !events.is_empty() {
-            let outcome = delivery::send(&health.node, &health.members, &url, &events, problems.len()).await;
+            let outcome = delivery::send(&health.node, &health.members, &url, &events, listed).await;
             planner.on_attempt(&events, outcome.is_ok(), Instant::now());
             self.set_failure(outcome.err());
         } else if !planner.is_failing() {
@@ -91,9 +117,21 @@ impl Notifier {
             self.set_failure(if is_first { delivery::parse_url(&url).err() } else { None });
         }
 
-        let state = SenderState { ledger: planner.ledger.clone(), is_failing: planner.is_failing() };
+        *health.problems.webhook_ledger.lock() = planner.ledger.to_json();
+        let state = SenderState { excerpt: planner.ledger.excerpt(), is_failing: planner.is_failing() };
         summary::publish(health, SECTION, &state);
         Ok(Next::Done)
+    }
+
+    async fn failing_applications(&self, may_call: bool) -> Vec<Problem> {
+        let members = &self.health.members;
+        let is_voter = members.peers.load().get(members.local_id).is_some_and(|peer| peer.role == Role::Voter);
+        let failing = if is_voter || may_call { self.applications.failing().await } else { None };
+
+        match failing {
+            Some(failing) => applications::as_problems(&failing).into_iter().map(summary::sanitized).collect(),
+            None => vec![plan::unknown_applications()],
+        }
     }
 
     /// Returns the Secret's URL, or `None` if there is no Secret.
@@ -110,7 +148,7 @@ impl Notifier {
     }
 
     /// Merges the senders' ledgers, and returns this node's place among them. Returns `None` while it starts.
-    fn read_senders(&self, members: &[MemberHealth], ledger: &mut Ledger) -> Option<Turn> {
+    async fn read_senders(&self, members: &[MemberHealth], ledger: &mut Ledger) -> Option<Turn> {
         let records = self.health.gossip.records().borrow().clone();
 
         // Voters come first, because they verify that a member is unreachable.
@@ -120,6 +158,7 @@ impl Notifier {
 
         let mut senders = Vec::new();
         let mut ledgers = Vec::new();
+        let mut digests = Vec::new();
         for health in replicas {
             let id = health.member.id;
             let Some(state) = records.get(&id).and_then(|record| record.section::<SenderState>(SECTION)) else {
@@ -128,16 +167,33 @@ impl Notifier {
 
             if health.is_running() {
                 senders.push((id, state.is_failing));
+                digests.extend(state.excerpt.digest.map(|digest| (id, digest)));
             }
             if self.health.members.liveness.unreachable_for(id).is_none_or(|time| time < LEDGER_VALIDITY) {
-                ledgers.push(state.ledger);
+                ledgers.extend([state.excerpt.ledger, state.excerpt.applications]);
             }
         }
         ledger.merge(&ledgers);
+        self.fetch_ledgers(digests, ledger).await;
 
         let rank = senders.iter().position(|(id, _)| *id == self.health.members.local_id)?;
         let (_, is_first_failing) = senders[0];
         Some(Turn { rank, senders: senders.len(), is_first_failing })
+    }
+
+    /// Merges the whole ledger of each sender whose excerpt has left a difference.
+    async fn fetch_ledgers(&self, digests: Vec<(NodeId, u64)>, ledger: &mut Ledger) {
+        let fetcher = Fetcher { health: &self.health, endpoint: &self.endpoint, may_call: true };
+        let mut own_digest = None;
+
+        for (sender, digest) in digests {
+            if digest != *own_digest.get_or_insert_with(|| ledger.digest())
+                && let Some(theirs) = fetcher.fetch(sender, Section::Ledger).await
+            {
+                ledger.merge(&[theirs]);
+                own_digest = None;
+            }
+        }
     }
 
     fn set_failure(&self, error: Option<DeliveryError>) {

@@ -118,6 +118,14 @@ impl MonitoringBackend for HistoryClient {
         members.peers.load().iter().map(node).collect()
     }
 
+    fn applications(&self, namespace: &str) -> Vec<u8> {
+        let evaluation = self.handles.problems.verdicts.lock().clone();
+        let verdicts = evaluation.verdicts.iter();
+        let in_scope: Vec<_> =
+            verdicts.filter(|verdict| namespace.is_empty() || verdict.id.namespace == namespace).collect();
+        serde_json::json!({ "applications": in_scope }).to_string().into_bytes()
+    }
+
     fn problems(&self) -> Vec<u8> {
         let listed = self.handles.problems.listed.borrow().clone();
         serde_json::json!({ "problems": *listed }).to_string().into_bytes()

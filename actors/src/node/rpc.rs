@@ -9,8 +9,8 @@ use container_runtime::ContainerRuntime;
 use futures::future::BoxFuture;
 use kubelet::pull_records::PullRecords;
 use net_cluster::calls::{
-    ADMIN, API_UNREACHABLE, FIND_IMAGE, GOSSIP, HINTS, IMAGE_PART, PATHS, POD_REFERENCES, RECORDS, REMOVE_VOLUME,
-    ROUTES, UNREACHABLE_MEMBERS,
+    ADMIN, API_UNREACHABLE, APPLICATIONS, FIND_IMAGE, GOSSIP, HEALTH, HINTS, IMAGE_PART, PATHS, POD_REFERENCES,
+    RECORDS, REMOVE_VOLUME, ROUTES, UNREACHABLE_MEMBERS,
 };
 use net_cluster::gossip::Link;
 use net_cluster::hints::legacy_exchange;
@@ -23,10 +23,12 @@ use self::unary::UnaryCalls;
 use super::tree::Started;
 use super::wiring::{Wiring, wire};
 use crate::api::PipeAcceptor;
+use crate::applications::Applications;
 use crate::controllers::local_volumes::VolumeRemover;
 use crate::dataplane::address_survey;
 use crate::handles::pod_streams::LocalStreams;
 use crate::handles::{LocalNode, Members, Store};
+use crate::health::{HealthList, overflow};
 use crate::images;
 use crate::kubelet::streams;
 use crate::membership::join::Admission;
@@ -74,6 +76,8 @@ struct Router {
     pulled: Arc<PullRecords>,
     streams: Arc<LocalStreams>,
     images: images::Handles,
+    applications: Applications,
+    health: HealthList,
     local_history: history::LocalHistory,
     network_map: network_map::Handles,
     route_server: RouteServer,
@@ -117,6 +121,8 @@ impl Router {
                 pulled,
                 streams,
                 images: wiring.images(),
+                applications: wiring.applications(),
+                health: wiring.health(),
                 local_history: wiring.local_history(),
                 network_map: wire!(wiring, network_map::Handles { node, members, endpoint }),
                 route_server: wire!(
@@ -156,6 +162,8 @@ impl Serve for Router {
                 crate::kubelet::images::serve(self.runtime.as_deref(), &self.pulled, method, channel).await
             }),
             PATHS => Box::pin(async move { network_map::serve(&self.network_map, channel).await }),
+            APPLICATIONS => Box::pin(async move { self.applications.serve(channel).await }),
+            HEALTH => Box::pin(async move { overflow::serve(&self.health, channel).await }),
             RECORDS => Box::pin(async move { history::serve(&self.local_history, channel).await }),
             UNREACHABLE_MEMBERS => {
                 Box::pin(async move { failure_detector::reports::serve(&self.members, channel).await })

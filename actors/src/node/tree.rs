@@ -22,6 +22,7 @@ use super::wake::WakeUps;
 use super::wiring::{Wiring, wire};
 use crate::api::listener::{Acceptor, Readiness, Sharer};
 use crate::api::tls_sans;
+use crate::applications::{self, listeners};
 use crate::controllers::{self, Queues, acme, autoscaler, csr_signer, event_ttl, feed};
 use crate::dataplane::address_survey::AddressSurveyor;
 use crate::dataplane::{self, Feeder, feeder};
@@ -439,8 +440,21 @@ fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<Kube
 
     branch.reconciler(health::cluster::rules(), wiring.health_scanner(), identity);
 
-    let handles = (wiring.health(), wiring.store.clone());
-    branch.reconciler(webhook::rules(), handles, |(health, store)| webhook::Notifier::new(health, store));
+    branch.reconciler(applications::rules(), wiring.applications(), identity);
+
+    // The pods of a simulated node have no processes.
+    if let Some(kubelet) = kubelet
+        && wiring.node.config.machine.is_none()
+    {
+        let handles = (wiring.applications(), listeners::KubeletHandles::of(kubelet));
+        branch.service("pod-listeners", handles, |(applications, kubelet)| listeners::run(applications, kubelet));
+    }
+
+    let handles = wire!(
+        wiring,
+        webhook::Handles { store, endpoint, health: wiring.health(), applications: wiring.applications() }
+    );
+    branch.reconciler(webhook::rules(), handles, webhook::Notifier::new);
 
     let handles = (wiring.members.clone(), wiring.problems.clone());
     branch.service("expected-members", handles, |(members, problems)| monitor::expect_members(members, problems));

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::sync::watch::Sender;
 
 use crate::api::listener::ApiPort;
+use crate::applications::{ApplicationState, Applications};
 use crate::audit::Auditor;
 use crate::boot::Booted;
 use crate::controllers::local_volumes::VolumeRemover;
@@ -60,6 +61,7 @@ pub(super) struct Wiring {
     pub(super) gossip: Arc<Gossip>,
     pub(super) port: Arc<ApiPort>,
     pub(super) problems: Arc<Problems>,
+    application_state: Arc<ApplicationState>,
     pub(super) counts: Arc<Counts>,
     pub(super) runtime: Option<Arc<dyn ContainerRuntime>>,
     pub(super) pulled: Arc<PullRecords>,
@@ -119,6 +121,7 @@ impl Wiring {
             gossip,
             port: Arc::new(port),
             problems: Arc::default(),
+            application_state: Arc::default(),
             counts: Arc::default(),
             runtime,
             pulled,
@@ -155,6 +158,23 @@ impl Wiring {
         let history =
             wire!(self, history::Handles { store, members, endpoint, problems, local_history: self.local_history() });
         api::Backends { node_streams: self.node_streams(), history, images: self.images(), metrics: self.metrics() }
+    }
+
+    pub(super) fn applications(&self) -> Applications {
+        wire!(
+            self,
+            Applications {
+                store,
+                members,
+                endpoint,
+                gossip,
+                paths,
+                problems,
+                route_problems: Reader::of(&self.route_problems_sender),
+                snapshot_sources: self.snapshot_sources(),
+                state: self.application_state.clone()
+            }
+        )
     }
 
     pub(super) fn auditor(&self) -> Auditor {

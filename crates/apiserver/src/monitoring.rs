@@ -4,6 +4,7 @@
 //! These paths are not resources. A caller needs no permission for the path, only the permission to read the live
 //! equivalent. Per-tenant limits bound the resources that queries can use.
 
+mod applications;
 mod audit;
 mod encode;
 mod events;
@@ -88,6 +89,7 @@ pub(crate) async fn handle(
         Endpoint::StateMetrics => {
             state_metrics::handle(authorized).await.map(|response| compress::maybe(head, response))
         }
+        Endpoint::Applications => applications::handle(authorized).await,
         Endpoint::Network => network::handle(authorized).await,
         Endpoint::Problems => problems::handle(authorized).await,
         Endpoint::Timeline => problems::handle_timeline(authorized).await,

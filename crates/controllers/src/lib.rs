@@ -24,6 +24,7 @@ mod resource_ext;
 mod routing;
 mod service;
 mod storage;
+pub mod verdict;
 pub mod view;
 mod workload;
 #[cfg(test)]

@@ -215,6 +215,8 @@ pub(crate) enum Request {
     ProbePaths,
     /// Returns the cluster's problems.
     Problems,
+    /// Returns the workloads that are down or degraded, or null if that is unknown.
+    Applications,
     /// Returns the actors of both processes.
     Actors,
     /// Returns a [`NodeInfo`].

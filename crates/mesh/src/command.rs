@@ -34,6 +34,7 @@ mod ui;
 pub(crate) mod uninstall;
 mod up;
 pub(crate) mod upgrade;
+mod verdicts;
 mod verify;
 mod version;
 pub(crate) mod volume;

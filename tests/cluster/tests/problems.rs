@@ -1,5 +1,7 @@
 //! Tests the cluster's list of problems and its webhook, through a broken route and a lost quorum.
 
+mod applications;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
@@ -12,7 +14,7 @@ use serde_json::Value;
 /// Covers a node's start, the time that a problem must last, and one retry.
 const LIMIT: Duration = Duration::from_secs(150);
 
-/// The secret part of the webhook's URL.
+/// The secret part of the webhook's URL, and the secret of the applications.
 const TOKEN: &str = "s3cret-token";
 
 /// The problem of the Ingress that the test creates.
@@ -29,7 +31,10 @@ struct MockWebhook {
 
 impl MockWebhook {
     fn start() -> Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0")?;
+        Self::serve(TcpListener::bind("127.0.0.1:0")?)
+    }
+
+    fn serve(listener: TcpListener) -> Result<Self> {
         let url = format!("http://{}/{TOKEN}", listener.local_addr()?);
         let (accepted, requests) = channel();
 
@@ -54,6 +59,7 @@ impl MockWebhook {
     fn wait_for(&mut self, event: &str) -> Result<()> {
         while self.count(event) == 0 {
             let body = self.requests.recv_timeout(LIMIT).with_context(|| format!("no {event} in {:?}", self.events))?;
+            ensure!(!body.to_string().contains(TOKEN), "a secret was sent: {body}");
             self.last_sender = text(&body, "sender").to_owned();
 
             let events = body["events"].as_array().context("no events")?;

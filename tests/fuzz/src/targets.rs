@@ -43,6 +43,7 @@ pub const TARGETS: &[Target] = &[
     nodes::JOIN_TOKEN,
     nodes::PODS_PACKETS,
     nodes::NOTES,
+    nodes::SOCKET_ROW,
     nodes::ANNOUNCEMENT,
     nodes::GOSSIP_RECORD,
     nodes::GOSSIP_FRAME,

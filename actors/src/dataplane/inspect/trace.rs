@@ -13,6 +13,8 @@ use network_policy::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::applications;
+
 /// The cluster state that a trace is computed from.
 #[derive(Debug, Default)]
 pub(super) struct TraceInputs {
@@ -46,6 +48,9 @@ pub struct ConnectionTrace {
     /// The possible paths, one per endpoint of a Service.
     #[serde(rename = "ways")]
     pub paths: Vec<TracePath>,
+    /// The workloads behind the destination that are down or degraded.
+    #[serde(default)]
+    pub applications: Vec<applications::Verdict>,
 }
 
 /// One path of a connection.
@@ -59,6 +64,17 @@ pub struct TracePath {
     pub reached: bool,
     /// The steps on the path. The last one may drop the packet.
     pub steps: Vec<Step>,
+    /// The pod at the end, if there is one.
+    #[serde(skip)]
+    pub(super) endpoint: Option<PodEndpoint>,
+}
+
+/// A port of a pod, and the node that can read its sockets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct PodEndpoint {
+    pub(super) pod: ObjectKey,
+    pub(super) node: NodeId,
+    pub(super) address: SocketAddr,
 }
 
 /// One step on a packet's path.
@@ -74,7 +90,7 @@ pub struct Step {
 }
 
 impl Step {
-    fn new(at: &str, passes: bool, why: impl Into<String>) -> Self {
+    pub(super) fn new(at: &str, passes: bool, why: impl Into<String>) -> Self {
         Self { at: at.to_owned(), passes, why: why.into() }
     }
 }
@@ -129,13 +145,19 @@ pub(super) fn trace(inputs: &TraceInputs, from: &str, to: &str, protocol: &str) 
                 }
             }
             Destinations::Unreachable(step) => {
-                paths.push(TracePath { destination: to.to_owned(), reached: false, steps: vec![step] });
+                paths.push(TracePath { destination: to.to_owned(), reached: false, steps: vec![step], endpoint: None });
             }
         }
     }
 
     let reached = !paths.is_empty() && paths.iter().all(|path| path.reached);
-    Ok(ConnectionTrace { from: from.to_string(), to: format!("{to} over {protocol}"), reached, paths })
+    Ok(ConnectionTrace {
+        from: from.to_string(),
+        to: format!("{to} over {protocol}"),
+        reached,
+        paths,
+        applications: Vec::new(),
+    })
 }
 
 #[derive(Clone, Copy)]
@@ -169,7 +191,7 @@ enum Destinations {
     Unreachable(Step),
 }
 
-fn parse_key(text: &str, namespace: &str) -> ObjectKey {
+pub(super) fn parse_key(text: &str, namespace: &str) -> ObjectKey {
     let (namespace, name) = text.split_once('/').unwrap_or((namespace, text));
     ObjectKey::new(namespace, name)
 }
@@ -363,7 +385,10 @@ fn trace_path(
         Some(server) => format!("{endpoint} ({})", server.key),
         None => endpoint.to_string(),
     };
-    TracePath { destination, reached: dropped_at.is_none(), steps }
+    let endpoint = server.and_then(|server| {
+        Some(PodEndpoint { pod: server.key.clone(), node: inputs.node_of(server.pod)?.id, address: endpoint })
+    });
+    TracePath { destination, reached: dropped_at.is_none(), steps, endpoint }
 }
 
 fn policy_step(at: &str, verdict: PolicyVerdict) -> Step {

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::ledger::ProblemId;
 use super::plan::Event;
+use crate::applications;
 use crate::handles::{LocalNode, Members};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,11 +95,16 @@ fn encode(event: &Event) -> Value {
 /// Returns one line for a chat. Tenants choose parts of it, and chats read `<...>` as a link or a mention.
 fn describe(event: &Event) -> String {
     let line = match event {
+        Event::Began(problem) if problem.name == applications::CHECK => {
+            format!("Problem: {}. Next step: {}", problem.message, problem.suggested_fix)
+        }
         Event::Began(problem) => {
             format!("Problem: {}: {}. Next step: {}", problem.node, problem.message, problem.suggested_fix)
         }
         Event::Ended(id) => match id.parts() {
             [node, "members", _] => format!("Resolved: {node} is reachable, or was removed"),
+            [_, applications::CHECK, workload] => format!("Resolved: {workload} is no longer down"),
+            [_, _, workload] if id.is_application() => format!("Resolved: {workload} is no longer degraded"),
             [node, name, subject] => format!("Resolved: {node}: {name} {subject}"),
         },
     };

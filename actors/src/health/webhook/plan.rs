@@ -1,13 +1,15 @@
 //! Decides which events this node sends, and when. Does no I/O.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::CHECK;
 use super::ledger::{Ledger, ProblemId};
-use crate::handles::problems::{CLUSTER, Problem};
+use crate::applications;
+use crate::handles::problems::{CLUSTER, Problem, Severity};
 use crate::health::list::MemberHealth;
 use crate::health::summary::OMITTED;
 
@@ -22,6 +24,15 @@ const TURN_SECONDS: u64 = 40;
 const ATTEMPT_SECONDS: u64 = 15;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(8);
+
+/// Maximum number of events in one request.
+const BATCH_MAX: usize = 100;
+
+/// Maximum number of events in a retry. The server may have rejected the request for its size.
+const RETRY_BATCH_MAX: usize = 5;
+
+/// Maximum number of problems that are still reported although they ended while the server was unreachable.
+const MISSED_MAX: usize = 1000;
 
 /// A change to report.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +52,11 @@ pub(super) struct Turn {
 impl Turn {
     pub(super) fn is_first(self) -> bool {
         self.rank == 0
+    }
+
+    /// Returns whether this node sends now or in one of the next turns.
+    pub(super) fn is_active(self) -> bool {
+        self.is_first() || self.is_first_failing
     }
 
     /// Only the first sender acts while it succeeds. Two senders with different views would undo each other's events.
@@ -90,7 +106,11 @@ impl Planner {
 
         // A problem that began and ended while the server was unreachable is still reported.
         if self.is_failing() && turn.is_some_and(Turn::is_first) {
+            let limit = events.len() + MISSED_MAX;
             for (id, pending) in &self.pending {
+                if events.len() == limit {
+                    break;
+                }
                 if matches!(pending.event, Event::Began(_)) && pending.due <= now && !self.ledger.is_open(id) {
                     events.entry(id.clone()).or_insert_with(|| pending.event.clone());
                 }
@@ -98,8 +118,8 @@ impl Planner {
         }
         self.set_pending(events, now);
 
-        let due: Vec<_> = self.pending.values().filter(|pending| pending.due <= now).collect();
-        let Some(overdue) = due.iter().map(|pending| now - pending.due).max() else {
+        let mut due: Vec<_> = self.pending.iter().filter(|(_, pending)| pending.due <= now).collect();
+        let Some(overdue) = due.iter().map(|(_, pending)| now - pending.due).max() else {
             self.last_failure = None;
             return Vec::new();
         };
@@ -108,7 +128,11 @@ impl Planner {
         if is_paused || !turn.is_some_and(|turn| turn.may_send(overdue)) {
             return Vec::new();
         }
-        due.into_iter().map(|pending| pending.event.clone()).collect()
+
+        // A backlog must delay neither a new problem nor one of the cluster itself.
+        due.sort_by_key(|(id, pending)| (is_about_tenant(id), Reverse(pending.due)));
+        due.truncate(if self.is_failing() { RETRY_BATCH_MAX } else { BATCH_MAX });
+        due.into_iter().map(|(_, pending)| pending.event.clone()).collect()
     }
 
     pub(super) fn on_attempt(&mut self, events: &[Event], has_succeeded: bool, now: Instant) {
@@ -129,10 +153,17 @@ impl Planner {
     /// Returns the events that would make the ledger match the list.
     fn differences(&self, problems: &[Problem], members: &[MemberHealth]) -> BTreeMap<ProblemId, Event> {
         let mut events: BTreeMap<_, _> = self.ledger.open().map(|id| (id.clone(), Event::Ended(id.clone()))).collect();
-        events.retain(|id, _| !may_be_hidden(id, problems, members));
+        let blind_spots = BlindSpots::of(problems, members);
+        events.retain(|id, _| !blind_spots.may_hide(id));
 
-        for problem in problems.iter().filter(|problem| problem.name != CHECK) {
+        for problem in problems.iter().filter(|problem| problem.name != CHECK && problem.subject != OMITTED) {
             let id = ProblemId::of(problem);
+
+            // A degraded workload has its own ID, so that going down is a new event. That resolves nothing.
+            if id.is_application() && problem.state == Severity::Fail {
+                events.remove(&ProblemId::of(&Problem { state: Severity::Warn, ..problem.clone() }));
+            }
+
             if self.ledger.is_open(&id) {
                 events.remove(&id);
             } else {
@@ -142,19 +173,11 @@ impl Planner {
         events
     }
 
-    /// Replaces the pending events. A beginning that the ledger could not record waits until another problem ends.
+    /// Replaces the pending events.
     fn set_pending(&mut self, events: BTreeMap<ProblemId, Event>, now: Instant) {
         let previous = std::mem::take(&mut self.pending);
-        let mut planned = self.ledger.clone();
 
         for (id, event) in events {
-            if let Event::Began(problem) = &event {
-                if !planned.has_room(&id, problem.state) {
-                    continue;
-                }
-                planned.record(&id, true);
-            }
-
             let kind = std::mem::discriminant(&event);
             let earlier = previous.get(&id).filter(|pending| std::mem::discriminant(&pending.event) == kind);
             let due = earlier.map_or(now + SETTLE_TIME, |pending| pending.due);
@@ -163,22 +186,58 @@ impl Planner {
     }
 }
 
-/// Returns whether a problem may be missing from the list although it has not ended.
-fn may_be_hidden(id: &ProblemId, problems: &[Problem], members: &[MemberHealth]) -> bool {
-    let [node, check, _] = id.parts();
+fn is_about_tenant(id: &ProblemId) -> bool {
+    let [_, check, _] = id.parts();
+    id.is_application() || matches!(check, "routes" | "backups")
+}
 
-    let is_cut_short =
-        problems.iter().any(|problem| problem.subject == OMITTED && [node, CLUSTER].contains(&problem.node.as_str()));
-    let lacks_quorum = problems.iter().any(|problem| problem.node == CLUSTER && problem.name == "quorum");
-    let is_down = members.iter().any(|health| health.member.name == node && !health.is_running());
-    let has_wrong_clock = |health: &MemberHealth| health.is_voter() && health.is_running() && health.has_wrong_clock();
+/// Returns the entry that stands for the verdicts while they are unknown.
+pub(super) fn unknown_applications() -> Problem {
+    Problem::warn(applications::CHECK, "", "").about(OMITTED)
+}
 
-    match check {
-        // Overdue backups are not listed while the leader's clock is wrong, and any voter may be the leader.
-        "backups" if members.iter().any(has_wrong_clock) => true,
-        "quorum" | "relays" => false,
-        "routes" | "backups" => is_down || lacks_quorum || is_cut_short,
-        "api" => is_down || lacks_quorum,
-        _ => is_down,
+/// The reasons why a problem may be missing from the list although it has not ended.
+struct BlindSpots<'a> {
+    /// The nodes whose list is incomplete. It can include [`CLUSTER`].
+    cut_short: BTreeSet<&'a str>,
+    down: BTreeSet<&'a str>,
+    lacks_quorum: bool,
+    lacks_verdicts: bool,
+    has_wrong_clock: bool,
+}
+
+impl<'a> BlindSpots<'a> {
+    fn of(problems: &'a [Problem], members: &'a [MemberHealth]) -> Self {
+        let omissions = problems.iter().filter(|problem| problem.subject == OMITTED);
+        let stopped = members.iter().filter(|health| !health.is_running());
+        let mut voters = members.iter().filter(|health| health.is_voter() && health.is_running());
+
+        Self {
+            cut_short: omissions.map(|problem| problem.node.as_str()).collect(),
+            down: stopped.map(|health| health.member.name.as_str()).collect(),
+            lacks_quorum: problems.iter().any(|problem| problem.node == CLUSTER && problem.name == "quorum"),
+            lacks_verdicts: problems.contains(&unknown_applications()),
+            has_wrong_clock: voters.any(MemberHealth::has_wrong_clock),
+        }
+    }
+
+    fn may_hide(&self, id: &ProblemId) -> bool {
+        if id.is_application() {
+            return self.lacks_verdicts || self.lacks_quorum;
+        }
+
+        let [node, check, _] = id.parts();
+        let is_down = self.down.contains(node);
+        let is_cut_short = self.cut_short.contains(node);
+
+        match check {
+            // Overdue backups are not listed while the leader's clock is wrong, and any voter may be the leader.
+            "backups" if self.has_wrong_clock => true,
+            "quorum" | "relays" => false,
+            "routes" | "backups" => is_down || self.lacks_quorum || is_cut_short || self.cut_short.contains(CLUSTER),
+            "api" => is_down || self.lacks_quorum,
+            "members" => is_down,
+            _ => is_down || is_cut_short,
+        }
     }
 }

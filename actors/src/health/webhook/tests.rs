@@ -130,28 +130,62 @@ fn problem_does_not_end_because_its_node_dies() {
 }
 
 #[test]
-fn many_warnings_neither_repeat_nor_displace_a_failure() {
-    let route = |index| Problem::warn("routes", "", "").about(format!("{index:\"<100}")).on("n1");
-    let mut problems: Vec<_> = (0..30).map(route).collect();
+fn hundreds_of_old_problems_neither_repeat_nor_hold_back_a_new_one() {
+    for check in ["routes", applications::CHECK, "volume fence"] {
+        let old = |index| Problem::fail(check, "", "").about(format!("{index:\"<100}")).on("n1");
+        let mut problems: Vec<_> = (0..900).map(old).collect();
+
+        let mut simulation = Simulation::new();
+        let mut received = simulation.run(ALL, &problems, 10);
+
+        // The new problem overtakes the backlog.
+        let new = if check == "volume fence" { "dns" } else { "backups" };
+        problems.push(Problem::warn(new, "", "").on("n2"));
+        received.extend(simulation.run(ALL, &problems, 20));
+        assert!(received.len() < 900 && received.contains(&format!("0 began {new}")), "{check}");
+
+        received.extend(simulation.run(ALL, &problems, 60));
+        assert_eq!(received.len(), problems.len());
+
+        problems.push(old(900));
+        assert_eq!(simulation.run(&[1, 2], &problems, 30), [format!("1 began {check}")]);
+
+        let excerpt = simulation.planners[1].ledger.excerpt();
+        assert_eq!(excerpt.digest, Some(simulation.planners[2].ledger.digest()));
+        assert!(!excerpt.ledger.open().any(ProblemId::is_application));
+
+        let json = serde_json::to_vec(&SenderState { excerpt, is_failing: false }).unwrap();
+        assert!(json.len() <= net_cluster::gossip::SECTION_BYTES_MAX);
+    }
+}
+
+#[test]
+fn ledger_forgets_only_old_ends() {
+    let id = |index: usize| ProblemId::of(&Problem::warn("routes", "", "").about(index.to_string()));
+    let mut ledger = Ledger::default();
+    (0..1100).for_each(|index| ledger.record(&id(index), index == 0));
+
+    let entries: serde_json::Map<_, _> = serde_json::from_slice(&ledger.to_json()).unwrap();
+    assert!(ledger.open().eq([&id(0)]));
+    assert!(entries.len() == 1001 && entries.contains_key("/routes/1099"));
+}
+
+#[test]
+fn degraded_application_is_reported_again_when_it_goes_down() {
+    let degraded = [Problem::warn(applications::CHECK, "", "").on("n2")];
 
     let mut simulation = Simulation::new();
-    assert!(simulation.run(&[0], &problems, 30).len() > 10);
-
-    problems.extend(failing("dns"));
-    assert_eq!(simulation.run(&[0], &problems, 30), ["0 began dns"]);
-
-    let mut ledger = simulation.planners[0].ledger.clone();
-    (30..60).for_each(|index| ledger.record(&ProblemId::of(&route(index)), false));
-    assert!(ledger.open().eq(simulation.planners[0].ledger.open()));
-
-    let json = serde_json::to_vec(&SenderState { ledger, is_failing: false }).unwrap();
-    assert!(json.len() <= net_cluster::gossip::SECTION_BYTES_MAX);
+    assert_eq!(simulation.run(ALL, &degraded, 60), ["0 began applications"]);
+    assert_eq!(simulation.run(ALL, &failing(applications::CHECK), 60), ["0 began applications"]);
+    assert_eq!(simulation.run(ALL, &[plan::unknown_applications()], 60), NOTHING);
+    assert_eq!(simulation.run(ALL, &degraded, 60), ["0 ended applications"]);
+    assert_eq!(simulation.run(ALL, &[], 60), ["0 ended degraded applications"]);
 }
 
 #[test]
 fn reads_the_stored_sample() {
     let state: SenderState = serde_json::from_str(r#"{"ledger":{"n2/dns/":3,"n1/api/":2},"isFailing":true}"#).unwrap();
-    assert!(state.is_failing && state.ledger.open().eq([&ProblemId::of(&failing("dns")[0])]));
+    assert!(state.is_failing && state.excerpt.ledger.open().eq([&ProblemId::of(&failing("dns")[0])]));
 }
 
 #[test]

@@ -11,13 +11,13 @@ use super::messages::Purpose;
 use super::table::LeaseError;
 use super::{LeaseClient, LeaseTable};
 use crate::handles::LocalNode;
-use crate::handles::problems::{Problem, Problems};
+use crate::handles::problems::{Problem, Problems, VOLUME_FENCE};
 
 /// The pause between rounds while there are leases. A round sends nothing unless a renewal is due.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The name of the problems, and of their source.
-const CHECK: &str = "volume fence";
+const CHECK: &str = VOLUME_FENCE;
 
 #[derive(Clone)]
 pub(crate) struct Renewer {

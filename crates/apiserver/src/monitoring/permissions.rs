@@ -34,6 +34,9 @@ pub(super) const POD_METRICS: Permission = ["list", "metrics.k8s.io", "pods", ""
 /// The permission that `kubectl top nodes` needs.
 pub(super) const NODE_METRICS: Permission = ["list", "metrics.k8s.io", "nodes", ""];
 
+/// The permission that `kubectl get pods` needs.
+pub(super) const PODS: Permission = ["list", "", "pods", ""];
+
 /// The permission that `kubectl get nodes` needs.
 pub(super) const NODES: Permission = ["list", "", "nodes", ""];
 

@@ -2,7 +2,7 @@
 
 use monitoring_state_metrics::KINDS;
 
-use super::permissions::{AUDIT, EVENTS, LOGS, NODE_METRICS, NODES, POD_METRICS, Permission};
+use super::permissions::{AUDIT, EVENTS, LOGS, NODE_METRICS, NODES, POD_METRICS, PODS, Permission};
 
 /// The handler of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +11,7 @@ pub(crate) enum Endpoint {
     Events,
     Audit,
     StateMetrics,
+    Applications,
     Network,
     Problems,
     Timeline,
@@ -25,6 +26,7 @@ const ROUTES: &[(&str, Endpoint)] = &[
     ("/mesh/v1/events", Endpoint::Events),
     ("/mesh/v1/audit", Endpoint::Audit),
     ("/mesh/v1/state-metrics", Endpoint::StateMetrics),
+    ("/mesh/v1/applications", Endpoint::Applications),
     ("/mesh/v1/network", Endpoint::Network),
     ("/mesh/v1/problems", Endpoint::Problems),
     ("/mesh/v1/timeline", Endpoint::Timeline),
@@ -39,6 +41,7 @@ impl Endpoint {
         match self {
             Self::Logs | Self::LokiTail => vec![LOGS],
             Self::Events => vec![EVENTS],
+            Self::Applications => vec![PODS],
             Self::Audit => vec![AUDIT],
             Self::StateMetrics => KINDS.iter().map(|one| ["list", one.kind.group, one.kind.plural, ""]).collect(),
             Self::Network | Self::Problems | Self::Timeline => vec![NODES],

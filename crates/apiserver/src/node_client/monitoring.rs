@@ -53,6 +53,9 @@ pub trait MonitoringBackend: Send + Sync + 'static {
     /// Returns all members.
     fn nodes(&self) -> Vec<Node>;
 
+    /// Returns the verdicts of a namespace's workloads, as JSON. An empty name means all namespaces.
+    fn applications(&self, namespace: &str) -> Vec<u8>;
+
     /// Returns the cluster's problems, as JSON.
     fn problems(&self) -> Vec<u8>;
 

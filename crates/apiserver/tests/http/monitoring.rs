@@ -30,6 +30,10 @@ impl MonitoringBackend for FakeNode {
         vec![Node { name: "n1".to_owned(), unreachable_for: None }]
     }
 
+    fn applications(&self, namespace: &str) -> Vec<u8> {
+        json!({ "scope": namespace }).to_string().into_bytes()
+    }
+
     fn problems(&self) -> Vec<u8> {
         br#"{"problems":[]}"#.to_vec()
     }
@@ -138,6 +142,25 @@ async fn network_map_and_problems_need_a_cluster_wide_permission() {
     check(&mut admin, http_request("GET /mesh/v1/problems"), 200, r#"{"problems":[]}"#).await;
     check(&mut user, http_request("GET /mesh/v1/timeline"), 403, "cannot list resource").await;
     check(&mut admin, http_request("GET /mesh/v1/timeline"), 200, r#"{"entries":[]}"#).await;
+}
+
+#[tokio::test]
+async fn applications_need_the_permission_to_list_pods_in_their_scope() {
+    let cluster = Cluster::new().await;
+    cluster.server.set_monitoring_backend(Arc::new(FakeNode::default()));
+    let (_, mut user) = tenant(&cluster, "a").await;
+
+    for (query, code, expected) in [
+        ("?namespace=a", 200, r#"{"scope":"a"}"#),
+        ("?namespace=b", 403, "cannot list resource"),
+        ("?namespace=", 403, "cannot list resource"),
+        ("", 403, "cannot list resource"),
+    ] {
+        check(&mut user, http_request(&format!("GET /mesh/v1/applications{query}")), code, expected).await;
+    }
+
+    let mut admin = cluster.admin(Protocol::H2).await;
+    check(&mut admin, http_request("GET /mesh/v1/applications"), 200, r#"{"scope":""}"#).await;
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ mod certificates;
 mod classes;
 mod gateways;
 mod policies;
+pub(crate) mod targets;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ use ingress_routes::{Name, Source};
 use jiff::Timestamp;
 use network_policy::{ClusterPolicy, Pod};
 
+pub use self::targets::affected_services;
 use crate::gateway::GatewayView;
 use crate::{Object, View};
 
@@ -40,6 +42,8 @@ pub struct Problem {
     pub reason: String,
     /// The cause and the suggested fix.
     pub message: String,
+    /// The Service, if the problem is on the way to only that one.
+    pub service: Option<Name>,
 }
 
 /// When a problem is reported.
@@ -55,7 +59,7 @@ pub enum Reporting {
 
 impl Problem {
     fn new(reason: &str, message: String) -> Self {
-        Self { reporting: Reporting::Immediate, reason: reason.to_owned(), message }
+        Self { reporting: Reporting::Immediate, reason: reason.to_owned(), message, service: None }
     }
 
     fn reported(self, reporting: Reporting) -> Self {

@@ -53,6 +53,7 @@ impl Access {
 
             Request::Status { wait_seconds: None }
             | Request::Actors
+            | Request::Applications
             | Request::NodeInfo
             | Request::Ping { .. }
             | Request::ProbeApi { .. }

@@ -87,6 +87,7 @@ pub(super) fn describe(request: &Request, response: &Value, here: &str) -> Optio
         | Request::ProbePaths
         | Request::Problems
         | Request::Actors
+        | Request::Applications
         | Request::Rotation
         | Request::Status { .. } => return None,
     })

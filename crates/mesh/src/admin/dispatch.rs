@@ -67,6 +67,7 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::ProbeApi { only_here } => Ok(json!(status::probe_api(node, only_here).await)),
         Request::ProbePaths => Ok(json!(paths::probe(node).await)),
         Request::Problems => Ok(json!(*actors::health::problems(&node.scanner).await)),
+        Request::Applications => Ok(api_json::to_value(node.applications.failing().await)?),
         Request::Actors => Ok(json!(super::actor_tree::of(node).await)),
         Request::NodeInfo => Ok(api_json::to_value(NodeInfo {
             version: apiserver::version::GIT_VERSION.to_owned(),
@@ -135,9 +136,8 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::Inspect { from, to, protocol } => {
             let inspected = actors::dataplane::inspect::inspect(
                 &node.client(),
-                &node.members,
+                &node.applications,
                 &node.routes,
-                &node.paths,
                 &from,
                 &to,
                 &protocol,

@@ -211,7 +211,7 @@ async fn now(node: &Node) -> Result<Status> {
         path: paths.remove(&peer.id).filter(|_| live.contains(&peer.id)),
     });
     let observe = |observation: &Observation| api_json::to_value(observation).unwrap_or_default();
-    let routes = node.api.borrow().is_some().then(|| node.route_problems.borrow().clone());
+    let routes = node.api.borrow().is_some().then(|| node.route_problems.borrow().shortened());
     Ok(Status {
         name: node.local.name.clone(),
         id: node.local.id(),

@@ -1,5 +1,5 @@
 //! `mesh inspect POD --to TARGET:PORT`: traces a connection through network policies, Services and tunnels. Fails if it
-//! would be dropped.
+//! would be dropped, or if nothing listens at its end.
 
 use std::time::Duration;
 
@@ -52,5 +52,5 @@ fn render(found: &ConnectionTrace) -> String {
             vec![end, word.to_owned(), step.at.clone(), step.why.clone()]
         })
     });
-    table(&["TO", "STATE", "AT", "REASON"], rows)
+    table(&["TO", "STATE", "AT", "REASON"], rows) + &super::verdicts::render(&found.applications)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use actors::applications::Verdict;
 use actors::handles::problems::Problem;
 use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, bail};
@@ -12,6 +13,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::ping::{millis, path_name};
+use super::verdicts;
 use crate::admin::api_probe::ApiProbes;
 use crate::admin::status::{DataplaneStatus, MemberStatus, Status};
 use crate::admin::target::Target;
@@ -34,6 +36,8 @@ struct StatusOutput<'a> {
     status: &'a Status,
     api: Option<&'a ApiProbes>,
     problems: Vec<ProblemOutput<'a>>,
+    /// The workloads that are down or degraded. `None` if they are unknown or were not requested.
+    applications: Option<&'a [Verdict]>,
 }
 
 /// Prints the status. With `wait`, first waits for the node to become ready.
@@ -57,7 +61,8 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClusterArgs) -> Result<
     let is_ready = status.why_not_ready.is_none();
     let api = async { if is_ready { target.call(&Request::ProbeApi { only_here }).await.ok() } else { None } };
     let paths = async { if only_here { Ok(()) } else { measure_paths(&target, &mut status).await } };
-    let (api, measured) = tokio::join!(api, paths);
+    let applications = async { if only_here { None } else { failing_applications(&target).await } };
+    let (api, measured, applications) = tokio::join!(api, paths, applications);
     if let Err(error) = measured {
         eprintln!("failed to measure the paths: {error:#}");
     }
@@ -66,14 +71,21 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClusterArgs) -> Result<
     let listed: Result<Vec<Problem>> = target.call(&Request::Problems).await;
     let listed = listed.unwrap_or_else(|_| vec![problems::unknown(&status.name)]);
 
-    let output = StatusOutput { status: &status, api: api.as_ref(), problems: ProblemOutput::of_all(&listed) };
-    let text = render(&status, api.as_ref(), &listed, only_here);
+    let applications = applications.as_deref();
+    let output =
+        StatusOutput { status: &status, api: api.as_ref(), problems: ProblemOutput::of_all(&listed), applications };
+    let text = render(&status, api.as_ref(), &listed, applications, only_here);
     client_args.output.print(&with_both_names(&output, fields::STATUS)?, text)?;
 
     match (wait, &status.why_not_ready) {
         (Some(seconds), Some(why)) => bail!("not ready after {seconds} s: {why}"),
         _ => Ok(()),
     }
+}
+
+/// A node of release 0.3.0 rejects the request.
+async fn failing_applications(target: &Target) -> Option<Vec<Verdict>> {
+    target.call(&Request::Applications).await.unwrap_or_default()
 }
 
 async fn wait_for_local_node(data_dir: &Path, seconds: u64) -> Result<Status> {
@@ -124,7 +136,13 @@ fn is_settled(status: &Status, api: Option<&ApiProbes>) -> bool {
         && !has_dataplane_error
 }
 
-fn render(status: &Status, api: Option<&ApiProbes>, problems: &[Problem], only_here: bool) -> String {
+fn render(
+    status: &Status,
+    api: Option<&ApiProbes>,
+    problems: &[Problem],
+    applications: Option<&[Verdict]>,
+    only_here: bool,
+) -> String {
     let ready = status.why_not_ready.as_ref().map_or("ready".into(), |why| format!("not ready: {why}"));
     let health = match problems.len() {
         0 if !is_settled(status, api) => "starting or changing, no problem has lasted yet".to_owned(),
@@ -150,7 +168,11 @@ fn render(status: &Status, api: Option<&ApiProbes>, problems: &[Problem], only_h
     if let Some(backups) = crate::check::backups::describe(status) {
         head.insert(head.len() - 1, format!("Backups  {backups}"));
     }
-    let below = super::check::render_problems(problems);
+    if !only_here {
+        head.push(format!("Apps     {}", verdicts::summarize(applications)));
+    }
+
+    let below = super::check::render_problems(problems) + &verdicts::render(applications.unwrap_or_default());
     format!("{}\n\n{}{}{below}", head.join("\n"), render_members(status), render_reasons(&status.members))
 }
 
@@ -228,7 +250,7 @@ mod tests {
         let status = json!({
             "name": "n0", "id": members[0]["id"], "cluster": "c", "term": 1, "applied": 1, "members": members, "actors": [],
         });
-        let text = render(&api_json::from_value(status).unwrap(), None, &[], false);
+        let text = render(&api_json::from_value(status).unwrap(), None, &[], None, false);
         text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()
     }
 

@@ -82,6 +82,10 @@ calls! {
     // From a member to a voter, which accepts it only if the member may become a voter itself.
     Rpc 0x060 ADMIN: "the local account that ran a command, then its request" => "whether the caller may send one, then the response";
 
+    // Calls about health. Open to every member.
+    Rpc 0x070 APPLICATIONS: "a query for the failing workloads, or about the sockets of the callee's pods" => "its result, or null if the callee does not know";
+    Rpc 0x071 HEALTH: "the name of a gossip section about health that was cut short" => "its complete content";
+
     // Between voters.
     Rpc 0x100 PROPOSE: "a command, sent to the leader" => "its outcome";
     Rpc 0x101 READ_INDEX: "nothing; sent to the leader" => "the index that a linearizable read waits for";

@@ -58,6 +58,16 @@ pub(super) const PODS_PACKETS: Target = Target {
     },
 };
 
+/// A row of a pod's socket table in `/proc`.
+pub(super) const SOCKET_ROW: Target = Target {
+    name: "socket table rows",
+    run: |bytes| _ = controllers::verdict::sockets::parse_listener(&String::from_utf8_lossy(bytes)),
+    seeds: || {
+        let row = |address: &str| format!("   0: {address}:0050 {address}:0000 0A").into_bytes();
+        vec![row("0100007F"), row("0000000000000000FFFF00000100007F")]
+    },
+};
+
 /// The messages that accompany sockets passed between a node's two processes.
 pub(super) const NOTES: Target = Target {
     name: "socket handoff messages",

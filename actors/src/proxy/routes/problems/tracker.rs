@@ -7,9 +7,11 @@ use api::meta;
 use api_client::events;
 use api_json::Value;
 use controllers::Object;
-use controllers::route_problems::{Problem, Reporting};
+use controllers::route_problems::{Problem, Reporting, affected_services};
+use ingress_routes::Name;
 use tokio::time::Instant;
 
+use crate::handles::problems::without_secrets;
 use crate::handles::{RouteProblem, RouteProblems};
 
 /// How long a problem that is normal during a rollout must last to be reported.
@@ -20,9 +22,6 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 /// Maximum number of Events per scan, well below the length of the recorder's queue. The rest follow later.
 const EVENTS_PER_SCAN: usize = 250;
-
-/// Maximum number of problems that the summary lists.
-const LISTED_MAX: usize = 50;
 
 /// Maximum length of a message in the summary, in bytes, as in an Event.
 const MESSAGE_BYTES_MAX: usize = 1024;
@@ -44,6 +43,7 @@ struct ProblemKey {
 
 struct Schedule {
     involved: Value,
+    services: BTreeSet<Name>,
     reported_from: Instant,
     next_event: Instant,
 }
@@ -61,20 +61,28 @@ impl Tracker {
                 problem,
             };
 
-            let new = || Schedule { involved: events::involved(&object), reported_from: start, next_event: start };
-            let schedule = previous.remove(&key).unwrap_or_else(new);
+            let new = || Schedule {
+                involved: events::involved(&object),
+                services: BTreeSet::new(),
+                reported_from: start,
+                next_event: start,
+            };
+            let mut schedule = previous.remove(&key).unwrap_or_else(new);
+            schedule.services = affected_services(&object, &key.problem);
             self.problems.insert(key, schedule);
         }
     }
 
     pub(super) fn summary(&self, now: Instant) -> RouteProblems {
-        let reported = self.problems.iter().filter(|(_, schedule)| schedule.reported_from <= now).map(|(key, _)| key);
-        let objects: BTreeSet<&str> = reported.clone().map(|key| key.object.as_str()).collect();
+        let reported = self.problems.iter().filter(|(_, schedule)| schedule.reported_from <= now);
+        let objects: BTreeSet<&str> = reported.clone().map(|(key, _)| key.object.as_str()).collect();
 
-        let listed = reported.take(LISTED_MAX).map(|ProblemKey { object, problem, .. }| RouteProblem {
-            object: object.clone(),
-            reason: problem.reason.clone(),
-            message: problem.message[..problem.message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned(),
+        let listed = reported.map(|(ProblemKey { object, problem, .. }, schedule)| {
+            let mut message = without_secrets(&problem.message);
+            message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+
+            let services = schedule.services.clone();
+            RouteProblem { object: object.clone(), reason: problem.reason.clone(), message, services }
         });
         RouteProblems { objects: objects.len(), problems: listed.collect() }
     }
@@ -101,7 +109,7 @@ mod tests {
     use super::*;
 
     fn problems(count: usize, reporting: Reporting) -> Vec<(Object, Problem)> {
-        let problem = Problem { reporting, reason: "Broken".into(), message: String::new() };
+        let problem = Problem { reporting, reason: "Broken".into(), message: String::new(), service: None };
         let object = |index: usize| Object::new(json!({ "metadata": { "name": index.to_string() } }));
         (0..count).map(|index| (object(index), problem.clone())).collect()
     }
@@ -126,7 +134,8 @@ mod tests {
 
             let summary = tracker.summary(now);
             assert_eq!(summary.objects, objects, "at {second} s");
-            assert_eq!(summary.problems.len(), objects.min(LISTED_MAX), "at {second} s");
+            assert_eq!(summary.problems.len(), objects, "at {second} s");
+            assert_eq!(summary.shortened().problems.len(), objects.min(50), "at {second} s");
             assert_eq!(tracker.take_due_events(now).len(), events, "at {second} s");
         }
     }

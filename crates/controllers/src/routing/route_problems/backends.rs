@@ -20,7 +20,10 @@ struct Target {
 }
 
 pub(super) fn check(view: &dyn View, source: &Source, policies: &policies::Checker<'_>) -> Vec<Problem> {
-    service_ports(source).into_iter().filter_map(|(name, port)| check_port(view, name, port, policies)).collect()
+    let check = |(name, port): (&Name, &Port)| {
+        Some(Problem { service: Some(name.clone()), ..check_port(view, name, port, policies)? })
+    };
+    service_ports(source).into_iter().filter_map(check).collect()
 }
 
 /// Returns the Service ports that a source's requests depend on, including its authentication server.
@@ -70,7 +73,7 @@ fn check_port(view: &dyn View, name: &Name, port: &Port, policies: &policies::Ch
     targets.iter().find_map(|target| policies.check(name, &target.pod, target.port))
 }
 
-fn is_port(candidate: &ServicePort, port: &Port) -> bool {
+pub(crate) fn is_port(candidate: &ServicePort, port: &Port) -> bool {
     let is_tcp = matches!(candidate.protocol(), "" | "TCP");
 
     match port {

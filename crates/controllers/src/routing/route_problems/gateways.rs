@@ -5,8 +5,8 @@ use api::kinds::read::{items, text};
 use api::meta;
 use api_json::Value;
 use api_views::Condition;
-use ingress_routes::Name;
 use ingress_routes::gateway::{CONTROLLER, GROUP, GatewayObjects, PLURALS, class_of};
+use ingress_routes::{Name, Port};
 
 use super::{Problem, Reporting};
 
@@ -16,6 +16,19 @@ pub(super) fn check(objects: &dyn GatewayObjects, plural: &str, object: &Value) 
         _ if plural.ends_with("routes") => check_route(objects, plural, object),
         _ => Vec::new(),
     }
+}
+
+/// Returns the Service ports that get a share of a route's requests.
+pub(super) fn backends(route: &Value) -> Vec<(Name, Port)> {
+    let target = |backend: &Value| {
+        let namespace = backend["namespace"].as_str().unwrap_or(meta::namespace(route));
+        let port = u16::try_from(backend["port"].as_i64()?).ok()?;
+        Some((Name::new(namespace, text(backend, "/name")), Port::Number(port)))
+    };
+
+    let backends = items(route, "/spec/rules").iter().flat_map(|rule| items(rule, "/backendRefs"));
+    let services = backends.filter(|backend| ["", "Service"].contains(&text(backend, "/kind")));
+    services.filter(|backend| backend["weight"].as_i64() != Some(0)).filter_map(target).collect()
 }
 
 fn check_gateway(objects: &dyn GatewayObjects, gateway: &Value) -> Vec<Problem> {

@@ -70,7 +70,7 @@ fn check(world: World, expected: &str) {
 
     let problems = find(&world.with_evaluator(evaluator), &proxy, "2030-01-01T00:00:00Z".parse().unwrap());
 
-    let describe = |Problem { reporting, reason, message }| format!("{reporting:?} {reason}: {message}");
+    let describe = |Problem { reporting, reason, message, .. }| format!("{reporting:?} {reason}: {message}");
     let lines: Vec<String> = problems.into_iter().map(|(_, problem)| describe(problem)).collect();
     assert_eq!(lines.len(), usize::from(!expected.is_empty()), "{lines:?}");
     assert!(lines.concat().contains(expected), "{lines:?}");
