@@ -8,7 +8,7 @@ use ingress_proxy::Observer;
 use ipnet::IpNet;
 use net_cluster::NodeId;
 use net_pod::dataplane::socket::{CommandReceiver, ReportSender, Server as Connection};
-use net_pod::dataplane::wire::{ObjectRef, TrafficFailures};
+use net_pod::dataplane::wire::{NetworkView, ObjectRef, TrafficFailures};
 use net_pod::dataplane::{DataplaneCommand, DataplaneListener, LinkError, ObjectKind, Report};
 use net_pod::overlay::PathState;
 use net_pod::pod::References;
@@ -143,6 +143,7 @@ impl Server {
                     let paths = state.router.lock().upgrade().map(|router| router.paths()).unwrap_or_default();
                     drop(responses.send(Report::Routes(paths.into_iter().collect())).await);
                 }
+                DataplaneCommand::ObserveNetwork => drop(responses.send(Report::Network(self.network_view())).await),
                 DataplaneCommand::AwaitPolicies => {
                     let mut enforced = state.policies_enforced.subscribe();
                     tokio::select! {
@@ -178,6 +179,14 @@ impl Server {
             }
         }
         Ok(())
+    }
+
+    fn network_view(&self) -> NetworkView {
+        let announced = self.state.announced.lock().list();
+        let paths = self.state.paths.borrow();
+        let dead = paths.iter().filter(|(_, state)| **state == PathState::Dead);
+
+        NetworkView { unreachable: dead.map(|(id, _)| *id).collect(), announced }
     }
 
     async fn references(&self, ranges: Vec<IpNet>) -> Option<References> {

@@ -1,27 +1,30 @@
-//! The network map at `/mesh/v1/network`: all members, and the paths between their sites.
+//! The network map at `/mesh/v1/network`: all members, the paths between them, and the addresses that they announce.
 //!
-//! Only a member knows its own paths. The serving voter therefore calls [`PATHS`] on each closed member, and on one open
-//! member of each site. A cluster with one site and no closed member costs no calls.
+//! Only a member knows its own paths and addresses, so the serving voter calls each reachable one. That happens only
+//! while a client requests the map. A working direct path between two open members of one site is not listed.
+
+mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use membership::reachability::Barrier;
 use membership::{Member, NodeId, Role};
-use net_cluster::calls::PATHS;
+use net_cluster::Endpoint;
 use net_cluster::router::{Path, Via};
-use net_cluster::{Channel, Dial, Endpoint, Protocol};
 use serde::{Deserialize, Serialize};
-use supervisor::Error;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::report::serve;
+use self::report::{ADDRESSES_MAX, MemberReport, REPORT_PATHS_MAX, Traffic};
 use crate::handles::{LocalNode, Members, Store};
-use crate::membership::{paths, ping};
+use crate::membership::paths;
 
 /// How long a map is reused, so that the number of viewers does not affect the number of calls.
 const CACHE_TIME: Duration = Duration::from_secs(3);
@@ -29,22 +32,12 @@ const CACHE_TIME: Duration = Duration::from_secs(3);
 /// How long the voter waits for all members' paths.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a member waits for its data plane, and for each ping.
-const MEASURE_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// Maximum number of members that are called, and how many are called at once.
 const MEMBERS_MAX: usize = 256;
 const CONCURRENCY: usize = 64;
 
-/// Maximum number of other sites that an open member pings.
-const PINGS_MAX: usize = 16;
-
-/// Maximum number of paths in a map. The called members get equal shares.
+/// Maximum number of paths in a map. The members that have any get equal shares.
 const PATHS_MAX: usize = 4096;
-
-/// Maximum number of paths in one member's response, and its maximum size in bytes.
-const REPORT_PATHS_MAX: usize = 512;
-const REPORT_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum number of members that a warning names.
 const NAMED_MAX: usize = 5;
@@ -104,28 +97,22 @@ impl PathSummary {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Traffic {
-    Control,
-    Pods,
-}
-
-/// An element of the response to [`PATHS`]. Sent as JSON, which may gain fields. It holds no text, so a member cannot
-/// write into the map.
-#[derive(Debug, Serialize, Deserialize)]
-struct ReportedPath {
-    to: NodeId,
-    traffic: Traffic,
-    path: Path,
-}
+type Reports = BTreeMap<NodeId, MemberReport>;
 
 #[derive(Debug, Serialize)]
 struct NetworkMap<'a> {
     leader: Option<&'a str>,
     members: Vec<MapMember<'a>>,
     paths: Vec<MapPath<'a>>,
+    addresses: Vec<MapAddress<'a>>,
     warnings: Vec<String>,
+}
+
+/// A load balancer address, and a node that announces it.
+#[derive(Debug, Serialize)]
+struct MapAddress<'a> {
+    address: IpAddr,
+    node: &'a str,
 }
 
 #[derive(Debug, Serialize)]
@@ -175,35 +162,80 @@ impl MemberList {
         if by_site.len() > 1 { by_site.into_values().collect() } else { Vec::new() }
     }
 
-    /// Returns the members whose paths the map shows, voters first.
+    /// Returns the members whose direct paths the map lists too: the closed ones and the representatives.
+    fn measured(&self) -> BTreeSet<NodeId> {
+        let closed = self.reachable().filter(|member| member.is_closed());
+        closed.chain(self.representatives()).map(|member| member.id).collect()
+    }
+
+    /// Returns the members to call. The most informative come first, because only [`MEMBERS_MAX`] are called.
     fn sources(&self) -> Vec<NodeId> {
-        let mut sources = self.representatives();
-        sources.extend(self.reachable().filter(|member| member.is_closed()));
-        sources.sort_by_key(|member| member.role != Role::Voter);
+        let measured = self.measured();
+        let mut sources: Vec<_> = self.reachable().collect();
+
+        sources.sort_by_key(|member| (member.role != Role::Voter, !measured.contains(&member.id)));
         sources.iter().map(|member| member.id).collect()
     }
 
-    /// Builds the map from the responses of the [`Self::sources`] that responded.
-    fn map(&self, leader: Option<NodeId>, mut reports: BTreeMap<NodeId, Vec<ReportedPath>>) -> NetworkMap<'_> {
-        let share = REPORT_PATHS_MAX.min(PATHS_MAX / reports.len().max(1));
+    /// Returns a member's paths, broken ones first, or `None` if it sent no report.
+    fn paths_from<'a>(&'a self, from: &'a Member, is_measured: bool, reports: &Reports) -> Option<Vec<MapPath<'a>>> {
+        let report = reports.get(&from.id)?;
+
+        // A member that runs no pods never responds to a data plane, and that is no fault.
+        let runs_pods = |id: &NodeId| reports.get(id).is_some_and(|peer| peer.dataplane.is_some());
+        let unreachable = report.dataplane.iter().flat_map(|view| &view.unreachable);
+        let broken: BTreeSet<NodeId> = unreachable.copied().filter(runs_pods).collect();
+
         let mut paths = Vec::new();
-        let mut missing = Vec::new();
-        let mut truncated = Vec::new();
+        for to in broken.iter().filter_map(|id| self.find(*id)) {
+            let summary = PathSummary { via: PathKind::Down, ..PathSummary::default() };
+            paths.push(MapPath { from: &from.name, to: &to.name, traffic: Traffic::Pods, summary });
+        }
 
-        for from in self.sources().into_iter().filter_map(|id| self.find(id)) {
-            let Some(report) = reports.remove(&from.id) else {
-                missing.push(from.name.as_str());
+        for reported in report.paths.iter().filter(|reported| is_measured || !reported.is_direct()) {
+            let Some(to) = self.find(reported.to) else { continue };
+            if reported.traffic == Traffic::Pods && broken.contains(&to.id) {
                 continue;
-            };
-            if report.len() > share {
-                truncated.push(from.name.as_str());
             }
 
-            for ReportedPath { to, traffic, path } in report.into_iter().take(share) {
-                let Some(to) = self.find(to) else { continue };
-                let summary = PathSummary::of(from, to, &path, |id| self.find(id));
-                paths.push(MapPath { from: &from.name, to: &to.name, traffic, summary });
+            let summary = PathSummary::of(from, to, &reported.path, |id| self.find(id));
+            paths.push(MapPath { from: &from.name, to: &to.name, traffic: reported.traffic, summary });
+        }
+        Some(paths)
+    }
+
+    fn addresses(&self, reports: &Reports) -> Vec<MapAddress<'_>> {
+        let mut addresses = Vec::new();
+        for member in self.reachable() {
+            let Some(view) = reports.get(&member.id).and_then(|report| report.dataplane.as_ref()) else { continue };
+
+            let announced = view.announced.iter().take(ADDRESSES_MAX);
+            addresses.extend(announced.map(|address| MapAddress { address: *address, node: &member.name }));
+        }
+        addresses
+    }
+
+    /// Builds the map from the responses of the [`Self::sources`] that responded.
+    fn map(&self, leader: Option<NodeId>, reports: &Reports) -> NetworkMap<'_> {
+        let measured = self.measured();
+        let mut by_member = Vec::new();
+        let mut missing = Vec::new();
+        for from in self.reachable() {
+            match self.paths_from(from, measured.contains(&from.id), reports) {
+                None => missing.push(from.name.as_str()),
+                Some(paths) if paths.is_empty() => {}
+                Some(paths) => by_member.push((from.name.as_str(), paths)),
             }
+        }
+
+        let share = REPORT_PATHS_MAX.min(PATHS_MAX / by_member.len().max(1));
+        let mut paths = Vec::new();
+        let mut truncated = Vec::new();
+        for (name, member_paths) in by_member {
+            if member_paths.len() > share {
+                truncated.push(name);
+            }
+            paths.extend(member_paths.into_iter().take(share));
         }
 
         let members = self.all.iter().map(|member| MapMember {
@@ -219,6 +251,7 @@ impl MemberList {
             leader: leader.and_then(|id| self.find(id)).map(|member| member.name.as_str()),
             members: members.collect(),
             paths,
+            addresses: self.addresses(reports),
             warnings: warnings.into_iter().flatten().collect(),
         }
     }
@@ -234,107 +267,70 @@ fn warning(problem: &str, names: &[&str]) -> Option<String> {
     Some(format!("the paths of {}{more} {problem}", named.join(", ")))
 }
 
-/// The latest map as JSON, and when it was built.
+#[derive(Debug)]
+struct CachedMap {
+    built: Instant,
+    /// The members that were reachable. A change is shown at once.
+    live: BTreeSet<NodeId>,
+    json: Bytes,
+}
+
+/// The latest map.
 #[derive(Debug, Default)]
-pub(crate) struct MapCache(Mutex<Option<(Instant, Bytes)>>);
+pub(crate) struct MapCache(Mutex<Option<CachedMap>>);
 
 impl MapCache {
-    /// Returns a recent map. Concurrent callers wait for the same one.
+    /// Returns a recent map as JSON. Concurrent callers wait for the same one.
     pub(crate) async fn get(&self, handles: &Handles, store: &Store) -> Bytes {
         let mut cached = self.0.lock().await;
-        if let Some((_, json)) = cached.as_ref().filter(|(built, _)| built.elapsed() < CACHE_TIME) {
-            return json.clone();
+        let before = MemberList::of(&handles.members);
+        if let Some(map) = cached.as_ref().filter(|map| map.built.elapsed() < CACHE_TIME && map.live == before.live) {
+            return map.json.clone();
         }
 
+        let reports = gather(handles, before.sources()).await;
+
+        // A member may have died while it was called.
         let members = MemberList::of(&handles.members);
-        let reports = gather(handles, members.sources()).await;
-        let map = members.map(store.raft.status().leader, reports);
+        let map = members.map(store.raft.status().leader, &reports);
         let json = Bytes::from(serde_json::to_vec(&map).expect("the map has string keys and finite numbers"));
 
-        *cached = Some((Instant::now(), json.clone()));
+        *cached = Some(CachedMap { built: Instant::now(), live: before.live, json: json.clone() });
         json
     }
 }
 
-/// Returns the paths of the members that respond in time.
-async fn gather(handles: &Handles, sources: Vec<NodeId>) -> BTreeMap<NodeId, Vec<ReportedPath>> {
+/// Returns the reports of the members that respond in time.
+async fn gather(handles: &Handles, sources: Vec<NodeId>) -> Reports {
     let deadline = Instant::now() + GATHER_TIMEOUT;
-    let call = |id| async move { (id, request(handles, id).await) }.boxed();
+    let call = |id| async move { (id, request_while_reachable(handles, id).await) }.boxed();
     let calls: Vec<BoxFuture<'_, _>> = sources.into_iter().take(MEMBERS_MAX).map(call).collect();
     let mut responses = stream::iter(calls).buffer_unordered(CONCURRENCY);
 
     let mut reports = BTreeMap::new();
     while let Ok(Some((id, response))) = timeout_at(deadline, responses.next()).await {
-        if let Ok(report) = response {
+        if let Some(report) = response {
             reports.insert(id, report);
         }
     }
     reports
 }
 
-async fn request(handles: &Handles, member: NodeId) -> Result<Vec<ReportedPath>, Error> {
-    if member == handles.members.local_id {
-        return Ok(local_paths(handles).await);
+/// Gives up when the member becomes unreachable, so that the call does not delay the map that shows its failure.
+async fn request_while_reachable(handles: &Handles, member: NodeId) -> Option<MemberReport> {
+    let mut live = handles.members.liveness.live();
+
+    tokio::select! {
+        report = report::request(handles, member) => report.ok(),
+        () = live.wait_for(|live| !live.contains(&member)).map(drop) => None,
     }
-
-    let mut channel = handles.endpoint.open(member, Protocol::Rpc, PATHS).await?;
-    channel.finish().await?;
-    let response = channel.receive_within(REPORT_BYTES_MAX).await?.ok_or("the member closed the stream")?;
-    Ok(serde_json::from_slice(&response)?)
-}
-
-/// Handles [`PATHS`].
-///
-/// # Errors
-/// Fails if the channel fails.
-pub(crate) async fn serve(handles: &Handles, mut channel: Channel) -> Result<(), Error> {
-    channel.send(&serde_json::to_vec(&local_paths(handles).await)?).await?;
-    Ok(channel.finish().await?)
-}
-
-/// Returns this node's paths, indirect ones first, so that truncation drops the least interesting.
-async fn local_paths(handles: &Handles) -> Vec<ReportedPath> {
-    let members = MemberList::of(&handles.members);
-    let (pods, mut pinged) = tokio::join!(
-        timeout(MEASURE_TIMEOUT, paths::pods(&handles.node.config)),
-        ping_sites(&handles.endpoint, &members)
-    );
-    let routed = paths::control(&handles.endpoint);
-    pinged.retain(|(id, _)| !routed.contains_key(id));
-
-    let mut report = Vec::new();
-    for (to, path) in pinged.into_iter().chain(routed) {
-        report.push(ReportedPath { to, traffic: Traffic::Control, path });
-    }
-    for (to, path) in pods.unwrap_or_default() {
-        report.push(ReportedPath { to, traffic: Traffic::Pods, path });
-    }
-    report.sort_by_key(|ReportedPath { path, .. }| matches!(path.via, Via::Direct(_)) && path.round_trip.is_some());
-
-    // One more than the voter keeps, so that it notices the truncation.
-    report.truncate(REPORT_PATHS_MAX + 1);
-    report
-}
-
-/// Measures the paths from an open member to the other sites. The router has no entries for members that are dialed at
-/// their recorded addresses.
-async fn ping_sites(endpoint: &Endpoint, members: &MemberList) -> Vec<(NodeId, Path)> {
-    let Some(local) = members.find(endpoint.id()).filter(|local| !local.is_closed()) else { return Vec::new() };
-
-    let mut pings = Vec::new();
-    for peer in members.representatives().into_iter().filter(|peer| peer.site() != local.site()).take(PINGS_MAX) {
-        pings.push(async move {
-            let round_trip = Some(ping::ping(endpoint, peer.id, MEASURE_TIMEOUT).await.ok()?.round_trip);
-            Some((peer.id, Path { via: Via::Direct(*peer.addresses.first()?), round_trip, punch_failed: false }))
-        });
-    }
-    join_all(pings).await.into_iter().flatten().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use api_json::{Value, json};
 
+    use super::report::ReportedPath;
     use super::*;
 
     /// Members named `n1`, `n2` and so on, all reachable.
@@ -355,21 +351,24 @@ mod tests {
         ReportedPath { to: NodeId(to), traffic: Traffic::Pods, path }
     }
 
+    fn relayed_to(peers: impl IntoIterator<Item = u64>) -> MemberReport {
+        MemberReport { paths: peers.into_iter().map(relayed).collect(), dataplane: None }
+    }
+
     #[test]
-    fn calls_reachable_closed_members_and_one_open_member_per_site() {
-        assert_eq!(members(&[json!({}), json!({})]).sources(), []);
+    fn calls_closed_members_and_one_open_member_per_site_first() {
         let closed = json!({ "barrier": "nat", "site": "home" });
         let mut members = members(&[json!({}), json!({}), json!({ "site": "far" }), closed.clone(), closed]);
         members.live.remove(&NodeId(5));
-        assert_eq!(members.sources(), [2, 3, 4].map(NodeId));
+        assert_eq!(members.sources(), [2, 3, 4, 1].map(NodeId));
     }
 
     #[test]
     fn map_names_members_drops_unknown_ones_and_warns_about_missing_reports() {
         let members =
             members(&[json!({}), json!({ "barrier": "nat", "site": "a" }), json!({ "barrier": "strictNat" })]);
-        let reports = BTreeMap::from([(NodeId(2), vec![relayed(3), relayed(9)])]);
-        let mut map = api_json::to_value(members.map(Some(NodeId(1)), reports)).unwrap();
+        let reports = BTreeMap::from([(NodeId(1), MemberReport::default()), (NodeId(2), relayed_to([3, 9]))]);
+        let mut map = api_json::to_value(members.map(Some(NodeId(1)), &reports)).unwrap();
         assert!(map["paths"][0]["reason"].take().is_string());
         let path = json!({
             "from": "n2", "to": "n3", "traffic": "pods", "via": "relay", "relay": "n1", "roundTripMicros": 40_000,
@@ -383,9 +382,34 @@ mod tests {
     }
 
     #[test]
+    fn lan_shows_relayed_and_broken_paths_and_the_addresses_of_reachable_members() {
+        let mut members = members(&vec![json!({}); 4]);
+        members.live.remove(&NodeId(4));
+
+        let report = |unreachable: &[NodeId], address: &str| {
+            let stored = json!({ "paths": [], "dataplane": { "unreachable": unreachable, "announced": [address] } });
+            api_json::from_value::<MemberReport>(stored).unwrap()
+        };
+        // The third member has no data plane.
+        let reports = BTreeMap::from([
+            (NodeId(1), report(&[NodeId(2), NodeId(3)], "192.0.2.1")),
+            (NodeId(2), report(&[], "192.0.2.2")),
+            (NodeId(3), relayed_to([2])),
+            (NodeId(4), report(&[], "192.0.2.4")),
+        ]);
+        let map = members.map(None, &reports);
+
+        let paths: Vec<_> = map.paths.iter().map(|path| (path.from, path.to, path.summary.via)).collect();
+        assert_eq!(paths, [("n1", "n2", PathKind::Down), ("n3", "n2", PathKind::Relay)]);
+
+        let addresses = json!([{ "address": "192.0.2.1", "node": "n1" }, { "address": "192.0.2.2", "node": "n2" }]);
+        assert_eq!(api_json::to_value(&map.addresses).unwrap(), addresses);
+    }
+
+    #[test]
     fn map_size_is_bounded() {
         let members = members(&vec![json!({ "barrier": "nat" }); 128]);
-        let map = members.map(None, (1..=128).map(|id| (NodeId(id), (1..=128).map(relayed).collect())).collect());
+        let map = members.map(None, &(1..=128).map(|id| (NodeId(id), relayed_to(1..=128))).collect());
         assert_eq!(map.paths.len(), PATHS_MAX);
         assert_eq!(map.warnings, ["the paths of n1, n2, n3, n4, n5 and 123 more are shown in part"]);
     }

@@ -9,8 +9,8 @@ use container_runtime::ContainerRuntime;
 use futures::future::BoxFuture;
 use kubelet::pull_records::PullRecords;
 use net_cluster::calls::{
-    ADMIN, API_UNREACHABLE, APPLICATIONS, FIND_IMAGE, GOSSIP, HEALTH, HINTS, IMAGE_PART, PATHS, POD_REFERENCES,
-    RECORDS, REMOVE_VOLUME, ROUTES, UNREACHABLE_MEMBERS,
+    ADMIN, API_UNREACHABLE, APPLICATIONS, FIND_IMAGE, GOSSIP, HEALTH, HINTS, IMAGE_PART, NETWORK_REPORT, PATHS,
+    POD_REFERENCES, RECORDS, REMOVE_VOLUME, ROUTES, UNREACHABLE_MEMBERS,
 };
 use net_cluster::gossip::Link;
 use net_cluster::hints::legacy_exchange;
@@ -161,7 +161,9 @@ impl Serve for Router {
             FIND_IMAGE | IMAGE_PART => Box::pin(async move {
                 crate::kubelet::images::serve(self.runtime.as_deref(), &self.pulled, method, channel).await
             }),
-            PATHS => Box::pin(async move { network_map::serve(&self.network_map, channel).await }),
+            NETWORK_REPORT | PATHS => {
+                Box::pin(async move { network_map::serve(&self.network_map, method, channel).await })
+            }
             APPLICATIONS => Box::pin(async move { self.applications.serve(channel).await }),
             HEALTH => Box::pin(async move { overflow::serve(&self.health, channel).await }),
             RECORDS => Box::pin(async move { history::serve(&self.local_history, channel).await }),

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use membership::ranges::host::HostNetwork;
 use net_cluster::{NodeId, Router};
+use net_pod::announce::HeldAddresses;
 use net_pod::dataplane::wire::{DataplanePeer, LocalPod, Network, ObjectRef};
 use net_pod::dataplane::{DataplaneNode, ObjectKind, PersistedState, Status};
 use net_pod::overlay::{PathState, SharedFences};
@@ -95,6 +96,8 @@ pub(crate) struct DataPlaneState {
     /// Number of connected control processes. It exceeds one only briefly.
     feeders: AtomicUsize,
     pub(crate) table_size: Mutex<TableSize>,
+    /// The load balancer addresses that this node announces, for the network map.
+    pub(crate) announced: Mutex<HeldAddresses>,
     /// Ingress ports that could not be bound, with the reason.
     pub(crate) ports: watch::Sender<Vec<(u16, String)>>,
     errors: Mutex<BTreeMap<&'static str, String>>,
@@ -128,6 +131,7 @@ impl DataPlaneState {
             received_full_sync: AtomicBool::new(false),
             feeders: AtomicUsize::new(0),
             table_size: Mutex::default(),
+            announced: Mutex::default(),
             ports: watch::Sender::default(),
             errors: Mutex::default(),
             started: Instant::now(),

@@ -53,6 +53,9 @@ export function userText(text) {
   return h('a', { href: string, target: '_blank', rel: 'noopener noreferrer' }, string);
 }
 
+/** Renders a message, with the parts between backticks as code. */
+export const withCode = (text) => text.split('`').map((part, index) => (index % 2 ? h('code', part) : part));
+
 /** Creates a button. If `why` is set, the button is disabled and shows it as the reason. */
 export function button(label, onclick, { why, kind = '', title, ...rest } = {}) {
   const off = Boolean(why);

@@ -207,7 +207,7 @@ export class Frame {
       this.menu,
       h('a', { href: '#/', 'data-kind': 'overview' }, 'Overview'),
       h('a', { href: '#/workloads', 'data-kind': 'workloads' }, 'All workloads'),
-      allowed('list', findKind('core', 'nodes')) && h('a', { href: '#/network', 'data-kind': 'network' }, 'Network map'),
+      h('a', { href: '#/network', 'data-kind': 'network' }, 'Network map'),
       sections.filter(([, items]) => items.length).map(([name, items]) => [h('h2', name), items]),
       h('h2', 'More'),
       h('a', { href: '#/kinds', 'data-kind': 'kinds' }, 'All kinds'),

@@ -3,8 +3,11 @@
 import { throttle, h, put } from './dom.js';
 import { compare } from './format.js';
 
-/** The row height in pixels. Must match style.css. */
-const ROW_HEIGHT = 30;
+/** On a phone, a row's name has lines of its own above the other cells. Must match style.css. */
+const PHONE = window.matchMedia('(max-width: 700px)');
+
+/** Returns the row height in pixels. Must match style.css. */
+const rowHeight = () => (PHONE.matches ? 56 : 30);
 
 /** The number of extra rows rendered above and below the viewport. */
 const MARGIN = 12;
@@ -20,6 +23,7 @@ const TICK = 5000;
 
 /**
  * Columns: `{ name, text(row), cell?(row), sort?(row), end?, least?, narrow? }`. `end` aligns right, `narrow: false` hides on phones.
+ * The column with `leads`, or else the first, has the row's name.
  * A last column with `wraps` is shown in full, below the other cells.
  * Each row needs an `id`. A row is rendered again when a different object has that `id`.
  */
@@ -46,6 +50,7 @@ export class Grid {
     this.body.addEventListener('click', (event) => this.click(event));
     const size = new ResizeObserver(this.draw);
     size.observe(this.element);
+    PHONE.addEventListener('change', () => this.refresh(), { signal });
     const tick = setInterval(() => document.hidden || this.redraw(), TICK);
     signal.addEventListener('abort', () => (clearInterval(tick), size.disconnect()));
   }
@@ -53,6 +58,7 @@ export class Grid {
   /** Sets the columns and renders everything again. */
   set columns(columns) {
     this.all = columns;
+    this.lead = columns.find((column) => column.leads) ?? columns[0];
     this.wraps = columns.some((column) => column.wraps);
     this.element.classList.toggle('wraps', this.wraps);
     this.redraw();
@@ -68,13 +74,22 @@ export class Grid {
     this.draw();
   }
 
+  /** Filters, sorts, places and renders all rows again, after a change outside of them. */
+  refresh() {
+    for (const row of this.rows) row.searched = null;
+    for (const drawn of this.drawn.values()) drawn.at = null;
+
+    this.redraw();
+    if (this.rows.length) this.set(this.rows);
+  }
+
   heads() {
     const heads = this.all.map((column) => {
       const sorted = this.by === column.name;
       const turn = () => this.sortBy(column.name);
       const mark = sorted && h('span.sorted', { 'aria-hidden': 'true' }, this.down ? '↓' : '↑');
       const direction = sorted ? (this.down ? 'descending' : 'ascending') : 'none';
-      const classes = classesOf(column);
+      const classes = classesOf(column, this.lead);
       return h(
         `div${classes}`,
         { role: 'columnheader', 'aria-sort': direction, title: column.title },
@@ -135,24 +150,25 @@ export class Grid {
       );
       return column.width;
     });
-    const narrow = window.matchMedia('(max-width: 700px)').matches;
-    const visible = (column) => !column.wraps && (!narrow || column.narrow !== false);
+    const narrow = PHONE.matches;
+    const visible = (column) => !column.wraps && (!narrow || (column.narrow !== false && column !== this.lead));
     // At least one column takes the remaining space. By default it is the first.
     const first = this.all.find((column) => column.grows && visible(column)) || this.all[0];
     const tracks = this.all.flatMap((column, at) => {
       if (!visible(column)) return [];
       const width = widths[at] + 3;
-      if (column === first || column.grows) return `minmax(${Math.min(width, narrow ? 9 : 22)}ch, ${width}fr)`;
-      return `minmax(${Math.min(width, column.cell ? 17 : at === 0 ? 11 : narrow && !column.end ? 6 : 8)}ch, ${width}ch)`;
+      if (narrow) return `minmax(${Math.min(width, column.cell && !column.grows ? 16 : 6)}ch, ${width}fr)`;
+      if (column === first || column.grows) return `minmax(${Math.min(width, 22)}ch, ${width}fr)`;
+      return `minmax(${Math.min(width, column.cell ? 17 : at === 0 ? 11 : 8)}ch, ${width}ch)`;
     });
     this.element.style.setProperty('--columns', tracks.join(' '));
   }
 
   paint() {
     const { scrollTop, clientHeight } = this.element;
-    const from = this.wraps ? 0 : Math.max(0, Math.floor(scrollTop / ROW_HEIGHT) - MARGIN);
-    const to = this.wraps ? this.shown.length : Math.min(this.shown.length, Math.ceil((scrollTop + clientHeight) / ROW_HEIGHT) + MARGIN);
-    this.body.style.height = this.wraps ? '' : `${this.shown.length * ROW_HEIGHT}px`;
+    const from = this.wraps ? 0 : Math.max(0, Math.floor(scrollTop / rowHeight()) - MARGIN);
+    const to = this.wraps ? this.shown.length : Math.min(this.shown.length, Math.ceil((scrollTop + clientHeight) / rowHeight()) + MARGIN);
+    this.body.style.height = this.wraps ? '' : `${this.shown.length * rowHeight()}px`;
     const before = this.drawn;
     this.drawn = new Map();
     for (let at = from; at < to; at += 1) {
@@ -161,7 +177,7 @@ export class Grid {
       before.delete(row.id);
       if (was.source !== row) this.fill(was, row);
       if (was.at !== at) {
-        if (!this.wraps) was.element.style.transform = `translateY(${at * ROW_HEIGHT}px)`;
+        if (!this.wraps) was.element.style.transform = `translateY(${at * rowHeight()}px)`;
         was.element.setAttribute('aria-rowindex', at + 2);
         was.at = at;
       }
@@ -194,7 +210,7 @@ export class Grid {
       const text = column.text(row);
       const inner = column.cell ? column.cell(row) : String(text ?? '');
       const shown = at === 0 && link ? h('a', { href: link, tabindex: '-1' }, inner) : inner;
-      return h(`div${classesOf(column)}`, { role: 'gridcell', title: column.cell ? null : String(text ?? '') }, shown);
+      return h(`div${classesOf(column, this.lead)}`, { role: 'gridcell', title: column.cell ? null : String(text ?? '') }, shown);
     });
     put(drawn.element, cells);
   }
@@ -207,7 +223,7 @@ export class Grid {
   }
 
   key(event) {
-    const page = Math.floor(this.element.clientHeight / ROW_HEIGHT) - 2;
+    const page = Math.floor(this.element.clientHeight / rowHeight()) - 2;
     const steps = { ArrowDown: 1, ArrowUp: -1, j: 1, k: -1, PageDown: page, PageUp: -page, Home: -Infinity, End: Infinity };
     if (event.ctrlKey || event.metaKey || event.altKey) return;
     if (event.key in steps) {
@@ -225,13 +241,14 @@ export class Grid {
     let to = Math.max(0, Math.min(last, this.at + step));
     while (this.shown[to]?.group && to > 0 && to < last) to += Math.sign(step);
     this.at = to;
-    const top = to * ROW_HEIGHT;
+    const top = to * rowHeight();
     const { scrollTop, clientHeight } = this.element;
     if (this.wraps) this.body.children[to]?.scrollIntoView({ block: 'nearest' });
     else if (top < scrollTop) this.element.scrollTop = top;
-    else if (top + 2 * ROW_HEIGHT > scrollTop + clientHeight) this.element.scrollTop = top + 2 * ROW_HEIGHT - clientHeight;
+    else if (top + 2 * rowHeight() > scrollTop + clientHeight) this.element.scrollTop = top + 2 * rowHeight() - clientHeight;
     this.draw();
   }
 }
 
-const classesOf = (column) => `.cell${column.end ? '.end' : ''}${column.narrow === false ? '.wide' : ''}${column.wraps ? '.wraps' : ''}`;
+const classesOf = (column, lead) =>
+  `.cell${column === lead ? '.lead' : ''}${column.end ? '.end' : ''}${column.narrow === false ? '.wide' : ''}${column.wraps ? '.wraps' : ''}`;

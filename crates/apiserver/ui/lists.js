@@ -1,6 +1,7 @@
 // The list page of one kind, and the page of all kinds.
 
 import { pathOf } from './api.js';
+import { isWorkload, Verdicts, verdictState, verdictText } from './applications.js';
 import { button, h, put } from './dom.js';
 import { editNew } from './create.js';
 import { fetchHistory, lastSeen } from './events.js';
@@ -44,7 +45,7 @@ export function listError(error, kind, namespace) {
 }
 
 /** Changes to the columns of events, so that messages are never cut. */
-const EVENT_COLUMNS = { Reason: { narrow: false }, Object: { grows: true }, Message: { wraps: true, narrow: true } };
+const EVENT_COLUMNS = { Reason: { narrow: false }, Object: { grows: true, leads: true }, Message: { wraps: true, narrow: true } };
 
 /** Computes the Table columns for an event that exists only in the nodes' history. */
 const CELLS = {
@@ -67,6 +68,14 @@ const expiredRows = (events, live) =>
       cells: live.columns.map(({ name }) => CELLS[name]?.(event) ?? ''),
     }));
 
+/** Adds the verdict after the name, and makes the ready count plain text. */
+function withHealth([name, ...rest], kind, verdicts) {
+  const verdictOf = (row) => verdicts.find(kind.kind, row.object.metadata);
+  const health = { name: 'Health', text: (row) => verdictText(verdictOf(row)), cell: (row) => verdictOf(row) && verdictState(verdictOf(row)) };
+
+  return [name, health, ...rest.map((column) => (column.name === 'Ready' ? { ...column, cell: undefined } : column))];
+}
+
 export function kindPage({ frame, signal, namespace }, kind) {
   const scope = kind.namespaced ? namespace : '';
   const events = kind.resource === 'events';
@@ -79,12 +88,14 @@ export function kindPage({ frame, signal, namespace }, kind) {
     sort: events ? { by: 'Last Seen', down: false } : { by: 'Name', down: false },
   });
   const note = h('span.count');
+  const verdicts = isWorkload(kind) && kind.group === 'apps' && new Verdicts(scope, signal, () => grid.refresh());
   let definitions = null;
   let older = [];
   const changed = (live) => {
     if (live.columns !== definitions && live.columns.length) {
       definitions = live.columns;
       grid.columns = columns(definitions, kind.namespaced && !scope);
+      if (verdicts) grid.columns = withHealth(grid.columns, kind, verdicts);
       if (events) grid.columns = grid.columns.map((column) => ({ ...column, ...EVENT_COLUMNS[column.name] }));
       if (!kind.group && kind.resource === 'persistentvolumes')
         grid.columns = [...grid.columns.filter(({ name }) => !HIDDEN_VOLUME_COLUMNS.includes(name)), ...VOLUME_COLUMNS];

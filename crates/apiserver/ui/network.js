@@ -1,112 +1,235 @@
-// The network page: a map of the sites and their members, and a table of the paths between them.
+// The page of the network map. It follows the sources, keeps the selection, and says what is missing or out of date.
 // @ts-check
 
-import { json, poll } from './api.js';
-import { button, h, put, state } from './dom.js';
-import { compare, count, list, milliseconds } from './format.js';
-import { findKind, href } from './kinds.js';
-import { barrierText, legend, NetworkMap, routeText } from './network_map.js';
+import { pathOf } from './api.js';
+import { applicationLink, failingNodeOf, Verdicts, verdictState } from './applications.js';
+import { h, state, throttle } from './dom.js';
+import { count, list } from './format.js';
+import { findKind } from './kinds.js';
+import { Live } from './live.js';
+import { morph } from './morph.js';
+import { drawCard, drawCards, MAX_FULL_CARDS } from './network_cards.js';
+import { drawRing } from './network_map.js';
+import { buildNodes, hasLeader, isSelected } from './network_model.js';
+import { Moves } from './network_moves.js';
+import { barrierText, pathTables } from './network_paths.js';
+import { Polled } from './polled.js';
+import { objectLink } from './sections.js';
+import { drawTimeline } from './timeline.js';
 
-/** The polling interval in milliseconds. */
-const POLL_INTERVAL = 5000;
+/**
+ * @import { Inputs, Item, MapNode, Network, Selection } from './network_model.js'
+ * @typedef {ReturnType<typeof followSources>} Sources
+ */
 
-/** Maximum number of rows in the table of paths. */
-const MAX_ROWS = 100;
+/** How often each document is polled, in milliseconds. The server caches the network. */
+const INTERVALS = { network: 1000, timeline: 2000, problems: 5000 };
 
-/** The kinds of path, best first, with their status levels. */
-const LEVELS = { direct: 'ok', tcp: 'wait', relay: 'wait', down: 'bad' };
+/** Changes within this many milliseconds are drawn together. */
+const DRAW_PAUSE = 250;
 
-export function networkPage({ signal }) {
-  const parts = { top: h('div'), notice: h('p.stale'), paths: h('section') };
-  let network = null;
-  /** `{ site }`, `{ member }` or `{}`. */
-  let selected = {};
-  const select = (choice) => {
-    selected = choice.site === selected.site && choice.member === selected.member ? {} : choice;
-    draw();
-  };
-  const map = new NetworkMap(select, signal);
-  const key = legend();
-  const clear = button('Show all', () => select({}));
-  const draw = () => {
-    const members = new Map(network.members.map((member) => [member.name, member]));
-    if (!network.members.some(({ name, site }) => name === selected.member || site === selected.site)) selected = {};
-    const isAll = selected.member === undefined && selected.site === undefined;
-    const isSelected = (name) => isAll || name === selected.member || members.get(name).site === selected.site;
-    const paths = network.paths.filter(({ from, to }) => isSelected(from) || isSelected(to));
-    put(parts.top, headline(network));
-    put(parts.notice, network.warnings.join('; '));
-    map.draw(network, paths, selected);
-    const title = isAll ? 'Paths' : `Paths of ${selected.member ?? `site ${selected.site}`}`;
-    put(
-      parts.paths,
-      h('div.title', h('h2', title, paths.length > MAX_ROWS && h('span.count', `${MAX_ROWS} of ${paths.length}`)), !isAll && clear),
-      selected.member !== undefined && about(members.get(selected.member), network),
-      paths.length ? table(paths) : h('p.quiet', 'No paths through NAT or relays are in use.'),
-    );
-    key.hidden = network.members.every(({ site }) => site === network.members[0].site);
-  };
-  const load = async () => {
-    network = await json('/mesh/v1/network', { signal });
-    draw();
-  };
-  const failed = (error) =>
-    put(
-      parts.notice,
-      error.code === 403 ? 'You do not have permission to list nodes.' : `Cannot load the network map: ${error.message}`,
-    );
-  put(parts.top, h('h1', 'Network map'));
-  key.hidden = true;
-  poll(load, failed, POLL_INTERVAL, signal);
-  return h('div.page.network', parts.top, parts.notice, map.element, key, parts.paths);
+/** Maximum number of nodes, and of applications, that the headline names. */
+const MAX_NAMED = 4;
+
+/** @param {{ signal: AbortSignal, namespace: string }} context */
+export function networkPage({ signal, namespace }) {
+  const page = new NetworkPage(namespace, signal);
+  page.draw();
+  return page.element;
 }
 
-function headline({ members, leader }) {
-  const number = (test) => members.filter(test).length;
-  const [closed, relays, down] = [number((one) => one.barrier), number((one) => one.relay), number((one) => !one.reachable)];
-  const facts = [
-    leader ? `Leader ${leader}` : 'No leader',
-    count(number((one) => one.role === 'voter'), 'voter'),
-    closed > 0 && `${closed} behind a NAT or firewall`,
-    closed > 0 && count(relays, 'relay'),
-    down > 0 && `${down} unreachable`,
-  ];
-  const level = !leader || (closed && !relays) ? 'bad' : down ? 'wait' : 'ok';
+class NetworkPage {
+  /** @type {Selection} */
+  selection = {};
+  moves = new Moves();
+
+  headline = h('div');
+  notices = h('div', { role: 'status' });
+  ring = h('div');
+  selected = h('div');
+  timeline = h('section.panel.timeline');
+  cards = h('div.map');
+  paths = h('section.paths');
+  picture = h('div.picture', h('figure.panel', { tabindex: '-1' }, this.ring, this.selected), this.cards, this.timeline);
+  element = h('div.page.network', this.headline, this.notices, this.picture, this.paths);
+
+  /** @param {string} namespace @param {AbortSignal} signal */
+  constructor(namespace, signal) {
+    const changed = throttle(
+      () => signal.aborted || this.draw(),
+      () => DRAW_PAUSE,
+    );
+    this.namespace = namespace;
+    this.sources = followSources(namespace, signal, changed);
+    this.verdicts = new Verdicts(namespace, signal, changed);
+
+    window.addEventListener('resize', changed, { signal });
+    this.element.addEventListener('click', (event) => this.click(event));
+    this.element.addEventListener('keydown', (event) => this.key(event));
+  }
+
+  /** @param {Selection} selection */
+  select(selection) {
+    this.selection = selection;
+    this.draw();
+  }
+
+  /** Toggles the selection of a node or site. @param {MouseEvent & { target: Element }} event */
+  click({ target }) {
+    const control = /** @type {HTMLElement} */ (target.closest('[data-node], [data-site]'));
+    if (!control) return;
+
+    const { node, site } = control.dataset;
+    this.select(node === this.selection.node && site === this.selection.site ? {} : { node, site });
+
+    // The description of the selection may have pushed the cards down.
+    control.scrollIntoView({ block: 'nearest' });
+  }
+
+  /** @param {KeyboardEvent} event */
+  key(event) {
+    if (event.key === 'Escape' && (this.selection.node || this.selection.site)) {
+      // Without a selection, the frame leaves the page.
+      event.stopPropagation();
+      this.select({});
+    }
+
+    const buttons = [...this.cards.querySelectorAll('button')];
+    const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
+    if (step && buttons.includes(event.target)) buttons[buttons.indexOf(event.target) + step]?.focus();
+  }
+
+  draw() {
+    const { sources, moves } = this;
+    const network = sources.members.value;
+    const { nodes, unscheduled } = buildNodes(inputsOf(sources, this.verdicts, this.namespace));
+    const items = nodes.flatMap((node) => node.items);
+    moves.observe(items, ['live', 'stale'].includes(sources.pods.phase), performance.now());
+
+    if (!nodes.some((node) => isSelected(node, this.selection))) this.selection = {};
+    const { selection } = this;
+
+    const isStale = sources.members.phase === 'stale';
+    const facts = [network && clusterFacts(network), applicationFacts(this.verdicts, items)];
+
+    this.picture.classList.toggle('outdated', isStale);
+    this.picture.classList.toggle('dense', nodes.length > MAX_FULL_CARDS);
+    morph(this.headline, h('h1', network ? titleOf(network) : 'Network map'), h('p.headline', { role: 'status' }, !isStale && facts));
+    morph(this.notices, drawNotices(sources));
+    morph(this.ring, nodes.length > 0 && drawRing(nodes, network?.paths ?? [], selection, this.ring.clientWidth));
+    morph(this.selected, drawSelection(nodes, selection, moves));
+    morph(this.timeline, h('h2', 'Timeline'), drawTimeline(sources.timeline));
+    morph(this.cards, drawCards(nodes, unscheduled, selection, moves));
+    morph(this.paths, network && drawPaths(network, nodes, selection));
+  }
+}
+
+/**
+ * The keys appear in notices.
+ * @param {string} namespace
+ * @param {AbortSignal} signal
+ * @param {() => void} changed
+ */
+function followSources(namespace, signal, changed) {
+  const polled = (name) => new Polled(`/mesh/v1/${name}`, { interval: INTERVALS[name], signal, changed });
+  const live = (resource, options) => new Live(pathOf(findKind('core', resource), namespace), { table: false, signal, changed, ...options });
+
+  return {
+    members: polled('network'),
+    nodes: live('nodes'),
+    pods: live('pods', { table: true, select: { fieldSelector: 'status.phase!=Succeeded,status.phase!=Failed' } }),
+    volumes: live('persistentvolumes'),
+    services: live('services', { select: { fieldSelector: 'spec.type=LoadBalancer' } }),
+    problems: polled('problems'),
+    timeline: polled('timeline'),
+  };
+}
+
+/** @type {(sources: Sources, verdicts: Verdicts, namespace: string) => Inputs} */
+const inputsOf = ({ members, nodes, pods, volumes, services, problems }, verdicts, namespace) => ({
+  network: members.value,
+  problems: problems.value?.problems ?? [],
+  failingNodes: verdicts.failing().map(failingNodeOf),
+  nodes: [...nodes.items.values()],
+  pods: { columns: pods.columns, rows: [...pods.items.values()] },
+  volumes: [...volumes.items.values()],
+  services: [...services.items.values()],
+  namespace,
+});
+
+/** @type {(network: Network) => string} */
+const titleOf = ({ members }) => `${count(members.length, 'member')} at ${count(new Set(members.map(({ site }) => site)).size, 'site')}`;
+
+/** @type {(network: Network) => unknown} */
+function clusterFacts(network) {
+  const { members, leader } = network;
+  const voters = count(members.filter((member) => member.role === 'voter').length, 'voter');
+  const closed = members.filter((member) => member.barrier).length;
+  const relays = members.filter((member) => member.relay).length;
+  const lost = members.filter((member) => !member.reachable).map((member) => member.name);
+
   return [
-    h('h1', `${count(members.length, 'member')} at ${count(new Set(members.map((one) => one.site)).size, 'site')}`),
-    h('p.quorum', state(level, facts.filter(Boolean).join(', '))),
+    hasLeader(network) ? state('ok', `Leader ${leader}, ${voters}`) : state('bad', `No leader, ${voters}`),
+    closed > 0 && state(relays ? 'ok' : 'bad', `${closed} behind a NAT or firewall, ${count(relays, 'relay')}`),
+    lost.length > 0 && state('bad', `${lost.length > MAX_NAMED ? lost.length : list(lost)} unreachable`),
   ];
 }
 
-function about({ name, role, site, relay, barrier, reachable }, { leader, members }) {
-  const isRelaying = relay && members.some((member) => member.barrier);
-  const roles = list([role, name === leader && 'leader', isRelaying && 'relay'].filter(Boolean));
-  return h(
-    'p.about',
-    h('a', { href: href(findKind('core', 'nodes'), '', name) }, name),
-    `: ${[`${roles} at site ${site}`, barrierText(barrier), !reachable && 'unreachable'].filter(Boolean).join('; ')}`,
-  );
+/** @type {(verdicts: Verdicts, items: Item[]) => unknown} */
+function applicationFacts(verdicts, items) {
+  const failing = verdicts.failing();
+  // A verdict waits a few seconds before it counts a lost node.
+  const isInDoubt = items.some(({ type, note }) => type === 'pod' && note === 'unreachable');
+
+  return [
+    verdicts.byName.size > 0 && !failing.length && !isInDoubt && state('ok', 'No application is down'),
+    failing.slice(0, MAX_NAMED).map((app) => h('span.application', applicationLink(app), verdictState(app))),
+    failing.length > MAX_NAMED && h('a', { href: '#/workloads' }, `and ${failing.length - MAX_NAMED} more`),
+  ];
 }
 
-/** Renders paths, with the indirect ones first. */
-function table(paths) {
-  const rank = ({ via }) => Object.keys(LEVELS).indexOf(via);
-  const sorted = paths.toSorted((a, b) => rank(b) - rank(a) || compare(a.from, b.from) || compare(a.to, b.to));
-  const rows = sorted
-    .slice(0, MAX_ROWS)
-    .map((path) =>
-      h(
-        'tr',
-        h('td', path.from),
-        h('td', path.to),
-        h('td', path.traffic),
-        h('td', state(LEVELS[path.via], routeText(path.via, [path.relay]))),
-        h('td.number.end', milliseconds(path.roundTripMicros)),
-        h('td.message', path.reason),
-      ),
-    );
-  const heads = ['From', 'To', 'Traffic', 'Path', 'Round trip', 'Why it is not direct'].map((name) =>
-    h(`th${name === 'Round trip' ? '.end' : ''}`, { scope: 'col' }, name),
-  );
-  return h('div.scrolls', h('table', h('thead', h('tr', heads)), h('tbody', rows)));
+/** @type {(sources: Sources) => unknown} */
+function drawNotices(sources) {
+  const namesOf = (matches) => Object.keys(sources).filter((name) => matches(sources[name]));
+  const stale = namesOf(({ phase, error }) => phase === 'stale' || (phase === 'loading' && error));
+  const forbidden = namesOf(({ error }) => error?.code === 403).filter((name) => sources[name] instanceof Live);
+  const { value: network, phase, error, updated } = sources.members;
+  const age = phase === 'stale' && updated ? ` The picture is from ${updated.toLocaleTimeString('en-GB')}.` : '';
+
+  const warnings = [
+    stale.length > 0 && `Out of date: ${list(stale)}.${age}`,
+    network && !hasLeader(network) && 'Without a leader, pods and volumes are shown as they last were.',
+    error?.code === 404 && 'The node that serves this page does not report roles and links.',
+    sources.pods.more && 'Not all pods are shown. Choose a namespace.',
+    ...(network?.warnings ?? []).map((warning) => `Incomplete: ${warning}.`),
+  ];
+  return [
+    warnings.map((text) => text && h('p.notice', text)),
+    forbidden.length > 0 && h('p.quiet', `You do not have permission to list ${list(forbidden)}, so the picture is incomplete.`),
+  ];
+}
+
+/** Describes the selected node below the ring. @type {(nodes: MapNode[], selection: Selection, moves: Moves) => unknown} */
+function drawSelection(nodes, selection, moves) {
+  const clear = h('button', { type: 'button', 'data-node': selection.node, 'data-site': selection.site }, 'Show all');
+  if (selection.site) return h('p.about', `Site ${selection.site}`, clear);
+
+  const node = nodes.find(({ name }) => name === selection.node);
+  if (!node) return null;
+
+  const facts = [node.member && `${list(node.roles)} at site ${node.site}`, barrierText(node), node.status].filter(Boolean);
+  return [
+    h('p.about', h('span', objectLink('core', 'nodes', '', node.name), `: ${facts.join('; ')}`), clear),
+    // In a large cluster, the node's own card is probably off the screen.
+    nodes.length > MAX_FULL_CARDS && drawCard(node, 'full', moves),
+  ];
+}
+
+/** @type {(network: Network, nodes: MapNode[], selection: Selection) => unknown} */
+function drawPaths(network, nodes, selection) {
+  const names = new Set(nodes.filter((node) => isSelected(node, selection)).map((node) => node.name));
+  const paths = network.paths.filter(({ from, to }) => names.has(from) || names.has(to));
+  const subject = selection.site ? `site ${selection.site}` : selection.node;
+
+  return [h('h2', subject ? `Paths of ${subject}` : 'Paths'), pathTables(nodes, paths)];
 }

@@ -2,6 +2,7 @@
 
 import { buttons, listLink } from './actions.js';
 import { json, pathOf, query } from './api.js';
+import { isWorkload, Verdicts, verdictCause, verdictState } from './applications.js';
 import { claimSummary } from './claim.js';
 import { cronJobSummary } from './cron_job.js';
 import { button, chip, throttle, h, put, state, userText } from './dom.js';
@@ -15,12 +16,12 @@ import { logs } from './logs.js';
 import { networkPolicySummary } from './network_policy.js';
 import { nodeState } from './overview.js';
 import { details } from './parts.js';
-import { containers, followUsage } from './pod.js';
+import { containers, followUsage, placement } from './pod.js';
 import { revisions } from './revisions.js';
 import { concealed, isSensitive } from './secrets.js';
 import { perVersion } from './sections.js';
 import { terminal } from './terminal.js';
-import { ago, level } from './format.js';
+import { ago, condition, level } from './format.js';
 
 /** Annotations of this length or more are collapsed. */
 const LONG_ANNOTATION = 240;
@@ -44,7 +45,7 @@ const TABS = [
 ];
 
 export function objectPage({ signal }, kind, namespace, name, tab = '', rest = '') {
-  const head = { state: h('span'), actions: h('div.actions') };
+  const head = { state: h('span'), verdict: h('span'), cause: h('div'), actions: h('div.actions') };
   const body = h('div.fills');
   const tabs = TABS.filter(([, , applies]) => applies(kind)).map(([id, label]) =>
     h('a', { href: href(kind, namespace, name, id), 'aria-current': id === tab && 'page' }, label),
@@ -63,6 +64,7 @@ export function objectPage({ signal }, kind, namespace, name, tab = '', rest = '
     else it.listeners.forEach((listener) => listener());
   };
   follow(pathOf(kind, namespace), name, { signal, changed, watched: kind.verbs.includes('watch') });
+  if (isWorkload(kind)) followVerdict(it, head);
   const breadcrumbs = h(
     'nav.breadcrumbs',
     { 'aria-label': 'Breadcrumbs' },
@@ -72,10 +74,19 @@ export function objectPage({ signal }, kind, namespace, name, tab = '', rest = '
   return h(
     'div.page.fills',
     breadcrumbs,
-    h('header.title', h('h1', name), head.state, h('span.space'), head.actions),
+    h('header.title', h('h1', name), head.verdict, head.state, h('span.space'), head.actions),
+    head.cause,
     h('nav.tabs', { 'aria-label': 'Tabs' }, tabs),
     body,
   );
+}
+
+function followVerdict({ kind, namespace, name, signal }, head) {
+  const verdicts = new Verdicts(namespace, signal, () => {
+    const verdict = verdicts.find(kind.kind, { namespace, name });
+    put(head.verdict, verdict && verdictState(verdict));
+    put(head.cause, verdictCause(verdict));
+  });
 }
 
 function absent(it, live, head, body) {
@@ -104,17 +115,17 @@ function stateOf(kind, object, live) {
       .map((one) => one.state?.waiting?.reason)
       .find((reason) => reason && level(reason) === 'bad');
     const word = waiting || status.reason || status.phase || 'Pending';
+    if (word === 'Running' && condition(object, 'Ready')?.status !== 'True') return state('wait', 'Running, not ready');
     return state(level(word), word, status.message);
   }
   if (typeof status.phase === 'string') return state(level(status.phase), status.phase);
   if (object.spec?.replicas !== undefined && kind.subs.includes('scale')) {
-    const ready = status.readyReplicas || 0;
-    return state(ready === object.spec.replicas ? 'ok' : ready ? 'wait' : 'bad', `${ready} of ${object.spec.replicas} ready`);
+    return h('span.quiet', `${status.readyReplicas || 0} of ${object.spec.replicas} ready`);
   }
-  const condition = (status.conditions || []).find(
+  const met = (status.conditions || []).find(
     (one) => ['Ready', 'Available', 'Complete', 'Failed', 'Established'].includes(one.type) && one.status === 'True',
   );
-  return condition ? state(level(condition.type), condition.type) : null;
+  return met ? state(level(met.type), met.type) : null;
 }
 
 function yamlOf(it) {
@@ -142,7 +153,7 @@ function summary(it) {
   const draw = throttle(() => {
     if (signal.aborted) return;
     put(parts.metadataSection, metadataSection(kind, it.object));
-    if (kind.kind === 'Pod') put(parts.own, containers(it.object, uses));
+    if (kind.kind === 'Pod') put(parts.own, placement(it.object), containers(it.object, uses));
   });
   it.listeners.add(draw);
   draw();

@@ -1,17 +1,18 @@
-// The overview page: problems, nodes, quorum, resource usage, and pods and warnings that need attention.
+// The overview page: problems, nodes, quorum, resource usage, and applications and warnings that need attention.
 
 import { json, pathOf, poll } from './api.js';
-import { h, put, state, userText } from './dom.js';
+import { applicationsSection, Verdicts } from './applications.js';
+import { h, put, state, userText, withCode } from './dom.js';
 import { lastSeen } from './events.js';
 import { byObject, href, permissions, findKind } from './kinds.js';
 import { Live } from './live.js';
 import { mesh, sample, usage } from './metrics.js';
-import { ago, amount, bytes, compare, condition, cores, count, level, list } from './format.js';
+import { ago, amount, bytes, compare, condition, cores, count, list } from './format.js';
 
 /** How often membership and problems are polled, in milliseconds. */
 const POLL_INTERVAL = 5000;
 
-/** Maximum number of pods and of warnings that are listed. */
+/** Maximum number of warnings that are listed. */
 const MAX_LISTED = 12;
 
 /** Renders usage as a bar with a label. */
@@ -58,11 +59,10 @@ function quorum({ members, leader }) {
 
 export function overview({ signal, namespace }) {
   const view = { nodes: null, pods: null, uses: new Map(), mesh: { members: new Map() } };
-  const parts = { top: h('div'), problems: h('section.problems'), nodes: h('section'), pods: h('section'), events: h('section') };
-  const draw = () => {
-    drawNodes(parts, view, namespace);
-    drawPods(parts.pods, view.pods, namespace);
-  };
+  const parts = { top: h('div'), problems: h('section.problems'), nodes: h('section'), events: h('section') };
+  const applications = h('section.applications');
+  const verdicts = new Verdicts(namespace, signal, () => put(applications, applicationsSection(verdicts)));
+  const draw = () => drawNodes(parts, view, namespace);
   const nodes = findKind('core', 'nodes');
   const pods = findKind('core', 'pods');
   new Live(pathOf(nodes), { table: false, signal, changed: (live) => ((view.nodes = live), draw()) });
@@ -80,7 +80,7 @@ export function overview({ signal, namespace }) {
     if (allowed.path('/metrics')) followMesh(view, draw, signal);
     if (allowed('list', nodes) && allowed('list', findKind('core', 'events'))) followProblems(parts.problems, signal);
   });
-  return h('div.page.overview', parts.top, parts.problems, parts.nodes, h('div.columns', parts.pods, parts.events));
+  return h('div.page.overview', parts.top, parts.problems, applications, parts.nodes, parts.events);
 }
 
 /** Shows the list of `mesh status`. */
@@ -105,7 +105,6 @@ function followProblems(section, signal) {
 }
 
 function problemItem({ node, name, state: severity, message, suggestedFix }) {
-  const withCode = (text) => text.split('`').map((part, index) => (index % 2 ? h('code', part) : part));
   return h(
     'li',
     h('div', state(severity === 'fail' ? 'bad' : 'wait', name, severity), h('div.quiet', node)),
@@ -194,40 +193,6 @@ function drawNodes({ top, nodes: section }, { nodes, pods, uses, mesh: { members
         h('tbody', rows),
       ),
     ),
-  );
-}
-
-function drawPods(section, pods, namespace) {
-  if (!pods) return;
-  const where = namespace ? ` in ${namespace}` : '';
-  if (pods.phase === 'denied')
-    return put(
-      section,
-      h('h2', 'Pods'),
-      h('p.quiet', `You do not have permission to list pods${where || ' in all namespaces. Choose a namespace'}.`),
-    );
-  const status = pods.columns.findIndex((column) => column.name === 'Status');
-  const all = [...pods.items.values()].map((row) => ({ row, word: row.cells[status], level: level(row.cells[status]) }));
-  const unhealthy = all
-    .filter((pod) => pod.level === 'bad' || pod.level === 'wait')
-    .sort((a, b) => (a.level < b.level ? -1 : a.level > b.level ? 1 : compare(a.row.object.metadata.name, b.row.object.metadata.name)));
-  const healthy = all.length - unhealthy.length;
-  const items = unhealthy.slice(0, MAX_LISTED).map(({ row, word, level: how }) => {
-    const { namespace: space, name, creationTimestamp } = row.object.metadata;
-    return h(
-      'li',
-      h('a', { href: href(findKind('core', 'pods'), space, name) }, name),
-      h('span.quiet', space),
-      state(how, word),
-      h('span.number.end', ago(creationTimestamp)),
-    );
-  });
-  const rest = unhealthy.length - items.length;
-  put(
-    section,
-    h('h2', 'Pods that need attention', h('span.count', `${healthy.toLocaleString('en')} of ${all.length.toLocaleString('en')} healthy`)),
-    items.length ? h('ul.lines', items) : h('p.quiet', pods.phase === 'loading' ? 'Loading…' : `None${where}.`),
-    rest > 0 && h('a', { href: href(findKind('core', 'pods')) }, `and ${rest} more`),
   );
 }
 

@@ -5,7 +5,7 @@ import { button, h, put, state } from './dom.js';
 import { href, findKind } from './kinds.js';
 import { Live } from './live.js';
 import { meter } from './overview.js';
-import { ago, amount, bytes, compare, cores, count, level } from './format.js';
+import { ago, amount, bytes, compare, condition, cores, count, level } from './format.js';
 import { dump } from './yaml.js';
 
 /** Maximum number of pods listed on another object's page. */
@@ -65,12 +65,15 @@ export function podList({ namespace, object, signal }, select) {
     const at = (name) => live.columns.findIndex((column) => column.name === name);
     const rows = all.slice(0, MAX_LISTED).map((row) => {
       const { name, namespace: space, creationTimestamp } = row.object.metadata;
+      const status = row.cells[at('Status')];
+      // The cells of a pod on a dead node do not change, but its condition does.
+      const isUnready = status === 'Running' && condition(row.object, 'Ready')?.status !== 'True';
       const where = row.cells[at('Node')];
       return h(
         'tr',
         h('th', { scope: 'row' }, h('a', { href: href(own, space, name) }, name)),
         node && h('td', space),
-        h('td', state(level(row.cells[at('Status')]), row.cells[at('Status')])),
+        h('td', isUnready ? state('wait', 'Running, not ready') : state(level(status), status)),
         h('td.number', row.cells[at('Ready')]),
         h('td.number', row.cells[at('Restarts')]),
         !node && h('td', where && where !== '<none>' && h('a', { href: href(findKind('core', 'nodes'), '', where) }, where)),
@@ -100,7 +103,7 @@ export function podList({ namespace, object, signal }, select) {
         : h('p.quiet', live.phase === 'loading' ? 'Loading…' : 'None.'),
     );
   };
-  new Live(pathOf(own, node ? '' : namespace), { select, signal, changed: draw });
+  new Live(pathOf(own, node ? '' : namespace), { select: { ...select, includeObject: 'Object' }, signal, changed: draw });
   return node ? [requested(object, select, signal), section] : section;
 }
 

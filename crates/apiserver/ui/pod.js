@@ -1,10 +1,19 @@
-// The pod-specific part of an object's page: its containers and their resource usage.
+// The pod-specific part of an object's page: its node, addresses, containers and their resource usage.
 
 import { h, state } from './dom.js';
 import { href, permissions, findKind } from './kinds.js';
 import { containersOf } from './logs.js';
 import { sample, usage } from './metrics.js';
 import { ago, bytes, cores, level } from './format.js';
+import { facts, objectLink, quiet } from './sections.js';
+
+/** Renders where a pod runs. */
+export function placement({ spec, status = {} }) {
+  const addresses = status.podIPs?.map(({ ip }) => ip).join(', ') || status.podIP;
+  const node = spec.nodeName && [objectLink('core', 'nodes', '', spec.nodeName), status.hostIP && quiet(` ${status.hostIP}`)];
+
+  return h('div.placement', facts({ Node: node || quiet('not scheduled'), Address: addresses || quiet('none') }));
+}
 
 /** Returns a container's state as `[level, label, detail]`. */
 function stateOf(status) {

@@ -1,12 +1,13 @@
-// The workloads page: all workloads by namespace, each with the live status of its pods.
+// The workloads page: all workloads by namespace, each with its verdict and its pods.
 
 import { pathOf } from './api.js';
-import { throttle, h, put, state } from './dom.js';
+import { failingNodeOf, Verdicts, verdictState, verdictText } from './applications.js';
+import { throttle, h, put } from './dom.js';
 import { Grid } from './grid.js';
 import { href, findKind } from './kinds.js';
 import { filter, listError } from './lists.js';
 import { Live } from './live.js';
-import { ago, compare, count, level, share } from './format.js';
+import { ago, compare, count, level } from './format.js';
 
 const KINDS = [
   ['apps', 'deployments'],
@@ -36,37 +37,39 @@ function root(row, jobs) {
   return `${owner.kind}/${owner.name}`;
 }
 
-/** Renders a workload's readiness in the way that suits its kind. */
-function readiness(live, row, kind) {
+/** Returns what `kubectl get` says about a workload. It is shown without a status mark, because it is no verdict. */
+function reported({ live, row, kind }) {
   const get = (name) => cell(live, row, name);
-  if (kind.kind === 'DaemonSet') return state(share(`${get('Ready')}/${get('Desired')}`), `${get('Ready')}/${get('Desired')}`);
-  if (kind.kind === 'CronJob')
-    return String(get('Suspend')).toLowerCase() === 'true' ? state('wait', 'suspended') : state('done', get('Schedule'));
-  if (kind.kind === 'Job')
-    return state(level(get('Status')) === 'ok' ? 'wait' : level(get('Status')), `${get('Completions')} ${get('Status') || ''}`);
-  if (kind.kind === 'Pod') return state(level(get('Status')), get('Status'));
-  return state(share(get('Ready')) || 'none', get('Ready'));
+  if (kind.kind === 'DaemonSet') return `${get('Ready')}/${get('Desired')} ready`;
+  if (kind.kind === 'CronJob') return String(get('Suspend')).toLowerCase() === 'true' ? 'suspended' : get('Schedule');
+  if (kind.kind === 'Job') return `${get('Completions')} ${get('Status') || ''}`;
+  return kind.kind === 'Pod' ? get('Status') : `${get('Ready')} ready`;
 }
 
-function podMark(pods, row) {
+/** Renders the verdict. For a workload that is idle or has none, its schedule or result says more. */
+const health = (row) => (row.verdict && row.verdict.state !== 'idle' ? verdictState(row.verdict) : h('span.quiet', reported(row)));
+
+function podMark(pods, row, verdict) {
   const { namespace, name } = row.object.metadata;
-  const word = cell(pods, row, 'Status');
+  // A pod on a dead node still claims to be running.
+  const word = failingNodeOf(verdict) === cell(pods, row, 'Node') ? 'its node is failing' : cell(pods, row, 'Status');
   const [ready, total] = String(cell(pods, row, 'Ready')).split('/');
   const how = level(word) === 'ok' && ready !== total ? 'wait' : level(word);
   const text = `${name}: ${word}, ${ready} of ${total} containers ready`;
   return h(`a.mark.${how}`, { href: href(findKind('core', 'pods'), namespace, name), title: text, 'aria-label': text, tabindex: '-1' });
 }
 
-/** Returns the row of one workload. The cached row is reused until the workload or one of its pods changes. */
-function line(cache, { live, row, kind, pods, ownPods }) {
+/** Returns the row of one workload. The cached row is reused until the workload, its verdict or one of its pods changes. */
+function line(cache, { live, row, kind, pods, ownPods, verdict }) {
   const { uid, namespace, name } = row.object.metadata;
   const versions = [row, ...ownPods].map((one) => one.object.metadata.resourceVersion).join();
   const was = cache.get(uid);
-  if (was?.versions === versions) return was;
+  if (was?.versions === versions && was.verdict === verdict) return was;
   const images = cell(live, row, 'Images') || '';
   const next = {
     id: uid,
     versions,
+    verdict,
     namespace,
     name,
     kind,
@@ -86,7 +89,7 @@ export function workloads({ signal, namespace }) {
   grid.columns = [
     { name: 'Name', text: (row) => row.name },
     { name: 'Kind', text: (row) => row.kind?.kind, narrow: false },
-    { name: 'Ready', least: 16, text: (row) => (row.kind ? 'ready' : ''), cell: (row) => readiness(row.live, row.row, row.kind) },
+    { name: 'Health', least: 16, text: (row) => verdictText(row.verdict), cell: health },
     {
       name: 'Pods',
       least: 20,
@@ -94,22 +97,25 @@ export function workloads({ signal, namespace }) {
       grows: true,
       text: (row) => '●'.repeat(Math.min(MAX_MARKERS, row.ownPods?.length || 0)),
       cell: (row) => [
-        row.ownPods.slice(0, MAX_MARKERS).map((pod) => podMark(row.pods, pod)),
+        row.ownPods.slice(0, MAX_MARKERS).map((pod) => podMark(row.pods, pod, row.verdict)),
         row.ownPods.length > MAX_MARKERS && ` +${row.ownPods.length - MAX_MARKERS}`,
       ],
     },
+    { name: 'Cause', grows: true, widest: 60, text: (row) => row.verdict?.cause?.message, narrow: false },
     { name: 'Images', grows: true, widest: 30, text: (row) => row.images, narrow: false },
     { name: 'Age', end: true, text: (row) => row.row && ago(row.row.object.metadata.creationTimestamp) },
   ];
   const note = h('span.count');
+  const notice = h('span.stale');
   const lives = new Map();
   const cache = new Map();
   const heads = new Map();
   const draw = throttle(
     () => {
       if (signal.aborted) return;
-      const all = lines(lives, cache);
+      const all = lines(lives, cache, verdicts);
       put(note, count(all.length, 'workload'));
+      put(notice, verdicts.whyUnknown());
       const allDenied = [...lives.values()].every(({ live }) => live.phase === 'denied');
       const loading = [...lives.values()].some(({ live }) => live.phase === 'loading');
       const first = [...lives.values()][0]?.live;
@@ -124,15 +130,16 @@ export function workloads({ signal, namespace }) {
     },
     () => 100,
   );
+  const verdicts = new Verdicts(namespace, signal, draw);
   for (const [group, resource] of KINDS) {
     const kind = findKind(group, resource);
     const live = new Live(pathOf(kind, namespace), { signal, changed: draw });
     lives.set(kind.kind, { kind, live });
   }
-  return h('div.page.fills', h('header.title', h('h1', 'Workloads')), filter(grid, note), grid.element);
+  return h('div.page.fills', h('header.title', h('h1', 'Workloads')), filter(grid, [note, notice]), grid.element);
 }
 
-function lines(lives, cache) {
+function lines(lives, cache, verdicts) {
   const pods = lives.get('Pod').live;
   const jobs = new Map();
   for (const row of lives.get('Job').live.items.values()) {
@@ -145,7 +152,13 @@ function lines(lives, cache) {
     owned.has(owner) ? owned.get(owner).push(pod) : owned.set(owner, [pod]);
   }
   const all = [];
-  const add = (kind, live, row, ownPods) => all.push(line(cache, { live, row, kind, pods, ownPods }));
+  const add = (kind, live, row, ownPods) => {
+    // A pod has a row if its owner's kind is not listed here. The verdict is then the owner's.
+    const { metadata } = row.object;
+    const owner = kind.kind === 'Pod' && ownerOf(row);
+    const verdict = owner ? verdicts.find(owner.kind, { ...metadata, name: owner.name }) : verdicts.find(kind.kind, metadata);
+    all.push(line(cache, { live, row, kind, pods, ownPods, verdict }));
+  };
   for (const { kind, live } of lives.values()) {
     if (kind.kind === 'Pod') continue;
     for (const row of live.items.values()) {

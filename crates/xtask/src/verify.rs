@@ -61,7 +61,13 @@ const SCRIPTS: &[&str] = &[
 ];
 
 /// The Python files that are linted. They are tests, so they get no type check.
-const PYTHON_FILES: &[&str] = &["tests/cluster/tests/package/installer.py", "tests/cluster/tests/ui/summaries.py"];
+const PYTHON_FILES: &[&str] = &[
+    "tests/cluster/tests/package/installer.py",
+    "tests/cluster/tests/ui/failover.py",
+    "tests/cluster/tests/ui/fake_cluster.py",
+    "tests/cluster/tests/ui/large_map.py",
+    "tests/cluster/tests/ui/summaries.py",
+];
 
 /// The dashboard's modules. Those that contain [`CHECKED`] are linted and type-checked.
 const DASHBOARD: &str = "crates/apiserver/ui";

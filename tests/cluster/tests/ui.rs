@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
-use cluster::{BUSYBOX, Program, Sandbox};
+use cluster::{BUSYBOX, Direction, Program, Sandbox, mesh};
 
 /// The timeout for all steps on a busy machine. Some wait a minute for a measurement.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -75,6 +75,60 @@ fn summaries_show_routes_backups_rules_and_runs() {
         .unwrap();
 }
 
+#[test]
+fn map_shows_a_failover_and_only_what_the_viewer_may_read() {
+    let sandbox = Sandbox::start("ui-failover", 3).unwrap();
+    let client = sandbox.newest("node-1");
+    let kubectl = |arguments: &str, input: &str| client.prints(arguments, input, &[]).unwrap();
+
+    let node_address = sandbox.address("node-1").unwrap();
+    let (subnet, _) = node_address.rsplit_once('.').unwrap();
+    kubectl("annotate storageclass local-failover local.mesh.dev/failover-after=45s", "");
+
+    // The database's node is killed, so it must not be the one that serves the dashboard.
+    kubectl("cordon node-1", "");
+    kubectl("create -f -", &include_str!("ui/failover.yaml").replace("IMAGE", BUSYBOX).replace("SUBNET", subnet));
+    client.becomes("get statefulset/db deployment/web", &["1/1", "4/4"], LIMIT).unwrap();
+    kubectl("uncordon node-1", "");
+
+    let address = sandbox.on("node-1", "ui").run().unwrap().prints(&["/ui/#token="]).unwrap();
+    let (_, admin_token) = address.split_once('=').unwrap();
+    let signed_in = |token: &str| format!("https://{node_address}:6443/ui/#token={token}");
+    for (viewer, namespace) in [("tenant", "default"), ("node-viewer", "kube-public")] {
+        let token = kubectl(&format!("create token default -n {namespace}"), "");
+        run_script(&sandbox, "failover.py", &[viewer, &signed_in(&token)]).unwrap();
+    }
+
+    let admin = signed_in(admin_token);
+    let arguments = ["power-cut", &admin, &admin, mesh().to_str().unwrap(), "dev", "kill", "--name", "t-ui-failover"];
+    run_script(&sandbox, "failover.py", &arguments).unwrap();
+}
+
+#[test]
+fn map_shows_relayed_and_broken_links_on_a_lan() {
+    let sandbox = Sandbox::start("ui-links", 3).unwrap();
+    let address = sandbox.on("node-1", "ui").run().unwrap().prints(&["/ui/#token="]).unwrap();
+
+    sandbox.cut("node-2", &["node-3".to_owned()], Direction::Both).unwrap();
+    run_script(&sandbox, "failover.py", &["link", &address, "relay", "via node-1"]).unwrap();
+
+    sandbox.block_relays().unwrap();
+    run_script(&sandbox, "failover.py", &["link", &address, "down", "broken"]).unwrap();
+}
+
+#[test]
+fn map_is_readable_with_50_nodes_and_on_a_phone() {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+
+    // See `run_script` for why the browser needs a network namespace.
+    let program = Program::new(Path::new("unshare"), "--net sh -c")
+        .arg(r#"ip link set lo up && exec python3 -B "$0" "$1""#)
+        .arg(package.join("tests/ui/large_map.py"))
+        .arg(package.join("../../crates/apiserver/ui"));
+
+    program.limit(LIMIT).run().unwrap().prints(&["all done"]).unwrap();
+}
+
 fn run_script(sandbox: &Sandbox, name: &str, arguments: &[&str]) -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ui").join(name);
 
@@ -86,5 +140,7 @@ fn run_script(sandbox: &Sandbox, name: &str, arguments: &[&str]) -> Result<()> {
         program = program.arg(argument.trim());
     }
 
-    program.env("PYTHONDONTWRITEBYTECODE", "1").limit(LIMIT).run()?.prints(&["all done"]).map(drop)
+    let output = program.env("PYTHONDONTWRITEBYTECODE", "1").limit(LIMIT).run()?.prints(&["all done"])?;
+    eprint!("{output}");
+    Ok(())
 }

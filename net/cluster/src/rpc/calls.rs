@@ -111,6 +111,7 @@ calls! {
 
     // Calls from voters about the callee's network. An API server has already authorized the user.
     Rpc 0x230 PATHS: "nothing" => "the callee's control and pod paths to other members";
+    Rpc 0x231 NETWORK_REPORT: "nothing" => "the callee's paths, and the addresses that it announces";
 }
 
 /// Returns the method's name for logs, or `None` if this version does not know it.

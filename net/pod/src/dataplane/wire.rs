@@ -215,6 +215,8 @@ pub enum DataplaneCommand {
     ObserveTraffic,
     /// Requests the status of every actor.
     ObserveActors,
+    /// Requests the data plane's part of the network map.
+    ObserveNetwork,
 }
 
 /// A message from the data plane.
@@ -248,6 +250,17 @@ pub enum Report {
     Traffic(TrafficFailures),
     /// The response to [`DataplaneCommand::ObserveActors`]: a JSON array, whose entries may gain fields.
     Actors(Vec<u8>),
+    /// The response to [`DataplaneCommand::ObserveNetwork`].
+    Network(NetworkView),
+}
+
+/// The data plane's part of the network map.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkView {
+    /// The members whose data planes do not respond.
+    pub unreachable: Vec<NodeId>,
+    /// The load balancer addresses that this node announces.
+    pub announced: Vec<IpAddr>,
 }
 
 /// The lasting failures that the data plane's clients see.

@@ -3,6 +3,7 @@
 Spec: https://chromedevtools.github.io/devtools-protocol/
 """
 
+import base64
 import fcntl
 import json
 import os
@@ -30,7 +31,7 @@ ARGUMENTS = [
 # Timeout for page conditions and browser responses, in seconds. Several times what a busy machine needs.
 LIMIT = 60
 
-KEYS = {"Enter": 13, "Escape": 27}
+KEYS = {"Enter": 13, "Escape": 27, "Tab": 9, "ArrowRight": 39}
 
 
 class PageReplacedError(Exception):
@@ -159,6 +160,28 @@ class Browser:
         about = {"key": name, "windowsVirtualKeyCode": KEYS[name], "text": "\r" if name == "Enter" else ""}
         self.call("Input.dispatchKeyEvent", type="keyDown", **about)
         self.call("Input.dispatchKeyEvent", type="keyUp", key=name)
+
+    def has(self, selector: str, text: str = "") -> None:
+        """Waits until an element matches the selector and contains the text."""
+        found = f"[...document.querySelectorAll({json.dumps(selector)})]"
+        self.until(f"{found}.some((element) => element.textContent.includes({json.dumps(text)}))")
+
+    def counts(self, selector: str, number: int) -> None:
+        """Waits until exactly this many elements match the selector."""
+        self.until(f"document.querySelectorAll({json.dumps(selector)}).length === {number}")
+
+    def emulate(self, width: int, height: int, scheme: str = "light") -> None:
+        """Sets the size of the screen and its color scheme, and waits until the network map's ring has adapted."""
+        features = {"prefers-color-scheme": scheme, "prefers-reduced-motion": "reduce"}
+        self.call("Emulation.setEmulatedMedia", features=[{"name": name, "value": features[name]} for name in features])
+        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+        self.until("[...document.querySelectorAll('.ring')].every((svg) => svg.viewBox.baseVal.width === svg.clientWidth)")
+
+    def screenshot(self, name: str) -> None:
+        """Saves a screenshot if UI_SCREENSHOTS names a directory."""
+        if directory := os.environ.get("UI_SCREENSHOTS"):
+            with open(os.path.join(directory, f"{name}.png"), "wb") as file:
+                file.write(base64.b64decode(self.call("Page.captureScreenshot")["data"]))
 
     def close(self):
         self.process.terminate()

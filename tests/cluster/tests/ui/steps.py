@@ -108,6 +108,8 @@ def finds_the_pod(browser, pod):
     browser.until(f"document.querySelector('.grid').innerText.includes({json.dumps(pod)})")
     browser.click(pod, ".grid")
     browser.shows("Running")
+    browser.has(".placement a", "node-1")
+    browser.until(r"/Address\s+\d+\.\d+\./.test(document.querySelector('.placement').innerText)")
     # The annotation is shown as text.
     browser.shows(HOSTILE)
 
