@@ -3,6 +3,7 @@
 //! Everything here runs in the data plane process, except `routes`, which prepares its input in the control process.
 
 pub(crate) mod announcer;
+pub(crate) mod connections;
 pub(crate) mod health_check;
 pub(crate) mod ingress;
 mod local_readiness;

@@ -13,6 +13,7 @@ use super::persist::{self, StateWriter};
 use super::server::Server;
 use crate::chaos;
 use crate::dns::{self, Dns};
+use crate::proxy::connections;
 use crate::proxy::ingress::{self, Ingress};
 use crate::proxy::overlay::{self, Tunnels};
 use crate::proxy::policies::{self, Policies};
@@ -44,6 +45,7 @@ pub(super) fn start(tree: &Arc<ActorSystem>, parts: Parts) {
     reconcilers.push(branch.reconciler(overlay::rules(), tunnels, identity));
     reconcilers.push(branch.reconciler(suspension::rules(), state.clone(), Suspension::new));
     reconcilers.push(branch.reconciler(ingress::rules(), ingress.clone(), identity));
+    branch.service("connections", state.clone(), connections::follow_outages);
     branch.service("lans", state.clone(), suspension::follow_lans);
     branch.service("ingress-log", settings.clone(), move |settings| {
         ingress::observe::run(ingress.observer(), settings.data_dir, settings.state_dir)
@@ -77,6 +79,7 @@ async fn wake_on_changes(state: Arc<DataPlaneState>, reconcilers: Vec<Handle<()>
         wake_on(state.policies_synced.subscribe(), &reconcilers),
         wake_on(state.readiness_changed.subscribe(), &reconcilers),
         wake_on(state.withdrawn.subscribe(), &reconcilers),
+        wake_on(state.dead.subscribe(), &reconcilers),
         wake_on(state.dns_port.subscribe(), &reconcilers),
         wake_on(state.paths.subscribe(), &reconcilers),
     );

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use connection_budget::{Charge, Cost, Permit, Source};
 use net_cluster::failover::Failover;
+use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -24,6 +25,14 @@ const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for a voter's response while there is another voter to try.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// An idle connection to a voter is probed after this many seconds, and then at the shorter interval.
+const KEEP_ALIVE_IDLE_SECONDS: u32 = 10;
+const KEEP_ALIVE_INTERVAL_SECONDS: u32 = 2;
+
+/// The connection fails after this many unanswered probes, which outlast a drop of 8 s. `TCP_USER_TIMEOUT` would also
+/// fail an upload that a live voter is not reading.
+const KEEP_ALIVE_PROBES: u32 = 8;
 
 /// TLS record type of a handshake message (RFC 8446 §5.1).
 const HANDSHAKE: u8 = 22;
@@ -142,11 +151,21 @@ async fn send_and_peek(stream: &mut TcpStream, bytes: &[u8]) -> io::Result<u8> {
 /// # Errors
 /// Fails if either connection fails.
 pub(super) async fn carry(client: &mut TcpStream, voter: &mut TcpStream, leave: &CancellationToken) -> io::Result<()> {
+    detect_death(voter)?;
+
     let (client_read, client_write) = client.split();
     let (voter_read, voter_write) = voter.split();
 
     tokio::try_join!(copy_one_way(client_read, voter_write, leave), copy_one_way(voter_read, client_write, leave))?;
     Ok(())
+}
+
+/// Makes the connection fail if the voter's machine dies. A client that only watches would never notice.
+fn detect_death(voter: &TcpStream) -> nix::Result<()> {
+    setsockopt(voter, sockopt::TcpKeepIdle, &KEEP_ALIVE_IDLE_SECONDS)?;
+    setsockopt(voter, sockopt::TcpKeepInterval, &KEEP_ALIVE_INTERVAL_SECONDS)?;
+    setsockopt(voter, sockopt::TcpKeepCount, &KEEP_ALIVE_PROBES)?;
+    setsockopt(voter, sockopt::KeepAlive, &true)
 }
 
 async fn copy_one_way(from: ReadHalf<'_>, mut to: WriteHalf<'_>, leave: &CancellationToken) -> io::Result<()> {

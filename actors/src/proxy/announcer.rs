@@ -1,23 +1,26 @@
 //! Announces this node's share of the load balancer addresses for as long as the data plane runs. Each data plane
 //! computes the assignment independently from its own view of the cluster.
 //!
-//! An unreachable node loses its addresses immediately, and regains them after it has been stable for a while. A node
-//! that loses most of its peers at once assumes that it is the isolated one, and takes over no addresses.
+//! A node claims the addresses of the nodes that it cannot reach, however many they are. The responder then finds out
+//! on the link whether another machine still holds them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use net_cluster::NodeId;
 use net_cluster::router::Via;
-use net_pod::announce::{Assignments, Candidate, Link, Responder, ServiceAddress, assignments};
+use net_pod::announce::{
+    Assignment, Assignments, Candidate, Claim, Contact, HeldAddresses, Link, Responder, ServiceAddress, StrayForwarder,
+    assignments, next_hops, own_next_hops,
+};
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::overlay::PathState;
-use parking_lot::Mutex;
-use tracing::info;
+use tokio::sync::Mutex;
+use tracing::{info, warn};
 
-use super::state::DataPlaneState;
+use super::state::{DataPlaneState, replace};
 
 /// Announces load balancer addresses on the local network.
 pub(crate) struct Announcer {
@@ -27,20 +30,36 @@ pub(crate) struct Announcer {
 
 struct Running {
     responder: Responder,
-    assignments: Assignments,
+    forwarder: StrayForwarder,
+    claimed: Vec<String>,
     others: Vec<Candidate>,
-    /// Unreachable nodes.
-    unreachable: BTreeSet<NodeId>,
+    generation: u64,
 }
 
 impl Running {
     fn start() -> io::Result<Self> {
         Ok(Self {
             responder: Responder::start()?,
-            assignments: Assignments::default(),
+            forwarder: StrayForwarder::default(),
+            claimed: Vec::new(),
             others: Vec::new(),
-            unreachable: BTreeSet::new(),
+            generation: 0,
         })
+    }
+
+    /// A failure is not a problem of the node, because the addresses still work.
+    async fn forward_strays(&mut self, hops: BTreeMap<Assignment, IpAddr>) {
+        static WARNING: Once = Once::new();
+
+        if let Err(error) = self.forwarder.sync(hops).await {
+            WARNING.call_once(|| {
+                warn!(
+                    %error,
+                    "connections will break when their load balancer address moves; are the kernel modules \
+                     nft_dup_ipv4 and nft_dup_ipv6 missing?"
+                );
+            });
+        }
     }
 }
 
@@ -53,48 +72,50 @@ impl Announcer {
     ///
     /// # Errors
     /// Returns the kernel's error.
-    pub(crate) fn reconcile(&self, node: &DataplaneNode, requested: &[ServiceAddress]) -> io::Result<()> {
-        let mut running = self.running.lock();
+    pub(crate) async fn reconcile(&self, node: &DataplaneNode, requested: &[ServiceAddress]) -> io::Result<()> {
+        let mut running = self.running.lock().await;
         if requested.is_empty() {
-            *running = None;
+            *self.state.announced.lock() = HeldAddresses::default();
+            if let Some(mut stopped) = running.take() {
+                stopped.forward_strays(BTreeMap::new()).await;
+            }
             return Ok(());
         }
         if running.is_none() && !(self.knows_reachability() && self.state.is_fresh()) {
             return Ok(());
         }
 
-        let excluded: BTreeSet<String> =
-            self.state.objects(ObjectKind::Excluded, "").into_iter().map(|(node, _)| node.name).collect();
-        let others = self.others(&excluded);
-        let mut links = Link::all()?;
-        let addresses = if excluded.contains(&node.name) {
-            BTreeSet::new()
-        } else {
-            assignments(requested, &links, &node.name, &others)
-        };
-        links.retain(|link| addresses.iter().any(|assigned| assigned.link == link.index));
-
         let running = match &mut *running {
             Some(running) => running,
             None => running.insert(Running::start()?),
         };
-        if running.assignments.addresses != addresses {
-            let formatted: Vec<String> = addresses.iter().map(|assigned| assigned.address.to_string()).collect();
-            info!(addresses = formatted.join(" "), "announcing load balancer addresses");
+
+        let excluded: BTreeSet<String> =
+            self.state.objects(ObjectKind::Excluded, "").into_iter().map(|(node, _)| node.name).collect();
+        let others = self.others(&excluded);
+        let mut links = Link::all()?;
+
+        // An announcement attracts the packets of other nodes' connections, so this comes first. It does not delay a
+        // failover, because suspicion changes no next hop.
+        running.forward_strays(next_hops(requested, &links, &others)).await;
+
+        let eligible = if excluded.contains(&node.name) { &[] } else { requested };
+        let mut addresses = assignments(eligible, &links, &node.name, &others);
+        if replace(&mut running.claimed, addresses.keys().map(|claimed| claimed.address.to_string()).collect()) {
+            info!(addresses = running.claimed.join(" "), "announcing load balancer addresses");
         }
 
-        // Announce again, because a node that left or joined may have announced the same addresses. That includes a
-        // node that came back and failed again before it was counted in.
-        let unreachable = self.unreachable();
-        let mut generation = running.assignments.generation;
-        if running.others != others || !unreachable.is_subset(&running.unreachable) {
-            generation += 1;
+        addresses.extend(own_next_hops(eligible, &links, &node.name).into_iter().map(|hop| (hop, Claim::Agreed)));
+        links.retain(|link| addresses.keys().any(|claimed| claimed.link == link.index));
+
+        // Announce again, because a node that left or joined may have announced the same addresses.
+        if replace(&mut running.others, others) {
+            running.generation += 1;
         }
 
-        running.others = others;
-        running.unreachable = unreachable;
-        running.assignments = Assignments { links, addresses, generation };
-        running.responder.set_assignments(running.assignments.clone());
+        running.responder.set_assignments(Assignments { links, addresses, generation: running.generation });
+        *self.state.announced.lock() = running.responder.held();
+        running.forwarder.verify().await;
         Ok(())
     }
 
@@ -108,28 +129,31 @@ impl Announcer {
         self.state.peers().is_empty() || reaches_any || has_probed_all
     }
 
-    fn unreachable(&self) -> BTreeSet<NodeId> {
-        let paths = self.state.paths.borrow();
-        paths.iter().filter(|(_, state)| **state == PathState::Dead).map(|(id, _)| *id).collect()
+    fn contact(&self, peer: NodeId) -> Contact {
+        let is_unreachable = self.state.paths.borrow().get(&peer) == Some(&PathState::Dead);
+        if is_unreachable {
+            return if self.state.dead.borrow().contains(&peer) { Contact::Dead } else { Contact::Suspected };
+        }
+
+        if self.state.withdrawn.borrow().contains(&peer) { Contact::Recovering } else { Contact::Stable }
     }
 
     /// Returns the other nodes that may announce on one of this node's links.
     fn others(&self, excluded: &BTreeSet<String>) -> Vec<Candidate> {
-        let withdrawn = self.state.withdrawn.borrow().clone();
         let remote = self.state.network().remote;
         let router = self.state.router.lock().upgrade();
         let paths = router.as_ref().map(|router| router.paths()).unwrap_or_default();
 
         let mut candidates = Vec::new();
         for peer in self.state.peers() {
-            if withdrawn.contains(&peer.id) || excluded.contains(&peer.name) {
+            if excluded.contains(&peer.name) {
                 continue;
             }
 
             let is_separated = router.as_ref().is_some_and(|router| router.separates(peer.id));
             let via = if is_separated { paths.get(&peer.id).map(|path| path.via) } else { None };
             let addresses = link_addresses(&peer.addresses, via, remote.contains(&peer.id));
-            candidates.push(Candidate { name: peer.name, addresses });
+            candidates.push(Candidate { name: peer.name, addresses, contact: self.contact(peer.id) });
         }
         candidates
     }

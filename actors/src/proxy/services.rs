@@ -10,7 +10,6 @@ use futures::future::BoxFuture;
 use ingress_routes::Source;
 use ingress_routes::ingress::PORTS;
 use ipnet::IpNet;
-use net_cluster::NodeId;
 use net_pod::announce::ServiceAddress;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::pod::enable_route_localnet;
@@ -20,9 +19,10 @@ use net_pod::services::{
 };
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::{Mutex, OnceCell};
-use tracing::{info, warn};
+use tracing::{debug, warn};
 
 use super::announcer::Announcer;
+use super::connections::endpoint_ranges;
 use super::health_check::HealthChecks;
 use super::overlay::overlay_addresses;
 use super::state::{DataPlaneState, Follower, TableSize};
@@ -42,8 +42,8 @@ pub(crate) struct Services {
     proxy: Mutex<Option<Serving>>,
     /// When the table was last checked in the kernel.
     last_check: parking_lot::Mutex<Option<Instant>>,
-    /// Nodes whose connections were reset.
-    reset: parking_lot::Mutex<BTreeSet<NodeId>>,
+    /// The nodes from which connection attempts were redirected.
+    redirected: parking_lot::Mutex<BTreeSet<String>>,
     health: HealthChecks,
     announcer: Announcer,
     conntrack_configured: Once,
@@ -63,7 +63,7 @@ impl Services {
             state,
             proxy: Mutex::default(),
             last_check: Default::default(),
-            reset: Default::default(),
+            redirected: Default::default(),
             health: HealthChecks::default(),
             conntrack_configured: Once::new(),
             supports_socket_match: OnceCell::new(),
@@ -79,7 +79,7 @@ impl Services {
         let mut serving = self.proxy.lock().await;
         if self.state.is_suspended() {
             *serving = None;
-            self.announcer.reconcile(&node, &[])?;
+            self.announcer.reconcile(&node, &[]).await?;
             net_pod::suspend::isolate_pods().await?;
             return Ok(Next::Done);
         }
@@ -98,6 +98,8 @@ impl Services {
         }
         let Some(Serving { proxy, node }) = serving.as_mut() else { return Ok(Next::Done) };
 
+        let unreachable = self.state.unreachable_nodes();
+        proxy.table.set_dead(unreachable.clone());
         self.update_table(&mut proxy.table);
         let outcome = self.apply(proxy).await;
         *self.state.table_size.lock() =
@@ -105,7 +107,7 @@ impl Services {
         self.state.set_error("services", outcome.as_ref().err().map(|error| crate::errors::error_chain(error)));
         outcome?;
 
-        let announced = self.announcer.reconcile(node, &self.announced(node, &proxy.table));
+        let announced = self.announcer.reconcile(node, &self.announced(node, &proxy.table)).await;
         self.state.set_error("load balancers", announced.err().map(|error| error.to_string()));
 
         for pod in proxy.table.local_pods() {
@@ -123,7 +125,7 @@ impl Services {
                 warn!(%error, "failed to set the conntrack timeouts and table size; the kernel's defaults apply");
             }
         });
-        self.reset_flows().await;
+        self.redirect_attempts(unreachable).await;
         Ok(Next::Done)
     }
 
@@ -177,21 +179,20 @@ impl Services {
         proxy.sync().await
     }
 
-    /// Resets connections to nodes that became unreachable since the last call, so that their clients do not hang.
-    async fn reset_flows(&self) {
-        let withdrawn = self.state.withdrawn.borrow().clone();
-        let before = std::mem::replace(&mut *self.reset.lock(), withdrawn.clone());
-        let new: BTreeSet<NodeId> = withdrawn.difference(&before).copied().collect();
+    /// Lets clients that are still connecting to a newly unreachable node try another. Established connections stay.
+    async fn redirect_attempts(&self, unreachable: BTreeSet<String>) {
+        let before = std::mem::replace(&mut *self.redirected.lock(), unreachable.clone());
+        let new = &unreachable - &before;
         if new.is_empty() {
             return;
         }
 
-        let dead = self.state.peers().into_iter().filter(|peer| new.contains(&peer.id));
-        let ranges: Vec<IpNet> = dead.flat_map(|peer| peer.pod_ranges).collect();
-        let reset = tokio::task::spawn_blocking(move || Conntrack::open()?.reset(&ranges)).await;
-        match reset.map_err(std::io::Error::other).flatten() {
-            Ok(flows) => info!(flows, nodes = ?new, "reset connections to unreachable nodes"),
-            Err(error) => warn!(%error, "failed to reset connections to unreachable nodes"),
+        let ranges: Vec<IpNet> =
+            self.state.peers().iter().filter(|peer| new.contains(&peer.name)).flat_map(endpoint_ranges).collect();
+        let redirected = tokio::task::spawn_blocking(move || Conntrack::open()?.redirect_attempts(&ranges)).await;
+        match redirected.map_err(std::io::Error::other).flatten() {
+            Ok(attempts) => debug!(attempts, nodes = ?new, "redirected connection attempts from unreachable nodes"),
+            Err(error) => warn!(%error, "failed to redirect connection attempts from unreachable nodes"),
         }
     }
 
@@ -216,7 +217,6 @@ impl Services {
             }
         }
 
-        table.set_dead(self.state.unreachable_nodes());
         table.set_dns_port(*self.state.dns_port.borrow());
     }
 

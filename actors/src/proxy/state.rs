@@ -87,6 +87,8 @@ pub(crate) struct DataPlaneState {
     pub(crate) router: Mutex<Weak<Router>>,
     /// Peers whose endpoints must not be used.
     pub(crate) withdrawn: watch::Sender<BTreeSet<NodeId>>,
+    /// Peers that have been unreachable for so long that their connections are given up.
+    pub(crate) dead: watch::Sender<BTreeSet<NodeId>>,
     /// The machine's own LANs, which take precedence over the cluster's ranges.
     pub(crate) lans: watch::Sender<Vec<HostNetwork>>,
     /// The DNS server's port, if port 53 is in use.
@@ -126,6 +128,7 @@ impl DataPlaneState {
             paths: watch::Sender::default(),
             router: Mutex::default(),
             withdrawn: watch::Sender::default(),
+            dead: watch::Sender::default(),
             lans: watch::Sender::default(),
             dns_port: watch::Sender::default(),
             received_full_sync: AtomicBool::new(false),

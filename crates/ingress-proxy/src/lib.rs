@@ -130,7 +130,7 @@ impl Proxy {
     /// Replaces the endpoints of these Services, and removes those without ports. Calls must not overlap.
     ///
     /// Unchanged endpoints keep their connections. Requests that are waiting for a removed endpoint in the `dead` CIDRs
-    /// are retried on other endpoints.
+    /// are retried on other endpoints if that is possible, and otherwise keep waiting.
     pub fn set_endpoints(&self, services: BTreeMap<Name, ServiceEndpoints>, dead: &[IpNet]) {
         let mut upstreams = Upstreams::clone(&self.state.upstreams.load());
         let removed = upstreams.update(services, &self.state.network.load());

@@ -58,7 +58,7 @@ pub(crate) struct Endpoint {
     pub(crate) id: u64,
     source: Option<IpAddr>,
     server_name: ServerName<'static>,
-    /// Cancelled when the endpoint's node is dead, which aborts waiting requests.
+    /// Cancelled when the endpoint's node is unreachable, which moves waiting requests to other endpoints.
     pub(crate) lost: CancellationToken,
     pools: PerWorker<Pool>,
     since: Instant,
@@ -166,7 +166,7 @@ impl Endpoint {
         self.avoid_until.store(until, Ordering::Relaxed);
     }
 
-    /// Completes when the endpoint's node is known to be dead.
+    /// Completes when the endpoint's node is unreachable.
     pub(crate) async fn until_lost(&self) -> Error {
         self.pool().lost.cancelled().await;
         "the endpoint's node is unreachable".into()

@@ -236,6 +236,27 @@ async fn fails_over_from_dead_endpoint() {
 }
 
 #[tokio::test]
+async fn request_that_cannot_be_repeated_waits_for_a_suspected_endpoint() {
+    let post = Request::post("/").header("host", "a.test").body(Full::new(Bytes::from("once"))).unwrap();
+
+    for (request, others) in [(post, vec![start("web").await]), (get("/"), Vec::new())] {
+        let suspected = TcpListener::bind("127.0.0.2:0").await.unwrap();
+        let rules = vec![rule("/", "web", BackendProtocol::Http1)];
+        let (proxy, port) = proxy(rules, &[("web", &[suspected.local_addr().unwrap()])]).await;
+
+        let waiting = tokio::spawn(send_request(port, request));
+        let (mut backend, _) = suspected.accept().await.unwrap();
+        backend.read_u8().await.unwrap();
+
+        proxy.set_endpoints(endpoint_map(&[("web", &others)]), &["127.0.0.2/32".parse().unwrap()]);
+        assert_eq!(send_request(port, get("/")).await.0, if others.is_empty() { 503 } else { 200 });
+
+        backend.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+        assert_eq!(waiting.await.unwrap().0, 204);
+    }
+}
+
+#[tokio::test]
 async fn closed_backend_connection_is_not_reused() {
     let web = start("web").await;
     let (_proxy, port) = proxy(vec![rule("/", "web", BackendProtocol::Http1)], &[("web", &[web])]).await;

@@ -5,6 +5,7 @@
 //! plane's persisted state and peer reachability. The data plane process itself is in the `actors` crate.
 
 pub mod handover;
+pub mod outages;
 pub mod persisted;
 pub mod reachability;
 pub mod socket;

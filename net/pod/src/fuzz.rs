@@ -16,3 +16,8 @@ pub fn note(bytes: &[u8]) -> bool {
 pub fn note_of(voters: Vec<std::net::SocketAddr>) -> Vec<u8> {
     dataplane::handover::bytes(dataplane::handover::HandoverMessage::Voters(voters))
 }
+
+/// Parses an ARP frame or a neighbour discovery message.
+pub fn neighbour_message(bytes: &[u8]) {
+    crate::announce::frames::parse_all(bytes);
+}

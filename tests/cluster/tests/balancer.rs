@@ -5,6 +5,7 @@
 //! The client is the test host. It is on the nodes' bridge and subnet but is not a member.
 
 mod api_address;
+mod outages;
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};

@@ -44,6 +44,7 @@ pub const TARGETS: &[Target] = &[
     nodes::PODS_PACKETS,
     nodes::NOTES,
     nodes::SOCKET_ROW,
+    nodes::NEIGHBOUR_MESSAGE,
     nodes::ANNOUNCEMENT,
     nodes::GOSSIP_RECORD,
     nodes::GOSSIP_FRAME,

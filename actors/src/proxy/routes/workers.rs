@@ -84,7 +84,7 @@ mod tests {
     fn excluded_worker_announces_no_gateway_address() {
         let json = r#"{"excludedNodes":["w"]}"#;
         assert_eq!(ingress_routes::Source::decode(json.as_bytes()).unwrap(), ingress_routes::Source::default());
-        let mut announced = [1, 2].map(|last| ServiceAddress { address: [192, 0, 2, last].into(), nodes: None });
+        let mut announced = [1, 2].map(|last| ServiceAddress::new([192, 0, 2, last].into()));
         let (gateways, nodes) = ([announced[0].address].into(), ["a".into(), "w".into()].into());
         serde_json::from_str::<ExcludedNodes>(json).unwrap().restrict(&mut announced, &gateways, &nodes);
         assert_eq!(announced.map(|one| one.nodes), [Some(["a".into()].into()), None]);

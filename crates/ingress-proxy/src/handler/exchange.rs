@@ -100,13 +100,15 @@ impl<'a> Transport<'a> {
         upstream.and_then(|upstream| upstream.protocol).unwrap_or(self.protocol)
     }
 
-    /// Sends a request to one endpoint.
+    /// Sends a request to one endpoint. If its node becomes unreachable, a request that was sent is abandoned only if
+    /// `can_repeat` says so, because the node may come back.
     async fn attempt(
         &self,
         endpoint: &Arc<Endpoint>,
         mut request: Box<Request<Body>>,
         connect_timeout: Duration,
         progress: Option<&Progress>,
+        can_repeat: impl Fn() -> bool,
     ) -> Result<Response<Incoming>, AttemptError> {
         loop {
             let connection = tokio::select! {
@@ -120,10 +122,14 @@ impl<'a> Transport<'a> {
             };
 
             let is_reused = connection.is_reused();
+            let abandoned = async {
+                let error = endpoint.until_lost().await;
+                can_repeat().then_some(error)
+            };
             let result = tokio::select! {
                 biased;
                 result = endpoint.send(connection, request) => result,
-                error = endpoint.until_lost() => Err(Failure { error, unsent: None }),
+                Some(error) = abandoned => Err(Failure { error, unsent: None }),
                 () = self.timeouts.expire(progress) => return Err(AttemptError::Timeout),
             };
 
@@ -188,7 +194,13 @@ impl BackendRequest<'_> {
 
             let is_last = !has_others || tried.len() + 1 == TRIES;
             let connect_timeout = if is_last { transport.timeouts.connect } else { transport.timeouts.failover };
-            let failure = match transport.attempt(&endpoint, request, connect_timeout, progress.as_ref()).await {
+            let can_repeat = || {
+                let current = self.state.upstreams.load().get(&backend.service, &backend.port);
+                repeatable.is_some() && current.is_some_and(|upstream| !upstream.endpoints().is_empty())
+            };
+
+            let attempt = transport.attempt(&endpoint, request, connect_timeout, progress.as_ref(), can_repeat);
+            let failure = match attempt.await {
                 Ok(mut response) => {
                     self.record_backend(backend, &endpoint, &mut response);
                     return Ok(response);
@@ -293,7 +305,7 @@ pub(super) fn mirror(state: &Arc<State>, backend: &Backend, mut head: Parts, bod
     tokio::spawn(async move {
         let transport = Transport::new(&backend, NGINX_TIMEOUT);
         let request = Box::new(Request::from_parts(head, body));
-        if transport.attempt(&endpoint, request, transport.timeouts.connect, None).await.is_err() {
+        if transport.attempt(&endpoint, request, transport.timeouts.connect, None, || false).await.is_err() {
             debug!(?endpoint, "mirrored request failed");
         }
         drop(permit);

@@ -24,14 +24,18 @@ use tracing::warn;
 /// The interval of keep-alive probes, and of checks while data is unacknowledged.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// An idle connection fails after this many unanswered keep-alive probes, which take 15 s.
-const KEEP_ALIVE_PROBES: u32 = 2;
+/// An idle connection fails after this many unanswered keep-alive probes, which take 25 s. Like the limits below,
+/// this outlasts a network drop of 8 s and the recovery of the overlay.
+const KEEP_ALIVE_PROBES: u32 = 4;
 
-/// The kernel sends this many retransmissions or window probes in 13 s, and takes longer on a slow or stalled path.
-const MAX_UNANSWERED: u8 = 6;
+/// The kernel sends this many retransmissions or window probes in 26 s, and takes longer on a slow or stalled path.
+const MAX_UNANSWERED: u8 = 7;
 
 /// The intervals between window probes grow up to two minutes, so a few unanswered ones must be enough.
 const MAX_UNANSWERED_PROBES: u8 = 2;
+
+/// The window probes must stay unanswered for this many checks in a row.
+const MAX_SUSPECT_CHECKS: u8 = 5;
 
 /// `TCP_USER_TIMEOUT` on a kernel without sock_diag, which cannot tell a busy backend from a dead one.
 const FALLBACK_TIMEOUT: Duration = Duration::from_secs(180);
@@ -41,8 +45,8 @@ pub(crate) struct WatchedStream {
     stream: TcpStream,
     /// Runs from a write until a check finds that all data is acknowledged.
     next_check: Option<Pin<Box<Sleep>>>,
-    /// Whether the last check found unanswered window probes.
-    is_suspect: bool,
+    /// How many checks in a row have found unanswered window probes.
+    suspect_checks: u8,
 }
 
 impl WatchedStream {
@@ -51,7 +55,7 @@ impl WatchedStream {
             TcpKeepalive::new().with_time(INTERVAL).with_interval(INTERVAL).with_retries(KEEP_ALIVE_PROBES);
         SockRef::from(&stream).set_tcp_keepalive(&keep_alive)?;
 
-        Ok(Self { stream, next_check: None, is_suspect: false })
+        Ok(Self { stream, next_check: None, suspect_checks: 0 })
     }
 
     fn start_checking(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
@@ -65,16 +69,16 @@ impl WatchedStream {
         {
             let Some(queue) = SendQueue::of(&self.stream).filter(|queue| !queue.is_empty) else {
                 self.next_check = None;
-                self.is_suspect = false;
+                self.suspect_checks = 0;
                 break;
             };
 
             let is_suspect = queue.is_probing && queue.unanswered >= MAX_UNANSWERED_PROBES;
-            if queue.unanswered >= MAX_UNANSWERED || (is_suspect && self.is_suspect) {
+            self.suspect_checks = if is_suspect { self.suspect_checks.saturating_add(1) } else { 0 };
+            if queue.unanswered >= MAX_UNANSWERED || self.suspect_checks >= MAX_SUSPECT_CHECKS {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "the backend's machine is unreachable"));
             }
 
-            self.is_suspect = is_suspect;
             timer.as_mut().reset(Instant::now() + INTERVAL);
         }
         Ok(())

@@ -2,12 +2,13 @@
 //! and address wins. All nodes agree without communicating, and a node failure moves only that node's addresses. Does
 //! no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use net_cluster::key::sha256;
 
 use super::Link;
+use super::claim::{Claim, Priority};
 
 /// A Service's load balancer address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,15 +17,59 @@ pub struct ServiceAddress {
     pub address: IpAddr,
     /// Names of the nodes that can serve the address, or `None` if all can.
     pub nodes: Option<BTreeSet<String>>,
+    /// Further nodes that may have connections, because their endpoints may have been ready earlier.
+    pub endpoint_nodes: BTreeSet<String>,
+    /// Whether this node reaches a ready endpoint.
+    pub is_served: bool,
 }
 
-/// Another live node.
+impl ServiceAddress {
+    /// Creates an address without endpoints that any node may announce.
+    pub fn new(address: IpAddr) -> Self {
+        Self { address, nodes: None, endpoint_nodes: BTreeSet::new(), is_served: false }
+    }
+
+    pub(super) fn is_eligible(&self, node: &str) -> bool {
+        self.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
+    }
+
+    /// Returns the address with its link, and the other nodes on that link.
+    pub(super) fn locate<'a>(&self, links: &'a [Link], others: &'a [Candidate]) -> Option<Location<'a>> {
+        let link = links.iter().find(|link| link.is_on_link(self.address))?;
+        let neighbours = others.iter().filter(|other| link.contains_any(&other.addresses)).collect();
+
+        Some(Location { assignment: Assignment { link: link.index, address: self.address }, link, neighbours })
+    }
+}
+
+pub(super) struct Location<'a> {
+    pub(super) assignment: Assignment,
+    pub(super) link: &'a Link,
+    pub(super) neighbours: Vec<&'a Candidate>,
+}
+
+/// This node's contact with another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Contact {
+    /// The node responds.
+    Stable,
+    /// The node responds again, but its endpoints are still withdrawn.
+    Recovering,
+    /// The node has stopped responding.
+    Suspected,
+    /// The node has not responded for a long time.
+    Dead,
+}
+
+/// Another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The node's name.
     pub name: String,
     /// The node's addresses, which show which links it is on.
     pub addresses: Vec<IpAddr>,
+    /// Whether the node responds.
+    pub contact: Contact,
 }
 
 /// An address to announce and the link to announce it on.
@@ -36,35 +81,44 @@ pub struct Assignment {
     pub address: IpAddr,
 }
 
-/// Returns the addresses that the node named `own` must announce.
+/// Returns the addresses that the node named `own` claims.
 pub fn assignments(
     service_addresses: &[ServiceAddress],
     links: &[Link],
     own: &str,
     others: &[Candidate],
-) -> BTreeSet<Assignment> {
-    let is_own = |one: &&ServiceAddress| {
-        let is_eligible = |name: &str| one.nodes.as_ref().is_none_or(|nodes| nodes.contains(name));
-        let Some(link) = links.iter().find(|link| link.is_on_link(one.address)) else { return false };
-        let mut candidates =
-            others.iter().filter(|other| is_eligible(&other.name) && link.contains_any(&other.addresses));
-        let score = rank(own, one.address);
-        is_eligible(own) && candidates.all(|other| rank(&other.name, one.address) < score)
-    };
-    let link = |one: &ServiceAddress| links.iter().find(|link| link.is_on_link(one.address));
-    let assignment = |one: &ServiceAddress| Some(Assignment { link: link(one)?.index, address: one.address });
-    service_addresses.iter().filter(is_own).filter_map(assignment).collect()
+) -> BTreeMap<Assignment, Claim> {
+    let claimed = service_addresses.iter().filter_map(|service| {
+        let location = service.locate(links, others)?;
+        Some((location.assignment, claim(service, own, &location.neighbours)?))
+    });
+    claimed.collect()
+}
+
+fn claim(service: &ServiceAddress, own: &str, neighbours: &[&Candidate]) -> Option<Claim> {
+    let own_rank = rank(own, service.address);
+    let mut rivals =
+        neighbours.iter().filter(|other| other.contact == Contact::Stable && service.is_eligible(&other.name));
+    if !service.is_eligible(own) || rivals.any(|rival| rank(&rival.name, service.address) > own_rank) {
+        return None;
+    }
+
+    if neighbours.iter().all(|other| other.contact == Contact::Stable) {
+        return Some(Claim::Agreed);
+    }
+
+    let lost = neighbours.iter().filter(|other| matches!(other.contact, Contact::Suspected | Contact::Dead)).count();
+    let has_majority = 2 * lost < neighbours.len() + 1;
+    Some(Claim::Contested(Priority { is_served: service.is_served, has_majority, rank: *own_rank.first_chunk()? }))
 }
 
 /// Must never change, because nodes of different versions have to agree.
-fn rank(node: &str, address: IpAddr) -> [u8; 32] {
+pub(super) fn rank(node: &str, address: IpAddr) -> [u8; 32] {
     sha256(&[node.as_bytes(), b" ", address.to_string().as_bytes()])
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     const NODES: [(&str, &str); 4] = [("a", "10.0.0.1"), ("b", "10.0.0.2"), ("c", "10.0.0.3"), ("far", "10.9.0.1")];
@@ -74,11 +128,16 @@ mod tests {
         let links = |ip: &str| [Link::fake(1, &[&format!("{ip}/24")]), Link::fake(2, &["fd00::1/64"])];
         let mut holders: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (own, ip) in NODES.into_iter().filter(|(name, _)| alive.contains(name)) {
-            let others = NODES.into_iter().filter(|(name, _)| *name != own && alive.contains(name));
+            let others = NODES.into_iter().filter(|(name, _)| *name != own);
+            let contact = |name| if alive.contains(&name) { Contact::Stable } else { Contact::Suspected };
             let others: Vec<Candidate> = others
-                .map(|(name, ip)| Candidate { name: name.into(), addresses: vec![ip.parse().unwrap()] })
+                .map(|(name, ip)| Candidate {
+                    name: name.into(),
+                    addresses: vec![ip.parse().unwrap()],
+                    contact: contact(name),
+                })
                 .collect();
-            for assignment in assignments(service_addresses, &links(ip), own, &others) {
+            for assignment in assignments(service_addresses, &links(ip), own, &others).keys() {
                 holders.entry(assignment.address.to_string()).or_default().push(own.to_owned());
             }
         }
@@ -87,7 +146,9 @@ mod tests {
 
     fn service_addresses(hosts: std::ops::Range<u8>, nodes: Option<&[&str]>) -> Vec<ServiceAddress> {
         let nodes = nodes.map(|nodes| nodes.iter().map(|&name| name.to_owned()).collect::<BTreeSet<_>>());
-        hosts.map(|host| ServiceAddress { address: IpAddr::from([10, 0, 0, host]), nodes: nodes.clone() }).collect()
+        hosts
+            .map(|host| ServiceAddress { nodes: nodes.clone(), ..ServiceAddress::new([10, 0, 0, host].into()) })
+            .collect()
     }
 
     #[test]
@@ -103,6 +164,7 @@ mod tests {
             assert!(nodes[0] == "b" || after[address] == *nodes, "{address}");
         }
         assert_eq!(after.len(), 100);
+        assert_eq!(holders(&["c"], &all).len(), 100, "a survivor claims every address");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use super::claim::{Priority, Probe};
 use crate::netlink::Mac;
 
 /// The EtherType of ARP.
@@ -21,6 +22,34 @@ const REPLY: u8 = 2;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
+/// Option types of RFC 4861 and RFC 3971.
+const SOURCE_MAC: u8 = 1;
+const TARGET_MAC: u8 = 2;
+const NONCE: u8 = 14;
+
+/// Flags of an advertisement.
+const SOLICITED: u8 = 0x40;
+const OVERRIDE: u8 = 0x20;
+
+/// The first byte of a [`Probe`].
+const PROBE_TAG: u8 = 0x4e;
+
+/// A probe takes the place of ARP's target hardware address or of a solicitation's nonce, which other machines ignore.
+/// **Stable wire format.**
+impl Probe {
+    fn encode(self) -> [u8; 6] {
+        let Priority { is_served, has_majority, rank } = self.priority;
+        let flags = u8::from(self.is_holder) | u8::from(has_majority) << 1 | u8::from(is_served) << 2;
+
+        [PROBE_TAG, flags, rank[0], rank[1], rank[2], rank[3]]
+    }
+
+    fn decode([tag, flags, rank @ ..]: [u8; 6]) -> Option<Self> {
+        let priority = Priority { is_served: flags & 4 != 0, has_majority: flags & 2 != 0, rank };
+        (tag == PROBE_TAG).then_some(Self { priority, is_holder: flags & 1 != 0 })
+    }
+}
+
 /// An ARP request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
@@ -28,25 +57,45 @@ pub(super) struct Request {
     ip: Ipv4Addr,
     /// The address being resolved.
     pub(super) target: Ipv4Addr,
+    pub(super) probe: Option<Probe>,
 }
 
 impl Request {
     /// Parses an Ethernet frame. Returns `None` if it is not an ARP request.
     pub(super) fn read(frame: &[u8]) -> Option<Self> {
-        let arp = frame.get(14..42)?;
-        let (begin, rest) = arp.split_at(6);
-        let (operation, rest) = rest.split_at(2);
-        if frame[12..14] != ARP.to_be_bytes() || begin != ARP_OVER_ETHERNET || operation != [0, REQUEST] {
-            return None;
-        }
-        let ip = |at: usize| rest.get(at..at + 4)?.first_chunk::<4>().copied().map(Ipv4Addr::from);
-        Some(Self { mac: *rest.first_chunk()?, ip: ip(6)?, target: ip(16)? })
+        let [(mac, ip), (target_mac, target)] = read_arp(frame, REQUEST)?;
+        let probe = Probe::decode(target_mac).filter(|_| ip.is_unspecified());
+
+        Some(Self { mac, ip, target, probe })
     }
 
     /// Builds the reply that maps the target address to `own`.
     pub(super) fn reply(&self, own: Mac) -> Vec<u8> {
         arp(REPLY, (own, self.target), (self.mac, self.ip), self.mac)
     }
+}
+
+/// Returns the sender and the target of an ARP packet with this operation.
+fn read_arp(frame: &[u8], operation: u8) -> Option<[(Mac, Ipv4Addr); 2]> {
+    let body = frame.get(12..)?.strip_prefix(&ARP.to_be_bytes())?.strip_prefix(&ARP_OVER_ETHERNET)?;
+    let addresses = body.strip_prefix(&[0, operation])?;
+
+    let pair = |offset: usize| {
+        let (mac, rest) = addresses.get(offset..)?.split_first_chunk()?;
+        Some((*mac, Ipv4Addr::from(*rest.first_chunk::<4>()?)))
+    };
+    Some([pair(0)?, pair(10)?])
+}
+
+/// Builds an ARP probe, which changes no neighbour's cache (RFC 5227, section 2.1.1).
+pub(super) fn arp_probe(own: Mac, ip: Ipv4Addr, probe: Probe) -> Vec<u8> {
+    arp(REQUEST, (own, Ipv4Addr::UNSPECIFIED), (probe.encode(), ip), BROADCAST)
+}
+
+/// Returns the sender of a reply to an ARP probe from `own`.
+pub(super) fn arp_probe_reply(frame: &[u8], own: Mac) -> Option<(Mac, Ipv4Addr)> {
+    let [sender, target] = read_arp(frame, REPLY)?;
+    (target == (own, Ipv4Addr::UNSPECIFIED)).then_some(sender)
 }
 
 /// Builds a gratuitous ARP announcement (RFC 5227, section 3).
@@ -67,11 +116,39 @@ pub(super) fn solicited(message: &[u8]) -> Option<Ipv6Addr> {
     (message[..2] == [SOLICITATION, 0]).then(|| Ipv6Addr::from(*target))
 }
 
+/// Builds a solicitation that carries a probe. The kernel adds the checksum.
+pub(super) fn solicitation(own: Mac, target: Ipv6Addr, probe: Probe) -> Vec<u8> {
+    let parts: [&[u8]; 6] =
+        [&[SOLICITATION, 0, 0, 0, 0, 0, 0, 0], &target.octets(), &[SOURCE_MAC, 1], &own, &[NONCE, 1], &probe.encode()];
+    parts.concat()
+}
+
+/// Returns the probe in a message from [`solicitation`].
+pub(super) fn solicitation_probe(message: &[u8]) -> Option<Probe> {
+    Probe::decode(*message.get(32..)?.strip_prefix(&[NONCE, 1])?.first_chunk()?)
+}
+
+/// Returns the addresses in a solicited advertisement.
+pub(super) fn advertised(message: &[u8]) -> Option<(Mac, Ipv6Addr)> {
+    let (target, options) = message.get(8..)?.split_first_chunk::<16>()?;
+    let mac = options.strip_prefix(&[TARGET_MAC, 1])?.first_chunk()?;
+
+    (message[..2] == [ADVERTISEMENT, 0] && message[4] & SOLICITED != 0).then_some((*mac, Ipv6Addr::from(*target)))
+}
+
+/// Runs every parser, for the fuzz target.
+pub(crate) fn parse_all(bytes: &[u8]) {
+    Request::read(bytes);
+    arp_probe_reply(bytes, BROADCAST);
+    solicited(bytes);
+    solicitation_probe(bytes);
+    advertised(bytes);
+}
+
 /// Builds a solicited or unsolicited neighbour advertisement. The kernel adds the checksum.
 pub(super) fn advertisement(own: Mac, target: Ipv6Addr, is_reply: bool) -> Vec<u8> {
-    // The Override flag is always set. The Solicited flag is set for replies.
-    let flags = if is_reply { 0x60 } else { 0x20 };
-    let parts: [&[u8]; 4] = [&[ADVERTISEMENT, 0, 0, 0, flags, 0, 0, 0], &target.octets(), &[2, 1], &own];
+    let flags = if is_reply { SOLICITED | OVERRIDE } else { OVERRIDE };
+    let parts: [&[u8]; 4] = [&[ADVERTISEMENT, 0, 0, 0, flags, 0, 0, 0], &target.octets(), &[TARGET_MAC, 1], &own];
     parts.concat()
 }
 
@@ -101,6 +178,16 @@ mod tests {
         for length in 0..request_frame.len() {
             assert_eq!(Request::read(&request_frame[..length]), None, "{length} bytes");
         }
+    }
+
+    #[test]
+    fn probe_format_is_stable() {
+        let priority = Priority { is_served: true, has_majority: false, rank: [1, 2, 3, 4] };
+        let probe = Probe { priority, is_holder: true };
+        assert_eq!(probe.encode(), [0x4e, 5, 1, 2, 3, 4]);
+
+        assert_eq!(Request::read(&arp_probe([2; 6], Ipv4Addr::LOCALHOST, probe)).unwrap().probe, Some(probe));
+        assert_eq!(solicitation_probe(&solicitation([2; 6], Ipv6Addr::LOCALHOST, probe)), Some(probe));
     }
 
     #[test]

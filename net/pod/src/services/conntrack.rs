@@ -1,21 +1,24 @@
-//! Deletes the conntrack entries of removed endpoints, using ctnetlink (netlink(7), `nfnetlink_conntrack.h`).
+//! Ends the flows of removed and dead endpoints, using ctnetlink (netlink(7), `nfnetlink_conntrack.h`).
 //!
 //! A UDP client can keep its port for hours, and conntrack would send its packets to the old endpoint as long as they
-//! keep coming. A TCP client of a dead node would hang for many minutes. Once its entry is deleted, its next packet
-//! reaches another endpoint, which resets the connection. Calls block, because the kernel responds within the call.
+//! keep coming. A TCP client of a dead node would hang for many minutes, or permanently if it only listens. Calls
+//! block, because the kernel responds within the call.
 
+mod challenge;
 mod message;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use message::{Flow, Reply};
+use message::{Reply, TcpPhase};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use netlink_sys::{Socket, SocketAddr as NetlinkAddr};
 
+pub use self::challenge::challenge;
+pub use self::message::Flow;
 pub use self::settings::configure;
 use super::batch::Withdrawn;
 use super::frontend::Frontend;
@@ -26,6 +29,27 @@ const DATAGRAMS_LIMIT: usize = 1 << 17;
 
 /// Maximum flows deleted per call. A later change deletes the rest.
 const FLOWS_LIMIT: usize = 1 << 16;
+
+/// The conntrack mark of a connection whose client's next packet is rejected with a reset.
+pub(super) const RESET_PENDING: u32 = 0x4d4a_0001;
+
+/// Replaces [`RESET_PENDING`] once a reset was sent.
+pub(super) const RESET_SENT: u32 = 0x4d4a_0002;
+
+impl Flow {
+    /// Returns the destination after translation.
+    pub fn endpoint(&self) -> SocketAddr {
+        self.reply_src
+    }
+
+    fn leads_to(&self, ranges: &[IpNet]) -> bool {
+        ranges.iter().any(|range| range.contains(&self.reply_src.ip()))
+    }
+
+    fn is_translated(&self) -> bool {
+        self.reply_src != self.original_dst
+    }
+}
 
 /// A ctnetlink socket in the network namespace of the thread that opened it.
 pub struct Conntrack {
@@ -55,26 +79,58 @@ impl Conntrack {
         self.delete_matching(|flow| is_stale(flow, &frontends))
     }
 
-    /// Deletes all TCP flows through a frontend to endpoints in these unreachable CIDRs.
+    /// Deletes the unanswered connection attempts through a frontend to these CIDRs, so that the client's next SYN
+    /// selects another endpoint. Returns their number.
     ///
     /// # Errors
     /// See [`Conntrack::delete_stale`].
-    pub fn reset(&mut self, ranges: &[IpNet]) -> io::Result<usize> {
+    pub fn redirect_attempts(&mut self, ranges: &[IpNet]) -> io::Result<usize> {
         self.delete_matching(|flow| {
-            let gone = ranges.iter().any(|range| range.contains(&flow.reply_src.ip()));
-            gone && flow.protocol == Protocol::Tcp.number() && flow.reply_src != flow.original_dst
+            flow.phase == Some(TcpPhase::Connecting) && flow.is_translated() && flow.leads_to(ranges)
         })
+    }
+
+    /// Lists the open TCP connections to these CIDRs that pass a frontend or come from the ingress proxy's addresses.
+    ///
+    /// # Errors
+    /// Fails on a netlink error.
+    pub fn connections(&mut self, ranges: &[IpNet], proxy: &[IpAddr]) -> io::Result<Vec<Flow>> {
+        self.dump(|flow| {
+            let is_balanced = flow.is_translated() || proxy.contains(&flow.client.ip());
+            flow.phase == Some(TcpPhase::Open) && is_balanced && flow.leads_to(ranges)
+        })
+    }
+
+    /// Makes the Services table respond to the client's next packet with a reset. [`challenge()`] elicits that packet.
+    ///
+    /// # Errors
+    /// See [`Conntrack::delete_stale`].
+    pub fn reject(&mut self, flow: &Flow) -> io::Result<()> {
+        self.change(|sequence| message::set_mark(sequence, flow, RESET_PENDING))
+    }
+
+    /// Deletes the connections that were reset, and returns their number. Older kernels do not track a rule's reset,
+    /// and would reject a later connection from the same port.
+    ///
+    /// # Errors
+    /// See [`Conntrack::delete_stale`].
+    pub fn delete_rejected(&mut self) -> io::Result<usize> {
+        self.delete_matching(|flow| flow.mark == RESET_SENT)
     }
 
     fn delete_matching(&mut self, stale: impl Fn(&Flow) -> bool) -> io::Result<usize> {
         let stale = self.dump(stale)?;
         for flow in &stale {
-            self.call(|sequence| message::delete(sequence, flow), |_| {}).or_else(|error| {
-                let ended = error.kind() == io::ErrorKind::NotFound;
-                if ended { Ok(()) } else { Err(error) }
-            })?;
+            self.change(|sequence| message::delete(sequence, flow))?;
         }
         Ok(stale.len())
+    }
+
+    fn change(&mut self, request: impl Fn(u32) -> Vec<u8>) -> io::Result<()> {
+        match self.call(request, |_| {}) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
     }
 
     fn dump(&mut self, filter: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
@@ -130,7 +186,16 @@ mod tests {
         let frontend = Frontend::new(original_dst.ip(), Protocol::Udp, original_dst.port());
         let keep = BTreeSet::from([address("10.42.0.7:53")]);
         let [client, original_dst, reply_src, reply_dst] = flow.map(address);
-        let flow = Flow { protocol: 17, client, original_dst, reply_src, reply_dst, original: Vec::new() };
+        let flow = Flow {
+            protocol: 17,
+            client,
+            original_dst,
+            reply_src,
+            reply_dst,
+            original: Vec::new(),
+            mark: 0,
+            phase: None,
+        };
         assert_eq!(is_stale(&flow, &BTreeMap::from([(frontend, &keep)])), stale, "{flow:?}");
     }
 

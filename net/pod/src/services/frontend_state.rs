@@ -14,6 +14,9 @@ use super::frontend::{Family, Frontend, Verdict};
 /// Offset basis and prime of FNV-1a, 32 bits (draft-eastlake-fnv).
 const FNV: (u32, u32) = (0x811c_9dc5, 0x0100_0193);
 
+/// Maximum stand-ins per frontend. The clients of the oldest one select an endpoint again.
+const STAND_INS_LIMIT: usize = 256;
+
 /// An element of a set, or of a map if it has data. Ordered by set, then key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Element {
@@ -37,6 +40,8 @@ impl Element {
 pub(super) struct FrontendState {
     /// The endpoints by slot. Empty if there are none.
     slots: Vec<Slot>,
+    /// The oldest comes first.
+    stand_ins: Vec<StandIn>,
     /// As in [`Verdict::Serve`].
     affinity_seconds: Option<u32>,
     masquerade: bool,
@@ -54,6 +59,13 @@ struct Slot {
     /// The ID stored for session affinity. It is stable while the endpoint serves, and usually the same after a
     /// restart.
     id: u16,
+}
+
+/// Serves the sticky clients of an endpoint on an unreachable node. They keep its ID, so they return when it does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct StandIn {
+    absent: Slot,
+    endpoint: SocketAddr,
 }
 
 impl FrontendState {
@@ -79,8 +91,47 @@ impl FrontendState {
             let id = free_id(&slots, endpoint);
             slots.push(Slot { endpoint: *endpoint, id });
         }
+
+        // Hashed clients must find an endpoint that comes back in its old slot.
+        if affinity_seconds.is_some() && endpoints.iter().any(|endpoint| !tracks_affinity(Family::of(&endpoint.ip()))) {
+            slots.sort_by_key(|slot| slot.endpoint);
+        }
+
         let fence = endpoints.first().filter(|_| !clients.is_empty()).map(|one| fence(Family::of(&one.ip()), clients));
-        Self { slots, affinity_seconds, masquerade, fence, drops: *verdict == Verdict::Drop, balanced }
+        Self {
+            slots,
+            stand_ins: Vec::new(),
+            affinity_seconds,
+            masquerade,
+            fence,
+            drops: *verdict == Verdict::Drop,
+            balanced,
+        }
+    }
+
+    /// Gives a stand-in to each endpoint that was removed because it is unreachable. If the endpoint never returns, its
+    /// clients stay with the stand-in, so that they move only once.
+    pub(super) fn keep_affinity(&mut self, before: &Self, is_unreachable: impl Fn(IpAddr) -> bool) {
+        let Some(first) = self.slots.first() else { return };
+        if self.affinity_seconds.is_none() || !tracks_affinity(Family::of(&first.endpoint.ip())) {
+            return;
+        }
+
+        let served = before.slots.iter().map(|slot| StandIn { absent: *slot, endpoint: slot.endpoint });
+        for StandIn { absent, endpoint } in before.stand_ins.iter().copied().chain(served) {
+            if self.slots.iter().any(|slot| slot.id == absent.id) {
+                continue;
+            }
+
+            if self.endpoints().any(|serving| serving == endpoint) {
+                self.stand_ins.push(StandIn { absent, endpoint });
+            } else if is_unreachable(absent.endpoint.ip()) {
+                let endpoint = self.slots[usize::from(absent.id) % self.slots.len()].endpoint;
+                self.stand_ins.push(StandIn { absent, endpoint });
+            }
+        }
+
+        self.stand_ins.drain(..self.stand_ins.len().saturating_sub(STAND_INS_LIMIT));
     }
 
     /// Filters the frontend's connections, if it serves any.
@@ -141,6 +192,11 @@ impl FrontendState {
                 all.push(element("slots", slot_key, target));
             }
         }
+
+        for StandIn { absent, endpoint } in &self.stand_ins {
+            let id = base | u32::from(absent.id);
+            all.push(element("sticky", format!("{key} . {id}"), format!("{} . {}", endpoint.ip(), endpoint.port())));
+        }
         all
     }
 
@@ -149,7 +205,7 @@ impl FrontendState {
         let remembered = self.affinity_seconds.is_some() && tracks_affinity(Family::of(&frontend.address));
         let besides =
             [frontend.inside, self.fence.is_some(), self.is_listed(frontend)].into_iter().filter(|is| *is).count();
-        1 + besides + self.slots.len() * if remembered { 2 } else { 1 }
+        1 + besides + self.stand_ins.len() + self.slots.len() * if remembered { 2 } else { 1 }
     }
 
     fn is_listed(&self, frontend: &Frontend) -> bool {

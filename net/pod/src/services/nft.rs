@@ -133,16 +133,16 @@ impl Nft {
         Ok(exists)
     }
 
-    /// Lists the chains of all tables as JSON, without their rules.
-    pub(crate) async fn list_chains(&self) -> Result<Vec<u8>, NftError> {
-        self.start(&["-j", "list", "chains"], "").await
-    }
-
     /// Returns whether the kernel can match on listening sockets. This needs a module that some kernels lack.
     pub async fn supports_socket_match(&self) -> bool {
         let rule = format!("type filter hook prerouting priority 0;\n{} accept", listener_match());
         let probe = format!("table inet mesh_probe {{\nchain probe {{\n{rule}\n}}\n}}\n");
         self.dry_run(&probe).await.is_ok()
+    }
+
+    /// Lists the chains of all tables as JSON, without their rules.
+    pub(crate) async fn list_chains(&self) -> Result<Vec<u8>, NftError> {
+        self.start(&["-j", "list", "chains"], "").await
     }
 
     /// Has the kernel check a transaction without applying it. An error quotes the rejected line.
@@ -167,12 +167,13 @@ impl Nft {
         Ok(listing.map(|listing| String::from_utf8_lossy(&listing).into_owned()))
     }
 
-    /// Removes the Services table.
+    /// Removes the Services table, and the tables that forward its stray packets.
     ///
     /// # Errors
     /// See [`NftError`].
     pub async fn remove(&self) -> Result<(), NftError> {
-        self.run(&format!("table {TABLE}\ndelete table {TABLE}\n")).await.map(drop)
+        let strays = crate::announce::strays::removal();
+        self.run(&format!("table {TABLE}\ndelete table {TABLE}\n{strays}")).await.map(drop)
     }
 
     /// Returns a table's contents, or `None` if it does not exist.

@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use net_cluster::key::sha256;
 
 use super::chain::{MASQUERADE_MARK, Serve, digit, frontend_key, header};
+use super::conntrack::{RESET_PENDING, RESET_SENT};
 use super::frontend::Family;
 use super::pools::Pools;
 
@@ -26,6 +27,9 @@ const MARK_MASK: u32 = 0xffff_0000;
 /// The `SO_MARK` of the local ingress proxy's sockets. The proxy is the only process whose ports a load balancer may
 /// take over.
 pub const PROXY_MARK: u32 = 0x4d48_0000;
+
+/// The mark of a TCP packet for a pool address whose connection this node does not know.
+pub(crate) const STRAY_MARK: u32 = 0x4d49_0000;
 
 /// The node's network configuration, from which the static parts of the nftables tables are built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -117,7 +121,10 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
         let owned: Vec<String> =
             if hook == "prerouting" { both(&|family| listeners(node_network, family)) } else { Vec::new() };
         let rules = |own: Vec<String>, last: &str| [owned.clone(), own, vec![last.to_owned()]].concat();
-        let refused = martians.into_iter().map(str::to_owned).collect::<Vec<_>>();
+        let mut refused = martians.into_iter().map(str::to_owned).collect::<Vec<_>>();
+        refused.push(format!(
+            "ct mark {RESET_PENDING}-{RESET_SENT} ct direction original ct mark set {RESET_SENT} goto refuse"
+        ));
         chain(&mut out, &format!("{word}_refused"), &at("filter", -110), rules(refused, "ct state new jump refused"));
         let echoes = both(&|family| echoes(node_network, family));
         chain(&mut out, &format!("{word}_services"), &at("nat", -100), rules(echoes, "jump services"));
@@ -128,6 +135,12 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
             both(&|family| unserved_rules(node_network, family)),
         );
     }
+
+    if !node_network.pools.is_empty() {
+        let hook = "type filter hook prerouting priority -130; policy accept;";
+        chain(&mut out, "strays", hook, both(&|family| stray_rules(node_network, family)));
+    }
+
     let hook = "type nat hook postrouting priority 100; policy accept;";
     chain(&mut out, "leaving", hook, both(&|family| snat_rules(node_network, family)));
 
@@ -193,6 +206,15 @@ fn unserved_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
 fn in_pools(node_network: &NodeNetwork, family: Family) -> Option<String> {
     let (ip, digit) = (header(family), digit(family));
     Some(format!("{ip} daddr {} {ip} daddr @addresses{digit}", node_network.pools.set(family)?))
+}
+
+/// Marks packets for [`crate::announce::StrayForwarder`]. Conntrack takes an unknown ACK for a new flow, and an unknown
+/// FIN or RST for invalid.
+fn stray_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
+    let Some(in_pools) = in_pools(node_network, family) else { return Vec::new() };
+
+    let kinds = ["ct state new tcp flags & syn == 0", "ct state invalid tcp flags & (fin | rst) != 0"];
+    kinds.map(|kind| format!("{kind} {in_pools} meta mark set {STRAY_MARK}")).into()
 }
 
 /// Makes this machine answer pings to load balancer addresses.

@@ -125,25 +125,37 @@ impl Table {
         here.map(|one| one.address).collect::<BTreeSet<_>>().len()
     }
 
+    fn is_unreachable(&self, endpoint: &Endpoint) -> bool {
+        endpoint.node.as_ref().is_some_and(|node| self.topology.dead.contains(node))
+    }
+
     fn ready(&self, key: &ObjectKey) -> impl Iterator<Item = &Endpoint> {
+        self.endpoints(key).filter(|endpoint| endpoint.ready)
+    }
+
+    fn endpoints(&self, key: &ObjectKey) -> impl Iterator<Item = &Endpoint> {
         let slices = self.slices_of.get(key).into_iter().flatten().filter_map(|key| self.slices.get(key));
-        slices.flat_map(|slice| &slice.endpoints).filter(|one| one.ready)
+        slices.flat_map(|slice| &slice.endpoints)
     }
 
     /// Returns the pool addresses that Services use, and the nodes that may announce each. With
     /// `externalTrafficPolicy: Local`, those are the nodes with endpoints.
     pub fn announced(&self) -> Vec<ServiceAddress> {
-        let mut all: BTreeMap<IpAddr, Option<BTreeSet<String>>> = BTreeMap::new();
-        for (key, service) in self.services.iter().filter(|(_, service)| !service.balancer_ips.is_empty()) {
-            let nodes = || self.ready(key).filter_map(|one| one.node.clone()).collect::<BTreeSet<_>>();
-            let nodes = service.external_local.then(nodes);
+        let mut all = BTreeMap::new();
+        for (key, service) in &self.services {
             for ip in service.balancer_ips.iter().filter(|ip| self.node_network.pools.contains(**ip)) {
-                let known = all.entry(*ip).or_default();
+                let address = all.entry(*ip).or_insert_with(|| ServiceAddress::new(*ip));
+                address.is_served |=
+                    service.is_gateway || self.ready(key).any(|endpoint| !self.is_unreachable(endpoint));
+
                 // `Local` Services that share an address have the same endpoints.
-                *known = known.take().or_else(|| nodes.clone());
+                if service.external_local && address.nodes.is_none() {
+                    address.nodes = Some(self.ready(key).filter_map(|endpoint| endpoint.node.clone()).collect());
+                    address.endpoint_nodes = self.endpoints(key).filter_map(|endpoint| endpoint.node.clone()).collect();
+                }
             }
         }
-        all.into_iter().map(|(address, nodes)| ServiceAddress { address, nodes }).collect()
+        all.into_values().collect()
     }
 
     /// Returns the load balancer addresses that are routed to the node's own ingress proxy.
@@ -304,6 +316,12 @@ impl Table {
             && let Some(fence) = owner.and_then(|owner| self.node_port_fence(owner, &frontend))
         {
             after.set_fence(fence);
+        }
+
+        if let (Some(before), Some(after), Some(Owner::Service(key))) = (&before, &mut after, owner) {
+            after.keep_affinity(before, |ip| {
+                self.endpoints(key).any(|endpoint| endpoint.address == ip && self.is_unreachable(endpoint))
+            });
         }
 
         let elements =

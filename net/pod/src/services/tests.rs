@@ -3,6 +3,7 @@
 mod external;
 mod kernel;
 pub(crate) mod lab;
+mod outages;
 
 use std::collections::BTreeSet;
 

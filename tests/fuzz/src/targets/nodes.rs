@@ -78,6 +78,16 @@ pub(super) const NOTES: Target = Target {
     },
 };
 
+pub(super) const NEIGHBOUR_MESSAGE: Target = Target {
+    name: "ARP and neighbour discovery",
+    run: net_pod::fuzz::neighbour_message,
+    seeds: || {
+        let arp = |operation| [&[0; 12][..], &[8, 6, 0, 1, 8, 0, 6, 4, 0, operation], &[0; 20]].concat();
+        let ndp = |kind| [&[kind, 0, 0, 0, 0x60][..], &[0; 19], &[2, 1], &[2; 6], &[14, 1], &[0x4e; 6]].concat();
+        vec![arp(1), arp(2), ndp(135), ndp(136)]
+    },
+};
+
 /// Subnet announcements, which any host on the subnet can send to the control port.
 pub(super) const ANNOUNCEMENT: Target = Target {
     name: "subnet announcement",

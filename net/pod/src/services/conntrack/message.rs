@@ -1,5 +1,5 @@
-//! Encodes the ctnetlink dump and delete requests and parses the flows in responses. Does no I/O and tolerates invalid
-//! lengths.
+//! Encodes the ctnetlink dump, update and delete requests and parses the flows in responses. Does no I/O and
+//! tolerates invalid lengths.
 //!
 //! A message is a netlink header (16 bytes, native byte order), nfgenmsg (4 bytes) and attributes (length, type and
 //! value, padded to 4 bytes). Ports and addresses are in network byte order.
@@ -12,7 +12,8 @@ const HEADERS: (usize, usize) = (16, 4);
 /// NFNL_SUBSYS_CTNETLINK, in a message's type.
 const SUBSYSTEM: u16 = 1 << 8;
 
-/// IPCTNL_MSG_CT_GET and IPCTNL_MSG_CT_DELETE.
+/// IPCTNL_MSG_CT_NEW, which also updates, IPCTNL_MSG_CT_GET and IPCTNL_MSG_CT_DELETE.
+const NEW: u16 = 0;
 const GET: u16 = 1;
 const DELETE: u16 = 2;
 
@@ -34,13 +35,19 @@ const REPLY: u16 = 2;
 const IP: u16 = 1;
 const PROTO: u16 = 2;
 
+/// CTA_MARK.
+const MARK: u16 = 8;
+
+/// The nested attributes CTA_PROTOINFO, CTA_PROTOINFO_TCP and CTA_PROTOINFO_TCP_STATE.
+const TCP_STATE: [u16; 3] = [4, 1, 1];
+
 /// AF_INET and AF_INET6.
 const FAMILY_V4: u8 = 2;
 const FAMILY_V6: u8 = 10;
 
 /// One tracked flow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Flow {
+pub struct Flow {
     /// IP protocol number.
     pub(super) protocol: u8,
     /// The original source.
@@ -53,6 +60,30 @@ pub(super) struct Flow {
     pub(super) reply_dst: SocketAddr,
     /// The raw original tuple, which identifies the flow.
     pub(super) original: Vec<u8>,
+    pub(super) mark: u32,
+    /// `None` for other protocols than TCP.
+    pub(super) phase: Option<TcpPhase>,
+}
+
+/// A summary of the kernel's `enum tcp_conntrack`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TcpPhase {
+    /// The endpoint has not responded to the SYN.
+    Connecting,
+    /// At least one direction is open.
+    Open,
+    /// The connection has ended, or awaits the last step of its handshake, which a second SYN-ACK would disturb.
+    Other,
+}
+
+impl TcpPhase {
+    fn read(attributes: &[u8]) -> Option<Self> {
+        Some(match TCP_STATE.into_iter().try_fold(attributes, attribute)?.first()? {
+            1 => Self::Connecting,
+            3..=5 => Self::Open,
+            _ => Self::Other,
+        })
+    }
 }
 
 /// One message of a response.
@@ -71,13 +102,29 @@ pub(super) fn dump(sequence: u32) -> Vec<u8> {
 
 /// Builds a request to delete a flow.
 pub(super) fn delete(sequence: u32, flow: &Flow) -> Vec<u8> {
+    change(DELETE, sequence, flow, &[])
+}
+
+/// Builds a request to set a flow's mark.
+pub(super) fn set_mark(sequence: u32, flow: &Flow, mark: u32) -> Vec<u8> {
+    change(NEW, sequence, flow, &nested(MARK, &mark.to_be_bytes()))
+}
+
+fn change(kind: u16, sequence: u32, flow: &Flow, attributes: &[u8]) -> Vec<u8> {
     let family = if flow.client.is_ipv4() { FAMILY_V4 } else { FAMILY_V6 };
-    let length =
-        u16::try_from(4 + flow.original.len()).expect("it was read from an attribute, whose length is 16 bits");
-    let mut attribute = [length.to_ne_bytes(), (ORIGINAL | NESTED).to_ne_bytes()].concat();
-    attribute.extend(&flow.original);
-    attribute.resize(attribute.len().next_multiple_of(4), 0);
-    message(SUBSYSTEM | DELETE, REQUEST_ACK, sequence, family, &attribute)
+    let tuple = nested(ORIGINAL | NESTED, &flow.original);
+
+    message(SUBSYSTEM | kind, REQUEST_ACK, sequence, family, &[&tuple, attributes].concat())
+}
+
+/// Encodes an attribute.
+fn nested(kind: u16, value: &[u8]) -> Vec<u8> {
+    let length = u16::try_from(4 + value.len()).expect("a value is a number, or was read from an attribute");
+
+    let mut bytes = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
+    bytes.extend(value);
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes
 }
 
 fn message(kind: u16, flags: u16, sequence: u32, family: u8, attributes: &[u8]) -> Vec<u8> {
@@ -129,7 +176,10 @@ fn flow(attributes: &[u8]) -> Option<Flow> {
     let original = attribute(attributes, ORIGINAL)?;
     let (protocol, client, original_dst) = tuple(original)?;
     let (_, reply_src, reply_dst) = tuple(attribute(attributes, REPLY)?)?;
-    Some(Flow { protocol, client, original_dst, reply_src, reply_dst, original: original.to_vec() })
+    let mark = attribute(attributes, MARK).and_then(|mark| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
+    let phase = TcpPhase::read(attributes);
+
+    Some(Flow { protocol, client, original_dst, reply_src, reply_dst, original: original.to_vec(), mark, phase })
 }
 
 /// Parses a tuple's protocol, source and destination.
@@ -165,13 +215,6 @@ fn attribute(mut attributes: &[u8], wanted_type: u16) -> Option<&[u8]> {
 mod tests {
     use super::*;
 
-    fn nested(kind: u16, value: &[u8]) -> Vec<u8> {
-        let mut bytes = [u16::try_from(4 + value.len()).unwrap().to_ne_bytes(), kind.to_ne_bytes()].concat();
-        bytes.extend(value);
-        bytes.resize(bytes.len().next_multiple_of(4), 0);
-        bytes
-    }
-
     fn tuple_bytes(source: [u8; 4], from: u16, destination: [u8; 4], to: u16) -> Vec<u8> {
         let ip = [nested(1, &source), nested(2, &destination)].concat();
         let proto = [nested(1, &[17]), nested(2, &from.to_be_bytes()), nested(3, &to.to_be_bytes())].concat();
@@ -196,6 +239,8 @@ mod tests {
             reply_src: "10.42.0.7:5353".parse().unwrap(),
             reply_dst: "10.42.0.9:4000".parse().unwrap(),
             original: original.clone(),
+            mark: 0,
+            phase: None,
         };
         assert_eq!(read(&read_all, 7), [Reply::Flow(flow.clone()), Reply::Done]);
         let mut refused = message(ERROR, 0, 7, 0, &[]);

@@ -130,6 +130,11 @@ impl Connection {
         Ok(Self(stream))
     }
 
+    /// Waits for a byte without sending anything.
+    pub(crate) fn listen(&mut self) -> io::Result<()> {
+        self.0.read_exact(&mut [0])
+    }
+
     /// Sends a byte and reads the response line.
     pub(crate) fn query(&mut self) -> io::Result<String> {
         self.0.write_all(b"?")?;

@@ -1,0 +1,183 @@
+//! Keeps TCP connections open when their pool address moves to another node (ADR 156).
+//!
+//! A connection's NAT state stays on the node that accepted it. Any other node would send its packets to a new
+//! endpoint, which resets it. Each node therefore forwards such stray packets, with their addresses unchanged, to the
+//! node that would hold the address in its absence. That node responds to the client directly.
+//!
+//! The rules have their own tables, because the `inet` family lacks `dup`. They act only on a mark from the Services
+//! table, so they do nothing after a rollback.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::time::{Duration, Instant};
+
+use super::election::{Location, rank};
+use super::{Assignment, Candidate, Contact, Link, ServiceAddress};
+use crate::services::chain::header;
+use crate::services::skeleton::STRAY_MARK;
+use crate::services::{Family, Nft, NftError};
+
+const TABLE: &str = "mesh_strays";
+const CHAIN: &str = "strays";
+
+/// The first node lowers a stray packet's TTL to this value, which is below that of any client's packets.
+const FIRST_TTL: u8 = 12;
+
+/// A packet is forwarded at most twice: to the holder, and on to its stand-in. It then reaches an endpoint.
+const LAST_TTL: u8 = FIRST_TTL - 2;
+
+/// Minimum interval between checks of the kernel, which run `nft` if any Service has changed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The neighbour that gets the stray packets for each address.
+type NextHops = BTreeMap<Assignment, IpAddr>;
+
+/// Chooses the next hops. A suspected node remains one, so that its clients see packet loss instead of a reset.
+pub fn next_hops(service_addresses: &[ServiceAddress], links: &[Link], others: &[Candidate]) -> NextHops {
+    let hops = service_addresses.iter().filter_map(|service| {
+        let Location { assignment, link, mut neighbours } = service.locate(links, others)?;
+        neighbours.retain(|other| other.contact != Contact::Dead);
+        neighbours.retain(|other| service.is_eligible(&other.name) || service.endpoint_nodes.contains(&other.name));
+
+        let node = neighbours.into_iter().max_by_key(|other| rank(&other.name, service.address))?;
+        Some((assignment, address_on_link(node, link, service.address)?))
+    });
+    hops.collect()
+}
+
+/// Returns the addresses for which this node must respond in order to be a next hop.
+pub fn own_next_hops(service_addresses: &[ServiceAddress], links: &[Link], own: &str) -> Vec<Assignment> {
+    let hops = service_addresses.iter().filter(|service| service.address.is_ipv6()).filter_map(|service| {
+        let link = service.locate(links, &[])?.link.index;
+        Some(Assignment { link, address: derived_address(own, service.address) })
+    });
+    hops.collect()
+}
+
+fn address_on_link(node: &Candidate, link: &Link, pool_address: IpAddr) -> Option<IpAddr> {
+    let family = Family::of(&pool_address);
+    let recorded =
+        node.addresses.iter().copied().find(|address| Family::of(address) == family && link.is_on_link(*address));
+    recorded.or_else(|| (family == Family::V6).then(|| derived_address(&node.name, pool_address)))
+}
+
+/// Returns a link-local address for a node, because most members record only an IPv4 address. It differs between
+/// clusters, whose nodes may have the same names. Must never change, because nodes of different versions have to agree.
+fn derived_address(node: &str, pool_address: IpAddr) -> IpAddr {
+    let mut octets = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0).octets();
+    octets[8..].copy_from_slice(&rank(node, pool_address)[..8]);
+    octets.into()
+}
+
+/// Keeps the kernel's rules in sync with the next hops.
+#[derive(Debug, Default)]
+pub struct StrayForwarder {
+    nft: Nft,
+    /// `None` if the kernel's state is unknown.
+    installed: Option<NextHops>,
+    last_check: Option<Instant>,
+}
+
+impl StrayForwarder {
+    /// Installs the rules, unless the kernel has them.
+    ///
+    /// # Errors
+    /// Fails on a kernel without `nft_dup_ipv4` or, for an IPv6 address, `nft_dup_ipv6`.
+    pub async fn sync(&mut self, hops: NextHops) -> Result<(), NftError> {
+        if self.installed.as_ref() != Some(&hops) {
+            self.installed = None;
+            self.nft.run(&rules(&hops)).await?;
+            self.installed = Some(hops);
+        }
+        Ok(())
+    }
+
+    /// Makes the next [`Self::sync`] restore the rules if other software has flushed them.
+    pub async fn verify(&mut self) {
+        let Some(hop) = self.installed.as_ref().and_then(|hops| hops.values().next()) else { return };
+        if self.last_check.is_some_and(|time| time.elapsed() < CHECK_INTERVAL) {
+            return;
+        }
+
+        self.last_check = Some(Instant::now());
+        if !self.nft.has_chain(&table(Family::of(hop)), CHAIN).await.unwrap_or_default() {
+            self.installed = None;
+        }
+    }
+}
+
+fn table(family: Family) -> String {
+    format!("{} {TABLE}", header(family))
+}
+
+/// Renders the commands that delete the tables, whether or not they exist.
+pub(crate) fn removal() -> String {
+    Family::ALL.map(table).map(|table| format!("table {table}\ndelete table {table}\n")).concat()
+}
+
+fn rules(hops: &NextHops) -> String {
+    let mut text = removal();
+    for (family, ttl) in [(Family::V4, "ip ttl"), (Family::V6, "ip6 hoplimit")] {
+        let ip = header(family);
+        let mut forwards = String::new();
+        for (Assignment { link, address }, hop) in hops.iter().filter(|(_, hop)| Family::of(hop) == family) {
+            forwards += &format!("iif {link} {ip} daddr {address} dup to {hop} device {link} drop\n");
+        }
+        if forwards.is_empty() {
+            continue;
+        }
+
+        // `dup` decrements the TTL.
+        text += &format!(
+            "table {ip} {TABLE} {{
+                chain {CHAIN} {{
+                    type filter hook prerouting priority -120; policy accept;
+                    meta mark != {STRAY_MARK} accept
+                    {ttl} <= {LAST_TTL} accept
+                    {ttl} > {FIRST_TTL} {ttl} set {FIRST_TTL}
+                    {forwards}
+                }}
+            }}\n"
+        );
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strays_go_to_the_best_other_node_until_it_is_dead() {
+        let links = [Link::fake(1, &["10.0.0.9/24"])];
+        let cluster = ServiceAddress::new([10, 0, 0, 240].into());
+        let local = ServiceAddress { nodes: Some(["node-1".into()].into()), ..cluster.clone() };
+        let unready = ServiceAddress { endpoint_nodes: ["node-2".into()].into(), ..local.clone() };
+        let ip = |host: u8| IpAddr::from([10, 0, 0, host]);
+        let node = |host, contact| Candidate { name: format!("node-{host}"), addresses: vec![ip(host)], contact };
+
+        // Node 2 has the higher rank.
+        let cases = [
+            (&cluster, [Contact::Stable, Contact::Stable], Some(2)),
+            (&cluster, [Contact::Stable, Contact::Suspected], Some(2)),
+            (&cluster, [Contact::Stable, Contact::Dead], Some(1)),
+            (&cluster, [Contact::Dead, Contact::Dead], None),
+            (&local, [Contact::Stable, Contact::Stable], Some(1)),
+            (&unready, [Contact::Stable, Contact::Suspected], Some(2)),
+        ];
+        for (service, [first, second], expected) in cases {
+            let hops = next_hops(std::slice::from_ref(service), &links, &[node(1, first), node(2, second)]);
+            assert_eq!(hops.into_values().next(), expected.map(ip), "{service:?} {first:?} {second:?}");
+        }
+    }
+
+    #[test]
+    fn node_without_a_recorded_ipv6_address_responds_for_its_next_hop() {
+        let links = [Link::fake(1, &["10.0.0.9/24", "fd00::9/64"])];
+        let services = [ServiceAddress::new("fd00::240".parse().unwrap())];
+        let node = Candidate { name: "a".into(), addresses: vec![[10, 0, 0, 1].into()], contact: Contact::Stable };
+
+        let hop = next_hops(&services, &links, &[node]).into_values().next();
+        assert_eq!(hop, Some(own_next_hops(&services, &links, "a")[0].address));
+    }
+}
