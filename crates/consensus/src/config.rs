@@ -72,7 +72,7 @@ impl Default for Config {
             election_timeout: (Duration::from_millis(150), Duration::from_millis(300)),
             read_timeout: Duration::from_secs(2),
             propose_timeout: Duration::from_secs(10),
-            leaderless_limit: Duration::from_secs(5),
+            leaderless_limit: Duration::from_secs(15),
             proposals_in_flight: 4096,
             snapshot_entries: 50_000,
             snapshot_bytes: 64 << 20,

@@ -409,7 +409,7 @@ pub(crate) async fn elect_the_only_voter(inner: &Inner) {
 async fn end_watches_without_leader(inner: Arc<Inner>) {
     loop {
         let age = inner.contact.age(&inner.raft);
-        let limit = inner.timers.leaderless_limit();
+        let limit = inner.timers.watch_limit();
         if age >= limit {
             inner.published.hub.disconnect_all();
         }

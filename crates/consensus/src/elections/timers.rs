@@ -21,6 +21,12 @@ const MAX_SAMPLE: Duration = Duration::from_secs(3);
 /// How long the latest sample counts on its own, before the median has caught up with it.
 const LATEST_TTL: Duration = Duration::from_secs(5);
 
+/// Open watches outlast the rejection of new requests by up to this long, so that a short network drop ends none.
+const WATCH_GRACE: Duration = Duration::from_secs(10);
+
+/// The grace never makes a node without a leader reject requests sooner than this.
+const MIN_LEADERLESS: Duration = Duration::from_secs(5);
+
 /// Maximum delay that failed elections add before the next election.
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 
@@ -140,8 +146,14 @@ impl Timers {
         first + backoff.min(max_backoff)
     }
 
-    /// How long a node without a leader keeps its watches and accepts writes: the setting, plus one slow election.
+    /// How long a node without a leader accepts writes and new watches.
     pub(crate) fn leaderless_limit(&self) -> Duration {
+        let grace = self.config.leaderless_limit.saturating_sub(MIN_LEADERLESS).min(WATCH_GRACE);
+        self.watch_limit().saturating_sub(grace)
+    }
+
+    /// How long a node without a leader keeps its open watches: the setting, plus one slow election.
+    pub(crate) fn watch_limit(&self) -> Duration {
         self.config.leaderless_limit + self.slack()
     }
 }
