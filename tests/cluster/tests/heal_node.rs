@@ -31,6 +31,7 @@ fn power_loss_removes_endpoints_and_reschedules_pods() {
 
     let mut callers = None;
     step("servers run on every node, and every other node calls them", || {
+        kubectl.prints(&format!("label node {DEAD} radio=attached"), "", &[])?;
         kubectl.prints("apply -f -", WEB, &["deployment.apps/web created"])?;
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")?;
         let url =
@@ -56,6 +57,16 @@ fn power_loss_removes_endpoints_and_reschedules_pods() {
         })?;
         println!("    {:.1} s after the machine died", uptime()? - died);
         Ok(())
+    });
+    step("a pod that fits nowhere else waits for the machine", || {
+        kubectl.becomes("get events --field-selector reason=EvictionPostponed", &["pod/radio-"], REPLACED)?;
+        kubectl.prints("get pods -l app=radio -o wide", "", &[DEAD, "!Terminating", "!Pending"])
+    });
+    step("every survivor has the story", || {
+        let story = ["is the leader", "node-3 is unreachable", "was evicted from node-3", "replaces default/web-"];
+        others.iter().try_for_each(|node| {
+            sandbox.newest(node).becomes("get --raw /mesh/v1/timeline", &story, REPLACED).map(drop)
+        })
     });
     step("the machine returns: rescheduled pods keep running, and the cluster is healthy", || {
         sandbox.dev(&format!("start {DEAD}"))?;
@@ -117,7 +128,9 @@ fn undisturbed(before: &[Pod], after: &[Pod]) -> Result<()> {
         let now = after.iter().find(|now| now.uid == pod.uid).with_context(|| format!("{} was deleted", pod.name))?;
         ensure!(now.restarts == pod.restarts, "{} was restarted {} times", now.name, now.restarts);
     }
-    let restarted: Vec<_> = after.iter().filter(|pod| pod.restarts > 0).collect();
+
+    // The pod that waited for its machine has started again with it.
+    let restarted: Vec<_> = after.iter().filter(|pod| pod.restarts > 0 && !pod.name.starts_with("radio-")).collect();
     ensure!(restarted.is_empty(), "{restarted:?}");
     Ok(())
 }

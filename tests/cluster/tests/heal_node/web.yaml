@@ -31,3 +31,16 @@ metadata: { name: web }
 spec:
   selector: { app: web }
   ports: [{ port: 80, targetPort: 8080 }]
+---
+# A pod that needs the label of the node that dies.
+apiVersion: apps/v1
+kind: Deployment
+metadata: { name: radio }
+spec:
+  selector: { matchLabels: { app: radio } }
+  template:
+    metadata: { labels: { app: radio } }
+    spec:
+      nodeSelector: { radio: attached }
+      containers:
+        - { name: radio, image: mesh.test/busybox:1, command: [sleep, "3600"] }
