@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::clients::Clients;
 use crate::judge::{self, Layout};
+use crate::pods::leads_to;
 use crate::promises::abbreviate;
 use crate::recorder::Recorder;
 use crate::setup::{self, Api, LEDGER, MOVABLE, NAME};
@@ -134,6 +135,16 @@ impl Checker {
         self.clients.any_pod(LEDGER).filter(|_| self.clients.deployed.why_no_failover.is_none()).map(|pod| pod.node)
     }
 
+    /// Returns the node to which the outside client sends its requests for the pool address.
+    pub fn pool_holder(&self) -> Option<String> {
+        let settings = &self.clients.settings;
+        let lan = settings.lan.as_ref()?;
+        let address = self.clients.deployed.pool_address?;
+
+        let is_holder = |node: &str| leads_to(&lan.namespace, address, &settings.cluster.machine(node)?.namespace);
+        lan.nodes.iter().find(|node| is_holder(node).unwrap_or(false)).cloned()
+    }
+
     /// Prepares for a fault on a node: puts a pod there that could be evicted, and waits for the volume's replica.
     pub fn prepare(&self, impact: &Impact, node: &str) -> Result<(), Error> {
         let has_movable_pod = || self.clients.pod(MOVABLE, node).is_some();
@@ -147,6 +158,7 @@ impl Checker {
         let has_replica = loses_volume && self.wait_until(OPTIONAL_LIMIT, || self.has_replica())?;
 
         let mut layout = self.layout.lock();
+        layout.hits_pool_holder = self.pool_holder().as_deref() == Some(node);
         layout.hits_movable_pod = has_movable_pod();
         layout.hits_replicated_volume = has_replica;
         Ok(())

@@ -91,6 +91,7 @@ pub(crate) struct Layout {
     pub(crate) has_sites: bool,
     /// The nodes that can serve the pool address to its client.
     pub(crate) pool_nodes: Vec<String>,
+    pub(crate) hits_pool_holder: bool,
     pub(crate) hits_movable_pod: bool,
     pub(crate) hits_replicated_volume: bool,
 }
@@ -175,7 +176,11 @@ fn lost_node(evidence: &Evidence<'_>, layout: &Layout) -> Vec<Finding> {
     if *impact == Impact::NodeDead {
         let has_successor = layout.pool_nodes.iter().any(|other| other != node);
         let taken_over = evidence.clients_work(limit, |client| has_successor && client.target == Target::Pool);
-        findings.push(Promise::TAKEOVER.with(taken_over));
+
+        // The death of another node can break the promise, but does not prove it.
+        if layout.hits_pool_holder || matches!(taken_over, Outcome::Broken(_)) {
+            findings.push(Promise::TAKEOVER.with(taken_over));
+        }
         findings.push(Promise::RESET.with(evidence.connections_were_reset(RESET_LIMIT)));
     }
     if !keeps_quorum {

@@ -143,7 +143,7 @@ impl fmt::Display for Attempt {
             Self::Failed(error) => f.write_str(error),
             Self::WrongPod(app) => write!(f, "a pod of {app} responded"),
             Self::Reset => f.write_str("reset"),
-            Self::Abandoned => f.write_str("dead without a reset"),
+            Self::Abandoned => f.write_str("stalled without a reset until the client gave up"),
             Self::NotRunning => f.write_str("the client's pod is not running"),
             Self::Starved => f.write_str("the checker got no CPU time"),
         }

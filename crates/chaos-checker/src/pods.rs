@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use ipnet::Ipv4Net;
@@ -69,4 +70,15 @@ pub(crate) fn node_address(namespace: &Path) -> io::Result<Ipv4Net> {
         Ipv4Net::with_netmask(address, interface.netmask?.as_sockaddr_in()?.ip()).ok()
     });
     address.ok_or_else(|| io::Error::other(format!("the node has no IPv4 address on {UPLINK}")))
+}
+
+/// Returns whether a client's neighbour table has the Ethernet address of a node for `address`.
+pub(crate) fn leads_to(client_namespace: &Path, address: Ipv4Addr, node_namespace: &Path) -> io::Result<bool> {
+    let interfaces = in_namespace(node_namespace, || Ok(nix::ifaddrs::getifaddrs()?))?;
+    let mut uplinks = interfaces.filter(|interface| interface.interface_name == UPLINK);
+    let ethernet = uplinks.find_map(|interface| Some(interface.address?.as_link_addr()?.to_string()));
+    let Some(ethernet) = ethernet else { return Ok(false) };
+
+    let neighbours = in_namespace(client_namespace, || fs::read_to_string("/proc/thread-self/net/arp"))?;
+    Ok(neighbours.lines().any(|line| line.starts_with(&format!("{address} ")) && line.contains(&ethernet)))
 }

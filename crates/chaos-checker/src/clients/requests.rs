@@ -20,7 +20,8 @@ use crate::pods::Pod;
 use crate::setup::{EVERYWHERE, LEDGER, MERGE_PATCH, app_of, host_of, writes_path};
 
 /// With the headers, these bodies about fill a packet. A wrong MTU can drop those while larger batches pass.
-const ONE_PACKET_BYTES: Range<usize> = 1000..1250;
+const ONE_PACKET_BYTES: Range<usize> = 1000..1240;
+const ONE_PACKET_STEP: usize = 80;
 
 /// The largest response. The ledger of five nodes takes weeks to reach it.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
@@ -62,10 +63,14 @@ impl Clients {
     }
 
     async fn download(&self, pod: &Pod, app: &str) -> io::Result<Attempt> {
-        match self.call_service(pod, app, rand::random_range(ONE_PACKET_BYTES)).await? {
-            Attempt::Succeeded => self.call_service(pod, app, DOWNLOAD_BYTES_MAX).await,
-            failure => Ok(failure),
+        let offset = rand::random_range(0..ONE_PACKET_STEP);
+        for bytes in ONE_PACKET_BYTES.skip(offset).step_by(ONE_PACKET_STEP).chain([DOWNLOAD_BYTES_MAX]) {
+            let attempt = self.call_service(pod, app, bytes).await?;
+            if attempt != Attempt::Succeeded {
+                return Ok(attempt);
+            }
         }
+        Ok(Attempt::Succeeded)
     }
 
     /// Adds a key to the node's ConfigMap, so that a later write cannot hide the loss of an earlier one.

@@ -84,7 +84,13 @@ fn label(outcome: &Outcome) -> &'static str {
 
 fn outcome(promise: Promise, incident: &Incident, observations: &Observations) -> &'static str {
     let pool_nodes = vec!["node-1".into(), "node-2".into()];
-    let layout = Layout { has_sites: false, pool_nodes, hits_movable_pod: true, hits_replicated_volume: true };
+    let layout = Layout {
+        has_sites: false,
+        pool_nodes,
+        hits_pool_holder: true,
+        hits_movable_pod: true,
+        hits_replicated_volume: true,
+    };
 
     let findings = assess(incident, &layout, observations).promises;
     findings.iter().find(|finding| finding.promise == promise).map_or(ABSENT, |finding| label(&finding.outcome))

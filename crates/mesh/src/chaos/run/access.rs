@@ -99,6 +99,7 @@ impl Access {
             relays: if behind_nat.is_empty() { self.nodes.clone() } else { names(|member| member.relay) },
             busy_relay: behind_nat.last().and_then(|node| self.runtime.block_on(target.relay_of(node, None)).ok()),
             behind_nat,
+            pool_holder: checker.pool_holder(),
             volume_node: checker.failover_node(),
             has_disks: target.can_cut_power(),
             can_readdress: target.can_readdress(),

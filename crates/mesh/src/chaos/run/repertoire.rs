@@ -45,6 +45,7 @@ const SCENARIOS: &[Scenario] = &[
         name: "blocked-forwarding",
         plan: |planner| planner.plan(Kind::BlockForwarding, Impact::BlockedForwarding),
     },
+    Scenario { name: "address-holder-death", plan: |planner| planner.at_pool_holder()?.kill_node() },
     Scenario { name: "volume-node-death", plan: |planner| planner.at_volume()?.kill_node() },
     Scenario { name: "volume-node-cut-off", plan: |planner| planner.at_volume()?.isolate(Impact::NodeCutOff) },
     Scenario { name: "kill-control", plan: |planner| planner.kill(Component::Mesh) },
@@ -75,6 +76,8 @@ pub(super) struct Topology {
     /// A relay that a node behind a NAT uses.
     pub(super) busy_relay: Option<String>,
     pub(super) behind_nat: Vec<String>,
+    /// The node that answers for the pool address.
+    pub(super) pool_holder: Option<String>,
     /// The node of the test volume, if it can fail over.
     pub(super) volume_node: Option<String>,
     pub(super) has_disks: bool,
@@ -170,6 +173,12 @@ impl Planner<'_> {
         Ok(self)
     }
 
+    fn at_pool_holder(&mut self) -> Result<&mut Self, Needs> {
+        self.others()?;
+        self.node = self.topology.pool_holder.as_ref().ok_or(Needs("a pool address"))?;
+        Ok(self)
+    }
+
     fn at_relay(&mut self) -> Result<&mut Self, Needs> {
         self.node = self.topology.busy_relay.as_ref().ok_or(Needs("a site behind a NAT"))?;
         Ok(self)
@@ -198,12 +207,17 @@ impl Planner<'_> {
     }
 
     fn kill_all_others(&mut self) -> Planned {
-        let Topology { nodes, voters, .. } = self.topology;
+        let Topology { nodes, voters, pool_holder, .. } = self.topology;
 
         // The only voter would keep its quorum.
-        if voters.iter().all(|voter| voter == self.node) {
-            self.node = nodes.iter().find(|node| !voters.contains(node)).ok_or(Needs("two nodes"))?;
+        let mut survivors: Vec<_> = nodes.iter().filter(|node| voters.iter().any(|voter| voter != *node)).collect();
+
+        // The holder of the pool address would have nothing to take over.
+        if survivors.len() > 1 {
+            survivors.retain(|node| pool_holder.as_ref() != Some(*node));
         }
+
+        self.node = survivors.choose(&mut self.rng).ok_or(Needs("two nodes"))?;
         Ok(Plan { victims: self.others()?, ..self.plan(Kind::Kill { only: None }, Impact::SoleSurvivor)? })
     }
 
