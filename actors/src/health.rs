@@ -6,6 +6,7 @@
 pub(crate) mod cluster;
 mod dataplane;
 mod debounce;
+mod detours;
 mod disks;
 pub mod dns_probe;
 mod forwarding;

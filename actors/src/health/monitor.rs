@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use membership::{NodeId, Role};
+use net_cluster::Endpoint;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -17,7 +18,7 @@ pub(crate) use super::host::KubeletHandles;
 use super::list::MemberHealth;
 use super::paths::PathChecker;
 use super::summary::{self, OverlayState};
-use super::{HealthList, PERIOD, dataplane, host, readiness, registries};
+use super::{HealthList, PERIOD, dataplane, detours, host, readiness, registries};
 use crate::handles::problems::{Problem, Problems};
 use crate::handles::{LocalApi, Members, PodPaths, Store};
 
@@ -38,6 +39,7 @@ pub(crate) struct Handles {
     pub(crate) store: Store,
     pub(crate) api: LocalApi,
     pub(crate) paths: PodPaths,
+    pub(crate) endpoint: Endpoint,
     pub(crate) kubelet: Option<KubeletHandles>,
 }
 
@@ -98,7 +100,8 @@ impl Monitor {
         let HealthList { node, members, .. } = health;
         let kubelet = self.handles.kubelet.as_ref();
 
-        let (port, disks, host, dataplane) = tokio::join!(
+        let (detours, port, disks, host, dataplane) = tokio::join!(
+            detours::check(health, &self.handles.endpoint),
             readiness::check_port(node, members),
             history.disks.check(node, &self.handles.store, kubelet),
             host::check(kubelet),
@@ -112,6 +115,7 @@ impl Monitor {
         }
 
         suspected.extend(port.into_iter().chain(host).chain(dataplane.problems));
+        suspected.extend(detours);
         suspected.extend(registries::check(&node.config));
 
         // The data plane has already waited for these to last.

@@ -431,6 +431,7 @@ fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<Kube
             store,
             api,
             paths,
+            endpoint,
             health: wiring.health(),
             kubelet: kubelet.map(|kubelet| monitor::KubeletHandles::of(kubelet))
         }

@@ -1,6 +1,8 @@
 //! Tests network partitions. The minority keeps its pods, Services and DNS and reports what it cannot do. The majority
 //! continues, and recovery is automatic.
 
+mod detour;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -75,6 +77,7 @@ fn partitions_affect_only_minority_and_heal() {
     }
     step("the link between the leader and one follower is cut, and both reach the third node: writes continue", || {
         let leader = sandbox.leader("node-1")?;
+        sandbox.block_relays()?;
         cut_and_heal(&sandbox, &workload, &leader, &others(&sandbox, &leader)[..1], Direction::Both)
     });
     step("no write is lost or applied twice, reads are linearizable, watches complete", || {
