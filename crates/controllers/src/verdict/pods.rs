@@ -83,10 +83,10 @@ fn unscheduled(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
         return None;
     }
 
-    // The scheduler's message has only counts and the names of resources and taints.
+    // The first sentence of the scheduler's message has only counts and the names of resources and taints.
     let scheduled = pod.condition("PodScheduled").filter(|scheduled| scheduled.reason() == "Unschedulable");
     let why = scheduled.map_or("no scheduler has placed it", |scheduled| scheduled.message());
-    let why = why.split(" preemption:").next().unwrap_or(why).trim_end_matches('.');
+    let why = why.split(". ").next().unwrap_or(why).trim_end_matches('.');
 
     volumes::unbound(context, pod, why)
         .or_else(|| Some(Cause::of_pod(pod, format!("pod {} is unschedulable: {why:.200}", pod.name()))))

@@ -1,5 +1,7 @@
 //! Finds the Secret or ConfigMap that a pod waits for. The pod's status does not name one that a volume needs.
 
+use std::collections::BTreeSet;
+
 use api::kinds::Kind;
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::secret::SECRET;
@@ -51,14 +53,19 @@ fn required<'a>(pod: &'a Pod) -> Vec<Reference<'a>> {
         }
     };
 
-    for volume in pod.spec().volumes() {
+    // The kubelet prepares only the volumes that a container mounts.
+    let mounts = containers::specs(pod).flat_map(|container| container.volume_mounts());
+    let mounted: BTreeSet<&str> = mounts.map(|mount| mount.name()).collect();
+    let volumes = pod.spec().volumes().iter().filter(|volume| mounted.contains(volume.name()));
+
+    for volume in volumes.clone() {
         let secret = volume.secret();
         let map = volume.config_map();
         add(&SECRET, secret.secret_name(), secret.optional(), keys(secret.items()));
         add(&CONFIG_MAP, map.name(), map.optional(), keys(map.items()));
     }
 
-    for source in pod.spec().volumes().iter().flat_map(|volume| volume.projected().sources()) {
+    for source in volumes.flat_map(|volume| volume.projected().sources()) {
         let secret = source.secret();
         let map = source.config_map();
         add(&SECRET, secret.name(), secret.optional(), keys(secret.items()));

@@ -79,7 +79,9 @@ fn on(node: &str, pod: Value) -> Value {
 }
 
 fn mounting(volume: Value, pod: Value) -> Value {
-    merged(pod, json!({ "spec": { "volumes": [volume] } }))
+    let volume = merged(json!({ "name": "v" }), volume);
+    let container = json!({ "name": "c", "volumeMounts": [{ "name": "v" }] });
+    merged(pod, json!({ "spec": { "volumes": [volume], "containers": [container] } }))
 }
 
 fn claiming(claim: &str, pod: Value) -> Value {
@@ -190,6 +192,7 @@ fn fault_of_a_new_pod_is_reported_after_its_grace_period() {
         (mounting(json!({ "configMap": { "name": "gone" } }), creating()), "ConfigMap a/gone"),
         (mounting(json!({ "configMap": { "name": "gone", "optional": true } }), creating()), "still waiting"),
         (unready_pod("Running", json!({ "running": { "startedAt": START } })), "@Pod readiness"),
+        (mounting(json!({ "name": "unused", "configMap": { "name": "gone" } }), creating()), "still waiting"),
         (on("sick", creating()), "@Node sick"),
         (unscheduled(), "@Pod unschedulable cpu"),
         (claiming("late", unscheduled()), "@Pod unschedulable"),

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::net::TcpListener;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use cluster::{Cluster, Kubectl, Sandbox, eventually, step};
+use cluster::{Cluster, Kubectl, Launch, Node, Sandbox, eventually, step};
 use nix::sched::{CloneFlags, setns};
 use serde_json::{Value, json};
 
@@ -49,7 +49,12 @@ fn service(name: &str, target: Value) -> Value {
 
 fn workloads() -> Vec<Value> {
     let with = |name, field: &str, value| deployment(name, "node-1", SERVER, |pod| pod["containers"][0][field] = value);
-    let mounting = |name, volume: Value| deployment(name, "node-1", SERVER, |pod| pod["volumes"] = json!([volume]));
+    let mounting = |name, volume: Value| {
+        deployment(name, "node-1", SERVER, |pod| {
+            pod["volumes"] = json!([volume]);
+            pod["containers"][0]["volumeMounts"] = json!([{ "name": "v", "mountPath": "/v" }]);
+        })
+    };
     let leak = format!("echo {TOKEN} | tee /dev/termination-log; exit 3");
 
     vec![
@@ -206,7 +211,7 @@ fn wait_for_both(webhook: &mut MockWebhook, kind: &str, name: &str) -> Result<()
 
 #[test]
 fn hundreds_of_old_problems_hide_no_new_one() {
-    let mut cluster = Cluster::start(6).unwrap();
+    let mut cluster = Cluster::start(4).unwrap();
     let mut webhook = MockWebhook::start().unwrap();
     let kubectl = cluster.newest(0);
 
@@ -217,7 +222,11 @@ fn hundreds_of_old_problems_hide_no_new_one() {
         names.iter().try_for_each(|name| wait_for_both(&mut webhook, "began", name))
     });
     step("voters, standbys and workers list every workload", || {
-        cluster.nodes.iter().try_for_each(|node| {
+        let mut worker = Node::new(cluster.root(), "worker")?;
+        worker.launch(Launch::Join(&cluster.join_command), "--voter never")?;
+        worker.ready()?;
+
+        cluster.nodes.iter().chain([&worker]).try_for_each(|node| {
             eventually(&format!("{} lists them", node.name), LIMIT, || {
                 let status = node.status()?;
                 assert!(!status.to_string().contains(TOKEN), "{status}");
