@@ -4,7 +4,7 @@
 import { pathOf } from './api.js';
 import { applicationLink, failingNodeOf, Verdicts, verdictState } from './applications.js';
 import { h, state, throttle } from './dom.js';
-import { count, list } from './format.js';
+import { compare, count, list } from './format.js';
 import { findKind } from './kinds.js';
 import { Live } from './live.js';
 import { morph } from './morph.js';
@@ -171,7 +171,7 @@ function clusterFacts(network) {
   return [
     hasLeader(network) ? state('ok', `Leader ${leader}, ${voters}`) : state('bad', `No leader, ${voters}`),
     closed > 0 && state(relays ? 'ok' : 'bad', `${closed} behind a NAT or firewall, ${count(relays, 'relay')}`),
-    lost.length > 0 && state('bad', `${lost.length > MAX_NAMED ? lost.length : list(lost)} unreachable`),
+    lost.length > 0 && state('bad', `${lost.length > MAX_NAMED ? lost.length : list(lost.sort(compare))} unreachable`),
   ];
 }
 
