@@ -46,6 +46,11 @@ pub(super) fn check_voter(node: &LocalNode, store: &Store, members: &Members, ap
         return None;
     }
 
+    // The disk is listed as the cause.
+    if members.liveness.has_hung_disk(members.local_id) {
+        return None;
+    }
+
     let why = why_not_ready(store, members, api)?;
     let fix = format!(
         "start the voters that are down; if none is, run `mesh check` on {} to test its disk and its paths to them",

@@ -170,13 +170,18 @@ impl Inner {
     /// Transfers leadership, and returns once another leader is known.
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), MembershipError> {
         let mut leadership = self.leadership.subscribe();
-        self.heartbeats.resign(leadership.borrow().term);
+        let term = leadership.borrow().term;
+        self.heartbeats.resign(term);
         self.raft.trigger().transfer_leader(to).await.map_err(MembershipError::unknown)?;
 
         let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != self.id));
         match timeout(TRANSFER_TIMEOUT + self.timers.slack() * 2, moved).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(MembershipError::Unknown(format!("{to} is not the leader yet"))),
+            _ => {
+                // With a hung disk, openraft cannot store its vote for the successor, and never reports the new term.
+                self.leadership.send_modify(|leadership| self.end_work_if_resigned(leadership));
+                Err(MembershipError::Unknown(format!("{to} is not the leader yet")))
+            }
         }
     }
 

@@ -321,7 +321,16 @@ impl Node {
 
     /// Returns this node's view of the Raft group.
     pub fn status(&self) -> Status {
-        if self.inner.is_obsolete() { Status::default() } else { self.inner.status() }
+        if self.inner.is_obsolete() {
+            return Status::default();
+        }
+
+        // A leader whose disk hangs does not learn who has succeeded it.
+        let mut status = self.inner.status();
+        if self.inner.heartbeats.has_resigned(status.term) && !self.inner.has_quorum() {
+            status.leader.take_if(|leader| *leader == self.id());
+        }
+        status
     }
 
     /// Checks openraft's invariants: the purged, snapshot, applied, committed, written and accepted positions are in

@@ -21,7 +21,7 @@ pub struct Leadership {
     /// The current term, as checked by [`store::Guard::Term`].
     pub term: u64,
     /// Whether this node is the leader and has applied an entry of its own term, and so everything that earlier leaders
-    /// committed. Reconcilers must not start before then.
+    /// committed. Reconcilers must not start before then, and stop when it resigns.
     pub own_first_entry_applied: bool,
 }
 
@@ -43,6 +43,8 @@ pub(crate) async fn follow(inner: Arc<Inner>) {
 
     loop {
         let mut current = leadership(&metrics.borrow_and_update(), *progress.borrow_and_update());
+        inner.end_work_if_resigned(&mut current);
+
         let is_obsolete = inner.is_obsolete();
         if is_obsolete {
             current.leader = None;
@@ -69,6 +71,13 @@ pub(crate) async fn follow(inner: Arc<Inner>) {
 }
 
 impl Inner {
+    /// Stops the leader's reconcilers in a term that this node has given up, where it accepts no more proposals.
+    pub(crate) fn end_work_if_resigned(&self, leadership: &mut Leadership) {
+        if self.heartbeats.has_resigned(leadership.term) {
+            leadership.own_first_entry_applied = false;
+        }
+    }
+
     /// Returns once a node other than `leader` becomes the leader, so that a request does not wait on a dead one. The
     /// current belief is ignored, because the caller may have newer information from a peer. Also returns if the same
     /// leader is re-elected, since it may have restarted.

@@ -81,6 +81,12 @@ fn leader_with_hung_disk_gives_way_until_it_recovers() {
     step("new pods avoid the node", || avoids_node(&sandbox, observer, &hung));
     step("the node responds, and none of its processes is killed", || {
         sandbox.newest(&hung).prints("create configmap through-hung-node", "", &["created"])?;
+        eventually("the node knows that it neither leads nor votes", LIMIT, || {
+            let status = status(&sandbox, &hung)?;
+            ensure!(status["leader"] != hung && !named(&status, "voter").contains(&hung), "{status:#}");
+            Ok(())
+        })?;
+
         let checked = sandbox.on(&hung, "check").run()?;
         ensure!(checked.stdout.contains("gets no new pods"), "{}{}", checked.stdout, checked.stderr);
 
