@@ -19,6 +19,10 @@ use crate::NodeId;
 /// A link is kept up for this long after its last use.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The same on a plain LAN, where most links only serve a search for a detour, and their probes would outweigh all other
+/// idle traffic. It is twice the longest heartbeat interval there, so a detour stays up.
+const LAN_IDLE_TIMEOUT: Duration = Duration::from_secs(6);
+
 /// Datagrams that are held while a link comes up, so that a QUIC handshake need not wait for its retransmission.
 const HELD_MAX: usize = 8;
 
@@ -67,6 +71,8 @@ pub(super) struct State {
     pub(super) peer_used_at: Option<Instant>,
     /// Since when the link has been needed without a working path of one hop.
     pub(super) indirect_since: Option<Instant>,
+    /// Whether both ends are in one site of a cluster without NATs.
+    pub(super) is_on_plain_lan: bool,
     /// Whether either end has seen plain UDP fail since the link came up.
     pub(super) may_detour: bool,
     /// The members that have offered a detour, newest first.
@@ -76,12 +82,16 @@ pub(super) struct State {
 }
 
 impl State {
+    fn idle_timeout(&self) -> Duration {
+        if self.is_on_plain_lan { LAN_IDLE_TIMEOUT } else { IDLE_TIMEOUT }
+    }
+
     pub(super) fn is_used(&self, now: Instant) -> bool {
-        self.used_at.is_some_and(|at| now < at + IDLE_TIMEOUT)
+        self.used_at.is_some_and(|at| now < at + self.idle_timeout())
     }
 
     pub(super) fn is_needed(&self, now: Instant) -> bool {
-        self.is_used(now) || self.peer_used_at.is_some_and(|at| now < at + IDLE_TIMEOUT)
+        self.is_used(now) || self.peer_used_at.is_some_and(|at| now < at + self.idle_timeout())
     }
 
     /// Returns whether the peer is reachable in one hop, as a relay must be.

@@ -266,6 +266,7 @@ impl Router {
     /// Returns whether either end uses the link. If not, forgets its paths.
     fn check_needed(&self, link: &Link, now: Instant) -> bool {
         let mut state = link.state.lock();
+        state.is_on_plain_lan = self.topology.load().is_plain_lan(self.me, link.peer);
         if link.take_used() {
             state.used_at = Some(now);
         }

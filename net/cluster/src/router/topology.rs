@@ -42,6 +42,11 @@ impl Topology {
         if self.distant.contains(&peer) { Pace::Distant } else { Pace::Local }
     }
 
+    /// Returns whether two members are in one site of a cluster without NATs, and neither is metered.
+    pub(super) fn is_plain_lan(&self, me: NodeId, peer: NodeId) -> bool {
+        self.closed.is_empty() && self.mapped.is_empty() && self.pace(me, peer) == Pace::Local
+    }
+
     /// Returns whether traffic between two members may need a relay.
     pub(super) fn separates(&self, member: NodeId, other: NodeId) -> bool {
         self.is_translated(member) || self.is_translated(other)
