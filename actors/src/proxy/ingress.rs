@@ -180,7 +180,9 @@ impl Ingress {
             }
         }
 
-        let topology = Topology { node: node.name, zone: node.zone, dead: self.state.unreachable_nodes(), distant };
+        let dead = self.state.unreachable_nodes();
+        let cut_off = self.state.cut_off.borrow().clone();
+        let topology = Topology { node: node.name, zone: node.zone, dead, cut_off, distant };
         Reachability { topology, withdrawn_ranges }
     }
 

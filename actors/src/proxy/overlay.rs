@@ -1,5 +1,6 @@
 //! Runs the overlay with the current peers, and tracks which of them are reachable.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,6 +25,9 @@ use crate::data_dir::{DataDir, learned};
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(10);
+
+/// Interval between checks for detours.
+const DETOUR_PERIOD: Duration = Duration::from_secs(2);
 
 /// Supervision settings for [`Tunnels`].
 pub(crate) fn rules() -> Rules<()> {
@@ -174,6 +178,7 @@ impl Tunnels {
         if let Some(router) = overlay.router().upgrade() {
             tasks.spawn(learned::persist_paths(DataDir::open(&self.data_dir)?, learned::POD_PATHS, &router));
         }
+        tasks.spawn(track_detours(self.state.clone()));
         tasks.spawn(track_reachability(self.state.clone(), overlay.paths()));
 
         *self.running.lock() = Some(Running { node: node.clone(), mode, overlay, _tasks: tasks });
@@ -199,6 +204,24 @@ fn same_settings(old: &DataplaneNode, new: &DataplaneNode) -> bool {
 /// Returns this node's own addresses in its pod ranges.
 pub(crate) fn overlay_addresses(node: &DataplaneNode) -> Vec<IpAddr> {
     node.pod_ranges.iter().filter_map(|range| net_pod::pod::overlay_address(*range)).collect()
+}
+
+/// Publishes the node addresses that Services must avoid, because traffic to them bypasses the overlay and its detours.
+async fn track_detours(state: Arc<DataPlaneState>) {
+    loop {
+        clock::tick(DETOUR_PERIOD).await;
+
+        let mut cut_off = BTreeSet::new();
+        let router = state.router.lock().upgrade();
+        if let Some(router) = router.filter(|router| router.detour_flag().is_set()) {
+            for peer in state.peers() {
+                if peer.addresses.iter().any(|address| router.is_diverted(*address)) {
+                    cut_off.extend(peer.addresses.iter().map(|address| address.ip().to_canonical()));
+                }
+            }
+        }
+        state.cut_off.send_if_modified(|before| replace(before, cut_off));
+    }
 }
 
 /// Tracks peer reachability until the overlay stops.

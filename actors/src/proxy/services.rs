@@ -100,6 +100,7 @@ impl Services {
 
         let unreachable = self.state.unreachable_nodes();
         proxy.table.set_dead(unreachable.clone());
+        proxy.table.set_cut_off(self.state.cut_off.borrow().clone());
         self.update_table(&mut proxy.table);
         let outcome = self.apply(proxy).await;
         *self.state.table_size.lock() =

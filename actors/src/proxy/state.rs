@@ -2,6 +2,7 @@
 //! current errors.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -89,6 +90,8 @@ pub(crate) struct DataPlaneState {
     pub(crate) withdrawn: watch::Sender<BTreeSet<NodeId>>,
     /// Peers that have been unreachable for so long that their connections are given up.
     pub(crate) dead: watch::Sender<BTreeSet<NodeId>>,
+    /// The own addresses of the peers whose pod traffic takes a detour.
+    pub(crate) cut_off: watch::Sender<BTreeSet<IpAddr>>,
     /// The machine's own LANs, which take precedence over the cluster's ranges.
     pub(crate) lans: watch::Sender<Vec<HostNetwork>>,
     /// The DNS server's port, if port 53 is in use.
@@ -129,6 +132,7 @@ impl DataPlaneState {
             router: Mutex::default(),
             withdrawn: watch::Sender::default(),
             dead: watch::Sender::default(),
+            cut_off: watch::Sender::default(),
             lans: watch::Sender::default(),
             dns_port: watch::Sender::default(),
             received_full_sync: AtomicBool::new(false),

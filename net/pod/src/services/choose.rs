@@ -7,7 +7,7 @@
 //! others (fail open), because the failure detector may be wrong.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::objects::Endpoint;
 
@@ -20,6 +20,8 @@ pub struct Topology {
     pub zone: String,
     /// Names of the nodes that cannot be reached from here.
     pub dead: BTreeSet<String>,
+    /// The own addresses of the nodes that are reachable only through a relay, which carries just the pod network.
+    pub cut_off: BTreeSet<IpAddr>,
     /// Names of the nodes to use only if no other has a ready endpoint. Empty for Services, which balance evenly.
     pub distant: BTreeSet<String>,
 }
@@ -52,7 +54,8 @@ pub type Candidate<'a> = (SocketAddr, &'a Endpoint);
 pub fn choose(candidates: &[Candidate<'_>], policy: Policy, topology: &Topology) -> Choice {
     let ready = |one: &Endpoint| one.ready;
     let terminating = |one: &Endpoint| one.serving && one.terminating;
-    let live = |one: &Endpoint| one.node.as_ref().is_none_or(|node| !topology.dead.contains(node));
+    let on_live_node = |one: &Endpoint| one.node.as_ref().is_none_or(|node| !topology.dead.contains(node));
+    let live = |one: &Endpoint| on_live_node(one) && !topology.cut_off.contains(&one.address);
     let near = |one: &Endpoint| one.node.as_ref().is_none_or(|node| !topology.distant.contains(node));
     let here = |one: &Endpoint| one.node.as_ref() == Some(&topology.node);
     let tiers: Vec<Vec<SocketAddr>> = match policy {
@@ -114,11 +117,23 @@ mod tests {
         }
     }
 
+    #[test]
+    fn own_address_of_a_relayed_node_is_a_last_resort() {
+        let pod = endpoint("ready", "relayed", "");
+        let host = Endpoint { address: "192.0.2.1".parse().unwrap(), ..pod.clone() };
+        let topology = Topology { cut_off: [host.address].into(), ..Topology::default() };
+        let [pod, host] = [&pod, &host].map(|endpoint| (SocketAddr::new(endpoint.address, 80), endpoint));
+
+        assert_eq!(choose(&[pod, host], Policy::Cluster, &topology), Choice::Endpoints(vec![pod.0]));
+        assert_eq!(choose(&[host], Policy::Cluster, &topology), Choice::Endpoints(vec![host.0]));
+    }
+
     /// Endpoints are `(state, node, zone)`; their ports are 1, 2, 3...
     fn check(policy: Policy, dead: &[&str], endpoints: &[(&str, &str, &str)], expect: &[u16]) {
         let topology = Topology {
             node: "here".into(),
             zone: "a".into(),
+            cut_off: BTreeSet::new(),
             distant: ["far".to_owned()].into(),
             dead: dead.iter().map(|&name| name.to_owned()).collect(),
         };

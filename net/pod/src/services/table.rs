@@ -147,11 +147,11 @@ impl Table {
                 let address = all.entry(*ip).or_insert_with(|| ServiceAddress::new(*ip));
                 address.is_served |=
                     service.is_gateway || self.ready(key).any(|endpoint| !self.is_unreachable(endpoint));
+                address.endpoint_nodes.extend(self.endpoints(key).filter_map(|endpoint| endpoint.node.clone()));
 
                 // `Local` Services that share an address have the same endpoints.
                 if service.external_local && address.nodes.is_none() {
                     address.nodes = Some(self.ready(key).filter_map(|endpoint| endpoint.node.clone()).collect());
-                    address.endpoint_nodes = self.endpoints(key).filter_map(|endpoint| endpoint.node.clone()).collect();
                 }
             }
         }
@@ -193,6 +193,14 @@ impl Table {
     pub fn set_dead(&mut self, dead: BTreeSet<String>) {
         if self.topology.dead != dead {
             self.topology.dead = dead;
+            self.changed.extend(self.services.keys().cloned().map(Owner::Service));
+        }
+    }
+
+    /// Sets [`Topology::cut_off`], and recomputes every Service if it has changed.
+    pub fn set_cut_off(&mut self, addresses: BTreeSet<IpAddr>) {
+        if self.topology.cut_off != addresses {
+            self.topology.cut_off = addresses;
             self.changed.extend(self.services.keys().cloned().map(Owner::Service));
         }
     }
