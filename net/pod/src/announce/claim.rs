@@ -34,7 +34,7 @@ pub enum Claim {
 /// The strength of a claim. Fields are compared in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Priority {
-    /// Whether the node reaches an endpoint.
+    /// Whether the node reaches an endpoint, or has only just lost one.
     pub(super) is_served: bool,
     /// Whether the node is in contact with most nodes on the link, including itself.
     pub(super) has_majority: bool,

@@ -17,7 +17,7 @@ pub struct ServiceAddress {
     pub address: IpAddr,
     /// Names of the nodes that can serve the address, or `None` if all can.
     pub nodes: Option<BTreeSet<String>>,
-    /// Further nodes that may have connections, because their endpoints may have been ready earlier.
+    /// The nodes with endpoints, including endpoints that are not ready.
     pub endpoint_nodes: BTreeSet<String>,
     /// Whether this node reaches a ready endpoint.
     pub is_served: bool,
@@ -107,9 +107,14 @@ fn claim(service: &ServiceAddress, own: &str, neighbours: &[&Candidate]) -> Opti
         return Some(Claim::Agreed);
     }
 
+    // Otherwise a node with the only endpoint would take the address for a few seconds after every short drop.
+    let mut returning =
+        neighbours.iter().filter(|other| matches!(other.contact, Contact::Suspected | Contact::Recovering));
+    let is_served = service.is_served || returning.any(|other| service.endpoint_nodes.contains(&other.name));
+
     let lost = neighbours.iter().filter(|other| matches!(other.contact, Contact::Suspected | Contact::Dead)).count();
     let has_majority = 2 * lost < neighbours.len() + 1;
-    Some(Claim::Contested(Priority { is_served: service.is_served, has_majority, rank: *own_rank.first_chunk()? }))
+    Some(Claim::Contested(Priority { is_served, has_majority, rank: *own_rank.first_chunk()? }))
 }
 
 /// Must never change, because nodes of different versions have to agree.
@@ -173,6 +178,18 @@ mod tests {
         assert!(some.len() == 10 && some.values().all(|nodes| *nodes == ["b"]), "{some:?}");
         assert!(holders(&["a", "b", "c"], &service_addresses(100..110, Some(&[]))).is_empty());
         assert!(holders(&["a"], &service_addresses(1..2, None)).is_empty(), "a node's own address is not announced");
+    }
+
+    #[test]
+    fn endpoint_counts_for_a_claim_until_its_node_is_dead() {
+        let service =
+            ServiceAddress { endpoint_nodes: ["b".into()].into(), ..ServiceAddress::new([10, 0, 0, 9].into()) };
+
+        for (contact, expected) in [(Contact::Suspected, true), (Contact::Recovering, true), (Contact::Dead, false)] {
+            let other = Candidate { name: "b".into(), addresses: Vec::new(), contact };
+            let claim = claim(&service, "a", &[&other]);
+            assert!(matches!(claim, Some(Claim::Contested(priority)) if priority.is_served == expected), "{contact:?}");
+        }
     }
 
     #[test]
