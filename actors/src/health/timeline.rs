@@ -8,7 +8,6 @@ mod cluster;
 mod tests;
 mod workloads;
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::kinds::Kind;
@@ -80,15 +79,18 @@ fn observe(health: &HealthList, store: &Store) -> Observation {
     observation
 }
 
-/// Records evictions, and where pods and volumes go. It is idle on a worker, which has no copy of the state.
-pub(crate) async fn follow_workloads(problems: Arc<Problems>, store: Store) {
+/// Records evictions, and where pods and volumes go. It is idle until the node votes.
+pub(crate) async fn follow_workloads(health: HealthList, store: Store) {
+    let HealthList { members, problems, .. } = health;
     let mut leadership = store.raft.leadership();
 
     while leadership.wait_for(|leadership| leadership.leader.is_some()).await.is_ok() {
-        if let Err(error) = watch_workloads(&problems, &store).await {
+        // The leader rejects the linearizable read of any other member.
+        let is_voter = members.peers.load().get(members.local_id).is_some_and(|peer| peer.role == Role::Voter);
+        if is_voter && let Err(error) = watch_workloads(&problems, &store).await {
             debug!(%error, "cannot follow evictions; retrying");
         }
-        tokio::time::sleep(PERIOD).await;
+        clock::tick(PERIOD).await;
     }
 }
 

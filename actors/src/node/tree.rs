@@ -338,7 +338,8 @@ fn start_api(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps, keys: &K
             backends: wiring.api_backends()
         }
     );
-    wake.add(branch.reconciler(api::rules(), handles, api::Api::new));
+    wake.add(branch.reconciler(api::rules(), handles, api::Api::new))
+        .on_change(wiring.members.liveness.hung_disks.subscribe());
 
     if !wiring.node.config.tls_sans.is_empty() {
         let handles = wire!(wiring, tls_sans::Handles { node, store, api, members, endpoint, problems });
@@ -416,6 +417,7 @@ fn start_volumes(
         .on_write(leader::snapshots_scope())
         .on_prefix(&object::prefix(&PERSISTENT_VOLUME, ""))
         .on_change(wiring.members.liveness.live())
+        .on_change(wiring.members.liveness.hung_disks.subscribe())
         .on_change(wiring.task_ended_sender.subscribe());
 
     branch.service("volume-trash", wiring.node.clone(), controllers::local_volumes::expire_trash);
@@ -463,8 +465,8 @@ fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<Kube
     let handles = (wiring.health(), wiring.store.clone());
     branch.service("timeline-cluster", handles, |(health, store)| timeline::follow_cluster(health, store));
 
-    let handles = (wiring.problems.clone(), wiring.store.clone());
-    branch.service("timeline-workloads", handles, |(problems, store)| timeline::follow_workloads(problems, store));
+    let handles = (wiring.health(), wiring.store.clone());
+    branch.service("timeline-workloads", handles, |(health, store)| timeline::follow_workloads(health, store));
 }
 
 fn start_monitoring(
