@@ -120,12 +120,17 @@ impl Api {
     }
 
     async fn refresh(&self) -> Result<Next, Error> {
+        if self.should_yield() {
+            self.stop("a disk of this node hangs");
+            return Ok(Next::Done);
+        }
+
         let Handles { store, members, endpoint, key_keeper, .. } = &self.handles;
         let view = store.view().await?;
         let is_voter = member::member(&view, store.id()).is_some_and(|member| member.role == Role::Voter);
         let key = if is_voter { self.handles.cluster_key.get() } else { None };
         let Some(key) = key else {
-            self.stop();
+            self.stop("this node is no longer a voter");
             return Ok(Next::Done);
         };
 
@@ -148,9 +153,19 @@ impl Api {
         }
     }
 
-    fn stop(&self) {
+    /// A voter with a hung disk falls behind, but still hears the leader. Its watches would stay open and get no events,
+    /// so its clients are better served by another voter. The leader's controllers need the local server.
+    fn should_yield(&self) -> bool {
+        let Handles { store, members, .. } = &self.handles;
+
+        members.liveness.has_hung_disk(members.local_id)
+            && store.leading().is_none()
+            && members.peers.load().voters().any(|voter| members.liveness.is_working(voter.id))
+    }
+
+    fn stop(&self, reason: &str) {
         if let Some(server) = self.handles.api_sender.send_replace(None) {
-            info!("stopping the API server: this node is no longer a voter");
+            info!("stopping the API server: {reason}");
             tokio::spawn(async move { server.drain().await });
         }
         *self.serving_settings.lock() = ServingSettings::default();

@@ -285,13 +285,6 @@ impl Acceptor {
         PipeListener::new(Arc::new(endpoint.clone()), move || members.nearest_voters(&endpoint))
     }
 
-    /// The state of a voter whose disk hangs falls behind.
-    fn prefers_other_voter(&self) -> bool {
-        let liveness = &self.members.liveness;
-        liveness.has_hung_disk(self.members.local_id)
-            && self.members.peers.load().voters().any(|voter| liveness.is_working(voter.id))
-    }
-
     fn has_other_voter(&self) -> bool {
         !voter_addresses(&self.members, &self.endpoint, &BTreeSet::new()).is_empty()
     }
@@ -326,9 +319,7 @@ impl Acceptor {
             // Responses are small and latency-sensitive, so disable Nagle's algorithm.
             let _ = stream.set_nodelay(true);
 
-            if let Some(running) = self.api.get()
-                && !self.prefers_other_voter()
-            {
+            if let Some(running) = self.api.get() {
                 let remote = classify(&self.members, client);
                 tokio::spawn(async move { running.server.serve_stream(Box::new(stream), remote).await });
             } else {

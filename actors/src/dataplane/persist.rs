@@ -10,6 +10,7 @@ use net_pod::dataplane::{DataplaneNode, PersistedStateFile};
 use net_pod::pod::{References, saved_fences};
 use parking_lot::Mutex;
 use supervisor::{Error, Next, Rules, Work};
+use tokio::sync::Semaphore;
 use tracing::warn;
 
 use crate::data_dir::{DISK_KEY, DataDir};
@@ -97,9 +98,23 @@ impl StateWriter {
             }
         }
 
-        let Some(file) = file(&self.data_dir)? else { return Ok(Next::After(WRITE_INTERVAL)) };
+        // A write to a hung disk outlives this actor. It must neither be joined by others nor overtake them.
+        static WRITING: Semaphore = Semaphore::const_new(1);
+        let Ok(permit) = WRITING.try_acquire() else { return Ok(Next::After(WRITE_INTERVAL)) };
+
+        let data_dir = self.data_dir.clone();
         let persisted = self.state.persisted();
-        tokio::task::spawn_blocking(move || file.save(persisted)).await??;
+        let save = move || -> Result<bool, Error> {
+            let _permit = permit;
+            let Some(file) = file(&data_dir)? else { return Ok(false) };
+            file.save(persisted)?;
+            Ok(true)
+        };
+
+        let is_saved = tokio::task::spawn_blocking(save).await??;
+        if !is_saved {
+            return Ok(Next::After(WRITE_INTERVAL));
+        }
 
         *self.last_write.lock() = Some(LastWrite { at: Instant::now(), version });
         Ok(Next::Done)

@@ -24,6 +24,7 @@ pub fn why_not_ready(store: &Store, members: &Members, api: &LocalApi) -> Option
             "its disk was rolled back, so it cannot vote until a leader brings it up to date; if no leader is \
              elected, run `mesh recover` on the voter with the newest state",
         ),
+        Some(Role::Voter) if members.liveness.has_hung_disk(members.local_id) => Some("one of its disks hangs"),
         Some(Role::Voter) if raft.leader.is_none() => {
             Some("there is no leader; check that a majority of the voters is running")
         }

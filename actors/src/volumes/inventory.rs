@@ -236,7 +236,8 @@ impl<'a> Inventory<'a> {
         };
 
         // If the data plane responds, only the control process is down, and the pods are still writing.
-        if self.reader.paths.borrow().as_ref().is_some_and(|paths| paths.get(&id) == Some(&true)) {
+        let has_data_plane = self.reader.paths.borrow().as_ref().is_some_and(|paths| paths.get(&id) == Some(&true));
+        if has_data_plane && !self.reader.members.liveness.has_hung_disk(id) {
             return None;
         }
         self.cluster.node(node)?.down_for
@@ -312,7 +313,13 @@ fn nodes(members: &Members, view: &View, now: i64) -> Result<Vec<Node>, Error> {
 
     let mut nodes = Vec::new();
     for member in current {
-        let down_for = if member.id == members.local_id { None } else { members.liveness.unreachable_for(member.id) };
+        // A node whose disk hangs can neither serve a volume nor store a copy.
+        let hung_for = members.liveness.hung_disks.borrow().get(&member.id).map(|since| since.elapsed());
+        let down_for = if member.id == members.local_id {
+            None
+        } else {
+            members.liveness.unreachable_for(member.id).max(hung_for)
+        };
         nodes.push(Node {
             name: member.name.clone(),
             id: member.id.0,

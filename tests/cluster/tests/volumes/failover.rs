@@ -24,7 +24,10 @@ struct Protected {
 
 /// Starts a cluster that runs the counter `a` on a volume with failover.
 fn start(name: &str, nodes: usize) -> Result<Site> {
-    let site = Site::start(name, nodes)?;
+    deploy(Site::start(name, nodes)?)
+}
+
+fn deploy(site: Site) -> Result<Site> {
     site.run(SHORTEST_DELAY)?;
 
     let counter = COUNTER.replace("NAME", "a").replace("ANNOTATIONS", "");

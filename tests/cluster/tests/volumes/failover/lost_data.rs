@@ -5,9 +5,9 @@ use std::io::read_to_string;
 use std::path::Path;
 
 use anyhow::ensure;
-use cluster::{Program, eventually, step};
+use cluster::{Program, Sandbox, eventually, step};
 
-use super::{LIMIT, accept_loss, continues_on_replica, protect, start};
+use super::{LIMIT, Site, accept_loss, continues_on_replica, deploy, protect, start};
 
 #[test]
 fn deleted_directory_fails_over() {
@@ -53,5 +53,22 @@ fn outdated_copy_is_never_mounted() {
         let continued = continues_on_replica(&site, &before);
         ensure!(read_to_string(&log)?.is_empty(), "the outdated copy was written to");
         continued
+    });
+}
+
+#[test]
+fn volume_leaves_a_hung_disk() {
+    let site = deploy(Site::new(Sandbox::with_disks("failover-hung", 3).unwrap())).unwrap();
+    let before = step("the volume gets a replica", || protect(&site));
+
+    step("the pod continues on the replica while the disk hangs", || {
+        site.sandbox.chaos(&format!("hang-disk {}", before.owner))?;
+        continues_on_replica(&site, &before)
+    });
+
+    step("the disk recovers, and its copy is set aside", || {
+        site.sandbox.chaos("heal")?;
+        site.becomes("get events --field-selector reason=VolumeCopySetAside", &[&before.owner])?;
+        continues_on_replica(&site, &before)
     });
 }
