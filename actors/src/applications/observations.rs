@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controllers::verdict::sockets::ClosedPorts;
-use controllers::verdict::{Observations, RouteFault};
+use controllers::verdict::{HostFault, Observations, RouteFault};
 use futures::future::join_all;
 use membership::{NodeId, features};
 use net_cluster::gossip::Record;
 
 use super::{Applications, Query, SOCKETS_TIMEOUT, listeners};
-use crate::handles::problems::VOLUME_FENCE;
+use crate::handles::problems::{Problem, Severity, VOLUME_FENCE};
 
 /// How long a node must be unreachable before its pods count as lost. It hides a brief drop.
 const LOST_AFTER: Duration = Duration::from_secs(5);
@@ -47,8 +47,12 @@ impl Observer {
             observations.closed_ports.extend(peers.get(*id).map(|peer| (peer.name.clone(), report.ports.clone())));
         }
 
-        for fence in handles.problems.listed.borrow().iter().filter(|problem| problem.name == VOLUME_FENCE) {
-            observations.fenced_claims.entry(fence.node.clone()).or_default().insert(fence.subject.clone());
+        for problem in handles.problems.listed.borrow().iter() {
+            if problem.name == VOLUME_FENCE {
+                observations.fenced_claims.entry(problem.node.clone()).or_default().insert(problem.subject.clone());
+            } else if let Some(fault) = host_fault(problem) {
+                observations.host_faults.entry(problem.node.clone()).or_default().insert(fault);
+            }
         }
 
         for problem in &handles.route_problems.borrow().problems {
@@ -98,6 +102,21 @@ impl Report {
             self.ports = ports;
             self.fetched = self.announced;
         }
+    }
+}
+
+fn host_fault(problem: &Problem) -> Option<HostFault> {
+    if problem.state != Severity::Fail {
+        return None;
+    }
+
+    match problem.name.as_str() {
+        "disk latency" => Some(HostFault::HungDisk),
+        "forwarding" => Some(HostFault::BlockedForwarding),
+        "paths" => Some(HostFault::BrokenOverlay),
+        // A subject names one part, such as an Ingress port, of a data plane that responds.
+        "dataplane" if problem.subject.is_empty() => Some(HostFault::BrokenOverlay),
+        _ => None,
     }
 }
 

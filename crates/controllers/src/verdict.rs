@@ -5,6 +5,7 @@
 
 mod containers;
 mod context;
+mod hosts;
 mod pods;
 mod references;
 mod routes;
@@ -26,7 +27,7 @@ use self::context::Context;
 use self::pods::PodState;
 use self::services::Exposure;
 pub use self::services::{ServiceIndex, target_port};
-pub use self::types::{Cause, Layer, Observations, RouteFault, State, Verdict, WorkloadId};
+pub use self::types::{Cause, HostFault, Layer, Observations, RouteFault, State, Verdict, WorkloadId};
 use self::workloads::Workload;
 use crate::View;
 use crate::resource_ext::ResourceExt;
@@ -64,7 +65,7 @@ pub fn evaluate(view: &dyn View, observations: &Observations, previous: &Evaluat
 
     let mut evaluation = Evaluation::default();
     for (id, workload) in workloads {
-        let earlier = previous.failing(&id);
+        let earlier = previous.failing(&id).filter(|verdict| !blames_reachable_node(&context, verdict));
         let mut tally = Tally::of(&context, &exposure, &workload, earlier);
 
         if workload.desired > 0 {
@@ -83,6 +84,11 @@ pub fn evaluate(view: &dyn View, observations: &Observations, previous: &Evaluat
 
     evaluation.valid_for = context.next_deadline();
     evaluation
+}
+
+/// Such a cause must be found again, or a pod that is still starting would keep blaming a node that has returned.
+fn blames_reachable_node(context: &Context<'_>, verdict: &Verdict) -> bool {
+    verdict.cause.as_ref().and_then(Cause::node).is_some_and(|node| !context.is_lost(node))
 }
 
 /// The findings about one workload.
@@ -115,7 +121,12 @@ impl Tally {
 
             let state = match pods::assess(context, pod) {
                 PodState::Serving if had_failing_pod && containers::may_crash_again(context, pod) => PodState::Changing,
-                PodState::Serving => exposure.assess(context, pod, &services),
+                PodState::Serving => match exposure.assess(context, pod, &services) {
+                    state @ (PodState::Serving | PodState::PartlyServing(_)) => {
+                        hosts::assess(context, pod).unwrap_or(state)
+                    }
+                    state => state,
+                },
                 state => state,
             };
 

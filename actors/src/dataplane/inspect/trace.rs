@@ -123,7 +123,7 @@ pub(crate) enum TraceError {
 pub(crate) enum MissingPod {
     #[error("pod {0} has terminated or uses the host network, where network policies do not apply")]
     WithoutAddresses(ObjectKey),
-    #[error("there is no pod {0}: specify it as NAMESPACE/NAME")]
+    #[error("there is no pod {0}: specify it as NAMESPACE/NAME, as `kubectl get pods -A` lists it")]
     NotFound(ObjectKey),
 }
 

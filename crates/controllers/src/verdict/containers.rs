@@ -16,6 +16,9 @@ const RECOVERY_MARGIN: i64 = 10;
 /// The longest attempt that a restarted container must outlive, in seconds.
 const ATTEMPT_SECONDS_MAX: i64 = 60;
 
+/// The exit code after SIGKILL.
+const KILLED: i64 = 137;
+
 pub(super) fn specs(pod: &Pod) -> impl Iterator<Item = &Container> {
     pod.spec().init_containers().iter().chain(pod.spec().containers())
 }
@@ -67,6 +70,11 @@ pub(super) fn fault(pod: &Pod) -> Option<Cause> {
 fn crash_loop(pod: &Pod, status: &ContainerStatus) -> Cause {
     let exit = status.last_state().terminated();
     let what = match exit.reason() {
+        // In these cases the log is empty, and the Events have the reason.
+        "StartError" => return cause(pod, status, "is in a crash loop: its command cannot be started"),
+        "Error" if exit.exit_code() == KILLED => {
+            return cause(pod, status, "is in a crash loop: it is killed, for example after a failed liveness probe");
+        }
         "OOMKilled" => "is in a crash loop: it runs out of memory (OOMKilled)".to_owned(),
         _ => format!("is in a crash loop: it exits with code {}", exit.exit_code()),
     };

@@ -119,10 +119,11 @@ fn unready(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
 
 fn unready_node(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
     let name = pod.spec().node_name();
-    let state = match context.view.nodes().get("", name) {
-        Some(node) if condition::holds(node.as_value(), "Ready") => return None,
-        Some(_) => "is not ready",
-        None => "does not exist",
-    };
-    Some(Cause::of_node(name, format!("pod {} is on {name}, which {state}", pod.name())))
+    let cause = |state: &str| Cause::of_node(name, format!("pod {} is on {name}, which {state}", pod.name()));
+
+    match context.view.nodes().get("", name) {
+        Some(node) if condition::holds(node.as_value(), "Ready") => None,
+        Some(_) => Some(cause("is not ready")),
+        None => Some(cause("does not exist").with_fix("set nodeName to a name from `kubectl get nodes`, or remove it")),
+    }
 }

@@ -160,7 +160,7 @@ impl Exposure {
         let message = format!("Service {} leads to pod {}, but {finding}", service.name(), pod.name());
         let fix = match closed.listener {
             Listener::LoopbackOnly => "make the application listen on 0.0.0.0 or ::",
-            _ => "set the Service's targetPort to the application's port, or read the pod's log",
+            _ => "make the Service's targetPort and protocol match the application's, or read the pod's log",
         };
         Some(Cause { layer: Layer::Listener, ..Cause::of_pod(pod, message) }.with_fix(fix))
     }

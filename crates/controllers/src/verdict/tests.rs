@@ -14,7 +14,7 @@ use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::secret::SECRET;
 use api::kinds::service::SERVICE;
 use api::kinds::stateful_set::STATEFUL_SET;
-use api::kinds::storage_class::STORAGE_CLASS;
+use api::kinds::storage_class::{LOCAL, STORAGE_CLASS};
 use api_json::{Value, json};
 use ingress_routes::Name;
 
@@ -144,7 +144,7 @@ fn observations() -> Observations {
         lost_nodes: ["dead".to_owned()].into(),
         fenced_claims: [("n1".to_owned(), ["a/fenced".to_owned()].into())].into(),
         closed_ports: [("n1".to_owned(), [("u-p0".to_owned(), ports)].into())].into(),
-        route_faults: BTreeMap::new(),
+        ..Observations::default()
     }
 }
 
@@ -215,6 +215,49 @@ fn lost_node_or_fence_counts_at_once_even_if_the_status_is_stale() {
     ] {
         check(&workload(&STATEFUL_SET, replicas(1), vec![pod]), expected, expected);
     }
+}
+
+#[test]
+fn fault_of_a_reachable_node_counts_for_the_pods_that_it_affects() {
+    let host_network = merged(ready_pod(), json!({ "spec": { "hostNetwork": true } }));
+
+    for (fault, pod, expected) in [
+        (HostFault::BlockedForwarding, ready_pod(), "Down @Node forward"),
+        (HostFault::BlockedForwarding, host_network, "Up"),
+        (HostFault::BrokenOverlay, ready_pod(), "Degraded @Node reach"),
+        (HostFault::HungDisk, claiming("pinned", ready_pod()), "Down @Node hangs"),
+        (HostFault::HungDisk, ready_pod(), "Up"),
+    ] {
+        let local = json!({ "spec": { "csi": { "driver": LOCAL } } });
+        let world = deployment(pod).with(&PERSISTENT_VOLUME, "", "pinned", local);
+
+        let observations = Observations { host_faults: [("n1".into(), [fault].into())].into(), ..observations() };
+        expect(&evaluate(&world, &observations, &Evaluation::default(), at(LATE)), expected);
+    }
+}
+
+#[test]
+fn node_is_not_blamed_after_its_return() {
+    let world = deployment(waiting("PodInitializing"));
+    let outage = Observations { lost_nodes: ["n1".to_owned()].into(), ..observations() };
+
+    let during = evaluate(&world, &outage, &Evaluation::default(), at(5));
+    expect(&during, "Down @Node");
+    expect(&evaluate(&world, &observations(), &during, at(30)), "Progressing");
+}
+
+#[test]
+fn remains_of_a_deleted_workload_have_no_verdict() {
+    let dependent = |object, kind, name| {
+        let mut object = merged(object, owned_by(kind, name));
+        object["metadata"]["ownerReferences"][0]["apiVersion"] = "apps/v1".into();
+        object
+    };
+
+    let set = dependent(replicas(1), "Deployment", "web");
+    let pod = dependent(waiting("ErrImagePull"), "ReplicaSet", "child");
+    let world = base().with(&REPLICA_SET, "a", "child", set).with(&POD, "a", "p0", pod);
+    assert_eq!(evaluate(&world, &observations(), &Evaluation::default(), at(LATE)).verdicts, []);
 }
 
 #[test]

@@ -13,12 +13,25 @@ use super::sockets::ClosedPorts;
 pub struct Observations {
     /// The nodes whose pods cannot be reached.
     pub lost_nodes: BTreeSet<String>,
+    /// The faults of reachable nodes.
+    pub host_faults: BTreeMap<String, BTreeSet<HostFault>>,
     /// The claims whose pods a node has stopped, as `NAMESPACE/NAME`, by node.
     pub fenced_claims: BTreeMap<String, BTreeSet<String>>,
     /// The target ports without a listener, by the node that reported them.
     pub closed_ports: BTreeMap<String, ClosedPorts>,
     /// The broken routes, by the Service that they lead to.
     pub route_faults: BTreeMap<Name, Vec<RouteFault>>,
+}
+
+/// A fault of a node that its pods' status does not show. The worst one sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HostFault {
+    /// A disk completes no writes.
+    HungDisk,
+    /// The host drops the packets of its pods.
+    BlockedForwarding,
+    /// No pod traffic passes between this node and some others.
+    BrokenOverlay,
 }
 
 /// A problem of a route.
@@ -129,6 +142,11 @@ impl Cause {
     pub(super) fn of_node(node: &str, message: String) -> Self {
         let suggested_fix = format!("start or repair {node}; `mesh status` lists its problems");
         Self { layer: Layer::Node, object: format!("Node {node}"), message, suggested_fix }
+    }
+
+    /// Returns the node that was passed to [`Self::of_node`].
+    pub(super) fn node(&self) -> Option<&str> {
+        self.object.strip_prefix("Node ")
     }
 
     pub(super) fn with_fix(self, suggested_fix: impl Into<String>) -> Self {

@@ -2,6 +2,7 @@
 
 use api::kinds::persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, SELECTED_NODE};
 use api::kinds::pod::claim_name;
+use api::kinds::storage_class::LOCAL;
 use api_views::{PersistentVolumeClaim, Pod};
 
 use super::containers;
@@ -16,6 +17,14 @@ fn claims(pod: &Pod) -> impl Iterator<Item = String> {
 fn cause(pod: &Pod, claim: &str, what: &str) -> Cause {
     let message = format!("pod {} needs volume claim {claim}, {what}", pod.name());
     Cause::new(Layer::Volume, PERSISTENT_VOLUME_CLAIM.kind, pod.namespace(), claim, message)
+}
+
+/// Returns whether the pod has a volume in its node's data directory.
+pub(super) fn has_local(context: &Context<'_>, pod: &Pod) -> bool {
+    let claims = claims(pod).filter_map(|name| context.view.persistent_volume_claims().get(pod.namespace(), &name));
+    let mut volumes = claims.filter_map(|claim| context.view.persistent_volumes().get("", claim.spec().volume_name()));
+
+    volumes.any(|volume| volume.spec().csi().driver() == LOCAL)
 }
 
 pub(super) fn fenced(context: &Context<'_>, pod: &Pod) -> Option<Cause> {

@@ -149,10 +149,17 @@ impl Groups {
         (owner.namespace == meta::namespace(object)).then(|| owner.clone())
     }
 
+    /// Returns whether an object's built-in controller was deleted, so that the object is about to be deleted too.
+    fn is_garbage(&self, object: &Value) -> bool {
+        let is_built_in =
+            controller_of(object).is_some_and(|owner| matches!(owner.api_version(), "apps/v1" | "batch/v1"));
+        is_built_in && self.owner_of(object).is_none()
+    }
+
     fn add_replica_set(&mut self, set: &ReplicaSet) {
         if let Some(owner) = self.owner_of(set.as_value()) {
             self.attach(set.as_value(), owner);
-        } else {
+        } else if !self.is_garbage(set.as_value()) {
             self.add(set.as_value()).desired = set.spec().replicas();
         }
     }
@@ -173,6 +180,10 @@ impl Groups {
     }
 
     fn add_pod(&mut self, pod: Pod) {
+        if self.is_garbage(pod.as_value()) {
+            return;
+        }
+
         // The Node owns a static pod.
         let controller = pod.controller_ref().filter(|owner| owner.kind() != "Node");
         let id = self.owner_of(pod.as_value()).unwrap_or_else(|| match controller {
