@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::io::Write as _;
 use std::net::IpAddr;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -104,6 +105,8 @@ pub(super) fn nft(namespace: &Path, commands: &str) -> Result<()> {
     let mut child = Command::new("nsenter")
         .arg(format!("--net={}", namespace.display()))
         .args(["nft", "-f", "-"])
+        // Ctrl-C must not interrupt the healing that it has caused.
+        .process_group(0)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())

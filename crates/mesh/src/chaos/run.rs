@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use chaos_checker::{Checker, RECOVERY_LIMIT};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -61,16 +61,24 @@ fn run_blocking(access: &Arc<Access>, args: &RunArgs) -> Result<()> {
     fs::create_dir_all(target.dir())?;
     let lock = File::create(target.dir().join("run.lock"))?;
     ensure!(lock.try_lock().is_ok(), "another `mesh chaos run` is using {target}");
+
+    if let Some(path) = &args.timeline {
+        File::create(path).with_context(|| format!("cannot create the --timeline file {}", path.display()))?;
+    }
     wait_until_healthy(access)?;
 
     let mut report = Report::new(args.seed.unwrap_or_else(rand::random), args.cluster.output);
-    report.print_line(format_args!("{} nodes, seed {}; starting the test pods", access.nodes.len(), report.seed));
+    report.print_line(format_args!(
+        "{} nodes, seed {}; starting the test pods, which can take two minutes",
+        access.nodes.len(),
+        report.seed
+    ));
 
     let checker = Checker::start(access.settings(args.timeline.clone())?)?;
     checker.not_checked().iter().for_each(|clients| report.skip(clients.clone()));
     let injected = inject_all(access, &checker, args, &mut report);
 
-    let healed = access.chaos.heal(|_| true);
+    let healed = access.chaos.heal(|_| true).context("a fault may still be active; run `mesh chaos heal`");
     let cleaned = checker.finish();
     if let Err(error) = &cleaned {
         eprintln!("failed to remove the test applications, which the next run tries again: {error}");
