@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -125,7 +125,14 @@ impl Scenario {
     }
 
     fn holders(&self) -> Result<Vec<String>> {
-        self.pool_ips.iter().map(|address| holder(&self.sandbox, *address)).collect()
+        let resolve = |address: &IpAddr| {
+            eventually("the address is resolved", READY_LIMIT, || {
+                // An idle client's cache entry expires, and only a packet renews it.
+                UdpSocket::bind("[::]:0")?.send_to(&[], (*address, 9))?;
+                holder(&self.sandbox, *address)
+            })
+        };
+        self.pool_ips.iter().map(resolve).collect()
     }
 
     /// Waits until the client's cache names these nodes, without flushing it.
