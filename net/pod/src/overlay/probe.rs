@@ -35,9 +35,6 @@ pub(super) const BATCH_PROBE: usize = 768;
 /// Maximum probes in a batch.
 const BATCH_PROBES_MAX: usize = 16;
 
-/// While GSO works, one in this many confirmations tests it.
-const BATCH_EVERY: u32 = 8;
-
 /// The probes to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ProbeRequest {
@@ -72,7 +69,6 @@ pub(super) struct Probe {
     /// When to poll again.
     due: Instant,
     raise_at: Instant,
-    confirmations: u32,
     /// Whether the current round has a batch that is not acknowledged yet.
     awaits_batch: bool,
     segments_lost: u32,
@@ -91,7 +87,6 @@ impl Probe {
             acked: 0,
             due: now,
             raise_at: now,
-            confirmations: 0,
             awaits_batch: false,
             segments_lost: 0,
         }
@@ -166,12 +161,17 @@ impl Probe {
     /// Probes the current limit twice, so that one lost packet does not lower it.
     fn confirm(&mut self, now: Instant) -> ProbeRequest {
         self.start_round(State::Confirming, now);
-        self.awaits_batch = self.segments_lost > 0 || self.confirmations.is_multiple_of(BATCH_EVERY);
-        self.confirmations = self.confirmations.wrapping_add(1);
+
+        self.request(vec![self.limit; 2])
+    }
+
+    /// Every round has a batch. Otherwise the late acknowledgements of rounds without one would count against GSO.
+    fn request(&mut self, lengths: Vec<usize>) -> ProbeRequest {
+        self.awaits_batch = true;
 
         // The whole batch exceeds the MTU, so a device that fails to split it drops it.
-        let batched = if self.awaits_batch { (self.limit / BATCH_PROBE + 1).min(BATCH_PROBES_MAX) } else { 0 };
-        ProbeRequest { batched, lengths: vec![self.limit; 2] }
+        let batched = (self.limit / BATCH_PROBE + 1).min(BATCH_PROBES_MAX);
+        ProbeRequest { batched, lengths }
     }
 
     /// Evaluates a round's acknowledgements, and starts a search if the path MTU is not yet known.
@@ -214,7 +214,7 @@ impl Probe {
         lengths.dedup();
 
         self.start_round(State::Searching { before, step }, now);
-        ProbeRequest { batched: 0, lengths }
+        self.request(lengths)
     }
 }
 
@@ -232,7 +232,7 @@ mod tests {
             *now += Duration::from_millis(1);
             let Some(request) = probe.poll(*now) else { continue };
 
-            if request.batched > 0 && segments {
+            if segments {
                 probe.acked(BATCH_PROBE);
             }
             request.lengths.into_iter().filter(|length| *length <= path_mtu).for_each(|length| probe.acked(length));
@@ -342,5 +342,26 @@ mod tests {
         let mut probe = Probe::new(1172, 1414, 1414, now);
         probe.on_too_long(now);
         assert_eq!(run(&mut probe, &mut now, 2, 1300, true), 1291, "EMSGSIZE takes effect immediately");
+    }
+
+    #[test]
+    fn late_acknowledgements_do_not_count_against_gso() {
+        for delay in [1100, 1600, 2100, 3100].map(Duration::from_millis) {
+            let start = Instant::now();
+            let mut probe = Probe::new(1172, 1414, 1414, start);
+            let mut in_flight = std::collections::VecDeque::new();
+
+            for elapsed in (0..120_000).step_by(10).map(Duration::from_millis) {
+                while let Some((_, length)) = in_flight.pop_front_if(|(arrival, _)| *arrival <= elapsed) {
+                    probe.acked(length);
+                }
+                if let Some(request) = probe.poll(start + elapsed) {
+                    let lengths = std::iter::repeat_n(BATCH_PROBE, request.batched).chain(request.lengths);
+                    in_flight.extend(lengths.map(|length| (elapsed + delay, length)));
+                }
+
+                assert!(!probe.loses_segments(), "a delay of {delay:?}, after {elapsed:?}");
+            }
+        }
     }
 }

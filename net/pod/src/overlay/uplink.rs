@@ -197,10 +197,8 @@ impl Engine {
         };
 
         // Ignore send errors. A lost or rejected probe is itself the result.
-        if request.batched > 0 {
-            let batch: Vec<u8> = (0..request.batched).flat_map(|_| probe_of(BATCH_PROBE)).collect();
-            let _ = self.port.send(path, &batch, BATCH_PROBE + OVERHEAD).await;
-        }
+        let batch: Vec<u8> = (0..request.batched).flat_map(|_| probe_of(BATCH_PROBE)).collect();
+        let _ = self.port.send(path, &batch, BATCH_PROBE + OVERHEAD).await;
         for length in request.lengths {
             let _ = self.port.send(path, &probe_of(length), length + OVERHEAD).await;
         }
