@@ -30,9 +30,6 @@ impl Node {
         match response.map_err(|_| CallError::TimedOut(limit)).flatten() {
             Ok(id) => Ok(NodeId(id)),
             Err(CallError::Remote(reason)) => Err(MembershipError::Refused(reason)),
-            Err(CallError::NoResponse) => {
-                Err(MembershipError::Refused("the leader runs an older release: try again after upgrading it".into()))
-            }
             Err(error) => Err(MembershipError::unknown(error)),
         }
     }

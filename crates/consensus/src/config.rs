@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 /// small ones cost no throughput, and a follower on a slow link still acknowledges something every two seconds.
 pub(crate) const APPEND_BYTES: usize = 256 << 10;
 
-/// How long openraft waits for the reply to a heartbeat or a vote request, in milliseconds. It takes these deadlines from
-/// its heartbeat interval and its election timeout, which have no other effect while its clock is off.
-const REPLY_LIMIT_MILLIS: u64 = 10_000;
+/// The length of openraft's fixed leader lease. A leader accepts writes only if a quorum has replied to a request that
+/// it sent within this time, so it must cover the slowest link. [`crate::elections::lease`] usually ends it sooner.
+const OPENRAFT_LEASE_MILLIS: u64 = 10_000;
 
 /// Minimum [`Config::state_limit_bytes`]. A cluster's own objects take a few MiB.
 const MIN_STATE_LIMIT: u64 = 16 << 20;
@@ -60,9 +60,6 @@ pub struct Config {
     pub state_limit_bytes: u64,
     /// Size of the cache of recent entries in bytes, so that replication and apply do not read from disk.
     pub cache_bytes: usize,
-    /// A deliberate bug that simulations must find, not a user setting: a restarted leader resumes its old term.
-    #[serde(skip)]
-    pub resume_leadership: bool,
 }
 
 impl Default for Config {
@@ -80,7 +77,6 @@ impl Default for Config {
             snapshot_timeout: Duration::from_secs(180),
             state_limit_bytes: 8 << 30,
             cache_bytes: 8 << 20,
-            resume_leadership: false,
         }
     }
 }
@@ -130,19 +126,20 @@ impl Config {
 
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let lease_millis = milliseconds(self.lease()).min(u64::from(u32::MAX));
-        let reply_limit = REPLY_LIMIT_MILLIS.max(lease_millis);
+        let openraft_lease = OPENRAFT_LEASE_MILLIS.max(lease_millis);
 
         let config = RaftConfig {
             cluster_name: "mesh".into(),
-            heartbeat_interval: reply_limit,
-            election_timeout_min: reply_limit + 1,
-            election_timeout_max: reply_limit + 2,
-            enable_pre_vote: Some(true),
-            // The `elections` module replaces openraft's timer.
+            // The `elections` module triggers heartbeats and campaigns.
             enable_tick: false,
-            // A restarted leader must be elected again. If it lost the unsynced end of its log in a power cut, it would
-            // otherwise write different entries at the same term and index as those its followers hold.
-            enable_leader_restore: Some(self.resume_leadership),
+            enable_elect: false,
+            // Without those timers, the first two values only say when a reply is late. The range of election timeouts
+            // holds one value, so openraft's unseeded random numbers do not affect a simulation.
+            heartbeat_interval: openraft_lease - 2,
+            election_timeout_min: openraft_lease - 1,
+            election_timeout_max: openraft_lease,
+            // A restarted leader would campaign without a pre-vote, and before its disk is checked for a rollback.
+            enable_leader_restore: Some(false),
             // Resend entries that a follower has lost because its disk ignored syncs or was rolled back. Otherwise the
             // leader's invariants would fail, and one bad disk would stop two nodes. Raft does not tolerate such a
             // loss, so that follower is also kept from voting.

@@ -2,13 +2,15 @@
 //!
 //! openraft's leader sends each follower ten acknowledged heartbeats per second, which was half of an idle voter's
 //! work. Here the leader sends unacknowledged heartbeat datagrams, plus one heartbeat RPC per second. The RPC responses
-//! say whether the datagrams arrive. If they do not, as with an older release, the leader sends RPCs at the full
-//! heartbeat rate. Between sites, [`crate::heartbeat::quiet`] skips some RPCs.
+//! say whether the datagrams arrive. If they do not, the leader sends RPCs at the full heartbeat rate. Between sites,
+//! [`crate::heartbeat::quiet`] skips some RPCs.
 //!
 //! Followers that hear no leader for the lease time campaign in turn, so that they rarely collide. They wait somewhat
 //! longer if the cluster is idle.
 
 pub(crate) mod contact;
+pub(crate) mod first_quorum;
+pub(crate) mod jitter;
 pub(crate) mod leadership;
 pub(crate) mod lease;
 pub(crate) mod timers;
@@ -20,33 +22,30 @@ use std::time::Duration;
 
 use net_cluster::{NodeId, Protocol};
 use openraft::ServerState;
+use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
-use rand::RngExt;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 use crate::heartbeat::quiet::Rounds;
 use crate::heartbeat::sender::{Beat, HeartbeatSender};
 use crate::heartbeat::state::RPC_PERIOD;
 use crate::node::Inner;
-use crate::runtime::ThreadRng;
 use crate::types::{TypeConfig, Vote};
 use crate::wire;
 
 type Stopped = Fatal<TypeConfig>;
+type ServerMetrics = RaftServerMetrics<TypeConfig>;
 
 /// Runs heartbeats and elections until Raft stops.
 pub(crate) async fn follow(inner: Arc<Inner>) {
     let mut metrics = inner.raft.server_metrics();
     let mut timer = ElectionTimer::new(inner);
-    let mut has_changed = true;
+    let mut current = metrics.borrow_and_update().clone();
+    timer.on_metrics(&current);
 
     loop {
-        if has_changed {
-            timer.on_metrics(&metrics.borrow_and_update());
-        }
-
         let pause = match timer.state {
             ServerState::Leader => timer.tick_leader().await,
             ServerState::Follower | ServerState::Candidate => timer.tick_follower().await,
@@ -54,13 +53,30 @@ pub(crate) async fn follow(inner: Arc<Inner>) {
         };
         let Ok(pause) = pause else { return };
 
-        has_changed = tokio::select! {
-            changed = metrics.changed() => match changed {
-                Ok(()) => true,
-                Err(_) => return,
-            },
-            () = sleep(pause) => false,
-        };
+        match timeout(pause, next_change(&mut metrics, &current)).await {
+            Ok(Some(changed)) => {
+                timer.on_metrics(&changed);
+                current = changed;
+            }
+            Ok(None) => return,
+            Err(_elapsed) => {}
+        }
+    }
+}
+
+/// Waits for another role, vote or membership. Returns `None` once Raft has stopped.
+async fn next_change(
+    metrics: &mut WatchReceiverOf<TypeConfig, ServerMetrics>,
+    known: &ServerMetrics,
+) -> Option<ServerMetrics> {
+    loop {
+        // A follower's metrics also change with every request from its leader.
+        metrics.changed().await.ok()?;
+
+        let now = metrics.borrow_and_update();
+        if now.state != known.state || now.vote != known.vote || now.membership_config != known.membership_config {
+            return Some(now.clone());
+        }
     }
 }
 
@@ -97,12 +113,12 @@ impl ElectionTimer {
             rounds: Rounds::default(),
             heartbeat_sender: None,
             next_campaign: None,
-            jitter: ThreadRng.random(),
+            jitter: jitter::draw(),
             inner,
         }
     }
 
-    fn on_metrics(&mut self, metrics: &RaftServerMetrics<TypeConfig>) {
+    fn on_metrics(&mut self, metrics: &ServerMetrics) {
         if metrics.state == ServerState::Leader && self.state != ServerState::Leader {
             // The votes count as contact with a quorum, however long the election took.
             self.inner.contact.record();
@@ -193,7 +209,7 @@ impl ElectionTimer {
             return Ok(delay);
         }
 
-        self.jitter = ThreadRng.random();
+        self.jitter = jitter::draw();
         let retry = inner.timers.pre_vote_timeout(&self.others, self.jitter);
         self.next_campaign = Some(Instant::now() + retry);
 

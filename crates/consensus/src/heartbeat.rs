@@ -2,6 +2,5 @@
 
 pub(crate) mod activity;
 pub(crate) mod quiet;
-pub(crate) mod reply;
 pub(crate) mod sender;
 pub(crate) mod state;

@@ -16,7 +16,7 @@ use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
-use crate::elections::lease::Written;
+use crate::elections::first_quorum::Written;
 use crate::node::Inner;
 use crate::rollback::DiskState;
 use crate::types::LogId;
@@ -202,7 +202,7 @@ impl Inner {
             leader: metrics.current_leader,
             term: metrics.current_term,
             voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             changing: membership.get_joint_config().len() > 1,
             last_log,
             last_applied: metrics.last_applied.map_or(0, |id| id.index),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -95,6 +96,7 @@ pub struct Node {
     pub(crate) snapshots: Snapshots,
     timings: Timings,
     tasks: Mutex<JoinSet<()>>,
+    is_shutting_down: AtomicBool,
 }
 
 impl std::fmt::Debug for Node {
@@ -194,6 +196,9 @@ impl Node {
             }
         })?;
 
+        // openraft renews the stored vote as it starts. That is no contact with a leader, so it must precede `started`.
+        raft.with_raft_state(|_| ()).await.map_err(|fatal| StartError::Inconsistent(fatal.to_string()))?;
+
         let inner = Arc::new(Inner {
             id,
             raft,
@@ -234,7 +239,7 @@ impl Node {
         tasks.spawn(reporter::run(inner.clone(), startup_position, disk_position));
         tasks.spawn(commit_mark::run(inner.clone()));
 
-        Ok(Self { inner, snapshots, timings, tasks: Mutex::new(tasks) })
+        Ok(Self { inner, snapshots, timings, tasks: Mutex::new(tasks), is_shutting_down: AtomicBool::new(false) })
     }
 
     /// Returns the disk and state machine latency histograms.
@@ -350,7 +355,8 @@ impl Node {
 
         loop {
             match running_state() {
-                Err(Fatal::Stopped) => std::future::pending().await,
+                // openraft also reports a panic of the state machine as a plain stop.
+                Err(Fatal::Stopped) if self.is_shutting_down.load(Ordering::SeqCst) => std::future::pending().await,
                 Err(fatal) => return FatalError::caused_by(fatal),
                 Ok(()) => {}
             }
@@ -383,6 +389,7 @@ impl Node {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
 
+        self.is_shutting_down.store(true, Ordering::SeqCst);
         if let Err(error) = self.inner.raft.shutdown().await {
             warn!(%error, "Raft did not stop cleanly");
         }

@@ -9,8 +9,6 @@ use bytes::Bytes;
 use net_cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::runtime::Runtime;
-
 /// An encoded [`store::Command`], versioned by `store::wire`. The proposer encodes it once, and each node decodes it to
 /// apply it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +38,6 @@ openraft::declare_raft_types!(
         NodeId = NodeId,
         Node = (),
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
-        AsyncRuntime = Runtime,
 );
 
 pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;

@@ -16,10 +16,6 @@ const COMMIT: &str = "d91ea83e4e3a1c1c525753c1204e30ae74a27487";
 /// With these targets, the dependencies have the same features as in the tests, so most are already compiled.
 const TARGETS: &[&str] = &["--workspace", "--bin", "mesh", "--example", "soak"];
 
-/// `base2histogram` has the same version in both trees. Another profile gives it other file names, so that neither build
-/// invalidates the other.
-const SEPARATE_PATCH: &str = "--config=profile.fast.package.base2histogram.codegen-units=1";
-
 /// Returns the previous release's `mesh`, which is cached under `target/releases`.
 ///
 /// # Errors
@@ -40,7 +36,7 @@ pub(crate) fn binary(root: &Path) -> Result<PathBuf> {
 
     // A separate target directory keeps the release from replacing the binary under test.
     let mut command = cargo(&["build", "--profile", "fast", "--target-dir", "target"]);
-    command.arg(SEPARATE_PATCH).args(TARGETS).current_dir(&source);
+    command.args(TARGETS).current_dir(&source);
     command.env("CARGO_BUILD_BUILD_DIR", root.join("target")).env("CARGO_INCREMENTAL", "0");
     let built = build::run(&mut command)?.remove("mesh").context("cargo did not build mesh")?;
 

@@ -2,7 +2,7 @@
 
 use consensus::SeededBug;
 
-/// A deliberate bug. Three are in the consensus crate, and the others in the simulation's stand-ins for node components
+/// A deliberate bug. Two are in the consensus crate, and the others in the simulation's stand-ins for node components
 /// and clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
@@ -10,9 +10,6 @@ pub enum Flaw {
     AcknowledgeBeforeSync,
     /// Votes count as durable before they are synced.
     ForgetVotes,
-    /// A restarted leader resumes its old term, although its log may have lost its end. This is openraft's default, and
-    /// the simulation found it as a real bug.
-    ResumeLeadership,
     /// Linearizable reads return the node's local state.
     StaleReads,
     /// A write with an unknown outcome is retried under a new request ID.
@@ -33,10 +30,9 @@ pub enum Flaw {
 
 impl Flaw {
     /// All deliberate bugs.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 10] = [
         Self::AcknowledgeBeforeSync,
         Self::ForgetVotes,
-        Self::ResumeLeadership,
         Self::StaleReads,
         Self::RetryUnderNewId,
         Self::AcknowledgeUnknown,
@@ -52,7 +48,6 @@ impl Flaw {
         match self {
             Self::AcknowledgeBeforeSync => "acknowledge-before-sync",
             Self::ForgetVotes => "forget-votes",
-            Self::ResumeLeadership => "resume-leadership",
             Self::StaleReads => "stale-reads",
             Self::RetryUnderNewId => "retry-under-new-id",
             Self::AcknowledgeUnknown => "acknowledge-unclear",

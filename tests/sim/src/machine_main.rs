@@ -48,7 +48,6 @@ fn config(plan: &Plan) -> Config {
         propose_timeout: PROPOSE_TIMEOUT,
         snapshot_entries: SNAPSHOTS.0,
         entries_kept: SNAPSHOTS.1,
-        resume_leadership: plan.flaw == Some(Flaw::ResumeLeadership),
         ..Config::default()
     }
 }

@@ -201,7 +201,7 @@ impl Plan {
                 Self { nodes: voters, voters, clients: 1, condition: Some(condition), ..plan }
             }
             Scenario::Flawed(flaw) => match flaw {
-                Flaw::AcknowledgeBeforeSync | Flaw::ForgetVotes | Flaw::ResumeLeadership => {
+                Flaw::AcknowledgeBeforeSync | Flaw::ForgetVotes => {
                     Self { faults: vec![Fault::Blackout, Fault::SlowDisk], flaw: Some(flaw), ..plan }
                 }
                 Flaw::ForgetPeers => Self { faults: vec![Fault::Kill, Fault::Crash], flaw: Some(flaw), ..plan },

@@ -12,7 +12,6 @@ const TRIES: u64 = 16;
 /// The invariants that detect each bug.
 const EXPECTED: [(Flaw, &[&str]); Flaw::ALL.len()] = [
     (Flaw::AcknowledgeBeforeSync, &["nothing_lost"]),
-    (Flaw::ResumeLeadership, &["nothing_lost", "replicas_agree", "watchers_agree", "linearizable"]),
     (Flaw::StaleReads, &["linearizable"]),
     (Flaw::RetryUnderNewId, &["nothing_twice"]),
     (Flaw::AcknowledgeUnknown, &["nothing_lost"]),

@@ -229,8 +229,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.read(start..end, APPEND_BYTES)?;
 
-        // A replication task can retry a range whose start has since been purged. openraft would send the rest as if
-        // there were no gap, whereas it sends an empty result as a heartbeat.
+        // openraft does not purge entries that it is replicating. If it ever did, it would send the rest as if there
+        // were no gap and corrupt the follower's log, whereas it sends an empty result as a heartbeat.
         let has_gap = entries.first().is_some_and(|first| first.log_id.index != start);
         Ok(if has_gap { Vec::new() } else { entries })
     }

@@ -1,21 +1,14 @@
 //! Handles vote and pre-vote requests, and keeps candidates from colliding.
-//!
-//! openraft's leader lease has a fixed length, and openraft does not see heartbeat datagrams. So the lease is checked
-//! here, and openraft is told to skip its own check. The lease only protects a leader from disruption: reads never rely
-//! on it.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use net_cluster::NodeId;
-use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
-use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::heartbeat::state::CONFIRMATION_TTL;
 use crate::node::Inner;
 use crate::types::{TypeConfig, Vote};
 use crate::wire;
@@ -81,46 +74,35 @@ impl Ballots {
     }
 }
 
+/// How the leader lease applies to a vote request. openraft checks the term and the log afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LeaseCheck {
+    /// The leader is alive, so the candidate is rejected.
+    Running,
+    /// The leader itself agrees to be replaced.
+    Waived,
+    Expired,
+}
+
+/// Applies the lease on `voter`, whose current vote is `vote`.
+fn check_lease(request: wire::VoteRequest, voter: NodeId, vote: wire::Vote, has_leader: bool) -> LeaseCheck {
+    // A successor campaigns in the term after that of the leader who chose it. A transfer from any other term says
+    // nothing about the leader that this voter follows.
+    if request.transfer && vote.term.checked_add(1) == Some(request.vote.term) {
+        return LeaseCheck::Waived;
+    }
+    if has_leader {
+        return LeaseCheck::Running;
+    }
+
+    let is_leader_without_quorum = vote.committed && vote.node == voter.0;
+    if is_leader_without_quorum { LeaseCheck::Waived } else { LeaseCheck::Expired }
+}
+
 impl Inner {
-    /// When a heartbeat datagram or a part of a frame last arrived from the leader. openraft sees neither.
-    pub(crate) fn last_leader_traffic(&self) -> Option<Instant> {
-        self.heartbeats.last_received().max(self.transfers.last_received())
-    }
-
-    /// Returns this node's vote, and the time of the vote or of the last contact with the leader. Times before this
-    /// node's start are ignored.
-    pub(crate) async fn vote_and_last_contact(&self) -> Result<(Vote, Option<Instant>), Fatal<TypeConfig>> {
-        let (vote, modified) =
-            self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
-
-        // openraft has its own type for instants.
-        let modified = modified.and_then(|at| Instant::now().checked_sub(at.elapsed()));
-        let last_rpc = modified.filter(|at| *at > self.started);
-        Ok((vote, last_rpc.max(self.last_leader_traffic())))
-    }
-
-    /// How long a leader may go without a reply from a quorum before it doubts that it leads. Replies are dated by when
-    /// their request was sent, and the next request is sent only after the reply: hence two round trips.
-    pub(crate) fn quorum_timeout(&self) -> Duration {
-        CONFIRMATION_TTL + self.config.lease() + self.timers.worst_round_trip() * 2
-    }
-
-    /// Whether this node leads and a quorum has replied recently.
-    pub(crate) fn has_quorum(&self) -> bool {
-        self.raft.is_leader() && self.contact.age(&self.raft) < self.quorum_timeout()
-    }
-
-    /// Whether a leader's lease is running, so that candidates are rejected.
-    fn has_leader(&self, vote: Vote, last_contact: Option<Instant>) -> bool {
-        if self.has_quorum() {
-            return true;
-        }
-
-        let leader = NodeId(wire::Vote::from(vote).node);
-        vote.committed && last_contact.is_some_and(|at| at.elapsed() < self.timers.lease(leader))
-    }
-
     /// Whether this node would vote for the candidate (Raft dissertation §9.6). Nothing is written.
+    ///
+    /// With openraft's handler, a leader that has lost its quorum would reject candidates for openraft's whole lease.
     pub(crate) async fn handle_pre_vote(
         &self,
         request: wire::VoteRequest,
@@ -144,30 +126,60 @@ impl Inner {
         request: wire::VoteRequest,
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
         let (vote, last_contact) = self.vote_and_last_contact().await?;
-        if !request.transfer && self.has_leader(vote, last_contact) {
-            let last_log = self.raft.data_metrics().borrow_watched().last_log;
-            return Ok(VoteResponse::new(vote, last_log, false));
+        let mut checked = VoteRequest::<TypeConfig>::from(request);
+
+        match check_lease(request, self.id, vote.into(), self.has_leader(vote, last_contact)) {
+            LeaseCheck::Running => {
+                let last_log = self.raft.data_metrics().borrow_watched().last_log;
+                return Ok(VoteResponse::new(vote, last_log, false));
+            }
+            LeaseCheck::Waived => checked.leadership_transfer_from = Some(vote),
+            LeaseCheck::Expired => self.end_openraft_lease(vote).await?,
         }
 
-        // The flag only skips openraft's lease. It still checks the term and the log.
-        self.raft.vote(wire::VoteRequest { transfer: true, ..request }.into()).await
+        self.raft.vote(checked).await
     }
 
     /// Starts a pre-vote, followed by an election if a quorum grants it.
     pub(crate) async fn campaign(&self, vote: Vote) -> Result<(), Fatal<TypeConfig>> {
-        // openraft does not campaign within its own lease. It drops the lease when it learns of a transfer to any other
-        // node, and does nothing else in that case.
-        let any_other_node = NodeId(!self.id.0);
-        let transfer = TransferLeaderRequest::new(vote, any_other_node, None);
-        let _accepted = self.raft.handle_transfer_leader(transfer).await?;
-
+        self.end_openraft_lease(vote).await?;
         self.raft.trigger().elect(true).await
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+
+    #[test]
+    fn only_the_current_leader_waives_its_lease() {
+        let leader = NodeId(1);
+        let follower = NodeId(2);
+        let vote = wire::Vote { term: 5, node: leader.0, committed: true };
+        let election = |term| wire::VoteRequest {
+            vote: wire::Vote { term, node: 3, committed: false },
+            last: None,
+            transfer: false,
+        };
+        let transfer = |term| wire::VoteRequest { transfer: true, ..election(term) };
+
+        let cases = [
+            (election(6), follower, true, LeaseCheck::Running),
+            (election(6), leader, true, LeaseCheck::Running),
+            (election(6), follower, false, LeaseCheck::Expired),
+            (election(6), leader, false, LeaseCheck::Waived),
+            (transfer(6), follower, true, LeaseCheck::Waived),
+            (transfer(6), leader, true, LeaseCheck::Waived),
+            (transfer(5), follower, true, LeaseCheck::Running),
+            (transfer(7), follower, true, LeaseCheck::Running),
+            (transfer(7), follower, false, LeaseCheck::Expired),
+        ];
+        for (request, voter, has_leader, expected) in cases {
+            assert_eq!(check_lease(request, voter, vote, has_leader), expected, "{request:?} at {voter}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn larger_id_yields_to_crossing_pre_vote_once_per_term() {

@@ -44,8 +44,7 @@ impl HeartbeatState {
         self.last_received.lock().map(|datagram| datagram.received)
     }
 
-    /// Returns whether datagrams from this term's leader arrive here, for the response to its RPC. The next leader may
-    /// not support them.
+    /// Returns whether datagrams from this term's leader arrive here, for the response to its RPC.
     pub(crate) fn is_receiving_from(&self, term: u64) -> bool {
         self.last_received.lock().is_some_and(|last| last.term == term && last.received.elapsed() < RPC_PERIOD * 2)
     }
@@ -109,6 +108,6 @@ mod tests {
         assert!(!heartbeats.is_receiving_from(3));
         heartbeats.on_datagram(3);
         assert!(heartbeats.is_receiving_from(3));
-        assert!(!heartbeats.is_receiving_from(4), "the next leader may run a release without heartbeat datagrams");
+        assert!(!heartbeats.is_receiving_from(4), "the next leader's datagrams take another path");
     }
 }

@@ -15,8 +15,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
@@ -181,7 +181,7 @@ impl Peer {
         let reply: wire::AppendResponse =
             self.call(calls::APPEND, &convert::append_to_wire(probe), STALL_LIMIT).await.ok()?;
 
-        match StreamAppendResult::<TypeConfig>::from(reply) {
+        match AppendResult::<TypeConfig>::from(reply) {
             Ok(Some(stored)) if stored == last => Some(last),
             _ => None,
         }
@@ -258,11 +258,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let request = convert::append_to_wire(request);
         let reply: wire::AppendResponse =
             self.call(calls::APPEND, &request, option.soft_ttl()).await.map_err(unreachable_peer)?;
-        Ok(StreamAppendResult::<TypeConfig>::from(reply).into())
+        Ok(reply.into())
     }
 
     fn stream_append<'s, S>(
@@ -271,7 +271,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,

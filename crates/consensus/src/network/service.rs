@@ -18,7 +18,6 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::disk::snapshot::{SnapshotData, Snapshots};
-use crate::heartbeat;
 use crate::network::transfer::Meter;
 use crate::node::Inner;
 use crate::types::TypeConfig;
@@ -169,7 +168,7 @@ impl RaftService {
             }
 
             let term = request.vote.leader_id.term;
-            let response = heartbeat::reply::respond(&self.inner.raft, request).await;
+            let response = self.inner.raft.append_entries(request).await.map(wire::AppendResponse::from);
             let receives_datagrams = self.inner.heartbeats.is_receiving_from(term);
             let response = if receives_datagrams { response.map(wire::AppendResponse::pulsed) } else { response };
             sender.send(&reply(response)).await?;

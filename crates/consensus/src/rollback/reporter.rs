@@ -36,9 +36,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before querying unresponsive peers again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// A peer that accepts this many calls without responding runs a release without this method.
-const UNANSWERED: u32 = 3;
-
 /// Reads the log position from disk, before the node starts.
 pub(crate) async fn position_on_disk(log: &LogStore, snapshots: &Snapshots) -> io::Result<DurablePosition> {
     use openraft::RaftLogReader as _;
@@ -60,7 +57,6 @@ pub(crate) async fn run(inner: Arc<Inner>, startup: DurablePosition, disk: Durab
         disk,
         position: DurablePosition { index: 0, ..startup },
         reported_to: BTreeMap::new(),
-        unanswered: BTreeMap::new(),
         calls: JoinSet::new(),
         calling: BTreeMap::new(),
     };
@@ -102,8 +98,6 @@ struct PositionReporter {
     position: DurablePosition,
     /// The position last reported to each peer.
     reported_to: BTreeMap<NodeId, DurablePosition>,
-    /// Consecutive calls that each peer accepted without responding.
-    unanswered: BTreeMap<NodeId, u32>,
     /// At most one call per node.
     calls: JoinSet<(NodeId, Result<DurablePosition, CallError>)>,
     /// The report that each call in flight carries.
@@ -170,7 +164,7 @@ impl PositionReporter {
         let deadline = Instant::now() + ROUND_LIMIT;
         while let Ok(Some(Ok((id, response)))) = timeout_at(deadline, self.calls.join_next()).await {
             let sent = self.calling.remove(&id);
-            let Some(position) = self.on_response(id, response) else { continue };
+            let Ok(position) = response else { continue };
             remembered.insert(id, position);
 
             // A report from a node that could not vote yet is repeated once it can.
@@ -201,28 +195,6 @@ impl PositionReporter {
         }
     }
 
-    /// Returns the position that a peer remembers, or `None` if the call must be repeated.
-    fn on_response(&mut self, id: NodeId, response: Result<DurablePosition, CallError>) -> Option<DurablePosition> {
-        match response {
-            Ok(position) => {
-                self.unanswered.remove(&id);
-                Some(position)
-            }
-            // A peer that accepts the call and closes it cleanly does not know the method. One that is starting or
-            // stopping aborts it instead.
-            Err(CallError::NoResponse) => {
-                *self.unanswered.entry(id).or_default() += 1;
-                if self.is_older(id) { Some(DurablePosition::default()) } else { None }
-            }
-            Err(_) => None,
-        }
-    }
-
-    /// Returns whether a peer runs a release without this method.
-    fn is_older(&self, id: NodeId) -> bool {
-        self.unanswered.get(&id).is_some_and(|calls| *calls >= UNANSWERED)
-    }
-
     /// Reports this node's position to the peers that do not have it yet.
     async fn report(&mut self) {
         if let Some(durable) = self.inner.raft.watch_log_progress().get() {
@@ -243,17 +215,10 @@ impl PositionReporter {
     }
 
     /// Marks a rolled-back disk as intact once it has caught up to its former position and its node is not a voter. The
-    /// node is then promoted like any other. A leader of an older release does not demote it, so that condition is
-    /// waived.
+    /// node is then promoted like any other.
     async fn clear_rollback(&self) {
         let DiskState::RolledBack(former_position) = self.inner.positions.disk_state() else { return };
-        if self.position.is_behind(former_position) {
-            return;
-        }
-
-        let leader = self.inner.leadership.borrow().leader;
-        let leader_is_older = leader.is_some_and(|leader| self.is_older(leader));
-        if self.is_voter() && !leader_is_older {
+        if self.position.is_behind(former_position) || self.is_voter() {
             return;
         }
 

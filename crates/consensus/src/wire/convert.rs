@@ -2,17 +2,17 @@
 
 use net_cluster::NodeId;
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};
 use openraft::vote::RaftLeaderId;
 
 use crate::types::{Entry, LogId, Membership, Proposal, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 use crate::wire;
 
 type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
-type AppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
+type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 
 /// The reason why openraft rejects a decoded membership.
-pub(crate) type InvalidMembership = openraft::errors::MembershipError<NodeId>;
+pub(crate) type InvalidMembership = openraft::errors::NodeNotFound<NodeId>;
 
 impl From<LogId> for wire::LogId {
     fn from(id: LogId) -> Self {
@@ -94,8 +94,8 @@ impl From<AppendResult> for wire::AppendResponse {
     fn from(result: AppendResult) -> Self {
         match result {
             Ok(stored) => Self::Stored(stored.map(Into::into)),
-            Err(StreamAppendError::Conflict(id)) => Self::Conflict(id.into()),
-            Err(StreamAppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
+            Err(AppendError::Conflict { log_id, hint: _ }) => Self::Conflict(log_id.into()),
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
     }
 }
@@ -104,8 +104,8 @@ impl From<wire::AppendResponse> for AppendResult {
     fn from(response: wire::AppendResponse) -> Self {
         match response {
             wire::AppendResponse::Stored(stored) | wire::AppendResponse::Pulsed(stored) => Ok(stored.map(Into::into)),
-            wire::AppendResponse::Conflict(id) => Err(StreamAppendError::Conflict(id.into())),
-            wire::AppendResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+            wire::AppendResponse::Conflict(id) => Err(AppendError::Conflict { log_id: id.into(), hint: None }),
+            wire::AppendResponse::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         }
     }
 }
@@ -118,16 +118,15 @@ impl From<VoteRequest> for wire::VoteRequest {
         Self {
             vote: request.vote.into(),
             last: request.last_log_id.map(Into::into),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         }
     }
 }
 
+/// Returns an ordinary request. `transfer` does not name the leader, so only the voter can translate it.
 impl From<wire::VoteRequest> for VoteRequest {
     fn from(request: wire::VoteRequest) -> Self {
-        let mut translated = Self::new(request.vote.into(), request.last.map(Into::into));
-        translated.leadership_transfer = request.transfer;
-        translated
+        Self::new(request.vote.into(), request.last.map(Into::into))
     }
 }
 

@@ -13,13 +13,13 @@ use super::{Cluster, put, start_node, start_on, wait};
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Lets time pass and asserts that the leader does not change.
-async fn led_for(cluster: &Cluster, time: Duration) {
+pub(super) async fn led_for(cluster: &Cluster, time: Duration) {
     let mut leadership = cluster.nodes[1].leadership();
     leadership.mark_unchanged();
     assert!(timeout(time, leadership.changed()).await.is_err(), "now: {:?}", *leadership.borrow());
 }
 
-async fn idle_cluster() -> Cluster {
+pub(super) async fn idle_cluster() -> Cluster {
     let cluster = Cluster::start(3).await;
     cluster.nodes[1].propose(put(1, "key", "first", vec![])).await.expect("a quorum");
     led_for(&cluster, SECOND * 3).await;

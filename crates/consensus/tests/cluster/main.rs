@@ -1,6 +1,7 @@
 //! Tests the crate's public API with complete nodes in one process, in real time.
 
 mod disks;
+mod elections;
 mod idle;
 mod switchboard;
 

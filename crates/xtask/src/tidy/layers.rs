@@ -57,7 +57,6 @@ const OURS: &[(&str, &[&str])] = &[
     ("api-common", &["api", "auth", "store"]),
     ("store", &[]),
     ("wal", &[]),
-    ("base2histogram", &[]),
     ("membership", &["store"]),
     ("net-cluster", &["clock", "connection-budget", "membership"]),
     ("net-pod", &["clock", "membership", "net-cluster", "progress"]),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::{Stream, StreamExt};
 use net_cluster::{NodeId, channel};
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -110,7 +110,7 @@ async fn next_response(state: Option<Exchange>) -> Option<(AppendResult, Option<
             None
         }
         Ok(Some(response)) => {
-            let is_accepted = StreamAppendResult::<TypeConfig>::from(response).is_ok();
+            let is_accepted = openraft::raft::AppendResult::<TypeConfig>::from(response).is_ok();
             let rest = is_accepted.then_some(exchange);
             Some((Ok(response), rest))
         }
