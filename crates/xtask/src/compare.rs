@@ -1,7 +1,6 @@
 //! `cargo xtask compare`: gives Mesh and an upstream program the same input, and prints every difference.
 //!
-//! This builds `mesh` and the tool that defines the options and does the work: `tests/compare-kubelet` for `--kubelet`,
-//! `tests/compare-ingress` for `--ingress`, and otherwise `tests/compare`.
+//! This builds `mesh` and `tests/compare`, which defines the options and does the work.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -23,22 +22,16 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
     let root = workspace::root()?;
     let mut traefik_dir = None;
 
-    let has_flag = |flag: &[u8]| arguments.iter().any(|argument| argument.as_encoded_bytes().starts_with(flag));
-    let tool = if has_flag(b"--kubelet") {
-        "compare-kubelet"
-    } else if has_flag(b"--ingress") {
+    if arguments.iter().any(|argument| argument == "--ingress") {
         packages::install(&[NGINX])?;
         traefik_dir = traefik::dir(&root.join("target/tools"))?;
-        "compare-ingress"
-    } else {
-        "compare"
-    };
+    }
 
     packages::install(PACKAGES)?;
     let built = build(&root, "fast", &TARGETS)?;
     let program = |name: &str| built.get(name).with_context(|| format!("cargo did not build {name}"));
 
-    let mut command = Command::new(program(tool)?);
+    let mut command = Command::new(program("compare")?);
     command.args(arguments).env("MESH_BIN", program("mesh")?).env("COMPARE_WORKSPACE", &root);
     command.env("PATH", std::env::join_paths(traefik_dir.into_iter().chain(system::search_path()))?);
     Err(command.exec().into())

@@ -56,8 +56,9 @@ const SCRIPTS: &[&str] = &[
     "packaging/docker/node.sh",
     "packaging/install.sh",
     "tests/cluster/tests/import/upstream.sh",
-    "tests/compare-ingress/data/node.sh",
-    "tests/compare-kubelet/data/node.sh",
+    "tests/compare/data/common.sh",
+    "tests/compare/data/ingress/node.sh",
+    "tests/compare/data/kubelet/node.sh",
 ];
 
 /// The Python files that are linted. They are tests, so they get no type check.

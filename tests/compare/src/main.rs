@@ -1,78 +1,48 @@
-//! Sends the same requests to Mesh and to a kube-apiserver (the reference), and prints every difference.
+//! Gives Mesh and the program that it replaces (the reference) the same input, and prints every difference.
 //!
-//! Run it with `cargo xtask compare`. Lists, watches and controllers are not compared.
+//! Run it with `cargo xtask compare`. Each suite is a module, with its files in `data/SUITE`. It passes each
+//! [`difference::Difference`] to a [`report::Report`], which separates the [`deliberate`] ones from the rest.
 
-mod admission;
-mod builtin;
-mod diff;
-mod manifests;
-mod mutate;
-mod normalize;
-mod reads;
-mod report;
+// The suites.
+mod api;
+mod ingress;
+mod kubelet;
 mod scheduler;
-mod schema;
-mod server;
-mod session;
-mod webhook;
 
-use std::path::PathBuf;
+// The code that they share.
+mod deliberate;
+mod difference;
+mod files;
+mod json;
+mod launch;
+mod process;
+mod report;
+mod seed;
+mod server;
+
 use std::process::ExitCode;
 
-use anyhow::{Context, Result};
-use clap::{Parser, ValueEnum};
-use cluster::Cluster;
+use anyhow::Result;
+use clap::Parser;
 
-use crate::report::Report;
-use crate::server::Server;
-use crate::session::Session;
+/// Parses a suite's options and runs it. Returns whether every difference is deliberate.
+type Suite = fn() -> Result<bool>;
 
-/// Sends the same requests to Mesh and to a kube-apiserver, and prints every difference. Exits with 1 if there are any
-#[derive(Debug, Parser)]
-#[command(name = "cargo xtask compare")]
-struct Options {
-    /// Admin kubeconfig of the kube-apiserver. Use a disposable server: this command writes to it
-    #[arg(long, value_name = "KUBECONFIG", required_unless_present = "scheduler")]
-    reference: Option<PathBuf>,
-    /// Compare Mesh's scheduler with this kube-scheduler binary instead
-    #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["reference", "mesh"])]
-    scheduler: Option<PathBuf>,
-    /// Number of scenarios for --scheduler. Select one with `--only NUMBER`
-    #[arg(long, default_value_t = 60)]
-    scenarios: usize,
-    /// Admin kubeconfig of a disposable Mesh cluster [default: start a node]
-    #[arg(long, value_name = "KUBECONFIG")]
-    mesh: Option<PathBuf>,
-    /// Directory of YAML or JSON manifests to send, including its subdirectories
-    #[arg(long, value_name = "DIR")]
-    manifests: Option<PathBuf>,
-    /// Leave out one of the generated inputs. May be repeated
-    #[arg(long, value_enum)]
-    skip: Vec<Input>,
-    /// Random seed. The same seed produces the same requests
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
-    /// Number of mutations of each field
-    #[arg(long, default_value_t = 3)]
-    rounds: u64,
-    /// Run only the built-in cases whose name contains this text. May be repeated
-    #[arg(long, value_name = "TEXT")]
-    only: Vec<String>,
-    /// Also write every difference to this file, as one JSON object per line
-    #[arg(long, value_name = "FILE")]
-    log: Option<PathBuf>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Input {
-    /// Mutations of every built-in kind
-    Builtin,
-    /// The requests that webhooks and admission policies receive
-    Admission,
-}
+/// The flag that selects each suite. The API suite is the default.
+const SUITES: &[(&str, Suite)] = &[
+    ("--ingress", || ingress::run(&Parser::parse())),
+    ("--kubelet", || kubelet::run(&Parser::parse())),
+    (kubelet::node::ARGUMENT, || kubelet::node::run().map(|()| true)),
+    ("--scheduler", || scheduler::run(&Parser::parse())),
+];
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
+    let outcome = match SUITES.iter().find(|(flag, _)| has_flag(flag)) {
+        Some((_, run)) => run(),
+        None => api::run(&Parser::parse()),
+    };
+
+    match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -82,37 +52,6 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns whether the servers behaved the same.
-fn run(options: &Options) -> Result<bool> {
-    if let Some(program) = &options.scheduler {
-        return scheduler::run(program, options.seed, options.scenarios, &options.only);
-    }
-
-    let reference = options.reference.as_ref().context("--reference is required")?;
-    let reference = Server::connect(reference).context("cannot connect to the kube-apiserver")?;
-    let (kubeconfig, _cluster) = match &options.mesh {
-        Some(path) => (path.clone(), None),
-        None => {
-            let cluster = Cluster::start(1)?;
-            (cluster.kubeconfig(&cluster.nodes[0]), Some(cluster))
-        }
-    };
-    let mesh = Server::connect(&kubeconfig).context("cannot connect to Mesh")?;
-    let log = options.log.as_ref().map(std::fs::File::create).transpose().context("cannot create the log file")?;
-    let mut session = Session::new([reference, mesh], Report::new(options.seed, log));
-    let outcome = send_inputs(&mut session, options);
-    let cleanup = session.delete_created(0);
-    print!("{}", session.report);
-    outcome.and(cleanup).map(|()| session.report.is_empty())
-}
-
-fn send_inputs(session: &mut Session, options: &Options) -> Result<()> {
-    session.create_namespace()?;
-    if !options.skip.contains(&Input::Builtin) {
-        builtin::run(session, options.seed, options.rounds, &options.only)?;
-    }
-    if !options.skip.contains(&Input::Admission) {
-        admission::run(session)?;
-    }
-    options.manifests.as_ref().map_or(Ok(()), |dir| manifests::run(session, dir, options.seed, options.rounds))
+fn has_flag(flag: &str) -> bool {
+    std::env::args_os().any(|argument| argument.to_string_lossy().split('=').next() == Some(flag))
 }

@@ -1,84 +1,140 @@
-//! Groups differences by cause and prints them.
+//! Collects the results of a run, groups the differences by cause, and prints them.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::fs::File;
-use std::io::Write;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::{fmt, fs};
 
 use anyhow::Result;
-use serde_json::json;
 
-use crate::diff::{Class, Difference};
-use crate::server::Request;
+use crate::deliberate::Deliberate;
+use crate::difference::Difference;
 
-/// The number of characters printed of a request or value. The log file has the full text.
-const PRINTED_MAX: usize = 2000;
+/// The number of characters printed of a value.
+const VALUE_CHARS_MAX: usize = 2000;
 
-/// The differences with one cause, and the shortest request that shows it.
-#[derive(Debug)]
-struct Group {
-    count: usize,
-    case: String,
-    request: String,
-    found: [String; 2],
-}
+/// The number of case names and of examples printed for each set of cases.
+const CASES_MAX: usize = 4;
+const EXAMPLES_MAX: usize = 12;
 
-/// The results of a run.
-#[derive(Debug)]
+/// Differences by their cause or quote.
+type Groups = BTreeMap<String, Vec<Difference>>;
+
+#[derive(Debug, Default)]
 pub(crate) struct Report {
     seed: u64,
-    log: Option<File>,
-    requests: usize,
-    /// The number of requests with a difference, by the class of their most serious one.
-    differing: BTreeMap<Class, usize>,
-    groups: BTreeMap<(Class, String), Group>,
+    rules: Deliberate,
+    /// The suite's own totals, in the order of their first use.
+    counts: Vec<(String, usize)>,
+    unexpected: Groups,
+    deliberate: Groups,
+    /// The reason for each case that could not be compared.
+    unobserved: BTreeMap<String, String>,
 }
 
 impl Report {
-    pub(crate) const fn new(seed: u64, log: Option<File>) -> Self {
-        Self { seed, log, requests: 0, differing: BTreeMap::new(), groups: BTreeMap::new() }
+    pub(crate) fn new(seed: u64, rules: Deliberate) -> Self {
+        Self { seed, rules, ..Self::default() }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.groups.is_empty()
+    /// Adds to a total in the summary, such as "requests".
+    pub(crate) fn count(&mut self, label: &str, amount: usize) {
+        match self.counts.iter_mut().find(|(known, _)| known == label) {
+            Some((_, total)) => *total += amount,
+            None => self.counts.push((label.to_owned(), amount)),
+        }
     }
 
-    /// Records a request that was sent to both servers.
-    pub(crate) fn record(&mut self, case: &str, request: &Request, differences: Vec<Difference>) -> Result<()> {
-        self.requests += 1;
-        let Some(worst) = differences.iter().map(|one| one.class).min() else { return Ok(()) };
-        *self.differing.entry(worst).or_default() += 1;
-        let request = request.to_string();
-        for Difference { class, cause, found } in differences {
-            if let Some(log) = &mut self.log {
-                let class = format!("{class:?}");
-                let line = json!({"class": class, "cause": cause, "case": case, "request": request, "reference": found[0], "mesh": found[1]});
-                log.write_all(format!("{line}\n").as_bytes())?;
+    pub(crate) fn total(&self, label: &str) -> usize {
+        self.counts.iter().find(|(known, _)| known == label).map_or(0, |(_, total)| *total)
+    }
+
+    pub(crate) fn is_deliberate(&self, difference: &Difference) -> bool {
+        self.rules.find(difference).is_some()
+    }
+
+    pub(crate) fn add(&mut self, difference: Difference) {
+        let group = match self.rules.find(&difference) {
+            Some(quote) => self.deliberate.entry(quote.to_owned()),
+            None => self.unexpected.entry(difference.cause.clone()),
+        };
+        group.or_default().push(difference);
+    }
+
+    /// Records a case that could not be compared, which fails the run.
+    pub(crate) fn add_unobserved(&mut self, case: &str, reason: String) {
+        self.unobserved.insert(case.to_owned(), reason);
+    }
+
+    pub(crate) fn is_clean(&self) -> bool {
+        self.unexpected.is_empty() && self.unobserved.is_empty()
+    }
+
+    pub(crate) fn has_failed(&self, case: &str) -> bool {
+        self.unobserved.contains_key(case) || self.unexpected.values().flatten().any(|found| found.case == case)
+    }
+
+    /// Writes every difference in full. The deliberate ones show whether a rule excuses too much.
+    pub(crate) fn write_details(&self, directory: &Path) -> Result<()> {
+        for (file, groups) in [("differences.txt", &self.unexpected), ("deliberate.txt", &self.deliberate)] {
+            let mut text = String::new();
+            for (heading, group) in groups {
+                text.extend(group.iter().map(|difference| format!("{heading}\n{difference}\n")));
             }
-            let example =
-                |count| Group { count, case: case.to_owned(), request: request.clone(), found: found.clone() };
-            let group = self.groups.entry((class, cause)).or_insert_with(|| example(0));
-            if request.len() < group.request.len() {
-                *group = example(group.count);
-            }
-            group.count += 1;
+
+            fs::write(directory.join(file), text)?;
         }
         Ok(())
     }
 }
 
 impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for ((class, cause), Group { count, case, request, found: [reference, mesh] }) in &self.groups {
-            writeln!(f, "{class:?} ({count}): {cause}")?;
-            writeln!(f, "  case:      {case} (seed {})", self.seed)?;
-            writeln!(f, "  request:   {request:.PRINTED_MAX$}")?;
-            writeln!(f, "  reference: {reference:.PRINTED_MAX$}")?;
-            writeln!(f, "  Mesh:      {mesh:.PRINTED_MAX$}\n")?;
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Groups that occur in exactly the same cases probably come from one fault.
+        let mut related = BTreeMap::<_, Vec<&[Difference]>>::new();
+        for group in self.unexpected.values() {
+            let cases: BTreeSet<&str> = group.iter().map(|difference| difference.case.as_str()).collect();
+            related.entry((group[0].rank, cases)).or_default().push(group);
         }
-        writeln!(f, "{} requests, {} with differences", self.requests, self.differing.values().sum::<usize>())?;
-        self.differing.iter().try_for_each(|(class, count)| writeln!(f, "  {class:?}: {count}"))
+        for ((_, cases), groups) in related {
+            print_related(&cases, &groups, out)?;
+        }
+
+        for (case, reason) in &self.unobserved {
+            writeln!(out, "Not observed: {case}: {reason}")?;
+        }
+
+        writeln!(out, "Seed {}", self.seed)?;
+        for (label, total) in &self.counts {
+            writeln!(out, "{total:8} {label}")?;
+        }
+        for (quote, group) in &self.deliberate {
+            writeln!(out, "{:8} differ deliberately: {quote}", group.len())?;
+        }
+        writeln!(out, "{:8} cases not observed", self.unobserved.len())?;
+        writeln!(out, "{:8} unexpected differences", self.unexpected.values().flatten().count())
     }
+}
+
+/// Prints groups that have the same cases, each with its shortest example.
+fn print_related(cases: &BTreeSet<&str>, groups: &[&[Difference]], out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let names: Vec<&str> = cases.iter().copied().take(CASES_MAX).collect();
+    writeln!(out, "Differs in {} ({})", cases.len(), names.join(", "))?;
+
+    let traits = groups[0].iter().map(|difference| difference.traits.clone());
+    let common = traits.reduce(|common, traits| &common & &traits).unwrap_or_default();
+    if !common.is_empty() {
+        writeln!(out, "Common traits: {}", Vec::from_iter(common).join(", "))?;
+    }
+
+    for (index, group) in groups.iter().enumerate() {
+        let Some(shortest) = group.iter().min_by_key(|difference| difference.input_size()) else { continue };
+
+        writeln!(out, "  {} ({})", shortest.cause, group.len())?;
+        if index < EXAMPLES_MAX {
+            write!(out, "{shortest:.VALUE_CHARS_MAX$}")?;
+        }
+    }
+    writeln!(out)
 }
 
 #[cfg(test)]
@@ -86,17 +142,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_by_cause_and_shows_the_shortest_request() {
-        let mut report = Report::new(7, None);
-        report.record("same", &Request::get("/"), Vec::new()).unwrap();
-        assert!(report.is_empty());
+    fn groups_by_cause_and_shows_the_shortest_input() {
+        let mut report = Report::default();
+        assert!(report.is_clean());
+
         for path in ["/longer", "/a", "/longest"] {
-            let found = ["1".to_owned(), path.to_owned()];
-            let difference = Difference { class: Class::Object, cause: ".spec".to_owned(), found };
-            report.record(path, &Request::get(path), vec![difference]).unwrap();
+            report.count("requests", 1);
+            report.add(Difference {
+                cause: ".spec".into(),
+                case: path.into(),
+                traits: ["shared".into(), path.into()].into(),
+                inputs: vec![("request", path.into())],
+                ..Difference::default()
+            });
         }
+
         let printed = report.to_string();
-        assert!(printed.starts_with("Object (3): .spec\n  case:      /a (seed 7)\n  request:   GET /a "), "{printed}");
-        assert!(printed.ends_with("4 requests, 3 with differences\n  Object: 3\n"), "{printed}");
+        assert!(!report.is_clean());
+        assert!(printed.contains("Common traits: shared\n  .spec (3)\n    case       /a\n"), "{printed}");
+        assert!(printed.contains(" 3 requests\n"), "{printed}");
+        assert!(printed.ends_with(" 3 unexpected differences\n"), "{printed}");
     }
 }

@@ -3,7 +3,7 @@
 //! Each scheduler has its own `mesh test` server with fake nodes, so that the changes for one cannot trigger a retry in
 //! the other. After every step, both must have bound, nominated and preempted the same pods.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
@@ -14,6 +14,11 @@ mod side;
 
 use scenario::Scenario;
 use side::{PodState, PodStates, Side};
+
+use crate::deliberate::Deliberate;
+use crate::difference::{Difference, Fields};
+use crate::files::Workspace;
+use crate::report::Report;
 
 /// Scenarios that run at the same time. They mostly wait.
 const WORKERS: usize = 6;
@@ -40,38 +45,57 @@ struct Outcome {
     difference: Option<Difference>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Difference {
-    /// Mesh kept a pod out of a nominee's way, and the reference did not (ADR 125).
-    Deliberate,
-    Unexpected,
+/// Runs the same scenarios with Mesh's scheduler and a kube-scheduler. Exits with 1 if they differ
+#[derive(Debug, clap::Parser)]
+#[command(name = "cargo xtask compare")]
+pub(crate) struct Options {
+    /// The kube-scheduler binary
+    #[arg(long, value_name = "PROGRAM")]
+    scheduler: PathBuf,
+    /// Random seed. The same seed produces the same scenarios
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Number of scenarios
+    #[arg(long, default_value_t = 60)]
+    scenarios: usize,
+    /// Run only this scenario. May be repeated
+    #[arg(long, value_name = "NUMBER")]
+    only: Vec<usize>,
+    #[command(flatten)]
+    workspace: Workspace,
 }
 
-/// Runs the scenarios, or those whose number is in `only`, and returns whether all differences were deliberate.
-pub(crate) fn run(program: &Path, seed: u64, scenarios: usize, only: &[String]) -> Result<bool> {
-    let numbers: Vec<usize> =
-        (0..scenarios).filter(|number| only.is_empty() || only.contains(&number.to_string())).collect();
+/// Returns whether every difference is deliberate.
+pub(crate) fn run(options: &Options) -> Result<bool> {
+    let Options { scheduler, seed, scenarios, only, workspace } = options;
+    let mut report = Report::new(*seed, Deliberate::load(workspace, "scheduler")?);
+
+    let numbers: Vec<usize> = (0..*scenarios).filter(|number| only.is_empty() || only.contains(number)).collect();
     anyhow::ensure!(!numbers.is_empty(), "no scenario is selected; --only takes a number below --scenarios");
 
     let mut outcomes = Vec::new();
     std::thread::scope(|scope| -> Result<()> {
         let shares = numbers.chunks(numbers.len().div_ceil(WORKERS));
-        let workers: Vec<_> = shares.map(|share| scope.spawn(move || run_share(program, seed, share))).collect();
+        let workers: Vec<_> = shares.map(|share| scope.spawn(move || run_share(scheduler, *seed, share))).collect();
         for worker in workers {
             outcomes.extend(worker.join().map_err(|_| anyhow!("a scenario panicked"))??);
         }
         Ok(())
     })?;
 
-    let total = |count: fn(&Outcome) -> usize| outcomes.iter().map(count).sum::<usize>();
-    let differing = |kind| outcomes.iter().filter(|outcome| outcome.difference == Some(kind)).count();
-    println!("Scenarios (seed {seed}): {}", outcomes.len());
-    println!("Steps: {}", total(|outcome| outcome.steps));
-    println!("Preempted pods: {}", total(|outcome| outcome.victims));
-    println!("Steps at which Mesh retried a pod sooner: {}", total(|outcome| outcome.late_retries));
-    println!("Deliberate differences: {}", differing(Difference::Deliberate));
-    println!("Unexpected differences: {}", differing(Difference::Unexpected));
-    Ok(differing(Difference::Unexpected) == 0)
+    for outcome in outcomes {
+        report.count("scenarios", 1);
+        report.count("steps", outcome.steps);
+        report.count("preempted pods", outcome.victims);
+        report.count("steps at which Mesh retried a pod sooner", outcome.late_retries);
+
+        if let Some(difference) = outcome.difference {
+            report.add(difference);
+        }
+    }
+
+    print!("{report}");
+    Ok(report.is_clean())
 }
 
 fn run_share(program: &Path, seed: u64, numbers: &[usize]) -> Result<Vec<Outcome>> {
@@ -88,16 +112,16 @@ fn run_share(program: &Path, seed: u64, numbers: &[usize]) -> Result<Vec<Outcome
     Ok(outcomes)
 }
 
-/// Runs a scenario up to its first difference, which it prints.
+/// Runs a scenario up to its first difference.
 fn run_scenario(mut scenario: Scenario, mesh: &mut Side, reference: &mut Side) -> Result<Outcome> {
     let mut outcome = Outcome::default();
-    let mut history = String::new();
+    let mut history = Fields::new();
     let mut before = PodStates::new();
 
     for index in 0..=STEPS {
         let steps = if index == 0 { scenario.set_up() } else { vec![scenario.next_step(&before)] };
         for step in steps {
-            history += &format!("  {}\n", step.description);
+            history.push(("step", step.description));
             mesh.apply(&step.writes)?;
             reference.apply(&step.writes)?;
         }
@@ -112,23 +136,31 @@ fn run_scenario(mut scenario: Scenario, mesh: &mut Side, reference: &mut Side) -
 
         outcome.steps = index;
         if actual != expected {
-            let is_deliberate = changed(&expected, &actual).any(|(name, _)| scenario.may_block_nominee(name, &actual));
-            let difference = if is_deliberate { Difference::Deliberate } else { Difference::Unexpected };
-            for (name, state) in changed(&expected, &actual) {
-                history += &format!("    {name}: Mesh {state:?}, reference {:?}\n", expected.get(name));
-            }
-
-            println!("{difference:?} difference in scenario {}:\n{history}", scenario.number);
+            let difference = describe(&scenario, history, &expected, &actual);
             return Ok(Outcome { difference: Some(difference), ..outcome });
         }
 
         for (name, state) in changed(&before, &actual).filter(|_| index > 0) {
-            history += &format!("    {name}: {state:?}\n");
+            history.push(("result", format!("{name}: {state:?}")));
             outcome.victims += usize::from(matches!(state, PodState::Preempted(_)));
         }
         before = actual;
     }
     Ok(outcome)
+}
+
+fn describe(scenario: &Scenario, history: Fields, expected: &PodStates, actual: &PodStates) -> Difference {
+    let blocks_nominee = changed(expected, actual).any(|(name, _)| scenario.may_block_nominee(name, actual));
+
+    Difference {
+        cause: format!("the pods of scenario {}", scenario.number),
+        case: scenario.number.to_string(),
+        traits: blocks_nominee.then(|| "may-block-nominee".to_owned()).into_iter().collect(),
+        inputs: history,
+        reference: format!("{:?}", Vec::from_iter(changed(actual, expected))),
+        mesh: format!("{:?}", Vec::from_iter(changed(expected, actual))),
+        ..Difference::default()
+    }
 }
 
 fn changed<'a>(old: &'a PodStates, new: &'a PodStates) -> impl Iterator<Item = (&'a String, &'a PodState)> {

@@ -7,6 +7,11 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Access, Connection, HttpResponse};
 use serde_json::{Value, json};
 
+use crate::files::read_text;
+
+/// The kubeconfig that a suite's `node.sh` writes for the Mesh node.
+pub(crate) const KUBECONFIG: &str = "/run/kubeconfig";
+
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const YAML: &str = "application/yaml";
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
@@ -86,7 +91,7 @@ impl Response {
     }
 }
 
-/// An API server.
+/// A client of an API server. The server closes an idle connection, so do not keep one across long waits.
 #[derive(Debug)]
 pub(crate) struct Server {
     access: Access,
@@ -98,13 +103,39 @@ pub(crate) struct Server {
 impl Server {
     /// Connects with a kubeconfig that embeds a client certificate and names the server by IP address.
     pub(crate) fn connect(kubeconfig: &Path) -> Result<Self> {
-        let text = std::fs::read_to_string(kubeconfig).with_context(|| kubeconfig.display().to_string())?;
+        let text = read_text(kubeconfig)?;
         let mut server = Self { access: Access::new(&text)?, connection: None, user: String::new() };
         let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
         let review = Request::write("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", JSON, &review);
         let review = server.require(&review)?;
         server.user = review["status"]["userInfo"]["username"].as_str().context("no user name")?.to_owned();
         Ok(server)
+    }
+
+    /// Connects to the Mesh node that `node.sh` started.
+    pub(crate) fn on_node() -> Result<Self> {
+        Self::connect(Path::new(KUBECONFIG))
+    }
+
+    /// Opens another connection, for example for a watch.
+    pub(crate) fn open(&self, timeout: Duration) -> Result<Connection> {
+        Connection::open(&self.access, self.access.server, timeout)
+    }
+
+    pub(crate) fn get(&mut self, path: &str) -> Result<Value> {
+        self.require(&Request::get(path))
+    }
+
+    pub(crate) fn create(&mut self, collection: &str, object: &Value) -> Result<()> {
+        self.require(&Request::write("POST", collection, JSON, object)).map(drop)
+    }
+
+    pub(crate) fn patch(&mut self, path: &str, patch: &Value) -> Result<()> {
+        self.require(&Request::write("PATCH", path, STRATEGIC_PATCH, patch)).map(drop)
+    }
+
+    pub(crate) fn delete(&mut self, path: &str) -> Result<()> {
+        self.require(&Request { method: "DELETE", ..Request::get(path) }).map(drop)
     }
 
     /// Sends a request. If the server drops the connection but keeps running, as kube-apiserver does when a handler
@@ -133,7 +164,7 @@ impl Server {
     pub(crate) fn send_accepting(&mut self, request: &Request, accept: &str) -> Result<HttpResponse> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => Connection::open(&self.access, self.access.server, TIMEOUT)?,
+            None => self.open(TIMEOUT)?,
         };
         connection.accept(accept);
         let response = connection.request(request.method, &request.path, request.content_type, &request.body);

@@ -151,9 +151,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("sim", &["*"]),
     ("cluster", &["*"]),
     ("kube-rs", &["*"]),
-    ("compare", &["cluster"]),
-    ("compare-ingress", &["cluster", "tls-insecure"]),
-    ("compare-kubelet", &["cluster"]),
+    ("compare", &["cluster", "tls-insecure"]),
     ("fuzz", &["*"]),
     ("conformance", &["*"]),
 ];

@@ -47,7 +47,7 @@ impl Scenario {
     pub(super) fn new(seed: u64, number: usize) -> Self {
         Self {
             number,
-            rng: crate::mutate::rng(seed, &format!("scenario {number}")),
+            rng: crate::seed::case_rng(seed, &format!("scenario {number}")),
             nodes: BTreeSet::new(),
             pods: BTreeMap::new(),
             unused_priorities: (0..PRIORITIES).collect(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::manifests::{self, BUDGETS, NODES, PODS, Write};
+use crate::json::{items, text};
+use crate::process::Process;
 use crate::server::{JSON, Request, STRATEGIC_PATCH, Server};
-use crate::session::{items, text};
 
 /// The `schedulerName` of the reference.
 const REFERENCE: &str = "reference";
@@ -45,17 +46,6 @@ impl PodState {
             (node, _) if is_terminating => Self::Preempted(node.to_owned()),
             (node, _) => Self::Bound(node.to_owned()),
         }
-    }
-}
-
-/// A child process that is killed when dropped.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // These fail only if the process has already exited.
-        _ = self.0.kill();
-        _ = self.0.wait();
     }
 }
 

@@ -1,4 +1,4 @@
-//! Optional fields that are valid only together with others. See `tests/compare/src/variants.yaml`.
+//! Optional fields that are valid only together with others. See `tests/compare/data/api/variants.yaml`.
 
 use super::*;
 

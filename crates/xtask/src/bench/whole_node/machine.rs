@@ -16,7 +16,7 @@ use crate::bench::sandbox::{IMAGE, kubectl_program};
 use crate::{system, workspace};
 
 /// The directory with the script and its configuration files.
-const DATA: &str = "tests/compare-kubelet/data";
+const DATA: &str = "tests/compare/data";
 
 /// The sandbox image in `containerd-reference.toml`.
 const PAUSE: &str = "127.0.0.1:5000/pause:1";
@@ -74,7 +74,7 @@ impl Machine {
 
         let mut command = Command::new("setsid");
         command.args(["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--mount-proc", "--kill-child", "sh"]);
-        command.arg(dir.join("node.sh")).arg(side).arg(&dir).args(["sh", "-c", "echo started; exec cat"]);
+        command.arg(dir.join("kubelet/node.sh")).arg(side).arg(&dir).args(["sh", "-c", "echo started; exec cat"]);
         command.env_clear().env("PATH", std::env::join_paths(system::search_path())?).env("MESH_BIN", &mesh);
         if let Agent::Kubelet(kubelet) = &agent {
             command.env("KUBELET", kubelet);
@@ -147,7 +147,7 @@ impl Drop for Machine {
 fn write_files(dir: &Path) -> Result<()> {
     output_of(Command::new("cp").arg("-rT").arg(workspace::root()?.join(DATA)).arg(dir))?;
     // The comparison shortens the kubelet's periods, which would inflate its idle CPU time.
-    fs::write(dir.join("kubelet.yaml"), include_str!("kubelet.yaml"))?;
+    fs::write(dir.join("kubelet/kubelet.yaml"), include_str!("kubelet.yaml"))?;
 
     Image::busybox(IMAGE)?.write(&dir.join("busybox.tar"))?;
     Ok(Image::busybox(PAUSE)?.set("Cmd", json!(["sleep", "86400"])).write(&dir.join("pause.tar"))?)

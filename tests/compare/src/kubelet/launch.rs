@@ -1,0 +1,92 @@
+//! Starts both nodes in namespaces of their own, and waits until they have observed the cases.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{env, thread};
+
+use anyhow::{Context, Result, anyhow, ensure};
+
+use crate::kubelet::case::Case;
+use crate::kubelet::node::{self, Assignment};
+use crate::kubelet::results::{Results, Side};
+use crate::kubelet::{Options, SUITE};
+
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+
+/// Observes each case on each node that has not made this attempt yet.
+pub(crate) fn observe(options: &Options, results: &Results, cases: &[&Case], attempt: usize) -> Result<()> {
+    ensure!(nix::unistd::geteuid().is_root(), "running pods needs root");
+
+    thread::scope(|scope| {
+        let nodes = Side::BOTH.map(|side| scope.spawn(move || observe_on(side, options, results, cases, attempt)));
+        nodes.into_iter().try_for_each(|node| node.join().map_err(|_| anyhow!("a thread panicked"))?)
+    })
+}
+
+fn observe_on(side: Side, options: &Options, results: &Results, cases: &[&Case], attempt: usize) -> Result<()> {
+    let data = options.workspace.data(SUITE).canonicalize()?;
+    let mut assignment =
+        Assignment { side, data, results: results.clone(), parallel: options.parallel, cases: Vec::new() };
+    for &case in cases {
+        if results.observations(side, &case.name)?.len() <= attempt {
+            assignment.cases.push(case.clone());
+        }
+    }
+    if assignment.cases.is_empty() {
+        return Ok(());
+    }
+
+    // No namespace separates the cgroups of two runs.
+    let lock = File::create(format!("/run/lock/mesh-compare-{}", side.name()))?;
+    lock.try_lock().context("another comparison is running on this machine")?;
+
+    let cgroups: Vec<PathBuf> = hierarchies().iter().map(|root| root.join(side.cgroups().0)).collect();
+    if side == Side::Reference {
+        cgroups.iter().try_for_each(fs::create_dir_all).context("cannot create the kubelet's cgroup")?;
+    }
+
+    let outcome = run_node(&options.kubelet, &assignment);
+    cgroups.iter().for_each(|cgroup| remove_cgroup(cgroup));
+    outcome
+}
+
+fn run_node(kubelet: &Path, assignment: &Assignment) -> Result<()> {
+    let side = assignment.side.name();
+    let logs = assignment.results.node_dir(assignment.side);
+
+    // The kernel shares CPU time equally between sessions. In one session, the node with fewer threads would starve.
+    let mut command = Command::new("setsid");
+    command.args(["--wait", "unshare"]);
+    command.args(["--net", "--mount", "--uts", "--ipc", "--pid", "--mount-proc", "--kill-child", "sh"]);
+    command.arg(assignment.data.join("node.sh")).arg(side).arg(&logs).arg(env::current_exe()?).arg(node::ARGUMENT);
+
+    // Proxy variables and Mesh's settings must not reach the nodes.
+    command.env_clear().env("PATH", env::var_os("PATH").unwrap_or_default()).env("MESH_BIN", cluster::mesh());
+    command.env("KUBELET", kubelet.canonicalize().with_context(|| format!("--kubelet {}", kubelet.display()))?);
+
+    // The node stops when this pipe closes, so it cannot outlive this process.
+    let mut child = command.stdin(Stdio::piped()).spawn().context("cannot run setsid")?;
+    let pipe = child.stdin.take().context("no pipe")?;
+    let sent = compare::send(&pipe, assignment);
+
+    ensure!(child.wait()?.success(), "the {side} node failed: see the logs in {}", logs.display());
+    Ok(sent?)
+}
+
+/// Returns the one hierarchy of cgroup v2, or the hierarchy of each v1 controller.
+fn hierarchies() -> Vec<PathBuf> {
+    let root = Path::new(CGROUP_ROOT);
+    if root.join("cgroup.controllers").exists() { vec![root.to_owned()] } else { subdirectories(root) }
+}
+
+fn remove_cgroup(cgroup: &Path) {
+    subdirectories(cgroup).iter().for_each(|child| remove_cgroup(child));
+    // A node does not use every hierarchy.
+    let _ = fs::remove_dir(cgroup);
+}
+
+fn subdirectories(dir: &Path) -> Vec<PathBuf> {
+    let entries = dir.read_dir().into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
+}
